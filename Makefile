@@ -170,9 +170,12 @@ clean: ## Remove everything that was built; ./axon-data stays
 
 # The parts.
 
-# Embedded by a release build, and therefore made before it.
+# Embedded by a release build, and therefore made before it. Only after a change: the launcher is then compiled again, too.
+# `find` also sees removed files, by their directories.
 ui: $(UI_TOOLS)
-	cd $(UI) && npm run build
+	@cd $(UI); built=node_modules/.built-$${AXON_UI_VERSION-dev}; \
+	if [ -e build/index.html ] && [ -e "$$built" ] && [ -z "$$(find src static *.config.* *.json -newer "$$built")" ]; then exit; fi; \
+	rm -f node_modules/.built-*; touch "$$built.new"; npm run build; mv "$$built.new" "$$built"
 
 # npm writes this file last.
 $(UI_TOOLS): $(UI)/package-lock.json $(UI)/package.json
