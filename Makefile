@@ -52,7 +52,7 @@ both = log=$$(mktemp); trap 'rm -f "$$log"' EXIT; failed=0; \
 # Steps that download or use one core run side by side. Tests with clusters have the machine to themselves.
 test: tools fmt ## Run the tests and checks
 	@$(call both,build clippy advisories doc doctest,ui-tools etcd-tools ui-test)
-	@$(MAKE) --no-print-directory --old-file=ui STORIES=@smoke examples ui-e2e tests
+	@$(MAKE) --no-print-directory STORIES=@smoke examples ui-e2e tests
 
 # The deep stories use release binaries, because they check times.
 test-deep: ui-e2e fuzz proof beside ## Run what takes long: all stories of the dashboard, the fuzzer, simulations, real faults
@@ -170,8 +170,8 @@ clean: ## Remove everything that was built; ./axon-data stays
 
 # The parts.
 
-# Embedded by a release build, and therefore made before it. Only after a change: the launcher is then compiled again, too.
-# `find` also sees removed files, by their directories.
+# Embedded by a release build, and therefore made before it. Skipped if nothing has changed, because each build makes cargo
+# recompile the launcher. `find` detects a removed file by the time of its directory.
 ui: $(UI_TOOLS)
 	@cd $(UI); built=node_modules/.built-$${AXON_UI_VERSION-dev}; \
 	if [ -e build/index.html ] && [ -e "$$built" ] && [ -z "$$(find src static *.config.* *.json -newer "$$built")" ]; then exit; fi; \
