@@ -232,11 +232,15 @@ impl Replica {
     async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>) -> Reply {
         self.leader_client.admission.record_heartbeat(&append);
         self.leader_client.lag.record_heartbeat(&append);
-        let mut results = std::pin::pin!(self.raft.stream_append(stream::once(async { append })));
+        let previous = append.prev_log_id;
+        let last = append.entries.last().map(|entry| entry.log_id).or(previous);
+        let appended = without_log(self.raft.append_entries(append));
         // A core whose disk hangs returns nothing: requests must not pile up.
-        match tokio::time::timeout(HEARTBEAT_DEADLINE, without_log(results.next())).await {
-            Ok(Some(Ok(result))) => Reply::Appended(message::encode_appended(&result)),
-            Ok(_) => Reply::Unavailable("this replica has halted".into()),
+        match tokio::time::timeout(HEARTBEAT_DEADLINE, appended).await {
+            Ok(Ok(response)) => Reply::Appended(message::encode_appended(
+                &response.into_stream_result(previous, last),
+            )),
+            Ok(Err(_)) => Reply::Unavailable("this replica has halted".into()),
             Err(_) => Reply::Unavailable("this replica's disk does not answer".into()),
         }
     }

@@ -57,7 +57,7 @@ pub(crate) struct RequestCounters {
 }
 
 /// The leader, as seen from this replica.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Leader {
     Here,
     At(NodeId, String),

@@ -14,19 +14,22 @@ use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Concurrent rounds: the next one may begin before the last one has its reply.
-const ROUNDS_MAX: usize = 2;
+/// How often a round lets other tasks run before it begins, as long as they add reads.
+const YIELDS_MAX: usize = 4;
 /// How long a round may take before its reads join a new one.
 const ROUND_DEADLINE: Duration = Duration::from_millis(500);
+/// How often a round checks that the leader has not changed.
+const LEADER_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a round that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Serves the linearizable reads of one replica.
 pub(crate) struct ReadIndex {
     queue: mpsc::UnboundedSender<PendingRead>,
+    leader_client: Arc<LeaderClient>,
 }
 
 struct PendingRead {
@@ -49,8 +52,8 @@ impl ReadIndex {
         applied: watch::Receiver<LogIndex>,
     ) -> Self {
         let (queue, reads) = mpsc::unbounded_channel();
-        runtime::spawn(run_rounds(leader_client, applied, reads, queue.downgrade()));
-        Self { queue }
+        runtime::spawn(run_rounds(leader_client.clone(), applied, reads));
+        Self { queue, leader_client }
     }
 
     /// Returns once this replica has applied every write that was acknowledged before the call.
@@ -68,90 +71,96 @@ impl ReadIndex {
         let (done, result) = oneshot::channel();
         let read = PendingRead { begun, deadline: begun + timeout, wait_applied, done };
         self.queue.send(read).map_err(|_| Error::ShutDown)?;
-        result.await.unwrap_or(Err(Error::ShutDown))
+        match tokio::time::timeout_at(begun + timeout, result).await {
+            Ok(result) => result.unwrap_or(Err(Error::ShutDown)),
+            Err(_) => Err(self.leader_client.unavailable(begun, ErrorOutcome::NotApplied)),
+        }
     }
 }
 
+/// Runs one round at a time: a round costs as much as many reads, and concurrent ones would each serve fewer.
 async fn run_rounds(
     leader_client: Arc<LeaderClient>,
     applied: watch::Receiver<LogIndex>,
     mut reads: mpsc::UnboundedReceiver<PendingRead>,
-    queue: mpsc::WeakUnboundedSender<PendingRead>,
 ) {
-    let slots = Arc::new(Semaphore::new(ROUNDS_MAX));
-    loop {
-        let Ok(slot) = slots.clone().acquire_owned().await else { return };
-        let mut waiting = Vec::new();
-        if reads.recv_many(&mut waiting, usize::MAX).await == 0 {
-            return;
-        }
-        leader_client.counters.read_index_rounds.fetch_add(1, Ordering::Relaxed);
-        let (leader_client, applied, queue) =
-            (leader_client.clone(), applied.clone(), queue.clone());
-        runtime::spawn(async move {
-            match run_round(&leader_client, &waiting).await {
-                Ok(index) => {
-                    // The next round may begin while these wait for apply.
-                    drop(slot);
-                    let reads = &leader_client.counters.linearizable_reads;
-                    reads.fetch_add(waiting.len() as u64, Ordering::Relaxed);
-                    serve(&leader_client, applied, waiting, index).await;
+    let (counters, mut waiting) = (&leader_client.counters, Vec::new());
+    while !waiting.is_empty() || reads.recv_many(&mut waiting, usize::MAX).await > 0 {
+        collect(&mut reads, &mut waiting).await;
+        counters.read_index_rounds.fetch_add(1, Ordering::Relaxed);
+        match run_round(&leader_client).await {
+            Ok(index) => {
+                counters.linearizable_reads.fetch_add(waiting.len() as u64, Ordering::Relaxed);
+                let is_applied = *applied.borrow() >= index;
+                for read in waiting.extract_if(.., |read| is_applied || !read.wait_applied) {
+                    read.finish(Ok(index));
                 }
-                Err(RoundError::Fatal(error)) => {
-                    for read in waiting {
-                        read.finish(Err(error.clone()));
-                    }
-                }
-                Err(RoundError::Retry) => {
-                    fail_expired(&leader_client, &mut waiting);
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                    // Back into the queue: one round serves them together with newer reads.
-                    if let Some(queue) = queue.upgrade() {
-                        for read in waiting {
-                            let _ = queue.send(read);
-                        }
-                    }
+                if !waiting.is_empty() {
+                    let behind = std::mem::take(&mut waiting);
+                    runtime::spawn(finish_when_applied(
+                        leader_client.clone(),
+                        applied.clone(),
+                        behind,
+                        index,
+                    ));
                 }
             }
-        });
+            Err(RoundError::Fatal(error)) => {
+                waiting.drain(..).for_each(|read| read.finish(Err(error.clone())));
+            }
+            Err(RoundError::Retry) => {
+                fail_expired(&leader_client, &mut waiting);
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
     }
 }
 
-/// Asks once for the index that all reads in `waiting` must wait for.
-async fn run_round(
-    leader_client: &LeaderClient,
-    waiting: &[PendingRead],
-) -> Result<LogIndex, RoundError> {
-    let first_deadline = waiting.iter().map(|read| read.deadline).min();
-    let until = runtime::now() + ROUND_DEADLINE;
-    let until = first_deadline.map_or(until, |deadline| deadline.min(until));
+/// Adds the reads of callers that are ready to run.
+async fn collect(reads: &mut mpsc::UnboundedReceiver<PendingRead>, waiting: &mut Vec<PendingRead>) {
+    for _ in 0..YIELDS_MAX {
+        tokio::task::yield_now().await;
+        if reads.is_empty() {
+            return;
+        }
+        reads.recv_many(waiting, usize::MAX).await;
+    }
+}
+
+/// Asks once for the index that reads must wait for.
+async fn run_round(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
+    let leader = leader_client.leader().ok_or(RoundError::Retry)?;
+    let deadline = runtime::now() + ROUND_DEADLINE;
+    let given_up = async {
+        loop {
+            tokio::time::sleep(LEADER_INTERVAL).await;
+            if runtime::now() >= deadline || leader_client.leader().as_ref() != Some(&leader) {
+                return;
+            }
+        }
+    };
     tokio::select! {
         biased;
-        index = read_index(leader_client, until) => index,
+        index = read_index(leader_client, &leader) => index,
         () = leader_client.peers.quorum_lost() => Err(RoundError::Retry),
-        () = tokio::time::sleep_until(until) => Err(RoundError::Retry),
+        () = given_up => Err(RoundError::Retry),
     }
 }
 
-/// Finishes reads that need only the index immediately, and the others once it is applied here.
-async fn serve(
-    leader_client: &LeaderClient,
+/// Finishes reads once `index` is applied here.
+async fn finish_when_applied(
+    leader_client: Arc<LeaderClient>,
     mut applied: watch::Receiver<LogIndex>,
-    waiting: Vec<PendingRead>,
+    mut waiting: Vec<PendingRead>,
     index: LogIndex,
 ) {
-    let (mut waiting, ready): (Vec<_>, Vec<_>) =
-        waiting.into_iter().partition(|read| read.wait_applied);
-    for read in ready {
-        read.finish(Ok(index));
-    }
     while let Some(deadline) = waiting.iter().map(|read| read.deadline).min() {
         let caught_up = applied.wait_for(|applied| *applied >= index);
         let caught_up = matches!(tokio::time::timeout_at(deadline, caught_up).await, Ok(Ok(_)));
         if caught_up {
             waiting.drain(..).for_each(|read| read.finish(Ok(index)));
         } else {
-            fail_expired(leader_client, &mut waiting);
+            fail_expired(&leader_client, &mut waiting);
         }
     }
 }
@@ -170,16 +179,11 @@ fn fail_expired(leader_client: &LeaderClient, waiting: &mut Vec<PendingRead>) {
     }
 }
 
-async fn read_index(
-    leader_client: &LeaderClient,
-    deadline: Instant,
-) -> Result<LogIndex, RoundError> {
-    match leader_client.leader() {
-        None => Err(RoundError::Retry),
-        Some(Leader::Here) => confirm(leader_client).await,
-        Some(Leader::At(id, address)) => {
-            let left = deadline.saturating_duration_since(runtime::now());
-            match leader_client.peers.ask(id, &address, &Request::ReadIndex, left).await {
+async fn read_index(leader_client: &LeaderClient, leader: &Leader) -> Result<LogIndex, RoundError> {
+    match leader {
+        Leader::Here => confirm(leader_client).await,
+        Leader::At(id, address) => {
+            match leader_client.peers.ask(*id, address, &Request::ReadIndex, ROUND_DEADLINE).await {
                 Ok(Reply::ReadIndex(index)) => Ok(LogIndex(index)),
                 _ => Err(RoundError::Retry),
             }
