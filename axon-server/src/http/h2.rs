@@ -106,7 +106,8 @@ pub(crate) async fn serve<F, B>(
         if let Some(encryption) = &encryption {
             request.extensions_mut().insert(encryption.clone());
         }
-        let handling = handle(request.map(|body| RequestBody::share(body).0));
+        // Boxed: hyper and the runtime would copy this large future several times.
+        let handling = Box::pin(handle(request.map(|body| RequestBody::share(body).0)));
         let stalled = stalled.clone();
         handling.map(move |response| {
             Ok::<_, Infallible>(response.map(|body| Parts::new(body, timeouts.stall, stalled)))
