@@ -10,7 +10,7 @@ use crate::state_machine::corrupt;
 use crate::state_machine::rows::{Reader, put_varint};
 use crate::storage::{Result, Space};
 use bytes::{BufMut, Bytes, BytesMut};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 const CHECKSUM_BYTES: usize = 4;
 
@@ -141,20 +141,25 @@ impl Totals {
     }
 }
 
-/// Hashes rows. It reuses a buffer, so that each row is hashed in one call.
+/// Hashes rows. It reuses a buffer, so that a small row is hashed in one call.
 #[derive(Default)]
 pub(crate) struct RowHasher(Vec<u8>);
 
-/// A larger buffer, after a huge row, is released.
-const HASHER_BUFFER_BYTES: usize = 64 << 10;
+/// A larger row is hashed where it is.
+const COPIED_BYTES_MAX: usize = 4 << 10;
 
 impl RowHasher {
     fn hash(&mut self, space: Space, key: &[u8], row: &[u8]) -> u128 {
         self.0.clear();
-        self.0.shrink_to(HASHER_BUFFER_BYTES);
         self.0.push(space as u8);
         self.0.extend_from_slice(&(key.len() as u32).to_le_bytes());
         self.0.extend_from_slice(key);
+        if row.len() > COPIED_BYTES_MAX {
+            let mut hasher = Xxh3Default::new();
+            hasher.update(&self.0);
+            hasher.update(row);
+            return hasher.digest128();
+        }
         self.0.extend_from_slice(row);
         xxh3_128(&self.0)
     }
@@ -164,6 +169,13 @@ impl RowHasher {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn a_large_row_has_the_hash_of_its_bytes() {
+        let row: Vec<u8> = (0..=250).cycle().take(3 * COPIED_BYTES_MAX).collect();
+        let bytes = [&[Space::Kv as u8, 1, 0, 0, 0, b'k'][..], &row].concat();
+        assert_eq!(RowHasher::default().hash(Space::Kv, b"k", &row), xxh3_128(&bytes));
+    }
 
     #[test]
     fn a_sealed_row_is_rejected_after_any_change_or_under_another_key() {
