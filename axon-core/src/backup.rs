@@ -100,7 +100,7 @@ impl Backup {
         self.cluster_id
     }
 
-    /// Returns the next part, of about 1 MiB at most unless one pair is larger; `None` after the last. The
+    /// Returns the next part, of about 64 KiB at most unless one pair is larger; `None` after the last. The
     /// concatenated parts are the backup.
     ///
     /// Not cancel safe: if it is dropped, the backup has ended and is incomplete.

@@ -356,7 +356,7 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, St
             return Ok(false);
         }
         let before = scrub.read().1;
-        let stepped = runtime::blocking(move || {
+        let stepped = runtime::paced(move || {
             let all = scrub.step(SCRUB_STEP_BYTES)?;
             Ok((scrub, all))
         });

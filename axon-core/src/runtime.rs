@@ -8,16 +8,20 @@
 //! * No other file calls `tokio::spawn`, `std::thread`, `Instant::now`, `SystemTime::now` or `rand`.
 //! * Decisions use only `tokio::time::Instant`, from [`now`].
 
+mod pacing;
+
+pub use pacing::give_way;
+pub(crate) use pacing::{Pace, Pacer, pace};
+
 use crate::system;
 use pin_project_lite::pin_project;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
@@ -212,12 +216,11 @@ pub fn jitter(span: Duration) -> Duration {
 /// The queue of a worker. Cheap to clone. The worker ends when the last clone is dropped.
 pub struct WorkerQueue<T> {
     sender: mpsc::UnboundedSender<T>,
-    hurried: Arc<AtomicBool>,
 }
 
 impl<T> Clone for WorkerQueue<T> {
     fn clone(&self) -> Self {
-        Self { sender: self.sender.clone(), hurried: self.hurried.clone() }
+        Self { sender: self.sender.clone() }
     }
 }
 
@@ -235,12 +238,6 @@ impl<T> WorkerQueue<T> {
     pub fn push(&self, item: T) -> Result<(), T> {
         self.sender.send(item).map_err(|rejected| rejected.0)
     }
-
-    /// Sets whether callers wait for this [background worker](background_worker) now, so that it must not
-    /// [pause](give_way).
-    pub fn hurry(&self, hurried: bool) {
-        self.hurried.store(hurried, Ordering::Relaxed);
-    }
 }
 
 /// Starts a worker: a synchronous function that is called with all queued items.
@@ -253,64 +250,26 @@ where
     T: Send + 'static,
     W: FnMut(Vec<T>) + Send + 'static,
 {
-    start_worker(name, |_| {}, work)
+    start_worker(name, || {}, work)
 }
 
 /// Starts a [`worker`] with low priority: when processors are busy, its thread gets a third of the time of
-/// another one.
-pub fn background_worker<T, W>(name: &str, work: W) -> WorkerQueue<T>
+/// another one. `pacer` controls its pauses.
+pub(crate) fn background_worker<T, W>(name: &str, pacer: Pacer, mut work: W) -> WorkerQueue<T>
 where
     T: Send + 'static,
     W: FnMut(Vec<T>) + Send + 'static,
 {
     const NICE: i32 = 5;
-    let prepare = |hurried| {
-        system::lower_priority(NICE);
-        WORK_SLICE.set(Some(WorkSlice { since: now(), hurried }));
-    };
-    start_worker(name, prepare, work)
+    start_worker(name, || system::lower_priority(NICE), move |items| pacer.run(|| work(items)))
 }
 
-/// The current work slice of a background worker's thread.
-struct WorkSlice {
-    since: Instant,
-    hurried: Arc<AtomicBool>,
-}
-
-thread_local! {
-    static WORK_SLICE: RefCell<Option<WorkSlice>> = const { RefCell::new(None) };
-}
-
-/// How long a background worker works before it pauses, and the pause, to which the timer adds some time.
-const WORK_SLICE_MAX: Duration = Duration::from_micros(200);
-const WORK_SLICE_PAUSE: Duration = Duration::from_micros(100);
-
-/// Pauses a [background worker](background_worker) for a moment if it has worked for a while and is not
-/// [hurried](WorkerQueue::hurry). Returns whether it paused. Does nothing on other threads.
-///
-/// Low priority is not enough: a busy thread keeps its processor for a time slice of milliseconds while other
-/// threads become ready, and a put passes through several threads. With 1,000 puts a second during a
-/// checkpoint, their p50 fell from 3.4 ms to 1.4 ms.
-pub fn give_way() -> bool {
-    WORK_SLICE.with_borrow_mut(|slice| {
-        let Some(WorkSlice { since, hurried }) = slice else { return false };
-        let pauses = since.elapsed() >= WORK_SLICE_MAX && !hurried.load(Ordering::Relaxed);
-        if pauses {
-            std::thread::sleep(WORK_SLICE_PAUSE);
-            *since = now();
-        }
-        pauses
-    })
-}
-
-fn start_worker<T, W>(name: &str, prepare: fn(Arc<AtomicBool>), mut work: W) -> WorkerQueue<T>
+fn start_worker<T, W>(name: &str, prepare: fn(), mut work: W) -> WorkerQueue<T>
 where
     T: Send + 'static,
     W: FnMut(Vec<T>) + Send + 'static,
 {
     let (sender, mut receiver) = mpsc::unbounded_channel();
-    let hurried = Arc::new(AtomicBool::new(false));
-    let thread_hurried = hurried.clone();
     if simulation::active() {
         spawn(async move {
             let mut batch = Vec::new();
@@ -321,7 +280,7 @@ where
         });
     } else {
         let body = move || {
-            prepare(thread_hurried);
+            prepare();
             let mut batch = Vec::new();
             while receiver.blocking_recv_many(&mut batch, usize::MAX) > 0 {
                 work(std::mem::take(&mut batch));
@@ -332,7 +291,7 @@ where
             .spawn(body)
             .expect("the operating system can start a thread when a replica opens");
     }
-    WorkerQueue { sender, hurried }
+    WorkerQueue { sender }
 }
 
 /// Runs `work`, which may block on the disk, without blocking other tasks. Must be called inside a runtime.
@@ -351,6 +310,15 @@ where
         // The runtime shuts down, and ends this task at its next await.
         Err(_) => std::future::pending().await,
     }
+}
+
+/// Like [`blocking`], for background work: it pauses in [`give_way`].
+pub(crate) async fn paced<T, W>(work: W) -> T
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
+    blocking(move || Pacer::default().run(work)).await
 }
 
 /// Blocks this thread, which must be a worker's or [`blocking`]'s, for `time`. Under simulation, it returns
@@ -499,35 +467,5 @@ pub mod simulation {
         let shown = 1_700_000_000_000 + simulated.as_millis() as u64;
         let shift = CLOCKS.with_borrow(|clocks| clocks.get(&NODE.get()).copied());
         shown.saturating_add_signed(shift.unwrap_or_default())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-
-    /// Works for longer than a slice, and calls [`give_way`].
-    fn work_long() -> bool {
-        let begun = now();
-        while begun.elapsed() < WORK_SLICE_MAX {
-            std::hint::spin_loop();
-        }
-        give_way()
-    }
-
-    #[test]
-    fn only_a_background_worker_that_is_not_hurried_pauses() {
-        let (sender, rested) = std::sync::mpsc::channel();
-        let work = move |_: Vec<()>| sender.send(work_long()).unwrap();
-        let background = background_worker("background", work.clone());
-        background.push(()).unwrap();
-        assert!(rested.recv().unwrap());
-        background.hurry(true);
-        background.push(()).unwrap();
-        assert!(!rested.recv().unwrap());
-        worker("worker", work).push(()).unwrap();
-        assert!(!rested.recv().unwrap());
-        assert!(!work_long());
     }
 }

@@ -425,3 +425,42 @@ fn a_full_or_failing_disk_loses_no_acknowledged_record() {
         });
     }
 }
+
+#[test]
+fn segments_for_large_groups_are_not_filled_and_survive_power_cuts() {
+    const LARGE: WalConfig =
+        WalConfig { segment_bytes: 1 << 20, first_segment_bytes: 1 << 20, spare_segments: 0 };
+    const RECORD_BYTES: usize = 300 << 10;
+    let record = |index| LogRecord {
+        index: LogIndex(index),
+        payload: vec![index as u8; RECORD_BYTES].into(),
+    };
+    let open =
+        |disk: &FaultyDisk| Wal::open(Arc::new(disk.clone()), directory(), LOG_ID, LARGE).unwrap();
+    let records: Vec<_> = (1..=7).map(record).collect();
+    for cut in 0.. {
+        let acknowledged = simulate(1, async {
+            let disk = FaultyDisk::new();
+            Wal::create(&(Arc::new(disk.clone()) as Arc<dyn Disk>), directory(), LOG_ID, LARGE)
+                .unwrap();
+            let log = open(&disk);
+            // The second segment is prepared before any group is written.
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            disk.cut_power_after(disk.operations() + cut);
+            let mut acknowledged = 0;
+            for record in &records {
+                let (done, result) = oneshot::channel();
+                log.append(vec![record.clone()], Box::new(|result| drop(done.send(result))));
+                acknowledged += usize::from(result.await.unwrap().is_ok());
+            }
+            let found = Found::inspect(&open(&disk.crash(cut))).unwrap().records;
+            assert!(found.len() >= acknowledged && records.starts_with(&found), "cut at {cut}");
+            acknowledged
+        });
+        if acknowledged == records.len() {
+            // The zeros of the last two segments would take 18 more.
+            assert!((25..45).contains(&cut), "{cut} operations");
+            return;
+        }
+    }
+}

@@ -25,7 +25,7 @@ const ONLY_IN: [(&str, &str); 9] = [
     ("chitchat", "discovery/"),
     ("anyhow", "discovery/"),
     ("bincode", "codec.rs"),
-    ("redb", "storage/redb.rs"),
+    ("redb", "storage/redb"),
     ("rustix", "system.rs"),
     ("ring", "secret.rs"),
     ("rustls", "transport/tls.rs"),

@@ -20,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 
 /// Commands after which a batch ends.
-const BATCH_COMMANDS_MAX: usize = 1024;
+const BATCH_COMMANDS_MAX: usize = 256;
 /// Bytes of commands after which a batch ends.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
@@ -111,6 +111,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
             if commands >= BATCH_COMMANDS_MAX || bytes >= BATCH_BYTES_MAX {
                 self.apply_batch(std::mem::take(&mut batch)).await?;
                 (commands, bytes) = (0, 0);
+                // A replica that catches up must not keep other tasks from running.
+                tokio::task::yield_now().await;
             }
         }
         if batch.is_empty() { Ok(()) } else { self.apply_batch(batch).await }

@@ -142,7 +142,7 @@ pub(crate) async fn send(
     channel.sink.send(codec::encode(&SnapshotHeader { vote, position })).await?;
     let mut bytes = 0;
     loop {
-        let (returned, chunk) = runtime::blocking(move || {
+        let (returned, chunk) = runtime::paced(move || {
             let chunk = source.next_chunk();
             (source, chunk)
         })

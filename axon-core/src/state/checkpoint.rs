@@ -19,7 +19,7 @@ use super::row_checksums::seal;
 use super::{Core, Inner};
 use crate::bug::{self, Bug};
 use crate::error::StorageError;
-use crate::runtime::{self, lock};
+use crate::runtime::{self, Pace, lock};
 use crate::storage::{Result, RowChange, Space};
 use bytes::BytesMut;
 use std::sync::atomic::Ordering;
@@ -114,6 +114,25 @@ impl Inner {
     }
 }
 
+/// Starts a checkpoint if the overlay is large enough, and paces the running one. Called after each batch.
+pub(crate) fn schedule(inner: &Arc<Inner>, core: &mut Core) {
+    // A checkpoint may rewrite all current rows. If those are few, it is cheap, and an early one saves memory.
+    let (current, most) =
+        (core.moment.totals.bytes[Space::Kv.place()], inner.config.checkpoint_bytes);
+    let due = current.clamp(most as u64 / 2, most as u64) as usize;
+    if core.moment.active.bytes() >= due {
+        begin(inner, core);
+    }
+    // It should end well before the next one is due: until then both overlays take memory.
+    let has_time =
+        core.dirty_since.is_none_or(|since| since.elapsed() < inner.config.checkpoint_interval);
+    inner.pacer.set(match core.moment.active.bytes() {
+        bytes if bytes < due / 5 && has_time => Pace::Slow,
+        bytes if bytes < due / 3 => Pace::Normal,
+        _ => Pace::Full,
+    });
+}
+
 /// Starts a checkpoint, unless one is running, there is nothing to write, or checkpoints are held.
 pub(crate) fn begin(inner: &Arc<Inner>, core: &mut Core) {
     let held = core.running.is_some() || core.installing;
@@ -133,7 +152,7 @@ pub(crate) fn begin(inner: &Arc<Inner>, core: &mut Core) {
     };
     core.running = Some(Phase::Waits);
     core.dirty_since = None;
-    inner.queue.hurry(false);
+    inner.pacer.set(Pace::Normal);
     inner.publish(core);
     runtime::spawn(wait_for_log(CheckpointJob { inner: inner.clone(), overlay, summary }));
 }

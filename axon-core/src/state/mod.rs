@@ -38,12 +38,12 @@ use crate::commands::{Comparison, Outcome, packed};
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::histogram::Histogram;
-use crate::runtime::{self, AbortOnDrop, WorkerQueue};
+use crate::runtime::{self, AbortOnDrop, Pacer, WorkerQueue};
 use crate::state_machine::{Batch, Change, HashRequest, StateMachine, corrupt, leases};
 use crate::storage::{Result, Space, StateStore, StateView};
 use crate::types::{LeaseId, LogIndex};
 use bytes::Bytes;
-use checkpoint::{CheckpointJob, Phase, begin};
+use checkpoint::{CheckpointJob, Phase};
 use row_checksums::RowHasher;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -244,6 +244,7 @@ pub(crate) struct Inner {
     ticks: watch::Sender<()>,
     durable: watch::Receiver<LogIndex>,
     queue: WorkerQueue<CheckpointJob>,
+    pacer: Pacer,
     applied_entries: AtomicU64,
     scrubbed_at_open: bool,
     /// A checkpoint waits for disk space.
@@ -319,6 +320,7 @@ impl State {
         let rows: u64 = Summary::read(&*view)?.unwrap_or_default().totals.rows.iter().sum();
         let scrub = store.disk_bytes().max(rows * SCRUB_ROW_BYTES) < config.scrub_bytes_max;
         let core = Core::load(view, scrub)?;
+        let pacer = Pacer::default();
         let inner = Arc::new(Inner {
             store,
             config,
@@ -330,9 +332,14 @@ impl State {
             compared: watch::Sender::default(),
             ticks: watch::Sender::default(),
             durable,
-            queue: runtime::background_worker("axon-checkpoint", |jobs: Vec<CheckpointJob>| {
-                jobs.into_iter().for_each(CheckpointJob::run);
-            }),
+            queue: runtime::background_worker(
+                "axon-checkpoint",
+                pacer.clone(),
+                |jobs: Vec<CheckpointJob>| {
+                    jobs.into_iter().for_each(CheckpointJob::run);
+                },
+            ),
+            pacer,
             applied_entries: AtomicU64::new(0),
             scrubbed_at_open: scrub,
             postponed: AtomicBool::new(false),
@@ -363,11 +370,7 @@ impl State {
         }
         inner.applied_entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
         inner.applied.send_replace(core.moment.position.index);
-        if core.moment.active.bytes() >= inner.config.checkpoint_bytes {
-            begin(inner, &mut core);
-            // Another checkpoint is due already, and waits for the one that is being written.
-            inner.queue.hurry(core.moment.active.bytes() >= inner.config.checkpoint_bytes);
-        }
+        checkpoint::schedule(inner, &mut core);
         Ok(outcomes)
     }
 
@@ -404,7 +407,7 @@ impl State {
         };
         inner.wait_until(hold_checkpoints).await;
         let store = inner.store.clone();
-        let loaded = runtime::blocking(move || {
+        let loaded = runtime::paced(move || {
             snapshot.install()?;
             Core::load(store.view()?, false)
         })

@@ -14,6 +14,7 @@ use super::StateReader;
 use super::checkpointed::{Base, Position, Summary};
 use super::row_checksums::{RowHasher, Totals, unseal};
 use crate::bug::{self, Bug};
+use crate::runtime;
 use crate::state_machine::corrupt;
 use crate::storage::{Result, Space, StateView, all_rows};
 use bytes::Bytes;
@@ -43,6 +44,7 @@ impl Sum {
             if space == Space::Meta {
                 break;
             }
+            runtime::give_way();
             if view.get(space, &key)?.as_ref() != Some(&sealed) {
                 let place = format!("{space:?} {}", key.escape_ascii());
                 return Err(corrupt("a row cannot be found by its key", place));

@@ -21,6 +21,7 @@
 use super::checkpointed::{Position, Summary};
 use super::row_checksums::{RowHasher, Totals, unseal};
 use crate::error::StorageError;
+use crate::runtime;
 use crate::storage::{Replacement, Result, Rows, Space, StateStore, StateView, all_rows};
 use crate::types::{ClusterId, LogIndex, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -29,10 +30,10 @@ use std::sync::Arc;
 
 /// The newest format written and read here.
 pub const SNAPSHOT_FORMAT: u16 = 1;
-/// A chunk ends once its content has this size.
-pub const CHUNK_BYTES: usize = 1 << 20;
-/// The largest content of a chunk: [`CHUNK_BYTES`], and one row of the largest command.
-pub const CHUNK_BYTES_MAX: usize = CHUNK_BYTES + (18 << 20);
+/// A chunk ends once its content has this size. It is compressed and encrypted without a pause.
+pub const CHUNK_BYTES: usize = 64 << 10;
+/// The largest content of a chunk: 1 MiB, as in older backups, and one row of the largest command.
+pub const CHUNK_BYTES_MAX: usize = 19 << 20;
 
 /// The longest chunk: its frame, and the overhead of content that cannot be compressed.
 pub const CHUNK_FRAME_BYTES_MAX: usize = FRAME_BYTES + CHUNK_BYTES_MAX + CHUNK_BYTES_MAX / 100 + 64;
@@ -126,6 +127,7 @@ impl SnapshotSource {
     fn put_rows(&mut self, out: &mut BytesMut) -> Result<()> {
         for row in all_rows(&*self.view, self.last.take()) {
             let (space, (key, sealed)) = row?;
+            runtime::give_way();
             unseal(space, &key, sealed.clone())?;
             out.put_u8(space as u8);
             out.put_u32_le(key.len() as u32);
@@ -296,6 +298,7 @@ impl SnapshotSink {
                 return Err(broken("a row is truncated"));
             }
             let (key, sealed) = (rest.split_to(key), rest.split_to(row));
+            runtime::give_way();
             self.take_row(space, key, &sealed)?;
         }
         Ok(())

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Size of the writes that fill a file with zeros.
 const FILL_BYTES: usize = 128 << 10;
-/// Zeros are synced in steps, so that no sync of the log waits behind 64 MiB of them.
+/// Zeros are synced in steps, so that no sync of the log waits behind a whole segment of them.
 const FILL_SYNC_BYTES: u64 = 1 << 20;
 /// Time between two attempts while the system is short of a resource.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);

@@ -5,49 +5,42 @@
 //! * A panic of redb, which damaged pages can cause, becomes [`StorageError::Corrupt`].
 //! * A new state is written to `state.redb.new`, synced and renamed. A crash leaves the old state or the
 //!   new one; the next open removes a leftover file.
-//! * `reclaim` returns free space to the disk.
+//! * `overflow` stores large rows; `reclaim` returns free space to the disk.
 //!
 //! redb does not verify the pages that it reads: the caller must verify the rows, and does.
 
+mod backend;
+mod overflow;
 mod reclaim;
 
 use super::disk::{self, Disk, DiskFile};
 use super::{Replacement, Result, RowChange, Rows, Space, StateStore, StateView, is_inverted};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
+use backend::Backend;
 use bytes::Bytes;
+use overflow::{OverflowReader, OverflowWriter};
 use reclaim::Reclaim;
 use redb::{
-    Database, ReadOnlyTable, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
-    WriteTransaction,
+    Database, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
 };
-use std::fmt;
 use std::io;
 use std::ops::{Bound, Deref};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 /// The file's name in the data directory.
 pub const FILE_NAME: &str = "state.redb";
 pub(super) const NEW_FILE_NAME: &str = "state.redb.new";
 
 /// The version of the file's layout: its tables. The rows have their own versions.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// The format of a file without overflow rows, which older versions can read.
+const FORMAT_1: u32 = 1;
 const ABOUT: TableDefinition<'static, &str, u32> = TableDefinition::new("axon");
 const FORMAT_KEY: &str = "format";
-
-/// How often a write is retried on a full disk, and the pause before each retry. This is rare: a commit that
-/// may not fit does not start. If something else fills the disk during a commit, the reserve is released in
-/// this time. Readers may have to wait as long.
-const FULL_RETRIES: u32 = 30;
-const FULL_PAUSE: Duration = Duration::from_millis(100);
-
-/// Unsynced bytes after which a write syncs, so that no sync of the log waits behind all pages of a
-/// checkpoint. While checkpoints run, this reduced the p99 of 1,000 puts a second from 12.4 to 7.4 ms.
-const SYNC_BYTES: u64 = 1 << 20;
 
 /// Bytes of rows that a replacement buffers before it writes them.
 const LOAD_BYTES: usize = 1 << 20;
@@ -111,75 +104,6 @@ fn guarded<T>(
     }
 }
 
-/// redb's access to a [`DiskFile`].
-struct Backend {
-    file: Arc<dyn DiskFile>,
-    /// Bytes written since the last sync.
-    unsynced: AtomicU64,
-    closed: Arc<AtomicBool>,
-}
-
-impl Backend {
-    /// redb writes to the file once more when the database is dropped, which is after its last view. By then,
-    /// another replica may have opened the file.
-    fn check_open(&self) -> io::Result<()> {
-        if self.closed.load(Ordering::SeqCst) {
-            return Err(io::Error::other("the state is closed"));
-        }
-        Ok(())
-    }
-}
-
-impl fmt::Debug for Backend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Backend")
-    }
-}
-
-impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(out, offset)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.check_open()?;
-        self.file.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.check_open()?;
-        self.unsynced.store(0, Ordering::Relaxed);
-        self.file.sync()
-    }
-
-    /// Retries when the disk or the memory is full, because redb cannot be used any more after an error in a
-    /// commit. Unlike a failed sync, such a write has lost nothing.
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.check_open()?;
-        runtime::give_way();
-        let mut written = self.file.write_at(data, offset);
-        for _ in 0..FULL_RETRIES {
-            let short = |error: &io::Error| {
-                disk::is_full(error) || error.kind() == io::ErrorKind::OutOfMemory
-            };
-            if !written.as_ref().is_err_and(short) || !runtime::rest(FULL_PAUSE) {
-                break;
-            }
-            written = self.file.write_at(data, offset);
-        }
-        written?;
-        let bytes = data.len() as u64;
-        if self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes < SYNC_BYTES {
-            return Ok(());
-        }
-        self.sync_data()
-    }
-}
-
 /// An open redb file.
 struct Engine {
     database: Guarded<Database>,
@@ -195,8 +119,7 @@ impl Engine {
     /// Opens a file; an empty one becomes an empty database.
     fn open(file: Arc<dyn DiskFile>, path: PathBuf, cache_bytes: usize) -> Result<Self> {
         let closed = Arc::new(AtomicBool::new(false));
-        let (unsynced, flag) = (AtomicU64::new(0), closed.clone());
-        let backend = Backend { file: file.clone(), unsynced, closed: flag };
+        let backend = Backend::new(file.clone(), closed.clone());
         let repaired = Arc::new(AtomicBool::new(false));
         let on_repair = repaired.clone();
         let database = guarded(&path, || {
@@ -215,7 +138,7 @@ impl Engine {
             Ok(about.get(FORMAT_KEY)?.map(|format| format.value()))
         })?;
         match found {
-            Some(FORMAT) => Ok(()),
+            Some(FORMAT_1 | FORMAT) => Ok(()),
             Some(found) if found > FORMAT => Err(StorageError::NewerFormat {
                 path: self.path.display().to_string(),
                 found,
@@ -241,6 +164,7 @@ fn apply(
     changes: impl Iterator<Item = RowChange>,
 ) -> std::result::Result<(), redb::Error> {
     let mut changes = changes.peekable();
+    let mut overflow = OverflowWriter::open(transaction)?;
     while let Some(space) = changes.peek().map(|change| change.space) {
         let mut table = transaction.open_table(table(space))?;
         let mut last = table.last()?.map(|(key, _)| Bytes::copy_from_slice(key.value()));
@@ -250,9 +174,15 @@ fn apply(
         while let Some(RowChange { key, value, .. }) =
             changes.next_if(|change| change.space == space && !appends(change, &last))
         {
-            match value {
-                Some(value) => drop(table.insert(key.as_ref(), value.as_ref())?),
-                None => drop(table.remove(key.as_ref())?),
+            let old = match &value {
+                Some(row) => table.insert(key.as_ref(), OverflowWriter::inline(row))?,
+                None => table.remove(key.as_ref())?,
+            };
+            if old.is_some_and(|old| old.value().is_empty()) {
+                overflow.remove(space, &key)?;
+            }
+            if let Some(row) = value {
+                overflow.insert(space, &key, &row)?;
             }
         }
         // Rows after the last one, such as those of new revisions, need no search and fill their pages.
@@ -260,12 +190,16 @@ fn apply(
         while let Some(RowChange { key, value, .. }) =
             changes.next_if(|change| appends(change, &last))
         {
-            if let Some(value) = value {
-                end.insert_before(key.as_ref(), value.as_ref())?;
+            if let Some(row) = value {
+                end.insert_before(key.as_ref(), OverflowWriter::inline(&row))?;
+                overflow.insert(space, &key, &row)?;
                 last = Some(key);
             }
         }
         end.close()?;
+    }
+    if overflow.finish()? {
+        transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT)?;
     }
     Ok(())
 }
@@ -337,15 +271,19 @@ fn open_engine(disk: &dyn Disk, directory: &Path, cache_bytes: usize) -> Result<
 impl StateStore for RedbState {
     fn view(&self) -> Result<Arc<dyn StateView>> {
         let engine = self.engine();
-        let tables = guarded(&engine.path, || {
+        let (tables, overflow) = guarded(&engine.path, || {
             let transaction = engine.database.begin_read()?;
             let mut tables = Vec::with_capacity(Space::ALL.len());
             for space in Space::ALL {
                 tables.push(transaction.open_table(table(space))?);
             }
-            Ok(tables)
+            Ok((tables, OverflowReader::open(&transaction)?))
         })?;
-        Ok(Arc::new(RedbView { tables: Guarded(Some(tables)), engine }))
+        Ok(Arc::new(RedbView {
+            tables: Guarded(Some(tables)),
+            overflow: Guarded(Some(overflow)),
+            engine,
+        }))
     }
 
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()> {
@@ -387,14 +325,30 @@ impl StateStore for RedbState {
 struct RedbView {
     /// Indexed by [`Space::place`]. Dropped before the engine that they read.
     tables: Guarded<Vec<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
+    overflow: Guarded<Option<OverflowReader>>,
     engine: Arc<Engine>,
+}
+
+impl RedbView {
+    /// Returns the row that `value` of its table represents.
+    fn row(
+        &self,
+        space: Space,
+        key: &[u8],
+        value: &[u8],
+    ) -> std::result::Result<Bytes, redb::Error> {
+        match &*self.overflow {
+            Some(overflow) if value.is_empty() => overflow.get(space, key),
+            _ => Ok(Bytes::copy_from_slice(value)),
+        }
+    }
 }
 
 impl StateView for RedbView {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
         guarded(&self.engine.path, || {
             let found = self.tables[space.place()].get(key)?;
-            Ok(found.map(|value| Bytes::copy_from_slice(value.value())))
+            found.map(|value| self.row(space, key, value.value())).transpose()
         })
     }
 
@@ -417,8 +371,8 @@ impl StateView for RedbView {
                 let row = if reverse { rows.next_back() } else { rows.next() };
                 let Some(row) = row else { return Ok(None) };
                 let (key, value) = row?;
-                let copy = Bytes::copy_from_slice;
-                Ok(Some((copy(key.value()), copy(value.value()))))
+                let row = self.row(space, key.value(), value.value())?;
+                Ok(Some((Bytes::copy_from_slice(key.value()), row)))
             });
             if !matches!(row, Ok(Some(_))) {
                 range = None;
@@ -446,7 +400,7 @@ impl Load {
         let transaction = guarded(&engine.path, || {
             let mut transaction = engine.database.begin_write()?;
             transaction.set_quick_repair(true);
-            transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT)?;
+            transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT_1)?;
             for space in Space::ALL {
                 transaction.open_table(table(space))?;
             }
@@ -463,7 +417,8 @@ impl Load {
 
     fn flush(&mut self) -> Result<()> {
         self.bytes = 0;
-        guarded(&self.engine.path, || apply(&self.transaction, self.changes.drain(..)))
+        let changes = self.changes.drain(..).inspect(|_| _ = runtime::give_way());
+        guarded(&self.engine.path, || apply(&self.transaction, changes))
     }
 
     /// Makes the new state durable, and renames it over the current one. Closes the file first, so that it is
@@ -527,6 +482,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::testing::faulty_disk::FaultyDisk;
+    use std::time::Duration;
 
     const CACHE_BYTES: usize = 1 << 20;
 
@@ -590,6 +546,6 @@ mod tests {
         newer.unwrap();
         drop((store, engine));
         let error = RedbState::open(disk, directory.path(), CACHE_BYTES).err().unwrap();
-        assert!(matches!(error, StorageError::NewerFormat { found: 2, supported: 1, .. }));
+        assert!(matches!(error, StorageError::NewerFormat { found: 3, supported: 2, .. }));
     }
 }

@@ -550,7 +550,11 @@ impl DiskFile for FaultyFile {
             Some((nth, fault)) if nth == state.writes => Err(fault.error()),
             _ => {
                 state.require_space(self.file, offset + bytes.len() as u64)?;
-                state.files[self.file].apply(Change::Write(offset, bytes.to_vec()));
+                let file = &mut state.files[self.file];
+                if file.allocated > file.now.len() as u64 {
+                    file.apply(Change::Length(file.allocated));
+                }
+                file.apply(Change::Write(offset, bytes.to_vec()));
                 Ok(())
             }
         }
@@ -583,7 +587,7 @@ impl DiskFile for FaultyFile {
         let mut state = self.disk.state();
         state.operate()?;
         state.require_space(self.file, len)?;
-        // Only the length is ever read: megabytes of zeros would waste memory.
+        // The zeros are made at the first write: most such files are never used.
         state.files[self.file].occupied = len;
         state.files[self.file].allocated = len;
         Ok(())

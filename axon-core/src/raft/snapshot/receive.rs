@@ -62,7 +62,7 @@ async fn receive_and_install(
         check_disk_space(replica)?;
         bytes += chunk.len() as u64;
         let take = move || sink.take_chunk(&chunk).map(|()| (sink, permit));
-        (sink, permit) = runtime::blocking(take).await.map_err(failed)?;
+        (sink, permit) = runtime::paced(take).await.map_err(failed)?;
     }
     let verify = move || sink.verify().map(|verified| (verified, permit));
     let (verified, permit) = runtime::blocking(verify).await.map_err(failed)?;

@@ -2,7 +2,7 @@
 //! write and one sync.
 //!
 //! * `record`: the encoding of records and groups;
-//! * `segment`: a file of the log, written over its whole length before it is used;
+//! * `segment`: a file of the log, which gets its whole length before it is used;
 //! * `counters`: metrics;
 //! * `index`: the location of each entry; `reader` reads entries;
 //! * `pool`: prepares the next segment and recycles purged ones, on its own worker;
@@ -17,7 +17,7 @@
 //!   written any more.
 //! * Opening changes nothing on disk before it has verified the log.
 //!
-//! Each segment is four times as large as the one before, from [`WalConfig::first_segment_bytes`] up to
+//! Each segment is twice as large as the one before, from [`WalConfig::first_segment_bytes`] up to
 //! [`WalConfig::segment_bytes`]: a first start writes little, and a busy log rarely changes files. Core
 //! caches recent records, and its lock file excludes other processes. One kind of damage is not detected: a
 //! change in the last group before a power failure, if nothing was written after it.
@@ -37,7 +37,7 @@ use self::counters::LogCounters;
 use self::index::EntryIndex;
 use self::pool::{SegmentJob, SegmentPool};
 use self::recovery::RecoveredLog;
-use self::segment::{FileName, Segment, SegmentPlan};
+use self::segment::{FileName, Fill, Segment, SegmentPlan};
 use self::writer::{GROUP_BYTES_MAX, LogWrite, WriteRequest, Writer};
 use crate::error::StorageError;
 use crate::runtime::{self, WorkerQueue, lock, read_lock, write_lock};
@@ -55,10 +55,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 /// The settings of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalConfig {
-    /// The largest size of a segment, from 2 KiB to 1 GiB. Default 64 MiB: large enough that a change of
+    /// The largest size of a segment, from 2 KiB to 1 GiB. Default 32 MiB: large enough that a change of
     /// segments is rare, and small enough that a purge frees space soon.
     pub segment_bytes: u64,
-    /// The size of the first segment; each next one is four times as large, up to `segment_bytes`. Default
+    /// The size of the first segment; each next one is twice as large, up to `segment_bytes`. Default
     /// 1 MiB: the first start waits until it is written.
     pub first_segment_bytes: u64,
     /// Purged segments of the largest size that are stored for reuse. Default 1.
@@ -67,7 +67,7 @@ pub struct WalConfig {
 
 impl Default for WalConfig {
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, first_segment_bytes: 1 << 20, spare_segments: 1 }
+        Self { segment_bytes: 32 << 20, first_segment_bytes: 1 << 20, spare_segments: 1 }
     }
 }
 
@@ -83,7 +83,7 @@ impl WalConfig {
     }
 
     fn capacity_after(&self, capacity: u64) -> u64 {
-        (capacity * 4).clamp(self.first_segment_bytes, self.segment_bytes)
+        (capacity * 2).clamp(self.first_segment_bytes, self.segment_bytes)
     }
 }
 
@@ -153,7 +153,8 @@ impl Wal {
             return Err(StorageError::mismatch(directory, "there is a log already"));
         }
         let capacity = config.bounded().first_segment_bytes;
-        let plan = SegmentPlan { directory, log_id, id: 1, capacity, recycled: None };
+        let plan =
+            SegmentPlan { directory, log_id, id: 1, capacity, fill: Fill::Zeros, recycled: None };
         Segment::create(&**disk, &plan, &AtomicBool::new(false)).map(drop)
     }
 
@@ -209,9 +210,13 @@ impl Wal {
 /// Starts the worker of the pool, with its first jobs.
 fn start_pool(common: &Arc<Common>, current: &Segment) -> WorkerQueue<SegmentJob> {
     let worker = Arc::clone(common);
-    let jobs = runtime::background_worker("axon-log-pool", move |jobs| worker.pool.work(jobs));
+    let jobs =
+        runtime::background_worker("axon-log-pool", common.pool.pacer.clone(), move |jobs| {
+            worker.pool.work(jobs);
+        });
+    let Segment { id, capacity, .. } = *current;
     // Cannot fail: the worker was just started.
-    let _ = jobs.push(SegmentJob::PrepareAfter { id: current.id, capacity: current.capacity });
+    let _ = jobs.push(SegmentJob::PrepareAfter { id, capacity, fill: Fill::Zeros });
     let purged = write_lock(&common.index).drop_purged();
     if !purged.is_empty() {
         let _ = jobs.push(SegmentJob::Retire(purged));

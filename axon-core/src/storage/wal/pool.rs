@@ -13,9 +13,9 @@
 //!   small; if nothing is free, the writer waits. It also waits for file descriptors and memory.
 
 use super::WalConfig;
-use super::segment::{FileName, Segment, SegmentPlan};
+use super::segment::{FileName, Fill, Segment, SegmentPlan};
 use crate::error::StorageError;
-use crate::runtime::lock;
+use crate::runtime::{Pace, Pacer, lock};
 use crate::storage::Result;
 use crate::storage::disk::{self, Disk};
 use std::io;
@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex};
 /// A job for the worker.
 pub(super) enum SegmentJob {
     /// Create the segment after the one with this id and capacity.
-    PrepareAfter { id: u64, capacity: u64 },
+    PrepareAfter { id: u64, capacity: u64, fill: Fill },
     /// Recycle or remove the files of these purged segments.
     Retire(Vec<Arc<Segment>>),
 }
@@ -44,6 +44,7 @@ pub(super) struct SegmentPool {
     pub directory: PathBuf,
     pub log_id: u128,
     pub config: WalConfig,
+    pub pacer: Pacer,
     files: Mutex<PoolFiles>,
     stopped: AtomicBool,
     /// The log closes: waits for resources end.
@@ -78,7 +79,17 @@ impl SegmentPool {
         let bytes = AtomicU64::new(files.bytes());
         let (files, stopped) = (Mutex::new(files), AtomicBool::new(false));
         let closing = AtomicBool::new(false);
-        Self { disk, directory, log_id, config, files, stopped, closing, bytes }
+        Self {
+            disk,
+            directory,
+            log_id,
+            config,
+            pacer: Pacer::default(),
+            files,
+            stopped,
+            closing,
+            bytes,
+        }
     }
 
     /// Runs jobs on the worker.
@@ -92,9 +103,9 @@ impl SegmentPool {
             let result = match job {
                 // The writer has created the segment itself, and uses it.
                 SegmentJob::PrepareAfter { id, .. } if files.taken > id => Ok(()),
-                SegmentJob::PrepareAfter { id, capacity } => {
+                SegmentJob::PrepareAfter { id, capacity, fill } => {
                     let capacity = self.config.capacity_after(capacity);
-                    self.prepare(&mut files, id + 1, capacity, 0)
+                    self.prepare(&mut files, id + 1, capacity, 0, fill)
                 }
                 SegmentJob::Retire(segments) => self.retire(&mut files, &segments),
             };
@@ -107,11 +118,15 @@ impl SegmentPool {
 
     /// Returns the segment after `current`, with a capacity of at least `needed` bytes. Waits while the
     /// system is short of resources: that is safe, because no write is unfinished.
-    pub(super) fn take_after(&self, current: &Segment, needed: u64) -> Result<Segment> {
-        disk::retry_on_shortage(&self.closing, || self.try_take_after(current, needed))
+    pub(super) fn take_after(&self, current: &Segment, needed: u64, fill: Fill) -> Result<Segment> {
+        self.pacer.set(Pace::Full);
+        let take = || self.try_take_after(current, needed, fill);
+        let next = disk::retry_on_shortage(&self.closing, take);
+        self.pacer.set(Pace::Normal);
+        next
     }
 
-    fn try_take_after(&self, current: &Segment, needed: u64) -> Result<Segment> {
+    fn try_take_after(&self, current: &Segment, needed: u64, fill: Fill) -> Result<Segment> {
         let mut files = lock(&self.files);
         let id = current.id + 1;
         let needed = super::whole_sectors(needed);
@@ -120,7 +135,7 @@ impl SegmentPool {
             removed.map_err(StorageError::wrap("cannot replace", &small.path))?;
         }
         let capacity = self.config.capacity_after(current.capacity);
-        self.prepare(&mut files, id, capacity.max(needed), needed)?;
+        self.prepare(&mut files, id, capacity.max(needed), needed, fill)?;
         let next = files.next.take();
         files.taken = id;
         self.bytes.store(files.bytes(), Ordering::Relaxed);
@@ -128,7 +143,14 @@ impl SegmentPool {
     }
 
     /// Prepares segment `id` with `capacity`, or less on a full disk, but at least `needed`.
-    fn prepare(&self, files: &mut PoolFiles, id: u64, capacity: u64, needed: u64) -> Result<()> {
+    fn prepare(
+        &self,
+        files: &mut PoolFiles,
+        id: u64,
+        capacity: u64,
+        needed: u64,
+        fill: Fill,
+    ) -> Result<()> {
         if files.next.as_ref().is_some_and(|next| next.id == id) {
             return Ok(());
         }
@@ -144,6 +166,7 @@ impl SegmentPool {
             log_id: self.log_id,
             id,
             capacity,
+            fill,
             recycled: spare.as_ref().map(|spare| spare.path.as_path()),
         };
         files.next = Segment::create(&*self.disk, &plan, &self.stopped)?;

@@ -1,7 +1,7 @@
 //! Segments: the files of the log, with their names and headers.
 //!
 //! The whole length of a segment is written before it is used: with zeros, or earlier by a recycled segment.
-//! A sync in such a file takes half as long as in a file that grows.
+//! A sync in such a file takes half as long as in a file that grows. Segments for large groups are only allocated.
 //!
 //! * A file is named `<id>.wal` only when its header and its whole length are durable, and they never change.
 //!   So a short file or a wrong header is damage, not a torn write.
@@ -74,12 +74,22 @@ impl FileName {
     }
 }
 
+/// How a new file gets its space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fill {
+    /// It is written with zeros, which makes each later sync cheaper.
+    Zeros,
+    /// It is only allocated. For large groups, that costs less than to write everything twice.
+    Allocate,
+}
+
 /// The parameters of a new segment.
 pub(super) struct SegmentPlan<'a> {
     pub directory: &'a Path,
     pub log_id: u128,
     pub id: u64,
     pub capacity: u64,
+    pub fill: Fill,
     /// A spare file of at least `capacity` bytes to recycle.
     pub recycled: Option<&'a Path>,
 }
@@ -104,8 +114,14 @@ impl Segment {
                 disk.remove(&unfinished)?;
             }
             let file = disk.open(&unfinished, true)?;
-            if plan.recycled.is_none() && !write_zeros(&*file, plan.capacity, stop)? {
-                return Ok(None);
+            match (plan.recycled, plan.fill) {
+                (Some(_), _) => {}
+                (None, Fill::Allocate) => file.allocate(plan.capacity)?,
+                (None, Fill::Zeros) => {
+                    if !write_zeros(&*file, plan.capacity, stop)? {
+                        return Ok(None);
+                    }
+                }
             }
             file.write_at(&head(plan.log_id, plan.id, plan.capacity), 0)?;
             file.sync()?;

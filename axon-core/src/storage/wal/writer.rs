@@ -12,7 +12,7 @@
 use super::index::{EntryLocation, LogBounds};
 use super::pool::SegmentJob;
 use super::record::{self, Group, MARK_BYTES, Record};
-use super::segment::{HEAD_BYTES, Segment};
+use super::segment::{Fill, HEAD_BYTES, Segment};
 use super::{Common, FilePosition, read_lock, whole_sectors, write_lock};
 use crate::bug::{self, Bug};
 use crate::error::StorageError;
@@ -26,6 +26,8 @@ use std::sync::Arc;
 
 /// The largest size of a group.
 pub(super) const GROUP_BYTES_MAX: usize = 4 << 20;
+/// From this average size of groups on, new segments are not filled with zeros.
+const LARGE_GROUP_BYTES: u64 = 64 << 10;
 const BLOCK_BYTES: u64 = 4 << 10;
 
 /// A call that waits for the writer.
@@ -86,6 +88,8 @@ pub(super) struct Writer {
     committed_pending: bool,
     /// A mark after the last group confirms that the group is durable.
     marked: bool,
+    /// A moving average of the size of groups.
+    group_bytes: u64,
     group: Group,
     updates: Vec<IndexUpdate>,
 }
@@ -110,6 +114,7 @@ impl Writer {
             state,
             committed_pending: false,
             marked: false,
+            group_bytes: 0,
             group: Group::default(),
             updates: Vec::new(),
         }
@@ -264,9 +269,7 @@ impl Writer {
         let group = (MARK_BYTES + carried + bytes) as u64;
         let needed = whole_sectors(HEAD_BYTES + group) + MARK_BYTES as u64;
 
-        self.jobs.hurry(true);
-        let next = Arc::new(self.common.pool.take_after(&self.segment, needed)?);
-        self.jobs.hurry(false);
+        let next = Arc::new(self.common.pool.take_after(&self.segment, needed, self.fill())?);
         self.offset = HEAD_BYTES;
         self.segment = Arc::clone(&next);
         self.group.begin(next.seed, self.bounds.next);
@@ -274,8 +277,10 @@ impl Writer {
             self.group.push(record);
         }
         self.committed_pending = false;
-        // If the worker has ended, the writer creates the next segment itself.
-        let _ = self.jobs.push(SegmentJob::PrepareAfter { id: next.id, capacity: next.capacity });
+        // At once, because only its successor shows that a segment was lost. If the worker has ended, the writer
+        // creates the next segment itself.
+        let Segment { id, capacity, .. } = *next;
+        let _ = self.jobs.push(SegmentJob::PrepareAfter { id, capacity, fill: self.fill() });
         write_lock(&self.common.index).add_segment(next);
         Ok(())
     }
@@ -297,8 +302,13 @@ impl Writer {
         self.durable = FilePosition { segment: self.segment.id, offset: self.offset };
         self.group.clear();
         self.marked = false;
+        self.group_bytes = (7 * self.group_bytes + written) / 8;
         self.update_index(written);
         Ok(())
+    }
+
+    fn fill(&self) -> Fill {
+        if self.group_bytes < LARGE_GROUP_BYTES { Fill::Zeros } else { Fill::Allocate }
     }
 
     fn update_index(&mut self, written: u64) {

@@ -1,0 +1,140 @@
+//! Paces background work, so that requests do not wait behind it.
+//!
+//! Low priority is not enough: a busy thread keeps its processor for milliseconds while other threads become ready, and
+//! a put passes through several threads. A sync of the log also waits behind everything that the disk was given before.
+//! So background work proceeds in small steps, and only as fast as it must, like the spread checkpoints of Postgres.
+
+use super::{lock, now, rest};
+use std::cell::RefCell;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long work runs between two pauses.
+const STEP_MAX: Duration = Duration::from_micros(200);
+/// How long [`Pace::Slow`] lasts unless it is set again: without requests, nothing is gained by it.
+const SLOW_MAX: Duration = Duration::from_millis(100);
+/// The longest pause, however long a step took.
+const PAUSE_MAX: Duration = Duration::from_millis(10);
+
+/// How fast background work proceeds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// Requests arrive, and the work can wait: it runs an eighth of the time.
+    Slow,
+    /// It runs more than half of the time.
+    Normal,
+    /// Requests wait for the work, or soon will: it does not pause.
+    Full,
+}
+
+impl Pace {
+    /// Returns the bytes that may be written between two syncs.
+    pub(crate) fn sync_bytes(self) -> u64 {
+        match self {
+            Self::Slow => 64 << 10,
+            Self::Normal => 256 << 10,
+            Self::Full => 2 << 20,
+        }
+    }
+
+    /// Returns the pause after a step that took `worked`.
+    fn pause(self, worked: Duration) -> Option<Duration> {
+        match self {
+            Self::Slow => Some(PAUSE_MAX.min(worked * 7)),
+            Self::Normal => Some(STEP_MAX / 2),
+            Self::Full => None,
+        }
+    }
+}
+
+/// Controls the pace of some work from any thread. Starts at [`Pace::Normal`]; clones share the pace.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Pacer(Arc<Mutex<Option<(Pace, Instant)>>>);
+
+/// The current step of paced work.
+struct Step {
+    pacer: Pacer,
+    since: Instant,
+}
+
+thread_local! {
+    static STEP: RefCell<Option<Step>> = const { RefCell::new(None) };
+}
+
+impl Pacer {
+    pub(crate) fn set(&self, pace: Pace) {
+        *lock(&self.0) = Some((pace, now()));
+    }
+
+    fn get(&self) -> Pace {
+        match *lock(&self.0) {
+            Some((pace, since)) if pace != Pace::Slow || since.elapsed() < SLOW_MAX => pace,
+            _ => Pace::Normal,
+        }
+    }
+
+    /// Runs `work` on this thread, which pauses in [`give_way`].
+    pub(crate) fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+        struct Unpace;
+        impl Drop for Unpace {
+            fn drop(&mut self) {
+                STEP.set(None);
+            }
+        }
+        STEP.set(Some(Step { pacer: self.clone(), since: now() }));
+        let _unpace = Unpace;
+        work()
+    }
+}
+
+/// Returns the pace of the work on this thread.
+pub(crate) fn pace() -> Pace {
+    STEP.with_borrow(|step| step.as_ref().map_or(Pace::Normal, |step| step.pacer.get()))
+}
+
+/// Pauses background work, such as a checkpoint, if it has run for a while and has time. Returns whether it paused.
+/// Does nothing in other work.
+pub fn give_way() -> bool {
+    STEP.with_borrow_mut(|step| {
+        let Some(Step { pacer, since }) = step else { return false };
+        let worked = since.elapsed();
+        if worked < STEP_MAX {
+            return false;
+        }
+        let paused = pacer.get().pause(worked).is_some_and(rest);
+        *since = now();
+        paused
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Works for longer than a step, and calls [`give_way`].
+    fn work_long() -> bool {
+        std::thread::sleep(STEP_MAX);
+        give_way()
+    }
+
+    #[test]
+    fn only_paced_work_that_has_time_pauses() {
+        let pacer = Pacer::default();
+        assert!(pacer.run(work_long));
+        assert!(!work_long());
+        pacer.set(Pace::Full);
+        assert!(!pacer.run(work_long));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_slow_pace_expires() {
+        let pacer = Pacer::default();
+        for (set, later) in [(Pace::Slow, Pace::Normal), (Pace::Full, Pace::Full)] {
+            pacer.set(set);
+            assert_eq!(pacer.run(pace), set);
+            tokio::time::advance(SLOW_MAX).await;
+            assert_eq!(pacer.run(pace), later);
+        }
+    }
+}
