@@ -145,18 +145,20 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Bytes of commands in flight, beyond which a put returns `Overloaded`. Default 32 MiB.
     pub inflight_bytes_max: usize,
-    /// Bytes of recent log entries cached in memory, for replication and apply. Default 8 MiB.
+    /// Bytes of recent log entries cached in memory, for replication and apply. Default 4 MiB.
     pub log_cache_bytes: usize,
     /// Bytes of log retained on disk for lagging members. Default 1 GiB.
     pub log_retention_bytes: u64,
     /// Bytes in the overlay that trigger a checkpoint. Default 24 MiB: in a larger checkpoint, more rows
-    /// share a page, and a key that changes often is written once.
+    /// share a page, and a key that changes often is written once. If all current keys and values take less, their
+    /// size counts instead, but at least half of this.
     pub checkpoint_bytes: usize,
     /// Bytes in the overlay at which apply waits for the checkpoint. Default 64 MiB.
     pub overlay_bytes_max: usize,
-    /// The longest time from a change to the checkpoint that contains it. Default 5 s.
+    /// The age of a change at which a checkpoint is due, and the longest time that one is slowed down for the sake
+    /// of writes. Default 5 s.
     pub checkpoint_interval: Duration,
-    /// Bytes of the state's base cached in memory. Default 16 MiB; the operating system caches more if it has
+    /// Bytes of the state's base cached in memory. Default 8 MiB; the operating system caches more if it has
     /// free memory.
     pub state_cache_bytes: usize,
     /// How much history is retained.
@@ -208,12 +210,12 @@ impl Default for Config {
             election_timeout_min: Duration::from_millis(250),
             election_timeout_max: Duration::from_millis(500),
             inflight_bytes_max: 32 << 20,
-            log_cache_bytes: 8 << 20,
+            log_cache_bytes: 4 << 20,
             log_retention_bytes: 1 << 30,
             checkpoint_bytes: 24 << 20,
             overlay_bytes_max: 64 << 20,
             checkpoint_interval: Duration::from_secs(5),
-            state_cache_bytes: 16 << 20,
+            state_cache_bytes: 8 << 20,
             history: History::default(),
             compare_revisions: 10_000,
             scrub_bytes_max: 64 << 20,

@@ -199,7 +199,7 @@ struct Layer {
     #[arg(long, value_name = "BYTES")]
     log_retention_bytes: Option<u64>,
 
-    /// Size of the memory cache for the state on disk [default: 16777216]
+    /// Size of the memory cache for the state on disk [default: 8388608]
     #[arg(long, value_name = "BYTES")]
     state_cache_bytes: Option<usize>,
 
