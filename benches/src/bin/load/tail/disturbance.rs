@@ -47,6 +47,8 @@ const SETTLE: Duration = Duration::from_secs(1);
 pub enum Disturbance {
     /// Every replica writes a checkpoint once a second; measured while one does.
     Checkpoint,
+    /// Checkpoints come by themselves, with the default settings; measured from the first one on.
+    Defaults,
     /// The leader compacts every overwritten version and the older history.
     Compaction,
     /// A new node receives a snapshot; measured until it has caught up.
@@ -117,6 +119,23 @@ impl TestCluster {
         Ok(())
     }
 
+    /// Restarts the replicas with or without automatic checkpoints.
+    pub async fn set_automatic_checkpoints(&mut self, automatic: bool) -> Check {
+        let defaults = |builder: Builder| {
+            builder.settings(|config| {
+                Config {
+                    checkpoint_interval: config.checkpoint_interval,
+                    checkpoint_bytes: config.checkpoint_bytes,
+                    ..
+                } = Config::default();
+            })
+        };
+        for at in [LEADER, COMPACTING, FOLLOWER] {
+            self.replicas.restart(at, if automatic { defaults } else { quiet }).await;
+        }
+        self.prepare().await
+    }
+
     /// Causes a disturbance and measures `load` meanwhile. Returns how long it lasted.
     pub async fn disturb(
         &mut self,
@@ -130,6 +149,11 @@ impl TestCluster {
                 let (lasted, written) = load.measure(self.checkpoint_all()).await;
                 written?;
                 lasted
+            }
+            Disturbance::Defaults => {
+                let interval = Config::default().checkpoint_interval;
+                tokio::time::sleep(interval).await;
+                load.measure(tokio::time::sleep(length.max(2 * interval))).await.0
             }
             Disturbance::Compaction => {
                 // The leader's settings decide about compaction.

@@ -2,7 +2,7 @@
 //!
 //! Three replicas run in this process: the leader, a follower that also serves clients, and the follower that
 //! is disturbed. For each disturbance, quiet and disturbed periods alternate. Only puts during the
-//! disturbance count ([`Load::measure`]). No checkpoint, compaction or purge happens by itself.
+//! disturbance count ([`Load::measure`]). Otherwise no checkpoint, compaction or purge happens by itself.
 
 mod disturbance;
 mod slow;
@@ -23,7 +23,7 @@ const REPEATED_MAX: u32 = 4;
 pub struct Args {
     /// The disturbances to measure
     #[arg(long, value_enum, value_delimiter = ',',
-          default_values = ["checkpoint", "compaction", "snapshot", "restart", "slow-disk"])]
+          default_values = ["checkpoint", "defaults", "compaction", "snapshot", "restart", "slow-disk"])]
     only: Vec<Disturbance>,
     /// Puts a second of all clients together
     #[arg(long, default_value_t = 1_000.0)]
@@ -56,12 +56,18 @@ pub async fn run(args: &Args) -> Check {
                 let (lasted, ()) = load.measure(tokio::time::sleep(length)).await;
                 let quiet = load.end().await?.figures(lasted);
 
+                if *disturbance == Disturbance::Defaults {
+                    cluster.set_automatic_checkpoints(true).await?;
+                }
                 let load = start(&cluster);
                 let (begun, mut lasted) = (Instant::now(), Duration::ZERO);
                 while lasted < length && begun.elapsed() < length * REPEATED_MAX {
                     lasted += cluster.disturb(*disturbance, length, &load).await?;
                 }
                 let disturbed = load.end().await?.figures(lasted);
+                if *disturbance == Disturbance::Defaults {
+                    cluster.set_automatic_checkpoints(false).await?;
+                }
                 results.add("meanwhile", &name(disturbance), "disturbed", disturbed);
                 results.add("meanwhile", &name(disturbance), "quiet", quiet);
             }
