@@ -34,7 +34,7 @@ EXAMPLES    = $(filter-out feature_flags, \
 	$(shell sed -n '/^\[\[example\]\]/,/^name/s/^name *= *"\(.*\)"/\1/p' examples/Cargo.toml))
 
 .PHONY: help run test test-deep check bench bench-etcd etcd-diff etcd-clients reliability sim fuzz screenshots deny clean \
-	load proof beside torture properties mutants fault-tools \
+	load proof beside deep-sizes torture properties mutants fault-tools \
 	tools fmt clippy advisories build tidy doc examples doctest tests etcd-tools ui ui-test ui-e2e ui-tools
 
 help: ## List the targets
@@ -55,9 +55,13 @@ test: tools fmt ## Run the tests and checks
 	@$(MAKE) --no-print-directory STORIES=@smoke examples ui-e2e tests
 
 # The deep stories use release binaries, because they check times.
-test-deep: ui-e2e fuzz proof beside ## Run what takes long: all stories of the dashboard, the fuzzer, simulations, real faults
+test-deep: deep-sizes ui-e2e fuzz proof beside ## Run what takes long: all stories of the dashboard, the fuzzer, simulations, real faults
 	$(CARGO) build --release -p axon-server -p axon-launcher
 	cd $(UI) && AXON_LAUNCHER_BIN=$(abspath $(TARGET))/release/axon-launcher npm run test:e2e:deep
+
+# The randomised tests of core, with more cases.
+deep-sizes: build
+	AXON_DEEP=1 $(CARGO) test --workspace --test integration -- golden:: history_checker:: exactly_once:: log_corruption::
 
 check: fmt clippy advisories tidy ## Run the quick checks: format, lints, advisories, layers
 
@@ -114,7 +118,7 @@ beside:
 
 # Power cuts at every disk operation, and damage in every file (FLIP_STEP=1 CUT_SEEDS=60: all).
 torture: build
-	AXON_FLIP_STEP=$(FLIP_STEP) AXON_POWER_CUT_SEEDS=$(CUT_SEEDS) $(CARGO) test $(PROFILE) --workspace \
+	AXON_DEEP=1 AXON_FLIP_STEP=$(FLIP_STEP) AXON_POWER_CUT_SEEDS=$(CUT_SEEDS) $(CARGO) test $(PROFILE) --workspace \
 		--test integration -- --nocapture log_corruption:: log_power_cuts:: state::
 
 # Every parser on random input; the tests are called `any_...`.
@@ -182,8 +186,12 @@ $(UI_TOOLS): $(UI)/package-lock.json $(UI)/package.json
 	cd $(UI) && npm ci
 	@touch $@
 
+# Like clippy, types and lints are checked again only after a change.
 ui-test: ui
-	cd $(UI) && npm run check && npm run lint && npm run test:unit && npm run size
+	@cd $(UI); checked=node_modules/.checked; \
+	if [ -e $$checked ] && [ -z "$$(find src tests scripts *.* .prettier* -newer $$checked)" ]; then exit; fi; \
+	touch $$checked.new; npm run check; npm run lint; mv $$checked.new $$checked
+	cd $(UI) && npm run test:unit && npm run size
 
 # The dashboard in Chromium, with a real launcher and real nodes.
 ui-e2e: build ui ui-tools

@@ -141,12 +141,13 @@ async fn increment(store: &Store, key: &'static str) {
 
 #[test]
 fn two_clients_count_by_compare_and_swap() {
+    let each = crate::size(250, 1_000);
     simulate(1, async |world| {
         world.break_channels(300.0);
         let clients = [2, 3].map(|client| {
             let store = world.store(client);
             async move {
-                for _ in 0..1_000 {
+                for _ in 0..each {
                     increment(&store, "counter").await;
                 }
             }
@@ -154,8 +155,8 @@ fn two_clients_count_by_compare_and_swap() {
         join_all(clients).await;
         world.network.heal();
         let found = world.store(1).get("counter").await.unwrap().unwrap();
-        assert_eq!((number(&found.value), found.version), (2_000, 2_000));
-        assert_eq!(world.converge().await.revision, Revision(2_000));
+        assert_eq!((number(&found.value), found.version), (2 * each, 2 * each));
+        assert_eq!(world.converge().await.revision, Revision(2 * each));
     });
 }
 
@@ -183,12 +184,13 @@ async fn increment_both(store: &Store) {
 
 #[test]
 fn two_keys_that_change_together_are_always_equal() {
+    let each = crate::size(250, 1_000);
     simulate(2, async |world| {
         world.break_channels(300.0);
         let clients = [2, 3].map(|client| {
             let store = world.store(client);
             async move {
-                for _ in 0..1_000 {
+                for _ in 0..each {
                     increment_both(&store).await;
                 }
             }
@@ -214,9 +216,9 @@ fn two_keys_that_change_together_are_always_equal() {
         tokio::join!(counting, looking);
         assert!(looks > 100, "{looks}");
         let status = world.converge().await;
-        assert_eq!(status.revision, Revision(2_000));
+        assert_eq!(status.revision, Revision(2 * each));
         let found = world.store(1).get("right").await.unwrap().unwrap();
-        assert_eq!(number(&found.value), 2_000);
+        assert_eq!(number(&found.value), 2 * each);
     });
 }
 

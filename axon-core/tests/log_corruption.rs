@@ -150,11 +150,12 @@ fn every(disk: &FaultyDisk) -> impl Iterator<Item = (&FaultyDisk, (PathBuf, Vec<
 
 #[test]
 fn a_flipped_bit_is_rejected_or_harmless() {
+    let bits = crate::size(1, 3);
     let (mut detected, mut harmless) = (0, 0);
     for (disk, step) in [(closed_log(), 1), (busy_log(), 7)] {
         for (path, bytes) in all_files(&disk) {
             for offset in (0..bytes.len() as u64).step_by(step) {
-                for bit in [0, 3, 7] {
+                for bit in [0, 3, 7].into_iter().cycle().skip(offset as usize % 3).take(bits) {
                     let what = format!("bit {bit} of byte {offset} of {}", path.display());
                     if is_detected(&disk, &what, |disk| disk.flip(&path, offset, bit)) {
                         detected += 1;
@@ -167,7 +168,10 @@ fn a_flipped_bit_is_rejected_or_harmless() {
     }
     println!("R9: log: {detected} flips rejected, {harmless} harmless, 0 served");
     // Most of the bytes are records; the rest is padding, free space and the next segment.
-    assert!(detected > 10_000, "the log is too small to prove anything: {detected} flips detected");
+    assert!(
+        detected > 10_000 * bits / 3,
+        "the log is too small to prove anything: {detected} flips detected"
+    );
 }
 
 #[test]

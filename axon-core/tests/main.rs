@@ -31,3 +31,8 @@ mod unauthenticated;
 mod upgrade;
 mod views;
 mod watch;
+
+/// Returns the size of a randomised test: `quick`, or `deep` if `AXON_DEEP` is set, as in `make test-deep`.
+fn size<T>(quick: T, deep: T) -> T {
+    if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
+}

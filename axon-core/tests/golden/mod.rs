@@ -4,8 +4,8 @@
 //! compared exactly. `UPDATE=1` writes the actual output into the script instead; review it before you commit
 //! it. [`commands`] lists the commands, [`world`] is what they act on.
 //!
-//! Every script runs with several seeds, which vary the delays of disks and all timers, and must print the
-//! same each time. `SEEDS=50` runs each script with fifty seeds.
+//! A seed varies the delays of disks and all timers, and a script must print the same with any
+//! seed. `SEEDS=50` runs each script with fifty seeds.
 
 mod commands;
 mod engine;

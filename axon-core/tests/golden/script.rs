@@ -7,9 +7,6 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
-/// The number of seeds for each script, unless `SEEDS` is set.
-const SEEDS: u64 = 3;
-
 /// Commands and their output.
 struct Block {
     /// The lines before `---`, including comments and blank lines.
@@ -44,7 +41,10 @@ pub fn run(name: &str) {
         .try_init();
     let path = directory().join(name);
     let text = fs::read_to_string(&path).unwrap();
-    let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(SEEDS);
+    let seeds = std::env::var("SEEDS")
+        .ok()
+        .and_then(|seeds| seeds.parse().ok())
+        .unwrap_or(crate::size(1, 3));
     let mut known = text.clone();
     for seed in 1..=seeds {
         let printed = execute(&known, seed);

@@ -98,6 +98,9 @@ fn finds_every_kind_of_bug() {
         let (mut applied, mut shown) = (0, 0);
         let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
         for seed in 0..300 {
+            if applied == crate::size(50, 300) {
+                break;
+            }
             let mut rng = Rng::new(seed);
             let params = long(&mut rng);
             let mut generated = generate(params, &mut rng);

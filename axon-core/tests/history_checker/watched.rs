@@ -205,6 +205,9 @@ fn finds_every_kind_of_watch_bug() {
         let mut applied = 0;
         let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
         for seed in 0..600 {
+            if applied == crate::size(40, 600) {
+                break;
+            }
             let (mut generated, mut rng) = watched(seed);
             let watches = &mut generated.history.watches;
             if !watches.iter_mut().any(|watch| bug.apply(watch, &mut rng)) {
