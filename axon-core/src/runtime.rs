@@ -14,9 +14,11 @@ pub use pacing::give_way;
 pub(crate) use pacing::{Pace, Pacer, pace};
 
 use crate::system;
+use futures_util::FutureExt;
 use pin_project_lite::pin_project;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
+use std::any::Any;
 use std::cell::Cell;
 use std::fmt;
 use std::future::Future;
@@ -36,7 +38,8 @@ pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
-    simulation::spawn(future)
+    // Boxed: tokio's code for a task would be compiled for each type of future, over a megabyte in all.
+    simulation::spawn(future.boxed())
 }
 
 /// The runtime of a replica's tasks. Cheap to clone; threads of its own end with the last clone.
@@ -78,6 +81,7 @@ impl TaskRuntime {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
+        let future = future.boxed();
         if simulation::active() { simulation::spawn(future) } else { self.handle.spawn(future) }
     }
 
@@ -304,8 +308,10 @@ where
         tokio::time::sleep(simulation::disk_delay()).await;
         return work();
     }
+    // One type of task for all callers, as in `spawn`.
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
     match tokio::task::spawn_blocking(work).await {
-        Ok(value) => value,
+        Ok(value) => *value.downcast().expect("it is what `work` returned"),
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime shuts down, and ends this task at its next await.
         Err(_) => std::future::pending().await,
@@ -334,7 +340,7 @@ pub fn rest(time: Duration) -> bool {
 
 /// Runs many replicas on one thread, from one seed. See the module documentation.
 pub mod simulation {
-    use super::{Cell, Duration, Future, JoinHandle, SeedableRng, SmallRng};
+    use super::{Cell, Duration, Future, FutureExt, JoinHandle, SeedableRng, SmallRng};
     use rand::{Rng, RngExt};
     use std::cell::RefCell;
     use std::collections::BTreeMap;
@@ -439,7 +445,7 @@ pub mod simulation {
             return tokio::spawn(future);
         }
         let node = NODE.get();
-        let handle = tokio::spawn(on_node(node, future));
+        let handle = tokio::spawn(on_node(node, future).boxed());
         TASKS.with_borrow_mut(|tasks| {
             let tasks = tasks.entry(node).or_default();
             tasks.retain(|task| !task.is_finished());
