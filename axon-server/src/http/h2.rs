@@ -9,6 +9,7 @@
 //!
 //! An open connection may be idle: gRPC clients keep theirs for later calls.
 
+use super::cork::Corked;
 use super::open::{Socket, encryption};
 use super::parts::Parts;
 use super::rest::RequestBody;
@@ -101,15 +102,19 @@ pub(crate) async fn serve<F, B>(
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let encryption = encryption(&socket);
+    let socket = Corked::new(socket);
     let stalled = Arc::new(Notify::new());
+    // Each request without a response holds a reference.
+    let unanswered = Arc::new(());
     let service = service_fn(|mut request: Request<Incoming>| {
         if let Some(encryption) = &encryption {
             request.extensions_mut().insert(encryption.clone());
         }
         // Boxed: hyper and the runtime would copy this large future several times.
         let handling = Box::pin(handle(request.map(|body| RequestBody::share(body).0)));
-        let stalled = stalled.clone();
+        let (stalled, unanswered) = (stalled.clone(), unanswered.clone());
         handling.map(move |response| {
+            drop(unanswered);
             Ok::<_, Infallible>(response.map(|body| Parts::new(body, timeouts.stall, stalled)))
         })
     });
@@ -121,13 +126,19 @@ pub(crate) async fn serve<F, B>(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
-        .serve_connection(TokioIo::new(socket), service);
-    let mut connection = pin!(connection);
-    tokio::select! {
-        _ = connection.as_mut() => return,
-        () = stalled.notified() => return,
-        () = drained(draining) => connection.as_mut().graceful_shutdown(),
-    }
-    // The client sees how it ended.
-    let _ = connection.await;
+        // Only caches read it, and no browser or proxy speaks HTTP/2 here.
+        .auto_date_header(false)
+        .serve_connection(TokioIo::new(&socket), service);
+    let serving = async {
+        let mut connection = pin!(connection);
+        tokio::select! {
+            biased;
+            _ = connection.as_mut() => return,
+            () = stalled.notified() => return,
+            () = drained(draining) => connection.as_mut().graceful_shutdown(),
+        }
+        // The client sees how it ended.
+        let _ = connection.await;
+    };
+    socket.drive(serving, || Arc::strong_count(&unanswered) > 1).await;
 }

@@ -18,6 +18,7 @@
 mod accept;
 mod body;
 mod conn;
+mod cork;
 pub(crate) mod h2;
 mod open;
 mod parts;

@@ -1,0 +1,147 @@
+//! Combines the writes of an HTTP/2 connection.
+//!
+//! The `h2` crate writes and flushes after each data frame of 256 bytes or more. So most gRPC responses would take two
+//! system calls and two packets, one for the message and one for the trailers. Here everything that the connection
+//! writes in one poll is sent together.
+
+use axon_core::runtime::lock;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::sync::Mutex;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+
+/// Larger writes are not copied. It is the size of a TLS record.
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// A socket that ignores flushes. [`drive`](Self::drive) flushes it.
+pub(super) struct Corked<S>(Mutex<BufWriter<S>>);
+
+impl<S: AsyncWrite + Unpin> Corked<S> {
+    pub(super) fn new(socket: S) -> Self {
+        Self(Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, socket)))
+    }
+
+    /// Runs `connection`, which uses this socket, and flushes whenever it waits. Ends with it, or when a flush fails.
+    ///
+    /// While `expects_more` returns `true`, the tasks that are ready run before a flush: their responses share it.
+    pub(super) async fn drive(&self, connection: impl Future, expects_more: impl Fn() -> bool) {
+        let mut connection = pin!(connection);
+        let mut has_yielded = false;
+        poll_fn(|context| {
+            if connection.as_mut().poll(context).is_ready() {
+                return Poll::Ready(());
+            }
+            let mut socket = lock(&self.0);
+            has_yielded = !has_yielded && !socket.buffer().is_empty() && expects_more();
+            if has_yielded {
+                // Not `yield_now`: the first response would wake this task ahead of the others.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            match Pin::new(&mut *socket).poll_flush(context) {
+                Poll::Ready(Err(_)) => Poll::Ready(()),
+                Poll::Ready(Ok(())) | Poll::Pending => Poll::Pending,
+            }
+        })
+        .await;
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for &Corked<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.0)).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *lock(&self.0)).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *lock(&self.0)).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.0)).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use futures_util::FutureExt;
+    use std::future::pending;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+
+    /// Returns the bytes that have arrived.
+    fn arrived(client: &mut DuplexStream) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let _ = client.read_buf(&mut bytes).now_or_never();
+        bytes
+    }
+
+    #[tokio::test]
+    async fn writes_are_sent_together_once_the_connection_waits() {
+        for expects_more in [false, true] {
+            let (socket, client) = duplex(64);
+            let (socket, client) = (&Corked::new(socket), Mutex::new(client));
+            let connection = async {
+                for part in ["message", ", trailers"] {
+                    { socket }.write_all(part.as_bytes()).await.unwrap();
+                    { socket }.flush().await.unwrap();
+                    assert_eq!(arrived(&mut lock(&client)), b"");
+                }
+                pending::<()>().await;
+            };
+            let mut driven = pin!(socket.drive(connection, || expects_more));
+            if expects_more {
+                assert!(driven.as_mut().now_or_never().is_none());
+                assert_eq!(arrived(&mut lock(&client)), b"", "other tasks run first, once");
+            }
+            assert!(driven.now_or_never().is_none());
+            assert_eq!(arrived(&mut lock(&client)), b"message, trailers");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_slow_client_gets_everything_and_a_closed_one_ends_the_connection() {
+        let (socket, mut client) = duplex(4);
+        let server = tokio::spawn(async move {
+            let socket = &Corked::new(socket);
+            let connection = async {
+                { socket }.write_all(&[7; 100]).await.unwrap();
+                pending::<()>().await;
+            };
+            socket.drive(connection, || true).await;
+        });
+        let mut half = [0; 50];
+        client.read_exact(&mut half).await.unwrap();
+        assert_eq!(half, [7; 50]);
+        drop(client);
+        server.await.unwrap();
+    }
+}
