@@ -20,7 +20,7 @@ mod unix {
     use super::{File, Path, Space, io};
     use rustix::io::Errno;
     use std::fs::{self, Permissions};
-    use std::os::unix::fs::{FileExt, PermissionsExt};
+    use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 
     pub(crate) fn read_exact_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         file.read_exact_at(buffer, offset)
@@ -37,6 +37,11 @@ mod unix {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Returns the bytes of the blocks of a file.
+    pub(crate) fn allocated(file: &File) -> io::Result<u64> {
+        Ok(file.metadata()?.blocks() * 512)
     }
 
     pub(crate) fn space(directory: &Path) -> io::Result<Space> {
@@ -104,6 +109,11 @@ mod windows {
 
     pub(crate) fn allocate(_: &File, _: u64) -> io::Result<bool> {
         Ok(false)
+    }
+
+    /// Files have no holes there, unless they are marked as sparse.
+    pub(crate) fn allocated(file: &File) -> io::Result<u64> {
+        Ok(file.metadata()?.len())
     }
 
     /// Returns a size that is never scarce.

@@ -65,6 +65,11 @@ pub trait DiskFile: Send + Sync + 'static {
         self.len().map(|len| len == 0)
     }
 
+    /// Returns the bytes that the file takes on the disk. Unlike its length, they do not include holes.
+    fn allocated(&self) -> io::Result<u64> {
+        self.len()
+    }
+
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
@@ -196,6 +201,10 @@ impl Disk for RealDisk {
 impl DiskFile for File {
     fn len(&self) -> io::Result<u64> {
         self.metadata().map(|metadata| metadata.len())
+    }
+
+    fn allocated(&self) -> io::Result<u64> {
+        system::allocated(self)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -83,11 +83,11 @@ impl RedbState {
         {
             return Ok(());
         }
-        let before = self.disk_bytes();
+        let before = self.allocated_bytes();
         match self.copy(&mut reclaim.copying, step) {
             Ok(false) => return Ok(()),
             Ok(true) => {
-                reclaim.last_bytes = self.disk_bytes();
+                reclaim.last_bytes = self.allocated_bytes();
                 tracing::info!(before, after = reclaim.last_bytes, "reduced the state's file");
                 return Ok(());
             }
@@ -116,12 +116,17 @@ impl RedbState {
         Ok(false)
     }
 
+    /// Not the file's length: redb doubles that when the file is full, and the new half takes no space yet.
+    fn allocated_bytes(&self) -> u64 {
+        self.engine().file.allocated().unwrap_or_default()
+    }
+
     fn should_copy(&self, needed: u64, file_min: u64) -> bool {
         let Shared { disk, directory, .. } = &*self.shared;
-        let file = self.disk_bytes();
         let has_space = || self.free_bytes().is_none_or(|free| free > 2 * needed + FREE_BYTES_MIN);
         let is_receiving = || disk.exists(&directory.join(NEW_FILE_NAME)).unwrap_or(true);
-        file >= file_min && file / 2 > needed && has_space() && !is_receiving()
+        let is_half_free = self.disk_bytes() >= file_min && self.allocated_bytes() / 2 > needed;
+        is_half_free && has_space() && !is_receiving()
     }
 }
 
@@ -212,6 +217,19 @@ mod tests {
             prop_assert!(rows(&store) == model);
             drop(store);
             prop_assert!(rows(&open(directory.path())) == model);
+        }
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn a_file_that_only_grows_is_not_copied() {
+        let (directory, mut model) = (tempfile::tempdir().unwrap(), Model::new());
+        let store = created(directory.path());
+        for first in (0..1_500).step_by(50) {
+            commit(&store, &mut model, first..first + 50, Some(1_000));
+            let live_bytes = model.len() as u64 * 1_000;
+            store.reclaim_step(live_bytes, 1 << 20, u64::MAX).unwrap();
+            assert_eq!(lock(&store.reclaim).last_bytes, 0, "copied at {live_bytes} bytes");
         }
     }
 
