@@ -33,6 +33,8 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 const ROW_BYTES: u64 = 2 * 4096;
 /// Bytes that it may write for each commit.
 const COMMIT_BYTES: u64 = 4 << 20;
+/// Rows with their checksums are allocated from blocks of this size.
+const ARENA_BYTES: usize = 8 << 10;
 
 /// What the running checkpoint does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -232,7 +234,7 @@ impl CheckpointJob {
         let rows = Space::ALL
             .into_iter()
             .flat_map(|space| overlay.newest(space).map(move |(key, row)| (space, key, row)));
-        let mut arena = BytesMut::new();
+        let mut arena = BytesMut::with_capacity(ARENA_BYTES);
         let mut changes = rows.map(|(space, key, row)| {
             runtime::give_way();
             let value = row.map(|row| seal(space, &key, &row, &mut arena));
