@@ -34,16 +34,23 @@ EXAMPLES    = $(filter-out feature_flags, \
 	$(shell sed -n '/^\[\[example\]\]/,/^name/s/^name *= *"\(.*\)"/\1/p' examples/Cargo.toml))
 
 .PHONY: help run test test-deep check bench bench-etcd etcd-diff etcd-clients reliability sim fuzz screenshots deny clean \
-	load proof beside deep-sizes torture properties mutants fault-tools \
+	run-server load proof beside deep-sizes torture properties mutants fault-tools \
 	tools fmt clippy advisories build tidy doc examples doctest tests etcd-tools ui ui-test ui-e2e ui-tools
 
 help: ## List the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do \
 		printf '  make %-12s %s\n' "$$name" "$$text"; done
 
-run: ui ## Start a cluster of three nodes with its dashboard (data in ./axon-data; NODES=5; BUILD=release)
-	$(CARGO) build --profile $(BUILD) -p axon-server -p axon-launcher
+run: ## Start a cluster of three nodes with its dashboard (data in ./axon-data; NODES=5; BUILD=release)
+	@$(call both,run-server,ui)
+	$(RUN_BUILD)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
+
+RUN_BUILD = $(CARGO) build --profile $(BUILD) -p axon-server -p axon-launcher
+
+# Only the launcher has to wait for the dashboard, which it embeds.
+run-server:
+	$(RUN_BUILD) --bin axon-server
 
 # Makes two lists of targets at the same time, and prints the output of the second after that of the first.
 both = log=$$(mktemp); trap 'rm -f "$$log"' EXIT; failed=0; \
