@@ -46,7 +46,8 @@ run: ## Start a cluster of three nodes with its dashboard (data in ./axon-data; 
 	$(RUN_BUILD)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
-RUN_BUILD = $(CARGO) build --profile $(BUILD) -p axon-server -p axon-launcher
+# The quick build uses the system's allocator: jemalloc would take an eighth of its time.
+RUN_BUILD = $(CARGO) build --profile $(BUILD) -p axon-server -p axon-launcher $(if $(filter quick,$(BUILD)),--no-default-features)
 
 # Only the launcher has to wait for the dashboard, which it embeds.
 run-server:

@@ -24,6 +24,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 // Compared with the system's allocator, puts by 64 clients need about a tenth less CPU time, and memory
 // returns to the system after a load.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
