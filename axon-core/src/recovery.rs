@@ -26,7 +26,7 @@ use crate::commands::VOCABULARY;
 use crate::error::{Error, StorageError};
 use crate::identity::quarantine::{Quarantine, Resolution};
 use crate::identity::{self, DataDir, FileSwap, Identity, failed, sync_dir};
-pub use crate::raft::offline::Standing;
+pub use crate::raft::offline::OfflineStatus;
 use crate::raft::offline::{self, NewCluster};
 use crate::runtime::{self, TaskRuntime};
 use crate::state::Summary;
@@ -56,7 +56,7 @@ pub struct Replica {
     /// Its cluster, id and name.
     pub identity: Result<(ClusterId, NodeId, String), StorageError>,
     /// The end of its log and its membership, or why it cannot be used.
-    pub standing: Result<Standing, StorageError>,
+    pub status: Result<OfflineStatus, StorageError>,
     /// Whether a recovery of it was interrupted, and has to be finished.
     pub unfinished: bool,
 }
@@ -142,8 +142,8 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
 /// Returns the position of the replica that an election would choose. Among equals, the first.
 fn best(replicas: &[Replica]) -> Option<usize> {
     let last = |replica: &Replica| {
-        let standing = replica.standing.as_ref().ok().filter(|_| replica.identity.is_ok())?;
-        Some((standing.term, standing.last_index))
+        let status = replica.status.as_ref().ok().filter(|_| replica.identity.is_ok())?;
+        Some((status.term, status.last_index))
     };
     let places = (0..replicas.len()).filter(|at| last(&replicas[*at]).is_some());
     places.rev().max_by_key(|at| last(&replicas[*at]))
@@ -152,17 +152,17 @@ fn best(replicas: &[Replica]) -> Option<usize> {
 fn inspect(directory: &DataDir, swap: Option<&FileSwap>) -> Replica {
     let data_dir = directory.path().to_owned();
     if let Some(FileSwap { lost, node_id, name, .. }) = swap {
-        let standing = Err(identity::recovery_unfinished(&data_dir));
+        let status = Err(identity::recovery_unfinished(&data_dir));
         let identity = Ok((*lost, *node_id, name.clone()));
-        return Replica { data_dir, identity, standing, unfinished: true };
+        return Replica { data_dir, identity, status, unfinished: true };
     }
     let identity = existing_identity(directory);
-    let standing = identity.clone().and_then(|identity| {
+    let status = identity.clone().and_then(|identity| {
         check_not_quarantined(directory, &identity)?;
-        open_read_only(directory.path(), &identity).and_then(|storage| offline::standing(&storage))
+        open_read_only(directory.path(), &identity).and_then(|storage| offline::status(&storage))
     });
     let identity = identity.map(|found| (found.cluster_id, found.node_id, found.name));
-    Replica { data_dir, identity, standing, unfinished: false }
+    Replica { data_dir, identity, status, unfinished: false }
 }
 
 fn existing_identity(directory: &DataDir) -> Result<Identity, StorageError> {
@@ -210,7 +210,7 @@ impl Survey {
     /// Returns the members in the latest membership of the best replica, each with whether it votes.
     #[must_use]
     pub fn members(&self) -> &[(NodeId, Member, bool)] {
-        self.best_standing().map_or(&[], |standing| &standing.members)
+        self.best_status().map_or(&[], |status| &status.members)
     }
 
     /// Returns the members without a usable directory in the survey.
@@ -221,21 +221,21 @@ impl Survey {
     /// Reports whether the usable replicas are a majority: then the cluster is not lost.
     #[must_use]
     pub fn has_majority(&self) -> bool {
-        let Some(standing) = self.best_standing() else { return false };
-        standing.configs.iter().all(|voters| {
+        let Some(status) = self.best_status() else { return false };
+        status.configs.iter().all(|voters| {
             let there = voters.iter().filter(|id| self.usable(**id)).count();
             there > voters.len() / 2
         })
     }
 
-    fn best_standing(&self) -> Option<&Standing> {
-        self.best()?.standing.as_ref().ok()
+    fn best_status(&self) -> Option<&OfflineStatus> {
+        self.best()?.status.as_ref().ok()
     }
 
     fn usable(&self, id: NodeId) -> bool {
         self.replicas.iter().any(|replica| {
             let named = replica.identity.as_ref().is_ok_and(|(_, named, _)| *named == id);
-            named && replica.standing.is_ok()
+            named && replica.status.is_ok()
         })
     }
 

@@ -127,9 +127,9 @@ async fn a_survivor_recovers_its_whole_log_including_unacknowledged_writes() {
 
     let path = root.path().join(&name);
     let survey = surveyed(std::slice::from_ref(&path)).await;
-    let standing = survey.best().unwrap().standing.clone().unwrap();
-    assert_eq!(standing.last_index, end);
-    assert!(standing.committed_index < end && standing.checkpoint_index < end);
+    let status = survey.best().unwrap().status.clone().unwrap();
+    assert_eq!(status.last_index, end);
+    assert!(status.committed_index < end && status.checkpoint_index < end);
     assert_eq!((survey.cluster_id(), survey.missing().count()), (lost, 2));
     assert!(!survey.has_majority());
     let recovered = survey.recover(lost, false).await.unwrap();
@@ -176,8 +176,8 @@ async fn a_survey_changes_nothing_and_finds_the_replica_with_the_latest_entry() 
     let survey = surveyed(&paths).await;
     assert_eq!(survey.replicas().len(), 3);
     let best = survey.best().unwrap();
-    let end = best.standing.as_ref().unwrap().last_index;
-    let behind = survey.replicas()[2].standing.as_ref().unwrap().last_index;
+    let end = best.status.as_ref().unwrap().last_index;
+    let behind = survey.replicas()[2].status.as_ref().unwrap().last_index;
     assert!(end > behind, "{end} is later than {behind}");
     assert!(survey.has_majority() && survey.missing().next().is_none());
     let error = survey.recover(lost, false).await.unwrap_err().to_string();
@@ -224,7 +224,7 @@ async fn a_damaged_survivor_is_reported_and_skipped() {
     fs::remove_dir_all(root.path().join("node1/log")).unwrap();
     let paths = ["node1", "node2"].map(|name| root.path().join(name));
     let survey = surveyed(&paths).await;
-    let damage = survey.replicas()[0].standing.clone().unwrap_err().to_string();
+    let damage = survey.replicas()[0].status.clone().unwrap_err().to_string();
     assert!(damage.contains("log"), "{damage}");
     assert_eq!(survey.best().unwrap().data_dir, fs::canonicalize(&paths[1]).unwrap());
     assert!(!survey.has_majority());

@@ -1,4 +1,4 @@
-//! Alerts: the limits that make an incident, and the webhook that is told of incidents.
+//! Alerts: the limits that make an incident, and the webhook that is notified of incidents.
 //!
 //! * A message is sent when an incident begins and when it ends, in order, with retries for about a minute.
 //! * At most [`QUEUE_MAX`] messages wait; while the webhook is down, further ones are dropped with a warning.

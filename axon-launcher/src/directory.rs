@@ -14,7 +14,7 @@
 //!           logs/NAME.log             the output of the node
 //!           events/                   what happened
 //!           incidents.json            when that needed attention
-//!           alerts.json               who is told
+//!           alerts.json               who is notified
 //!           metrics.json              the metrics of the last 24 hours
 //!           trash/NAME/               about to be deleted
 //! ```

@@ -19,7 +19,7 @@
 //! | [`first_start`], [`decommission`], [`action_handlers`], [`rolling_restart`] | changes of the cluster, step by step |
 //! | [`actions`] | starts actions as operations |
 //! | [`event_collector`], [`metrics_collector`], [`metrics_history`] | what the nodes report, and the last 24 hours of it |
-//! | [`alerts`], [`incidents`], [`live`] | what needs attention, and who is told; the live state for the stream |
+//! | [`alerts`], [`incidents`], [`live`] | what needs attention, and who is notified; the live state for the stream |
 //! | [`launcher`] | all of these, put together |
 //! | [`users`], [`session`], [`sign_in`], [`guard`] | decides which requests are served |
 //! | [`ui`], [`api`], [`serve`] | HTTP |

@@ -74,7 +74,7 @@ pub struct Live {
     pub supervisor: Supervisor,
     /// What needed attention.
     pub incidents: Arc<Incidents>,
-    /// Who is told.
+    /// Who is notified.
     pub alerts: Arc<Alerts>,
     /// The last 24 hours.
     metrics: Mutex<MetricsHistory>,

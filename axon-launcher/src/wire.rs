@@ -391,7 +391,7 @@ pub struct Incident {
     pub acknowledged_by: Option<String>,
 }
 
-/// When something becomes an incident, and who is told: `/api/v1/alerts`.
+/// When something becomes an incident, and who is notified: `/api/v1/alerts`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]

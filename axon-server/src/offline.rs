@@ -4,7 +4,7 @@ use crate::args::{Recover, Restore};
 use axon_core::Error;
 use axon_core::backup;
 use axon_core::error::StorageError;
-use axon_core::recovery::{self, Recovered, Replica, Standing, Survey};
+use axon_core::recovery::{self, OfflineStatus, Recovered, Replica, Survey};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, BufReader, Write};
@@ -95,23 +95,23 @@ fn document(survey: &Survey) -> Value {
 
 fn replica(replica: &Replica) -> Value {
     let identity = replica.identity.as_ref().ok();
-    let standing = replica.standing.as_ref().ok();
+    let status = replica.status.as_ref().ok();
     json!({
         "data_dir": replica.data_dir,
         "id": identity.map(|(_, id, _)| id.0),
         "name": identity.map(|(.., name)| name),
-        "term": standing.map(|standing| standing.term),
-        "last_index": standing.map(|standing| standing.last_index.0),
-        "committed_index": standing.map(|standing| standing.committed_index.0),
-        "checkpoint_index": standing.map(|standing| standing.checkpoint_index.0),
-        "revision": standing.map(|standing| standing.revision.0),
+        "term": status.map(|status| status.term),
+        "last_index": status.map(|status| status.last_index.0),
+        "committed_index": status.map(|status| status.committed_index.0),
+        "checkpoint_index": status.map(|status| status.checkpoint_index.0),
+        "revision": status.map(|status| status.revision.0),
         "unfinished": replica.unfinished,
         "damage": damage(replica),
     })
 }
 
 fn damage(replica: &Replica) -> Option<String> {
-    let error = replica.identity.as_ref().err().or(replica.standing.as_ref().err())?;
+    let error = replica.identity.as_ref().err().or(replica.status.as_ref().err())?;
     (!replica.unfinished).then(|| error.to_string())
 }
 
@@ -147,9 +147,11 @@ fn describe(replica: &Replica, best: Option<&Replica>) -> String {
         Err(_) => "unknown".to_owned(),
     };
     let mark = if best == Some(replica) { "*" } else { " " };
-    let state = match (&replica.standing, damage(replica)) {
+    let state = match (&replica.status, damage(replica)) {
         (
-            Ok(Standing { term, last_index, committed_index, checkpoint_index, revision, .. }),
+            Ok(OfflineStatus {
+                term, last_index, committed_index, checkpoint_index, revision, ..
+            }),
             None,
         ) => format!(
             "last entry {last_index} of term {term}, known committed {committed_index}, checkpoint \

@@ -33,7 +33,7 @@ type NewEvents = Vec<(EventKind, String)>;
 
 /// The members and the voters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Roster {
+struct MemberSet {
     members: BTreeMap<u64, Member>,
     voters: BTreeSet<u64>,
 }
@@ -49,7 +49,7 @@ struct Observation {
     leader: Option<(u64, u64)>,
     quorum: Quorum,
     /// The committed membership; `None` while a change of it is in progress.
-    roster: Option<Roster>,
+    membership: Option<MemberSet>,
     /// The members that have answered since the start, each with whether it is alive.
     answered: BTreeMap<u64, bool>,
     /// The index of the last purged entry.
@@ -107,7 +107,7 @@ fn observe(replica: &Replica) -> Observation {
     let (metrics, peers) = (replica.raft.metrics(), &replica.peers);
     let metrics = metrics.borrow_watched();
     let vote = &metrics.vote.leader_id;
-    let roster = roster(&metrics.committed_membership_config);
+    let membership = member_set(&metrics.committed_membership_config);
     let listed = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
     let answered = listed.filter(|id| peers.report(NodeId(*id)).is_some());
     Observation {
@@ -116,17 +116,17 @@ fn observe(replica: &Replica) -> Observation {
         campaigned: (vote.voted_for == metrics.id).then_some(vote.term),
         leader: replica.leader_client.leader_and_term(&metrics),
         quorum: peers.quorum(),
-        roster,
+        membership,
         answered: answered.map(|id| (id, peers.is_alive(NodeId(id)))).collect(),
         purged: metrics.purged.as_ref().map(|purged| purged.index),
     }
 }
 
-fn roster(stored: &StoredMembership) -> Option<Roster> {
+fn member_set(stored: &StoredMembership) -> Option<MemberSet> {
     let membership = stored.membership();
     let [voters] = membership.get_joint_config().as_slice() else { return None };
     let members = membership.nodes().map(|(id, member)| (*id, member.clone()));
-    Some(Roster { members: members.collect(), voters: voters.clone() })
+    Some(MemberSet { members: members.collect(), voters: voters.clone() })
 }
 
 impl EventDetector {
@@ -146,8 +146,8 @@ impl EventDetector {
         let mut events = Vec::new();
         self.elections(&now, &mut events);
         self.quorum(&now, &mut events);
-        if now.roster.is_none() {
-            now.roster.clone_from(&self.last.roster);
+        if now.membership.is_none() {
+            now.membership.clone_from(&self.last.membership);
         }
         self.memberships(&now, &mut events);
         self.reachability(&now, &mut events);
@@ -157,8 +157,8 @@ impl EventDetector {
     }
 
     fn name(&self, now: &Observation, id: u64) -> String {
-        let rosters = [&now.roster, &self.last.roster].into_iter().flatten();
-        let mut members = rosters.filter_map(|roster| roster.members.get(&id));
+        let memberships = [&now.membership, &self.last.membership].into_iter().flatten();
+        let mut members = memberships.filter_map(|membership| membership.members.get(&id));
         members.next().map_or_else(|| format!("id {id}"), |member| name_and_id(id, member))
     }
 
@@ -192,7 +192,7 @@ impl EventDetector {
 
     fn memberships(&self, now: &Observation, events: &mut NewEvents) {
         let is_leader = now.leader.is_some_and(|(leader, _)| leader == now.myself);
-        let (Some(before), Some(after)) = (&self.last.roster, &now.roster) else { return };
+        let (Some(before), Some(after)) = (&self.last.membership, &now.membership) else { return };
         // The first membership of a new cluster contains its first node, which did not join.
         if is_leader && !before.members.is_empty() {
             membership_events(before, after, events);
@@ -200,8 +200,8 @@ impl EventDetector {
     }
 
     fn reachability(&mut self, now: &Observation, events: &mut NewEvents) {
-        let none = Roster::default();
-        let members = &now.roster.as_ref().unwrap_or(&none).members;
+        let none = MemberSet::default();
+        let members = &now.membership.as_ref().unwrap_or(&none).members;
         self.awaited.retain(|id, _| members.contains_key(id));
         self.unreachable.retain(|id| members.contains_key(id));
         for (id, member) in members {
@@ -245,7 +245,7 @@ fn name_and_id(id: u64, member: &Member) -> String {
 }
 
 /// Adds the events for the change of the membership from `before` to `after`.
-fn membership_events(before: &Roster, after: &Roster, events: &mut NewEvents) {
+fn membership_events(before: &MemberSet, after: &MemberSet, events: &mut NewEvents) {
     let removed: Vec<(&u64, &Member)> =
         before.members.iter().filter(|(id, _)| !after.members.contains_key(id)).collect();
     let mut replaced = BTreeSet::new();
@@ -297,9 +297,9 @@ mod tests {
         }
     }
 
-    fn roster(members: &[(u64, &str)], voters: &[u64]) -> Roster {
+    fn member_set(members: &[(u64, &str)], voters: &[u64]) -> MemberSet {
         let members = members.iter().map(|(id, name)| (*id, member(name, &format!("n{id}"))));
-        Roster { members: members.collect(), voters: voters.iter().copied().collect() }
+        MemberSet { members: members.collect(), voters: voters.iter().copied().collect() }
     }
 
     fn start() -> Observation {
@@ -309,7 +309,7 @@ mod tests {
             campaigned: Some(4),
             leader: None,
             quorum: Quorum { alive: 2, needed: 2, voters: 3, lost: false },
-            roster: Some(roster(&[(1, "a"), (2, "b"), (3, "c")], &[1, 2, 3])),
+            membership: Some(member_set(&[(1, "a"), (2, "b"), (3, "c")], &[1, 2, 3])),
             answered: BTreeMap::from([(2, true)]),
             purged: Some(7),
         }
@@ -362,21 +362,21 @@ mod tests {
     fn the_leader_records_changes_of_membership() {
         let steps = [
             (
-                roster(&[(1, "a"), (2, "b"), (3, "c"), (4, "b")], &[1, 2, 3]),
+                member_set(&[(1, "a"), (2, "b"), (3, "c"), (4, "b")], &[1, 2, 3]),
                 "joined: b (id 4) joined as a learner",
             ),
             (
-                roster(&[(1, "a"), (3, "c"), (4, "b")], &[1, 3, 4]),
+                member_set(&[(1, "a"), (3, "c"), (4, "b")], &[1, 3, 4]),
                 "promoted: b (id 4) was promoted to voter, in place of id 2",
             ),
-            (roster(&[(1, "a"), (4, "b")], &[1, 4]), "removed: c (id 3) was removed"),
+            (member_set(&[(1, "a"), (4, "b")], &[1, 4]), "removed: c (id 3) was removed"),
         ];
         let mut leader = EventDetector::new(Observation { leader: Some((1, 5)), ..start() });
         let mut follower = EventDetector::new(Observation { leader: Some((2, 5)), ..start() });
         let mut last = start();
-        for (roster, expected) in steps {
-            let now = Observation { roster: Some(roster), ..start() };
-            let in_progress = Observation { roster: None, leader: Some((1, 5)), ..start() };
+        for (membership, expected) in steps {
+            let now = Observation { membership: Some(membership), ..start() };
+            let in_progress = Observation { membership: None, leader: Some((1, 5)), ..start() };
             assert_eq!(texts(leader.compare(in_progress)), [""; 0]);
             last = Observation { leader: Some((1, 5)), ..now.clone() };
             assert_eq!(texts(leader.compare(last.clone())), [expected]);
@@ -385,9 +385,9 @@ mod tests {
                 [""; 0]
             );
         }
-        let mut moved = last.roster.clone().unwrap();
+        let mut moved = last.membership.clone().unwrap();
         moved.members.insert(4, member("b", "n9"));
-        let moved = Observation { roster: Some(moved), ..last };
+        let moved = Observation { membership: Some(moved), ..last };
         assert_eq!(texts(leader.compare(moved)), [r#"moved: b (id 4) moved from "n4" to "n9""#]);
     }
 

@@ -94,7 +94,7 @@ async fn welcome(
             Some(id) => {
                 let name = &hello.name;
                 tracing::info!(
-                    "{name} (id {id}) was removed from this cluster: it is only told so"
+                    "{name} (id {id}) was removed from this cluster: its requests are rejected"
                 );
                 Ok(myself.hello(hello.lane))
             }

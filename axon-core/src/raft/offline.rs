@@ -38,7 +38,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The status of a replica that is not running.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct OfflineStatus {
     /// The term of its last entry. An election compares it before the index.
     pub term: u64,
     /// The index of its last entry.
@@ -56,7 +56,7 @@ pub struct Standing {
 }
 
 /// Reads the status of a replica. Verifies its whole state, and reads its log.
-pub(crate) fn standing(storage: &Storage) -> Result<Standing, StorageError> {
+pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
     let summary = Summary::verified(&*storage.state.view()?)?.unwrap_or_default();
     let (applied, mut membership) = decode_position(&summary.position)?;
     let opened = storage.log.opened();
@@ -78,7 +78,7 @@ pub(crate) fn standing(storage: &Storage) -> Result<Standing, StorageError> {
     let membership = membership.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let ids = |config: &BTreeSet<u64>| config.iter().copied().map(NodeId).collect();
-    Ok(Standing {
+    Ok(OfflineStatus {
         term: **last.committed_leader_id(),
         last_index: LogIndex(last.index),
         committed_index: LogIndex(committed.min(Some(last)).max(applied).map_or(0, |id| id.index)),

@@ -565,7 +565,7 @@ export type Incident = {
 };
 
 /**
- * When something becomes an incident, and who is told: `/api/v1/alerts`.
+ * When something becomes an incident, and who is notified: `/api/v1/alerts`.
  */
 export type AlertSettings = {
 	/**

@@ -1,5 +1,5 @@
 <script lang="ts">
-	// When something becomes an incident, and who is told: a webhook, and this browser.
+	// When something becomes an incident, and who is notified: a webhook, and this browser.
 	import { ApiError } from '$lib/api/client';
 	import { getAlerts, putAlerts, testAlerts } from '$lib/api/incidents';
 	import type { AlertSettings } from '$lib/api/types';
