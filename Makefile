@@ -53,17 +53,21 @@ RUN_BUILD = $(CARGO) build --profile $(BUILD) -p axon-server -p axon-launcher $(
 run-server:
 	$(RUN_BUILD) --bin axon-server
 
-# Makes two lists of targets at the same time, and prints the output of the second after that of the first.
+# Makes two lists of targets at the same time, and prints the output of the second after that of the first. The third
+# argument is a command that runs the second list.
 both = log=$$(mktemp); trap 'rm -f "$$log"' EXIT; failed=0; \
-	$(MAKE) $(2) >"$$log" 2>&1 & $(MAKE) $(1) || failed=1; wait $$! || failed=1; cat "$$log"; exit $$failed
+	$(3) $(MAKE) $(2) >"$$log" 2>&1 & $(MAKE) $(1) || failed=1; wait $$! || failed=1; cat "$$log"; exit $$failed
+WHEN_IDLE = nice -n 19
 
-# Steps that download or use one core run side by side. Tests with clusters have the machine to themselves.
+# Tests with clusters have deadlines, and often wait: the lints get only the time that they leave. Cargo locks its
+# directory, so only one side of each line may call it.
 test: tools fmt ## Run the tests and checks
-	@$(call both,build clippy advisories doc doctest,ui-tools etcd-tools ui-test)
-	@$(MAKE) --no-print-directory STORIES=@smoke examples ui-e2e tests
+	@$(call both,build,ui-tools etcd-tools ui)
+	@$(call both,--old-file=build STORIES=@smoke examples ui-e2e,clippy advisories,$(WHEN_IDLE))
+	@$(call both,doctest tests,ui-test,$(WHEN_IDLE))
 
 # The deep stories use release binaries, because they check times.
-test-deep: deep-sizes ui-e2e fuzz proof beside ## Run what takes long: all stories of the dashboard, the fuzzer, simulations, real faults
+test-deep: doc deep-sizes ui-e2e fuzz proof beside ## Run what takes long: all stories of the dashboard, the fuzzer, simulations, real faults
 	$(CARGO) build --release -p axon-server -p axon-launcher
 	cd $(UI) && AXON_LAUNCHER_BIN=$(abspath $(TARGET))/release/axon-launcher npm run test:e2e:deep
 
@@ -71,7 +75,7 @@ test-deep: deep-sizes ui-e2e fuzz proof beside ## Run what takes long: all stori
 deep-sizes: build
 	AXON_DEEP=1 $(CARGO) test --workspace --test integration -- golden:: history_checker:: exactly_once:: log_corruption::
 
-check: fmt clippy advisories tidy ## Run the quick checks: format, lints, advisories, layers
+check: fmt clippy doc advisories tidy ## Run the quick checks: format, lints, documentation, advisories, layers
 
 bench: ## Run the criterion benchmarks (ARGS=put/3 selects; ARGS="--save-baseline main" keeps the figures)
 	$(CARGO) bench -p axon-benches -- $(ARGS)
@@ -257,10 +261,10 @@ examples: build
 doctest:
 	$(CARGO) test --workspace --doc
 
-# The longest part is the last, so that what `make test` ends with is the summary of its runner.
+# `make sim` checks that seeds replay exactly: that takes long, and tests only the simulation.
 tests: build
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
-		$(CARGO) nextest run --workspace; \
+		$(CARGO) nextest run --workspace -- --skip a_seed_replays_exactly; \
 	else \
-		$(CARGO) test --workspace --tests; \
+		$(CARGO) test --workspace --tests -- --skip a_seed_replays_exactly; \
 	fi
