@@ -34,7 +34,7 @@ EXAMPLES    = $(filter-out feature_flags, \
 	$(shell sed -n '/^\[\[example\]\]/,/^name/s/^name *= *"\(.*\)"/\1/p' examples/Cargo.toml))
 
 .PHONY: help run test test-deep check bench bench-etcd etcd-diff etcd-clients reliability sim fuzz screenshots deny clean \
-	run-server load proof beside deep-sizes torture properties mutants fault-tools \
+	quick load proof beside deep-sizes torture properties mutants fault-tools \
 	tools fmt clippy advisories build tidy doc examples doctest tests etcd-tools ui ui-test ui-e2e ui-tools
 
 help: ## List the targets
@@ -42,16 +42,17 @@ help: ## List the targets
 		printf '  make %-12s %s\n' "$$name" "$$text"; done
 
 run: ## Start a cluster of three nodes with its dashboard (data in ./axon-data; NODES=5; BUILD=release)
-	@$(call both,run-server,ui)
-	$(RUN_BUILD)
-	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
+ifeq ($(BUILD),quick)
+	@$(call both,quick,ui)
+else
+	@$(MAKE) ui
+	$(CARGO) build --profile $(BUILD) -p axon-server -p axon-launcher
+endif
+	AXON_LAUNCHER_UI_DIR=$(UI)/build $(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
-# The quick build uses the system's allocator: jemalloc would take an eighth of its time.
-RUN_BUILD = $(CARGO) build --profile $(BUILD) -p axon-server -p axon-launcher $(if $(filter quick,$(BUILD)),--no-default-features)
-
-# Only the launcher has to wait for the dashboard, which it embeds.
-run-server:
-	$(RUN_BUILD) --bin axon-server
+# Without jemalloc, which would take an eighth of the time. This launcher does not embed the dashboard.
+quick:
+	$(CARGO) build --profile quick -p axon-server -p axon-launcher --no-default-features
 
 # Makes two lists of targets at the same time, and prints the output of the second after that of the first. The third
 # argument is a command that runs the second list.
