@@ -1,10 +1,16 @@
-//! The file operations of redb: paced, and retried on a full disk.
+//! The file operations of redb: combined, paced, and retried on a full disk.
+//!
+//! redb writes its pages one by one, and not in the order of the file. A run of pages takes the kernel a third of the
+//! time, so small writes are buffered until the next sync, and adjacent ones are combined. A crash loses the buffer,
+//! as it may lose any write that was not synced.
 
-use crate::runtime;
+use crate::runtime::{self, lock};
 use crate::storage::disk::{self, DiskFile};
 use redb::StorageBackend;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -14,18 +20,67 @@ use std::{fmt, io};
 const FULL_RETRIES: u32 = 30;
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
+/// The size of the buffer: what redb writes at once at the end of a commit, with the default cache.
+const BUFFER_BYTES: usize = 4 << 20;
+/// The size of a combined write. Larger writes are not buffered.
+const RUN_BYTES: usize = 64 << 10;
+
 /// redb's access to a [`DiskFile`].
 pub(super) struct Backend {
     file: Arc<dyn DiskFile>,
-    /// Bytes written since the last sync.
-    unsynced: AtomicU64,
+    /// Bytes written since the last sync. Locked while the file or the buffer is changed.
+    unsynced: Mutex<u64>,
+    /// Never locked during I/O: reads must not wait for a write.
+    buffer: Mutex<WriteBuffer>,
     closed: Arc<AtomicBool>,
+}
+
+/// Writes that the file does not have yet. They do not overlap.
+#[derive(Default)]
+struct WriteBuffer {
+    /// The place in `bytes` of each write, by its offset in the file.
+    writes: BTreeMap<u64, Range<usize>>,
+    bytes: Vec<u8>,
+}
+
+impl WriteBuffer {
+    fn push(&mut self, offset: u64, data: &[u8]) {
+        let start = self.bytes.len();
+        self.bytes.reserve_exact(BUFFER_BYTES - start);
+        self.bytes.extend_from_slice(data);
+        self.writes.insert(offset, start..self.bytes.len());
+    }
+
+    /// Returns the write of exactly `len` bytes at `offset`.
+    fn get(&mut self, offset: u64, len: usize) -> Option<&mut [u8]> {
+        let place = self.writes.get(&offset).filter(|place| place.len() == len)?;
+        Some(&mut self.bytes[place.clone()])
+    }
+
+    /// Reports whether it has any of the `len` bytes at `offset`.
+    fn overlaps(&self, offset: u64, len: usize) -> bool {
+        let last = self.writes.range(..offset + len as u64).next_back();
+        last.is_some_and(|(start, place)| start + place.len() as u64 > offset)
+    }
+
+    /// Copies the first adjacent writes at or after `from` to `run`, and returns their offset.
+    fn next_run(&self, from: u64, run: &mut Vec<u8>) -> Option<u64> {
+        let (&start, _) = self.writes.range(from..).next()?;
+        run.clear();
+        for (offset, place) in self.writes.range(start..) {
+            if *offset != start + run.len() as u64 || run.len() >= RUN_BYTES {
+                break;
+            }
+            run.extend_from_slice(&self.bytes[place.clone()]);
+        }
+        Some(start)
+    }
 }
 
 impl Backend {
     /// Once `closed` is set, the file is not changed any more.
     pub(super) fn new(file: Arc<dyn DiskFile>, closed: Arc<AtomicBool>) -> Self {
-        Self { file, unsynced: AtomicU64::new(0), closed }
+        Self { file, unsynced: Mutex::default(), buffer: Mutex::default(), closed }
     }
 
     /// redb writes to the file once more when the database is dropped, which is after its last view. By then,
@@ -36,39 +91,26 @@ impl Backend {
         }
         Ok(())
     }
-}
 
-impl fmt::Debug for Backend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Backend")
-    }
-}
-
-impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(out, offset)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.check_open()?;
-        self.file.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.check_open()?;
-        self.unsynced.store(0, Ordering::Relaxed);
-        self.file.sync()
+    /// Writes the buffer to the file, and empties it if that succeeds.
+    fn flush(&self, unsynced: &mut u64) -> io::Result<()> {
+        let (mut from, mut run) = (0, Vec::new());
+        loop {
+            let Some(start) = lock(&self.buffer).next_run(from, &mut run) else { break };
+            self.write_file(unsynced, start, &run)?;
+            from = start + run.len() as u64;
+        }
+        let WriteBuffer { writes, bytes } = &mut *lock(&self.buffer);
+        writes.clear();
+        bytes.clear();
+        Ok(())
     }
 
     /// Retries when the disk or the memory is full, because redb cannot be used any more after an error in a
     /// commit. Unlike a failed sync, such a write has lost nothing.
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.check_open()?;
+    fn write_file(&self, unsynced: &mut u64, offset: u64, data: &[u8]) -> io::Result<()> {
         runtime::give_way();
+        self.check_open()?;
         let mut written = self.file.write_at(data, offset);
         for _ in 0..FULL_RETRIES {
             let short = |error: &io::Error| {
@@ -80,12 +122,161 @@ impl StorageBackend for Backend {
             written = self.file.write_at(data, offset);
         }
         written?;
-        let bytes = data.len() as u64;
+        *unsynced += data.len() as u64;
         // Syncs in steps, so that no sync of the log waits behind all pages of a checkpoint.
-        if self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes < runtime::pace().sync_bytes()
-        {
+        if *unsynced < runtime::pace().sync_bytes() { Ok(()) } else { self.sync_file(unsynced) }
+    }
+
+    fn sync_file(&self, unsynced: &mut u64) -> io::Result<()> {
+        self.check_open()?;
+        *unsynced = 0;
+        self.file.sync()
+    }
+}
+
+impl fmt::Debug for Backend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Backend")
+    }
+}
+
+impl StorageBackend for Backend {
+    /// The buffer does not change it: redb sets the length before it writes.
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if let Some(data) = lock(&self.buffer).get(offset, out.len()) {
+            out.copy_from_slice(data);
             return Ok(());
         }
-        self.sync_data()
+        if lock(&self.buffer).overlaps(offset, out.len()) {
+            self.flush(&mut lock(&self.unsynced))?;
+        }
+        self.file.read_at(out, offset)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let unsynced = &mut *lock(&self.unsynced);
+        self.flush(unsynced)?;
+        self.check_open()?;
+        self.file.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        let unsynced = &mut *lock(&self.unsynced);
+        self.flush(unsynced)?;
+        // It is not needed until the next checkpoint.
+        let memory = std::mem::take(&mut *lock(&self.buffer));
+        drop(memory);
+        self.sync_file(unsynced)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.check_open()?;
+        runtime::give_way();
+        let unsynced = &mut *lock(&self.unsynced);
+        let mut buffer = lock(&self.buffer);
+        if let Some(old) = buffer.get(offset, data.len()) {
+            old.copy_from_slice(data);
+            return Ok(());
+        }
+        let is_large = data.len() >= RUN_BYTES;
+        let is_full = !is_large && buffer.bytes.len() + data.len() > BUFFER_BYTES;
+        let overlaps = buffer.overlaps(offset, data.len());
+        drop(buffer);
+        if is_full || overlaps {
+            self.flush(unsynced)?;
+        }
+        if is_large {
+            return self.write_file(unsynced, offset, data);
+        }
+        lock(&self.buffer).push(offset, data);
+        Ok(())
+    }
+}
+
+#[cfg(all(test, feature = "testing"))]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::storage::disk::Disk;
+    use crate::testing::faulty_disk::{Fault, FaultyDisk};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use std::path::Path;
+
+    const PAGE: usize = 4 << 10;
+    const PATH: &str = "/data/state";
+
+    fn open(pages: usize) -> (FaultyDisk, Backend) {
+        let disk = FaultyDisk::new();
+        disk.create_dir(Path::new("/data")).unwrap();
+        let backend = Backend::new(disk.open(Path::new(PATH), true).unwrap(), Arc::default());
+        backend.set_len((pages * PAGE) as u64).unwrap();
+        (disk, backend)
+    }
+
+    fn write_page(backend: &Backend, page: usize) {
+        backend.write((page * PAGE) as u64, &[page as u8; PAGE]).unwrap();
+    }
+
+    #[test]
+    fn adjacent_pages_are_written_together_in_any_order() {
+        let (disk, backend) = open(10);
+        let before = disk.operations();
+        for page in [3, 1, 9, 2, 8, 0] {
+            write_page(&backend, page);
+        }
+        backend.sync_data().unwrap();
+        assert_eq!(disk.operations() - before, 3, "two writes and a sync");
+    }
+
+    #[test]
+    fn the_buffer_is_bounded_and_survives_a_failed_write() {
+        let pages = BUFFER_BYTES / PAGE;
+        let (disk, backend) = open(pages + 1);
+        (0..pages).for_each(|page| write_page(&backend, page));
+        disk.fail_write(2, Fault::Io);
+        backend.write((pages * PAGE) as u64, &[0; PAGE]).unwrap_err();
+        write_page(&backend, pages);
+        assert_eq!(lock(&backend.buffer).bytes.len(), PAGE);
+        backend.sync_data().unwrap();
+        let file = disk.contents(Path::new(PATH)).unwrap();
+        assert!(file.chunks(PAGE).enumerate().all(|(page, data)| data == [page as u8; PAGE]));
+    }
+
+    proptest! {
+        #[test]
+        fn any_reads_and_writes_are_those_of_a_file(
+            steps in vec((0..8, 0..6_usize, prop::sample::select(&[100, PAGE, 2 * PAGE, RUN_BYTES])), 1..40),
+        ) {
+            let (disk, backend) = open(24);
+            let mut expected = vec![0; 24 * PAGE];
+            for (number, (kind, page, len)) in (1..).zip(steps) {
+                let (offset, range) = ((page * PAGE) as u64, page * PAGE..page * PAGE + len);
+                match kind {
+                    0 => {
+                        backend.sync_data().unwrap();
+                        prop_assert!(disk.contents(Path::new(PATH)).unwrap() == expected);
+                    }
+                    1 => {
+                        backend.set_len(offset).unwrap();
+                        backend.set_len(expected.len() as u64).unwrap();
+                        expected[range.start..].fill(0);
+                    }
+                    2 | 3 => {
+                        let mut read = vec![0; len];
+                        backend.read(offset, &mut read).unwrap();
+                        prop_assert!(read == expected[range]);
+                    }
+                    _ => {
+                        expected[range.clone()].fill(number);
+                        backend.write(offset, &expected[range]).unwrap();
+                    }
+                }
+            }
+        }
     }
 }
