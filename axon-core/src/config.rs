@@ -150,8 +150,7 @@ pub struct Config {
     /// Bytes of log retained on disk for lagging members. Default 1 GiB.
     pub log_retention_bytes: u64,
     /// Bytes in the overlay that trigger a checkpoint. Default 24 MiB: in a larger checkpoint, more rows
-    /// share a page, and a key that changes often is written once. If all current keys and values take less, their
-    /// size counts instead, but at least half of this.
+    /// share a page, and a key that changes often is written once.
     pub checkpoint_bytes: usize,
     /// Bytes in the overlay at which apply waits for the checkpoint. Default 64 MiB.
     pub overlay_bytes_max: usize,

@@ -118,10 +118,7 @@ impl Inner {
 
 /// Starts a checkpoint if the overlay is large enough, and paces the running one. Called after each batch.
 pub(crate) fn schedule(inner: &Arc<Inner>, core: &mut Core) {
-    // A checkpoint may rewrite all current rows. If those are few, it is cheap, and an early one saves memory.
-    let (current, most) =
-        (core.moment.totals.bytes[Space::Kv.place()], inner.config.checkpoint_bytes);
-    let due = current.clamp(most as u64 / 2, most as u64) as usize;
+    let due = inner.config.checkpoint_bytes;
     if core.moment.active.bytes() >= due {
         begin(inner, core);
     }

@@ -378,6 +378,7 @@ mod tests {
     use crate::config::Config;
     use crate::runtime::simulation;
     use crate::state::{Position, State, StateEntry};
+    use crate::state_machine::Change;
     use crate::state_machine::rows::{KeyChange, Kind};
     use crate::storage::memory::MemState;
     use crate::types::LogIndex;
@@ -448,7 +449,8 @@ mod tests {
                     if revision <= compacted {
                         let key = rows::encode_history_key(&key, gone);
                         core.moment.sequence += 1;
-                        core.moment.active.insert(Space::History, key, core.moment.sequence, None);
+                        let change = Change { space: Space::History, key, old: None, new: None };
+                        core.moment.active.insert(change, core.moment.sequence);
                     }
                 }
             }

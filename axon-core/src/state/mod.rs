@@ -209,21 +209,22 @@ impl Core {
 
     fn take_changes(&mut self) {
         let Self { batch, hasher, moment, lease_changes, .. } = self;
-        for Change { space, key, old, new } in batch.changes.drain(..) {
-            if let Some(old) = &old {
-                moment.totals.remove(hasher, space, &key, old);
+        for change in batch.changes.drain(..) {
+            let Change { space, ref key, ref old, ref new } = change;
+            if let Some(old) = old {
+                moment.totals.remove(hasher, space, key, old);
             }
-            if let Some(new) = &new {
-                moment.totals.add(hasher, space, &key, new);
+            if let Some(new) = new {
+                moment.totals.add(hasher, space, key, new);
             }
             if space == Space::Sessions
                 && let Some(changes) = lease_changes
-                && let Some(lease) = leases::lease_of(&key)
+                && let Some(lease) = leases::lease_of(key)
             {
                 changes.push((lease, new.clone()));
             }
             moment.sequence += 1;
-            moment.active.insert(space, key, moment.sequence, new);
+            moment.active.insert(change, moment.sequence);
         }
         lease_changes.take_if(|changes| changes.len() > LEASE_CHANGES_MAX);
     }

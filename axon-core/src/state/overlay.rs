@@ -7,21 +7,26 @@
 //! * The writer does not sort: that would cost more than the rest of a write. A read of a range first adds the new keys
 //!   to an ordered index, and a checkpoint sorts all keys at once.
 //! * Nothing is ever removed: an overlay is dropped as a whole, once a checkpoint has its rows.
+//! * A value is in memory once. A superseded row of `kv` shares the memory of its copy in `changes` or `history`.
 //!
 //! It has no rows of `meta`: the registers and the applied position change with every entry, and become
 //! rows only at a checkpoint.
 
 use crate::runtime::{read_lock, write_lock};
+use crate::state_machine::Change;
 use crate::storage::{Space, is_inverted};
 use bytes::Bytes;
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use indexmap::IndexMap;
+use indexmap::map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Memory of a version besides its key and row, roughly.
-const VERSION_OVERHEAD: usize = 144;
+/// Memory of a key besides its bytes and its versions, roughly.
+const KEY_OVERHEAD: usize = 80;
+/// The same for a version.
+const VERSION_OVERHEAD: usize = size_of::<RowVersion>();
 /// Keys that a scan reads at once. It starts with few, because many scans take only their first row.
 const CHUNK_MIN: usize = 2;
 const CHUNK_MAX: usize = 128;
@@ -47,26 +52,23 @@ struct SpaceRows {
 /// All versions of all rows of a space.
 #[derive(Default)]
 struct Table {
-    /// The position of each key in `keys`. Never iterated: nothing may depend on its order.
-    positions: HashMap<Bytes, usize>,
-    /// Each key, with the position of its newest version.
-    keys: Vec<(Bytes, u32)>,
-    versions: Vec<RowVersion>,
+    /// Each key with its newest version, in the order of their first insertion.
+    keys: IndexMap<Bytes, RowVersion>,
+    superseded: Vec<RowVersion>,
 }
 
 struct RowVersion {
     sequence: u64,
     row: Option<Bytes>,
-    /// The position of the previous version of the same key.
+    /// The position of the previous version of the same key in `superseded`.
     older: Option<u32>,
 }
 
 impl Table {
-    /// Returns the version at `sequence` of the key at `position`; `None` if all are younger.
-    fn version(&self, position: usize, sequence: u64) -> Option<&RowVersion> {
-        let mut version = &self.versions[self.keys[position].1 as usize];
+    /// Returns the version at `sequence` of a key with this newest `version`; `None` if all are younger.
+    fn version<'a>(&'a self, mut version: &'a RowVersion, sequence: u64) -> Option<&'a RowVersion> {
         while version.sequence > sequence {
-            version = &self.versions[version.older? as usize];
+            version = &self.superseded[version.older? as usize];
         }
         Some(version)
     }
@@ -80,7 +82,7 @@ impl SpaceRows {
             let mut order = write_lock(&self.order);
             let first = order.len();
             let table = read_lock(&self.table);
-            let new = table.keys[first..].iter().take(CHUNK_MAX).map(|(key, _)| key.clone());
+            let new = table.keys[first..].keys().take(CHUNK_MAX).cloned();
             let new: Vec<Bytes> = new.collect();
             drop(table);
             order.extend(new.into_iter().zip(first..));
@@ -92,41 +94,48 @@ impl Overlay {
     /// Returns an empty overlay with space for as many rows as this one: the writer stalls while a table grows.
     pub(crate) fn successor(&self) -> Self {
         let spaces = self.spaces.each_ref().map(|rows| {
-            let Table { keys, versions, .. } = &*read_lock(&rows.table);
+            let Table { keys, superseded } = &*read_lock(&rows.table);
             let table = Table {
-                positions: HashMap::with_capacity(keys.len()),
-                keys: Vec::with_capacity(keys.len() * 9 / 8),
-                versions: Vec::with_capacity(versions.len() * 9 / 8),
+                keys: IndexMap::with_capacity(keys.len() * 9 / 8),
+                superseded: Vec::with_capacity(superseded.len() * 9 / 8),
             };
             SpaceRows { table: RwLock::new(table), order: RwLock::default() }
         });
         Self { spaces, ..Self::default() }
     }
 
-    /// Adds a version, which must be younger than every other. `None` in place of a row is a deletion.
-    pub(crate) fn insert(&self, space: Space, key: Bytes, sequence: u64, row: Option<Bytes>) {
-        let row_bytes = row.as_ref().map_or(0, Bytes::len);
-        self.bytes.fetch_add(VERSION_OVERHEAD + key.len() + row_bytes, Ordering::Relaxed);
-        self.rows.fetch_add(1, Ordering::Relaxed);
-        let Table { positions, keys, versions } =
-            &mut *write_lock(&self.spaces[space.place()].table);
-        let newest = u32::try_from(versions.len()).expect("an overlay is written long before");
-        let older = match positions.entry(key) {
-            Entry::Occupied(known) => Some(std::mem::replace(&mut keys[*known.get()].1, newest)),
-            Entry::Vacant(new) => {
-                keys.push((new.key().clone(), newest));
-                new.insert(keys.len() - 1);
-                None
+    /// Adds the new row of `change` as a version, which must be younger than every other.
+    pub(crate) fn insert(&self, change: Change, sequence: u64) {
+        let Change { space, key, old, new } = change;
+        let length = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
+        let mut bytes = self.bytes() + VERSION_OVERHEAD + length(&new);
+        let Table { keys, superseded } = &mut *write_lock(&self.spaces[space.place()].table);
+        match keys.entry(key) {
+            Entry::Occupied(mut known) => {
+                let older = u32::try_from(superseded.len()).expect("it is written long before");
+                let mut before =
+                    known.insert(RowVersion { sequence, row: new, older: Some(older) });
+                if space == Space::Kv {
+                    debug_assert_eq!(before.row, old);
+                    bytes -= length(&before.row);
+                    before.row = old;
+                }
+                superseded.push(before);
             }
-        };
-        versions.push(RowVersion { sequence, row, older });
+            Entry::Vacant(unknown) => {
+                bytes += KEY_OVERHEAD + unknown.key().len();
+                unknown.insert(RowVersion { sequence, row: new, older: None });
+            }
+        }
+        self.bytes.store(bytes, Ordering::Relaxed);
+        self.rows.store(self.rows() + 1, Ordering::Relaxed);
     }
 
     /// Reads a row at `sequence`; `None` if only an older layer may have it.
     #[allow(clippy::option_option, reason = "the inner one is a row or its deletion")]
     pub(crate) fn get(&self, space: Space, key: &[u8], sequence: u64) -> Option<Option<Bytes>> {
         let table = read_lock(&self.spaces[space.place()].table);
-        Some(table.version(*table.positions.get(key)?, sequence)?.row.clone())
+        Some(table.version(table.keys.get(key)?, sequence)?.row.clone())
     }
 
     /// Reads the rows between two bounds at `sequence`, in ascending or descending order of keys.
@@ -146,12 +155,13 @@ impl Overlay {
     /// Returns the newest row of each key in ascending order. Only for a frozen overlay: it would block the writer.
     pub(crate) fn newest(&self, space: Space) -> impl Iterator<Item = KeyRow> + '_ {
         let table = read_lock(&self.spaces[space.place()].table);
-        let mut positions: Vec<usize> = (0..table.keys.len()).collect();
+        let mut keys: Vec<_> = table.keys.keys().zip(0..).collect();
         // This sort merges runs that are in order already, as those of `changes` are.
-        positions.sort_by_key(|position| &table.keys[*position].0);
-        positions.into_iter().map(move |position| {
-            let (key, newest) = &table.keys[position];
-            (key.clone(), table.versions[*newest as usize].row.clone())
+        keys.sort_by_key(|(key, _)| *key);
+        let positions: Vec<usize> = keys.into_iter().map(|(_, position)| position).collect();
+        positions.into_iter().filter_map(move |position| {
+            let (key, newest) = table.keys.get_index(position)?;
+            Some((key.clone(), newest.row.clone()))
         })
     }
 
@@ -188,7 +198,7 @@ impl OverlayScan<'_> {
         let (mut keys, mut last) = (order.range::<[u8], _>((start, end)), None);
         for _ in 0..self.chunk {
             let (key, position) = if self.reverse { keys.next_back() } else { keys.next() }?;
-            let version = table.version(*position, self.sequence);
+            let version = table.version(&table.keys[*position], self.sequence);
             self.read.extend(version.map(|version| (key.clone(), version.row.clone())));
             last = Some(key);
         }
@@ -222,12 +232,30 @@ mod tests {
         Bytes::from_static(text.as_bytes())
     }
 
+    fn put(overlay: &Overlay, key: Bytes, sequence: u64, new: Option<Bytes>) {
+        let old = overlay.get(Space::Kv, &key, sequence).flatten();
+        overlay.insert(Change { space: Space::Kv, key, old, new }, sequence);
+    }
+
+    #[test]
+    fn a_superseded_row_shares_the_memory_of_its_copy() {
+        let overlay = Overlay::default();
+        let [first, copy, second] = [1, 1, 2].map(|byte| Bytes::from(vec![byte; 1000]));
+        put(&overlay, bytes("k"), 1, Some(first.clone()));
+        let before = overlay.bytes();
+        let (old, new) = (Some(copy.clone()), Some(second));
+        overlay.insert(Change { space: Space::Kv, key: bytes("k"), old, new }, 2);
+        assert!(first.is_unique());
+        assert_eq!(overlay.get(Space::Kv, b"k", 1).flatten().unwrap().as_ptr(), copy.as_ptr());
+        assert_eq!(overlay.bytes(), before + VERSION_OVERHEAD);
+    }
+
     #[test]
     fn a_read_sees_the_newest_version_at_its_sequence() {
         let overlay = Overlay::default();
-        overlay.insert(Space::Kv, bytes("k"), 2, Some(bytes("two")));
-        overlay.insert(Space::Kv, bytes("k"), 5, None);
-        overlay.insert(Space::Kv, bytes("kk"), 6, Some(bytes("six")));
+        put(&overlay, bytes("k"), 2, Some(bytes("two")));
+        put(&overlay, bytes("k"), 5, None);
+        put(&overlay, bytes("kk"), 6, Some(bytes("six")));
         let get = |sequence| overlay.get(Space::Kv, &bytes("k"), sequence);
         assert!(get(1).is_none());
         assert_eq!(get(4).unwrap(), Some(bytes("two")));
@@ -243,7 +271,7 @@ mod tests {
     fn a_range_returns_each_key_once_in_both_directions() {
         let overlay = Overlay::default();
         for (sequence, key) in ["a", "b", "b", "c", "c", "d"].into_iter().enumerate() {
-            overlay.insert(Space::Kv, bytes(key), sequence as u64, Some(bytes(key)));
+            put(&overlay, bytes(key), sequence as u64, Some(bytes(key)));
         }
         let check = |start, end, sequence, expected: &str| {
             assert_eq!(keys(overlay.scan(Space::Kv, (start, end), sequence, false)), expected);
@@ -269,7 +297,7 @@ mod tests {
         keys.extend(long.into_iter().map(Bytes::from));
         let overlay = Overlay::default();
         for key in keys.iter().rev() {
-            overlay.insert(Space::Kv, key.clone(), 1, None);
+            put(&overlay, key.clone(), 1, None);
         }
         let rows = overlay.scan(Space::Kv, (Bound::Unbounded, Bound::Unbounded), 1, false);
         assert_eq!(rows.map(|(key, _)| key).collect::<Vec<_>>(), keys);
@@ -284,9 +312,9 @@ mod tests {
         for sequence in 0..100 {
             let key = if sequence % 10 == 0 { "a" } else { "hot" };
             let row = Some(Bytes::from(format!("{sequence}")));
-            overlay.insert(Space::Kv, bytes(key), sequence, row);
+            put(&overlay, bytes(key), sequence, row);
         }
-        overlay.insert(Space::Kv, bytes("z"), 100, None);
+        put(&overlay, bytes("z"), 100, None);
         for sequence in 1..=100 {
             let (all, end) = (Bound::Unbounded, Bound::Unbounded);
             let rows: Vec<_> = overlay.scan(Space::Kv, (all, end), sequence, false).collect();

@@ -59,9 +59,8 @@ impl Summary {
                 }
                 let is_certain = version.create_revision <= certain;
                 let create_revision = if is_certain { version.create_revision } else { first };
-                let mut renumbered = BytesMut::new();
                 let version = Version { create_revision, mod_revision: first, ..version };
-                rows::put_version(&mut renumbered, &version);
+                let renumbered = rows::encode_version(&version);
                 totals.add(&mut hasher, space, &key, &renumbered);
                 value = Some(seal(space, &key, &renumbered, &mut BytesMut::new()));
             }

@@ -74,27 +74,28 @@ impl Edit {
         (row.len() <= INLINED_BYTES_MAX && version.version % CHAIN_MAX != 0).then_some(row)
     }
 
-    fn write(self, registers: &mut Registers, batch: &mut Batch, inlines: bool) {
+    /// `inlined` is the copy of the superseded row in `changes`, if there is one.
+    fn write(self, registers: &mut Registers, batch: &mut Batch, inlined: Option<Bytes>) {
         let revision = registers.revision;
-        let is_inlined = inlines && self.inlinable().is_some();
         let Self { key, before, value, lease } = self;
         let lease_before = before.as_ref().and_then(|before| before.version.lease);
         if lease_before != lease {
             leases::move_key(registers, batch, &key, lease_before, lease);
         }
-        if !is_inlined && let Some(Current { row, version }) = &before {
+        if inlined.is_none()
+            && let Some(Current { row, version }) = &before
+        {
             let history_key = history_key(batch, &key, version.mod_revision);
             batch.change(Space::History, history_key, None, Some(row.clone()));
         }
         let new = value.map(|value| {
-            let version = next_version(before.as_ref(), revision, value, lease);
-            batch.row(|out| rows::put_version(out, &version))
+            rows::encode_version(&next_version(before.as_ref(), revision, value, lease))
         });
         if new.is_none() {
             let tombstone_key = history_key(batch, &key, revision);
             batch.change(Space::History, tombstone_key, None, Some(rows::tombstone()));
         }
-        batch.change(Space::Kv, key, before.map(|before| before.row), new);
+        batch.change(Space::Kv, key, inlined.or(before.map(|before| before.row)), new);
     }
 }
 
@@ -123,18 +124,23 @@ where
     registers.revision = revision;
     let author = batch.author.clone();
     let inlines = registers.uses_vocabulary_7 && edits.as_ref().len() <= INLINED_KEYS_MAX;
+    let mut copies = [const { None }; INLINED_KEYS_MAX];
     let changes = batch.row(|out| {
         rows::put_author(out, author.as_deref());
-        for edit in edits.as_ref() {
+        for (position, edit) in edits.as_ref().iter().enumerate() {
             let kind = if edit.value.is_some() { Kind::Put } else { Kind::Delete };
             let superseded = edit.inlinable().filter(|_| inlines);
             rows::put_change(out, kind, edit.previous(), &edit.key, superseded);
+            if let Some(row) = superseded {
+                copies[position] = Some(out.len() - row.len()..out.len());
+            }
         }
     });
     let key = batch.row(|out| out.extend_from_slice(&revision.0.to_be_bytes()));
-    batch.change(Space::Changes, key, None, Some(changes));
+    batch.change(Space::Changes, key, None, Some(changes.clone()));
+    let mut copies = copies.into_iter();
     for edit in edits {
-        edit.write(registers, batch, inlines);
+        edit.write(registers, batch, copies.next().flatten().map(|range| changes.slice(range)));
     }
     revision
 }

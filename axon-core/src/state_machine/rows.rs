@@ -129,8 +129,10 @@ impl Version {
     }
 }
 
-/// Appends a version row.
-pub fn put_version(out: &mut BytesMut, version: &Version) {
+/// Encodes a version row. It has its own allocation, which is freed when the version is superseded.
+pub fn encode_version(version: &Version) -> Bytes {
+    let mut row = BytesMut::with_capacity(1 + 4 * VARINT_BYTES_MAX + version.value.len());
+    let out = &mut row;
     out.put_u8(if version.lease.is_some() { LEASED_VERSION_ROW } else { VERSION_ROW });
     put_varint(out, version.create_revision.0);
     put_varint(out, version.mod_revision.0 - version.create_revision.0);
@@ -139,6 +141,7 @@ pub fn put_version(out: &mut BytesMut, version: &Version) {
         put_varint(out, lease);
     }
     out.extend_from_slice(&version.value);
+    row.freeze()
 }
 
 /// Decodes a version row; the value shares its bytes.
@@ -257,7 +260,7 @@ pub fn put_author(out: &mut BytesMut, author: Option<&[u8]>) {
     }
 }
 
-/// Appends the fields of a [`KeyChange`] to a changes row. Only a put can have a `superseded` row.
+/// Appends the fields of a [`KeyChange`] to a changes row. Only a put can have a `superseded` row, which comes last.
 pub fn put_change(
     out: &mut BytesMut,
     kind: Kind,

@@ -22,7 +22,7 @@ use axon_core::storage::{Result, Row, Space, is_inverted};
 use axon_core::types::{
     ClusterId, LeaseId, LogIndex, Member, NodeId, RequestId, Revision, SessionId,
 };
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use commands::{any_op, any_write};
 use model::Model;
 use proptest::collection::vec;
@@ -238,9 +238,7 @@ proptest! {
         let (create_revision, mod_revision) = (Revision(created), Revision(modified));
         let (value, lease) = (value.into(), lease.map(LeaseId));
         let version = Version { create_revision, mod_revision, version, value, lease };
-        let mut row = BytesMut::new();
-        rows::put_version(&mut row, &version);
-        prop_assert_eq!(rows::version(&row.freeze()).unwrap(), version);
+        prop_assert_eq!(rows::version(&rows::encode_version(&version)).unwrap(), version);
     }
 
     /// Any bytes: a value or an error, never a panic.
