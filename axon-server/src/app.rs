@@ -2,7 +2,7 @@
 //!
 //! One function does what a stack of layers would (request id, catching panics, metrics) without boxing a
 //! future per layer. The routes of keys are called directly; axum's router finds all others. A future is as large
-//! as its largest branch and is copied several times, so all but the most frequent branches are boxed. Guarantees:
+//! as its largest branch and is copied several times, so each route is boxed. Guarantees:
 //!
 //! * No route runs unless [`Hosts`] accept the request, and its sender has shown a valid token, if there are
 //!   any ([`Authenticator`]).
@@ -93,10 +93,13 @@ impl App {
         tracing::trace!(target: "axon_steps", "request received");
         // Dropped with this future, also if the client disconnects.
         let _running = self.shared.requests.running.clone();
-        let (id, trace) = self.ids.of(request.headers());
+        let trace = chosen_id(request.headers());
         let method = metrics::method_index(request.method());
         let is_grpc = is_grpc(&request);
-        let shows_id = !is_grpc || trace.is_some();
+        let id = match trace {
+            Some(_) => request.headers().get(REQUEST_ID).cloned(),
+            None => (!is_grpc).then(|| self.ids.generate()),
+        };
         let dispatched = pin!(self.dispatch(request, address, over));
         let dispatched = AssertUnwindSafe(dispatched).catch_unwind();
         // Only an id that the client chose is sent to other nodes: nobody searches their logs for a generated
@@ -107,12 +110,12 @@ impl App {
         };
         let (route, mut response) = result.unwrap_or_else(|panic| {
             let message = panic_message(panic.as_ref());
-            let request_id = id.to_str().unwrap_or_default();
+            let request_id = id.as_ref().and_then(|id| id.to_str().ok());
             tracing::error!(request_id, message, "a request panicked");
             (Route::OTHER, Problem::panicked().into_response())
         });
         let headers = response.headers_mut();
-        if shows_id {
+        if let Some(id) = id {
             headers.insert(REQUEST_ID, id);
         }
         if !is_grpc {
@@ -150,8 +153,7 @@ impl App {
             Err(problem) => Err(problem),
         };
         if etcd::is_addressed(&request) {
-            let answering = etcd::answer(&self.shared, request, admitted);
-            return (Route::ETCD, Box::pin(answering).await);
+            return (Route::ETCD, etcd::answer(&self.shared, request, admitted).await);
         }
         let caller = match admitted {
             Ok(caller) => caller,
@@ -166,7 +168,7 @@ impl App {
             let answer = Box::pin(kv::all_pairs(&self.shared, &caller, &request)).await;
             (Route::ALL, answer.unwrap_or_else(Problem::into_response))
         } else if let Some(route) = v1::route(path) {
-            (route, v1::answer(&self.shared, &caller, route, request).await)
+            (route, Box::pin(v1::answer(&self.shared, &caller, route, request)).await)
         } else {
             request.extensions_mut().insert(caller.clone());
             Box::pin(self.route(request)).await
@@ -286,7 +288,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }
 
-/// Gives each request an id: the client's, if it is valid, or a unique one.
+/// Generates unique ids for requests without a valid one.
 struct RequestIds {
     /// Random, so that ids of two processes, or of one before and after a restart, differ.
     prefix: u64,
@@ -298,26 +300,20 @@ impl RequestIds {
         Self { prefix: axon_core::runtime::random_u128() as u64, next: AtomicU64::new(1) }
     }
 
-    /// Returns the id, and the same as a trace if the client chose it.
-    fn of(&self, headers: &HeaderMap) -> (HeaderValue, Option<Trace>) {
-        if let Some(id) = headers.get(REQUEST_ID)
-            && let Some(trace) = Self::parse(id)
-        {
-            return (id.clone(), Some(trace));
-        }
+    fn generate(&self) -> HeaderValue {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let mut text = String::with_capacity(33);
         write!(text, "{:016x}-{number:x}", self.prefix).expect("writing to a string succeeds");
         let id = HeaderValue::from_maybe_shared(Bytes::from(text));
-        (id.expect("hexadecimal digits are a valid header"), None)
+        id.expect("hexadecimal digits are a valid header")
     }
+}
 
-    /// Accepts short ids of harmless characters: they are written to logs.
-    fn parse(id: &HeaderValue) -> Option<Trace> {
-        let harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:/+=@".contains(byte);
-        let text = id.to_str().ok().filter(|id| id.as_bytes().iter().all(harmless))?;
-        Trace::new(text)
-    }
+/// Returns the id that the client chose, if it is short and of harmless characters: it is written to logs.
+fn chosen_id(headers: &HeaderMap) -> Option<Trace> {
+    let harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:/+=@".contains(byte);
+    let id = headers.get(REQUEST_ID)?.to_str().ok();
+    Trace::new(id.filter(|id| id.as_bytes().iter().all(harmless))?)
 }
 
 #[cfg(test)]
@@ -325,22 +321,23 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
+    fn chosen(id: &[u8]) -> Option<Trace> {
+        chosen_id(&HeaderMap::from_iter([(REQUEST_ID, HeaderValue::from_bytes(id).unwrap())]))
+    }
+
     #[test]
-    fn a_valid_request_id_is_kept_and_any_other_replaced() {
-        let ids = RequestIds::new();
-        let assigned = |id: &[u8]| {
-            let mut headers = HeaderMap::new();
-            headers.insert(REQUEST_ID, HeaderValue::from_bytes(id).unwrap());
-            ids.of(&headers)
-        };
-        let (id, trace) = assigned(b"trace-1:a/b");
-        assert_eq!((id.to_str().unwrap(), trace.unwrap().as_str()), ("trace-1:a/b", "trace-1:a/b"));
+    fn only_a_valid_request_id_is_kept() {
+        assert_eq!(chosen(b"trace-1:a/b").unwrap().as_str(), "trace-1:a/b");
         let long = [b'a'; Trace::BYTES_MAX + 1];
         for bad in [&b"two words"[..], b"", b"\xff", b"<script>", &long] {
-            let (id, trace) = assigned(bad);
-            assert!(RequestIds::parse(&id).is_some() && id.as_bytes() != bad, "{id:?}");
-            assert_eq!(trace, None, "a generated id is not sent to other nodes");
+            assert_eq!(chosen(bad), None);
         }
-        assert_ne!(ids.of(&HeaderMap::new()), ids.of(&HeaderMap::new()));
+    }
+
+    #[test]
+    fn generated_request_ids_are_valid_and_unique() {
+        let ids = RequestIds::new();
+        assert!(chosen(ids.generate().as_bytes()).is_some());
+        assert_ne!(ids.generate(), ids.generate());
     }
 }

@@ -140,7 +140,7 @@ impl Authenticator {
             unauthorized(reason)
         };
         let known = match scope {
-            Scope::Keys => self.cluster.access().await,
+            Scope::Keys => Box::pin(self.cluster.access()).await,
             Scope::Replica | Scope::Process => self.cluster.access_now(),
         };
         let mut access = match known {

@@ -102,23 +102,24 @@ pub(super) fn needed(path: &str) -> Option<Permission> {
     LEASES.contains(&path).then(|| Read(KeyRange::all()))
 }
 
-/// The server as the sender of a call may use it.
-#[derive(Clone)]
-pub(super) struct Client {
+/// The server as the sender of a call may use it. Each layer of a call has a clone.
+pub(super) type Client = Arc<ClientState>;
+
+pub(super) struct ClientState {
     shared: Arc<Shared>,
     pub(super) caller: Caller,
     /// Its writes name the caller.
     pub(super) store: Store,
 }
 
-impl Client {
+impl ClientState {
     pub(super) fn new(shared: Arc<Shared>, caller: Caller) -> Self {
         let store = caller.sign(Cow::Borrowed(&shared.store)).into_owned();
         Self { shared, caller, store }
     }
 }
 
-impl Deref for Client {
+impl Deref for ClientState {
     type Target = Shared;
 
     fn deref(&self) -> &Shared {

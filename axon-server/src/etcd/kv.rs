@@ -25,26 +25,33 @@ const IN_PLACE_ITEMS_MAX: usize = 16;
 
 /// Reads a key or a range.
 pub(super) async fn range(shared: Client, request: RangeRequest) -> Result<RangeResponse, Status> {
-    let response = read(&shared, request).await?;
-    // This replica may have learned of the end of a permission only together with the data.
-    shared.caller.still_may()?;
-    Ok(response)
-}
-
-async fn read(shared: &Client, request: RangeRequest) -> Result<RangeResponse, Status> {
     request.check()?;
     let store = if request.serializable { &shared.local } else { &shared.store };
     let mut snapshot = store.snapshot().await?;
     let newest = snapshot.revision();
     if let Some(revision) = convert::requested(request.revision) {
-        snapshot = shared.local.snapshot_at(revision).await?;
+        snapshot = Box::pin(shared.local.snapshot_at(revision)).await?;
     }
-    let range = convert::range(&request.key, &request.range_end);
-    if request.range_end.is_empty() && !request.count_only {
+    let (pairs, count) = if request.range_end.is_empty() && !request.count_only {
         let found: Vec<_> = snapshot.get(&request.key)?.into_iter().collect();
         let count = found.len() as u64;
-        return Ok(request.respond(found, count, response_at(shared, newest)));
-    }
+        (found, count)
+    } else {
+        // Boxed: reads of one key stay small.
+        Box::pin(read_range(&shared, &request, snapshot)).await?
+    };
+    // This replica may have learned of the end of a permission only together with the data.
+    shared.caller.still_may()?;
+    Ok(request.respond(pairs, count, response_at(&shared, newest)))
+}
+
+/// Reads the pairs that the response to `request` needs, and counts all keys of its range.
+async fn read_range(
+    shared: &Shared,
+    request: &RangeRequest,
+    mut snapshot: Snapshot,
+) -> Result<(Vec<types::KeyValue>, u64), Status> {
+    let range = convert::range(&request.key, &request.range_end);
     let mut scan = request.scan(range.clone());
     let mut memory = Vec::new();
     while !scan.is_done {
@@ -65,7 +72,7 @@ async fn read(shared: &Client, request: RangeRequest) -> Result<RangeResponse, S
     } else {
         runtime::blocking(move || snapshot.count(&range)).await?
     };
-    Ok(request.respond(scan.pairs, count, response_at(shared, newest)))
+    Ok((scan.pairs, count))
 }
 
 fn response_at(shared: &Shared, revision: Revision) -> RangeResponse {

@@ -26,15 +26,17 @@ use crate::caller::Caller;
 use crate::http::RequestBody;
 use crate::problem::Problem;
 use crate::shared::Shared;
-use access::Client;
+use access::ClientState;
 pub(crate) use access::{is_open, token};
 use axum::body::Body;
 use axum::http::{Request, Response};
 use convert::HeaderCache;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 pub(crate) use rpc::is_grpc;
 use rpc::{Call, Format};
 use status::{Code, Status};
+use std::future::ready;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -61,30 +63,41 @@ pub(crate) fn is_addressed<B>(request: &Request<B>) -> bool {
 }
 
 /// Answers `request`, unless its sender was not `admitted`.
-#[allow(clippy::too_many_lines, reason = "a table of methods")]
-pub(crate) async fn answer(
+pub(crate) fn answer(
     shared: &Arc<Shared>,
     request: Request<RequestBody>,
     admitted: Result<Caller, Problem>,
-) -> Response<Body> {
-    let path = request.uri().path().to_owned();
+) -> BoxFuture<'_, Response<Body>> {
     let caller = match admitted {
-        Ok(caller) => match access::needed(&path) {
-            Some(permission) => caller.may(|| vec![permission]).await.map(|()| caller),
-            None => Ok(caller),
-        },
-        rejected => rejected,
-    };
-    let caller = match caller {
         Ok(caller) => caller,
-        Err(problem) => {
-            let headers = request.headers();
-            return Format::of(headers).fail(&access::refusal(problem, headers));
-        }
+        Err(problem) => return ready(refuse(&request, problem)).boxed(),
     };
-    let call = Call::new(Client::new(shared.clone(), caller), request);
-    // Boxed, so that a call takes only the memory of its own method.
-    let answering = match path.as_str() {
+    let Some(permission) = access::needed(request.uri().path()) else {
+        return call_method(shared, request, caller);
+    };
+    Box::pin(async move {
+        match caller.may(|| vec![permission]).await {
+            Ok(()) => call_method(shared, request, caller).await,
+            Err(problem) => refuse(&request, problem),
+        }
+    })
+}
+
+fn refuse(request: &Request<RequestBody>, problem: Problem) -> Response<Body> {
+    let headers = request.headers();
+    Format::of(headers).fail(&access::refusal(problem, headers))
+}
+
+/// Boxed, so that a call takes only the memory of its own method.
+#[allow(clippy::too_many_lines, reason = "a table of methods")]
+fn call_method(
+    shared: &Arc<Shared>,
+    request: Request<RequestBody>,
+    caller: Caller,
+) -> BoxFuture<'static, Response<Body>> {
+    let (head, body) = request.into_parts();
+    let call = Call::new(ClientState::new(shared.clone(), caller).into(), &head.headers, body);
+    match head.uri.path() {
         "/etcdserverpb.KV/Range" | "/v3/kv/range" => call.unary(kv::range).boxed(),
         "/etcdserverpb.KV/Put" | "/v3/kv/put" => call.unary(kv::put).boxed(),
         "/etcdserverpb.KV/DeleteRange" | "/v3/kv/deleterange" => {
@@ -121,7 +134,7 @@ pub(crate) async fn answer(
         "/etcdserverpb.Cluster/MemberAdd"
         | "/v3/cluster/member/add"
         | "/etcdserverpb.Cluster/MemberUpdate"
-        | "/v3/cluster/member/update" => return call.fail(&cluster::joins_by_itself()),
+        | "/v3/cluster/member/update" => ready(call.fail(&cluster::joins_by_itself())).boxed(),
 
         "/etcdserverpb.Maintenance/Status" | "/v3/maintenance/status" => {
             call.unary(maintenance::status).boxed()
@@ -201,9 +214,8 @@ pub(crate) async fn answer(
         "/grpc.health.v1.Health/Check" => call.unary(health::check).boxed(),
         "/grpc.health.v1.Health/Watch" => call.stream(health::watch).boxed(),
 
-        path => return call.fail(&unknown(path)),
-    };
-    answering.await
+        path => ready(call.fail(&unknown(path))).boxed(),
+    }
 }
 
 fn unknown(path: &str) -> Status {

@@ -13,7 +13,7 @@ use crate::shared::Shared;
 use crate::wire;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{FutureExt, Stream, StreamExt, poll, stream};
 use http_body_util::{BodyExt, StreamBody};
@@ -71,10 +71,9 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) fn new(client: Client, request: Request<RequestBody>) -> Self {
-        let (head, body) = request.into_parts();
-        let format = Format::of(&head.headers);
-        let require_leader = head.headers.get(REQUIRE_LEADER).is_some_and(|value| value == "true");
+    pub(super) fn new(client: Client, headers: &HeaderMap, body: RequestBody) -> Self {
+        let format = Format::of(headers);
+        let require_leader = headers.get(REQUIRE_LEADER).is_some_and(|value| value == "true");
         Self { client, format, require_leader, body }
     }
 
@@ -98,7 +97,7 @@ impl Call {
             format.write(&handle(client.clone(), request).await?, &mut encoded);
             let permit = match encoded.len() {
                 0..SMALL_BYTES => None,
-                bytes => Some(client.pages.reserve(bytes).await?),
+                bytes => Some(Box::pin(client.pages.reserve(bytes)).await?),
             };
             Ok((encoded.into(), permit))
         };
@@ -425,7 +424,7 @@ async fn in_time<T>(
     if let Poll::Ready(read) = poll!(reading.as_mut()) {
         return read;
     }
-    timeout(limit, reading).await.unwrap_or_else(|_| {
+    Box::pin(timeout(limit, reading)).await.unwrap_or_else(|_| {
         let error = "etcdserver: the request did not arrive in time";
         Err(Status::new(Code::DeadlineExceeded, error))
     })
