@@ -323,6 +323,10 @@ impl LogStore for JournalLog {
         Ok(found)
     }
 
+    fn failure(&self) -> Option<StorageError> {
+        lock(&self.shared).failure.clone()
+    }
+
     fn metrics(&self) -> LogMetrics {
         lock(&self.shared).metrics
     }

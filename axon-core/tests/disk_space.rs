@@ -1,4 +1,4 @@
-//! Full, slow and hanging disks: three replicas in one process, on simulated disks with adjustable free
+//! Full, slow, hanging and failing disks: replicas in one process, on simulated disks with adjustable free
 //! space.
 
 use axon_core::config::Origin;
@@ -6,7 +6,7 @@ use axon_core::error::ErrorOutcome;
 use axon_core::status::EventKind;
 use axon_core::status::Status;
 use axon_core::storage::builtin::DiskEngine;
-use axon_core::testing::faulty_disk::FaultyDisk;
+use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
 use axon_core::transport::memory::MemNetwork;
 use axon_core::types::LogIndex;
 use axon_core::{Cluster, Config, Error};
@@ -332,4 +332,25 @@ async fn a_leader_on_a_slow_disk_transfers_leadership_and_reports_the_reason() {
     nodes[next].put("after").await.unwrap();
     nodes[slow].disk.slow_syncs(Duration::ZERO);
     converge(&nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_replica_halts_when_its_log_fails() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(root.path(), &MemNetwork::new(), 1).await;
+    // Opens the session, so that the next put is a single entry.
+    node.put("k").await.unwrap();
+    until("the disk is idle", async || {
+        let before = node.disk.operations();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        (node.disk.operations() == before).then_some(())
+    })
+    .await;
+    // The first write is the entry. The second is the mark after it, which no call waits for.
+    node.disk.fail_write(2, Fault::Io);
+    // The replica may halt before it answers.
+    let _ = node.put("k").await;
+    let cause = tokio::time::timeout(Duration::from_secs(5), node.cluster.stopped()).await.unwrap();
+    assert!(matches!(&cause, Error::Halted { cause } if cause.contains(".wal")), "{cause}");
+    assert!(matches!(node.cluster.readiness(), Err(Error::Halted { .. })));
 }

@@ -326,8 +326,13 @@ impl Replica {
         if let Some(error) = self.reader.faults().borrow().as_ref() {
             return Some(Error::Halted { cause: error.to_string() });
         }
-        let state = self.raft.metrics().borrow_watched().running_state.clone();
-        state.err().map(|fatal| halted(&fatal))
+        // The core notices a failed log only with its next write. The log is closed after the core has stopped, so
+        // in this order a closed log is never taken for a failed one.
+        let log_failure = self.log_store.failure();
+        match &self.raft.metrics().borrow_watched().running_state {
+            Ok(()) => log_failure.map(|error| Error::Halted { cause: error.to_string() }),
+            Err(fatal) => Some(halted(fatal)),
+        }
     }
 
     /// Waits until the replica halts; returns the first cause.

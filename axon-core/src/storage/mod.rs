@@ -169,6 +169,9 @@ pub trait LogStore: Send + Sync + 'static {
     /// purged or do not exist; the result has no gaps.
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>>;
 
+    /// Returns the first failure, also one of a write that no call waited for. The replica halts with it.
+    fn failure(&self) -> Option<StorageError>;
+
     /// Returns the counters.
     fn metrics(&self) -> LogMetrics;
 

@@ -353,6 +353,7 @@ fn keeps_failing_after_a_failure(test: &LogUnderTest) {
     let Some(fail_next_sync) = &test.fail_next_sync else { return };
     let log = (test.open)();
     Caller(&*log).append(records(1..=3));
+    assert_eq!(log.failure(), None, "a healthy log reports no failure");
     fail_next_sync();
     let (sender, answers) = mpsc::channel();
     for index in 4..=20 {
@@ -366,6 +367,7 @@ fn keeps_failing_after_a_failure(test: &LogUnderTest) {
         assert_eq!(*failure.get_or_insert_with(|| error.clone()), error, "with the first failure");
     }
     let failure = failure.expect("there were calls");
+    assert_eq!(log.failure().as_ref(), Some(&failure), "the log reports the first failure");
     let vote = Caller::wait(|done| log.save_vote("v".into(), done));
     assert_eq!(vote, Err(failure.clone()), "every later call fails with the first failure");
     let read = log.read(LogIndex(1)..LogIndex(2), usize::MAX);

@@ -149,6 +149,10 @@ impl LogStore for MemLog {
         Ok(fits.map(|(_, record)| record.clone()).collect())
     }
 
+    fn failure(&self) -> Option<StorageError> {
+        lock(&self.inner).failure.clone()
+    }
+
     fn metrics(&self) -> LogMetrics {
         lock(&self.inner).metrics
     }

@@ -267,6 +267,10 @@ impl LogStore for Wal {
         reader::read(&self.shared.common, &(range.start.0..range.end.0), bytes_max)
     }
 
+    fn failure(&self) -> Option<StorageError> {
+        self.shared.common.failure().err()
+    }
+
     fn metrics(&self) -> LogMetrics {
         let common = &self.shared.common;
         let disk_bytes = read_lock(&common.index).disk_bytes() + common.pool.disk_bytes();
