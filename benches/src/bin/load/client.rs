@@ -3,9 +3,10 @@
 use crate::Check;
 use crate::etcd::Etcd;
 use crate::http::Http;
-use crate::work::Request;
+use crate::work::{PREFIX, Request};
 use axon_core::store::ReadConsistency;
 use axon_core::{Cluster, Store};
+use futures_util::TryStreamExt;
 use std::time::Duration;
 
 /// How long a request may take.
@@ -41,6 +42,11 @@ pub fn check_value(found: Option<usize>, value_bytes: usize) -> Check {
     }
 }
 
+/// Checks the number of keys that were listed.
+pub fn check_count(found: usize, keys: u64) -> Check {
+    if found as u64 == keys { Ok(()) } else { Err("other keys".into()) }
+}
+
 /// A client that calls the library.
 pub struct Embedded {
     store: Store,
@@ -69,6 +75,11 @@ impl Embedded {
                 let store = if local { &self.local } else { &self.store };
                 let found = store.get(key).await.map_err(kind)?;
                 check_value(found.map(|pair| pair.value.len()), value_bytes)
+            }
+            Request::List(keys) => {
+                let pairs = self.store.prefix(PREFIX).stream().await.map_err(kind)?;
+                let counted = pairs.try_fold(0, async |count, _| Ok(count + 1));
+                check_count(counted.await.map_err(kind)?, keys)
             }
         }
     }

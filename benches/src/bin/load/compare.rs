@@ -58,6 +58,9 @@ pub struct Args {
     /// Number of keys of 16 bytes; all exist before reads begin
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
+    /// How often each key is written before reads begin
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    versions: u64,
     /// Bytes of each value
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
@@ -146,7 +149,9 @@ async fn series(
     };
     let work = Work::new(args.keys, args.value_bytes, args.put_percent);
     if !matches!(op, Op::Put | Op::Watch) {
-        drive::fill(&system, &work, FILLERS).await?;
+        for _ in 0..args.versions {
+            drive::fill(&system, &work, FILLERS).await?;
+        }
     }
     for clients in &args.clients {
         // With few clients it matters whether they call the leader. The first client calls the leader in the

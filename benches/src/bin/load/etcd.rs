@@ -4,9 +4,9 @@
 //! etcd's `rpc.proto` and `kv.proto`; other fields are skipped.
 
 use crate::Check;
-use crate::client::check_value;
+use crate::client::{check_count, check_value};
 use crate::grpc::{Channel, Requests, Responses};
-use crate::work::Request;
+use crate::work::{PREFIX, PREFIX_END, Request};
 use bytes::Bytes;
 use hyper::http::uri::PathAndQuery;
 
@@ -30,6 +30,8 @@ struct PutRequest {
 struct RangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    range_end: Bytes,
     /// Whether the member answers from its own state; otherwise the read is linearizable.
     #[prost(bool, tag = "7")]
     serializable: bool,
@@ -97,9 +99,16 @@ impl Etcd {
         match request {
             Request::Put(key, value) => self.put(key, value, 0).await,
             Request::Get { key, local, value_bytes } => {
-                let message = RangeRequest { key: key.into(), serializable: local };
+                let message =
+                    RangeRequest { key: key.into(), range_end: Bytes::new(), serializable: local };
                 let found: RangeResponse = self.0.unary(RANGE, message).await?;
                 check_value(found.kvs.first().map(|pair| pair.value.len()), value_bytes)
+            }
+            Request::List(keys) => {
+                let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
+                let message = RangeRequest { key, range_end, serializable: false };
+                let found: RangeResponse = self.0.unary(RANGE, message).await?;
+                check_count(found.kvs.len(), keys)
             }
         }
     }
@@ -141,8 +150,8 @@ mod tests {
     fn messages_are_encoded_like_etcds() {
         let put = PutRequest { key: "k".into(), value: "v".into(), lease: 0 };
         assert_eq!(put.encode_to_vec(), [0x0a, 1, b'k', 0x12, 1, b'v']);
-        let range = RangeRequest { key: "k".into(), serializable: true };
-        assert_eq!(range.encode_to_vec(), [0x0a, 1, b'k', 0x38, 1]);
+        let range = RangeRequest { key: "k".into(), range_end: "l".into(), serializable: true };
+        assert_eq!(range.encode_to_vec(), [0x0a, 1, b'k', 0x12, 1, b'l', 0x38, 1]);
     }
 
     #[test]

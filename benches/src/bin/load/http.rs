@@ -1,13 +1,14 @@
 //! A client of `axon-server`, with one connection and raw bodies.
 
 use crate::Check;
-use crate::client::check_value;
-use crate::work::Request;
+use crate::client::{check_count, check_value};
+use crate::work::{PREFIX, Request};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{AUTHORIZATION, HOST};
-use hyper::{Method, Response, StatusCode};
+use hyper::header::{ACCEPT, AUTHORIZATION, HOST};
+use hyper::http::request::Builder;
+use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -38,28 +39,34 @@ impl Http {
     pub async fn send(&mut self, request: Request) -> Check {
         match request {
             Request::Put(key, value) => {
-                let answer = self.exchange(Method::PUT, format!("/v1/kv/{key}"), value).await?;
+                let request = hyper::Request::put(format!("/v1/kv/{key}"));
+                let answer = self.exchange(request, value).await?;
                 if answer.status().is_success() { Ok(()) } else { Err(kind(&answer)) }
             }
             Request::Get { key, local, value_bytes } => {
                 let query = if local { "?consistency=local" } else { "" };
-                let path = format!("/v1/kv/{key}{query}");
-                let answer = self.exchange(Method::GET, path, Bytes::new()).await?;
+                let request = hyper::Request::get(format!("/v1/kv/{key}{query}"));
+                let answer = self.exchange(request, Bytes::new()).await?;
                 match answer.status() {
                     StatusCode::OK => check_value(Some(answer.body().len()), value_bytes),
                     StatusCode::NOT_FOUND => check_value(None, value_bytes),
                     _ => Err(kind(&answer)),
                 }
             }
+            Request::List(keys) => {
+                let request = hyper::Request::get(format!("/v1/kv?prefix={PREFIX}"));
+                let request = request.header(ACCEPT, "application/x-ndjson");
+                let answer = self.exchange(request, Bytes::new()).await?;
+                if !answer.status().is_success() {
+                    return Err(kind(&answer));
+                }
+                let lines = str::from_utf8(answer.body()).map_err(|_| "invalid text")?.lines();
+                check_count(lines.count(), keys)
+            }
         }
     }
 
-    async fn exchange(
-        &mut self,
-        method: Method,
-        path: String,
-        body: Bytes,
-    ) -> Check<Response<Bytes>> {
+    async fn exchange(&mut self, request: Builder, body: Bytes) -> Check<Response<Bytes>> {
         // Put back only after a complete answer: a cancelled request closes its connection, so that a late
         // answer is not taken for the next one.
         let mut connection = match self.connection.take() {
@@ -68,8 +75,7 @@ impl Http {
                 .await
                 .map_err(|_| "no connection")?,
         };
-        let mut request =
-            hyper::Request::builder().method(method).uri(path).header(HOST, &self.host);
+        let mut request = request.header(HOST, &self.host);
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }

@@ -9,6 +9,10 @@ use rand::{Rng, RngExt, SeedableRng};
 /// The range of offsets at which values begin.
 const POOL_BYTES: usize = 1 << 16;
 
+/// The prefix of all keys, and the first key after them.
+pub const PREFIX: &str = "key-";
+pub const PREFIX_END: &str = "key.";
+
 /// An operation to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Op {
@@ -18,6 +22,8 @@ pub enum Op {
     Get,
     /// Reads of the node's own state (in etcd: serializable).
     LocalGet,
+    /// Linearizable reads of all keys at once.
+    List,
     /// Linearizable reads and writes; see `--put-percent`.
     Mixed,
     /// Writes, one at a time, of a prefix that all clients watch.
@@ -39,6 +45,8 @@ pub enum Request {
         local: bool,
         value_bytes: usize,
     },
+    /// A read of all keys with the [`PREFIX`], which must be so many.
+    List(u64),
 }
 
 /// Settings of the requests.
@@ -60,7 +68,7 @@ impl Work {
 
     /// Returns a key of 16 bytes by its number.
     pub fn key(number: u64) -> String {
-        format!("key-{number:012}")
+        format!("{PREFIX}{number:012}")
     }
 
     /// Returns a value by its number.
@@ -86,6 +94,8 @@ impl Work {
             let put = match op {
                 Op::Put | Op::Watch => true,
                 Op::Get | Op::LocalGet => false,
+                // Filling the store ends with one more key.
+                Op::List => return Request::List(work.keys + 1),
                 Op::Mixed => rng.random_range(0..100) < work.put_percent,
             };
             if put {
@@ -113,6 +123,7 @@ mod tests {
                     assert_eq!((key.len(), local, value_bytes), (16, false, 256));
                     gets += 1;
                 }
+                Request::List(_) => unreachable!("it is not part of the mix"),
             }
         }
         assert!(puts > 400 && gets > 400, "{puts} puts, {gets} gets");
