@@ -504,7 +504,7 @@ pub(crate) async fn announce(
             Some((known, _)) if known != announcement.member => {
                 Request::Announce(announcement.clone())
             }
-            Some(_) if replica.is_leader() => continue,
+            Some(_) if replica.is_leader() && !replica.peers.quorum().lost => continue,
             // A removed replica gets no votes and no message, so it asks now and then whether it still is a
             // member.
             Some((_, voter))
@@ -517,7 +517,13 @@ pub(crate) async fn announce(
             }
             _ => Request::Announce(announcement.clone()),
         };
-        match ask_leader(&replica, &request, &join_addresses).await {
+        // A leader without a quorum may have been replaced and removed. Then nobody tells it of the new term.
+        let reply = if replica.peers.quorum().lost {
+            ask_peers(&replica, &request, &join_addresses).await
+        } else {
+            ask_leader(&replica, &request, &join_addresses).await
+        };
+        match reply {
             Reply::Removed => return Departure::Removed,
             Reply::Duplicate(other) => return Departure::Duplicate(other),
             Reply::Done => confirmed_at = runtime::now(),
@@ -526,8 +532,7 @@ pub(crate) async fn announce(
     }
 }
 
-/// Sends a request to the leader. To find it, it tries the known leader, the members, the replicas known by
-/// gossip, and `join_addresses`.
+/// Sends a request to the leader, which may be this replica.
 pub(crate) async fn ask_leader(
     replica: &Replica,
     request: &Request,
@@ -536,6 +541,12 @@ pub(crate) async fn ask_leader(
     if replica.is_leader() {
         return replica.submit_change(request.clone()).await;
     }
+    ask_peers(replica, request, join_addresses).await
+}
+
+/// Sends a request to another replica that is the leader. To find it, it tries the known leader, the members, the
+/// replicas known by gossip, and `join_addresses`.
+async fn ask_peers(replica: &Replica, request: &Request, join_addresses: &[String]) -> Reply {
     let leader = replica.leader().map(|(id, member)| (id, member.peer_address));
     let members = replica.members().into_iter().map(|(id, member, _)| (id, member.peer_address));
     let named = leader.into_iter().chain(members).chain(replica.join_requests.alive_members());
@@ -549,7 +560,9 @@ pub(crate) async fn ask_leader(
     let mut last = Reply::Unavailable("no member can be reached".into());
     for (id, address) in targets {
         match replica.ask(id, &address, request).await {
-            Some(Reply::NotLeader(Some((leader, address)))) if Some(leader) != id => {
+            Some(Reply::NotLeader(Some((leader, address))))
+                if Some(leader) != id && leader != replica.id() =>
+            {
                 match replica.ask(Some(leader), &address, request).await {
                     Some(Reply::NotLeader(_)) | None => {}
                     Some(reply) => return reply,

@@ -37,6 +37,7 @@ scripts! {
     a_follower_forwards_writes
     a_joining_node_retries_until_there_is_a_leader
     a_killed_replica_resumes_on_its_disks
+    a_leader_removed_while_it_is_cut_off_is_notified
     a_leader_with_a_different_state_steps_down_and_halts
     a_learner_is_promoted_when_it_has_caught_up
     a_learner_removed_before_its_promotion_is_notified
