@@ -184,15 +184,14 @@ async fn serve_until(
             let Options { tls, timeouts, .. } = &app.shared.options;
             let opened = http::open(stream, tls.as_deref(), *timeouts, draining.clone()).await;
             let Some(socket) = opened else { return };
-            match http::h2::version(&socket, *timeouts, draining.clone()).await {
+            match http::http2::version(&socket, *timeouts, draining.clone()).await {
                 None => {}
                 Some(Version::HTTP_2) => {
-                    // Each request is a task of its own.
                     let handle = |request| {
                         let app = app.clone();
                         async move { app.handle(request, peer.ip(), over).await }
                     };
-                    http::h2::serve(socket, handle, *timeouts, draining).await;
+                    http::http2::serve(socket, handle, *timeouts, draining).await;
                 }
                 Some(_) => {
                     let handle = |request| app.handle(request, peer.ip(), over);

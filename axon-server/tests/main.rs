@@ -7,6 +7,7 @@ mod common;
 mod disk;
 mod etcd;
 mod hostile;
+mod http2;
 mod observed;
 mod openapi;
 mod permissions;

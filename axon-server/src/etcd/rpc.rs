@@ -21,6 +21,7 @@ use hyper::body::Frame;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::json;
 use std::convert::Infallible;
+use std::io;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
@@ -362,7 +363,7 @@ impl Requests {
         Ok(())
     }
 
-    fn add(&mut self, frame: Result<Frame<Bytes>, hyper::Error>) -> Result<(), Status> {
+    fn add(&mut self, frame: io::Result<Frame<Bytes>>) -> Result<(), Status> {
         let canceled = |_| Status::new(Code::Cancelled, "etcdserver: request canceled");
         let frame = frame.map_err(canceled)?;
         if let Some(data) = frame.data_ref() {

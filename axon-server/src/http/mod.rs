@@ -13,15 +13,13 @@
 //! machine are served; others are told to use it.
 //!
 //! Input that is not HTTP gets a [`Problem`](crate::problem::Problem), where hyper would send a bare status.
-//! HTTP/2 connections have limits of their own ([`h2`]). Routing is out of scope.
+//! HTTP/2 connections have limits of their own ([`http2`]). Routing is out of scope.
 
 mod accept;
 mod body;
 mod conn;
-mod cork;
-pub(crate) mod h2;
+pub(crate) mod http2;
 mod open;
-mod parts;
 mod rest;
 mod unsent;
 

@@ -9,9 +9,12 @@
 //!   more.
 //! * A client that sent `Expect: 100-continue` is not asked for a body that nobody reads.
 
+use super::http2::StreamBody;
+use axon_core::runtime::lock;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -21,10 +24,18 @@ use tokio::time::timeout;
 const REST_BYTES_MAX: u64 = 64 << 10;
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request body. If it is dropped early, the rest of it is read before the response is sent, unless it is
-/// large.
+/// A request body. If one of HTTP/1.1 is dropped early, the rest of it is read before the response is sent, unless it
+/// is large.
 #[derive(Debug, Default)]
-pub struct RequestBody(Option<Arc<Mutex<Incoming>>>);
+pub struct RequestBody(Source);
+
+#[derive(Debug, Default)]
+enum Source {
+    #[default]
+    Empty,
+    Http1(Arc<Mutex<Incoming>>),
+    Http2(StreamBody),
+}
 
 /// The share of the connection in a request body.
 #[derive(Debug)]
@@ -64,33 +75,47 @@ impl RequestBody {
     /// Shares `body` between the handler and the connection.
     pub(crate) fn share(body: Incoming) -> (Self, Rest) {
         let shared = (!body.is_end_stream()).then(|| Arc::new(Mutex::new(body)));
-        (Self(shared.clone()), Rest(shared))
+        (Self(shared.clone().map_or(Source::Empty, Source::Http1)), Rest(shared))
     }
+}
 
-    /// Applies `read` to the body. Returns `default` if there is none.
-    fn with<T>(&self, default: T, read: impl FnOnce(&mut Incoming) -> T) -> T {
-        let Some(body) = &self.0 else { return default };
-        read(&mut body.lock().unwrap_or_else(PoisonError::into_inner))
+impl From<StreamBody> for RequestBody {
+    fn from(body: StreamBody) -> Self {
+        Self(Source::Http2(body))
     }
 }
 
 impl Body for RequestBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = io::Error;
 
     fn poll_frame(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        self.with(Poll::Ready(None), |body| Pin::new(body).poll_frame(context))
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        match &mut self.0 {
+            Source::Empty => Poll::Ready(None),
+            Source::Http1(body) => {
+                Pin::new(&mut *lock(body)).poll_frame(context).map_err(io::Error::other)
+            }
+            Source::Http2(body) => Pin::new(body).poll_frame(context).map_err(io::Error::other),
+        }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.with(true, |body| body.is_end_stream())
+        match &self.0 {
+            Source::Empty => true,
+            Source::Http1(body) => lock(body).is_end_stream(),
+            Source::Http2(body) => body.is_end_stream(),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.with(SizeHint::with_exact(0), |body| body.size_hint())
+        match &self.0 {
+            Source::Empty => SizeHint::with_exact(0),
+            Source::Http1(body) => lock(body).size_hint(),
+            Source::Http2(body) => body.size_hint(),
+        }
     }
 }
 
