@@ -82,6 +82,13 @@ async fn a_part_of_a_value_is_not_stored() {
 }
 
 #[tokio::test]
+async fn a_call_that_is_reset_after_its_message_ends() {
+    let put = || head("POST", "/etcdserverpb.KV/Put").header("content-type", "application/grpc");
+    // The key `a`, the value `b`.
+    assert_reset_writes_nothing(put, &[0, 0, 0, 0, 6, 0x0a, 1, b'a', 0x12, 1, b'b']).await;
+}
+
+#[tokio::test]
 async fn a_response_to_head_has_the_length_but_no_body() {
     let server = Server::start().await;
     server.cluster.store().put("a", "value").await.unwrap();

@@ -340,7 +340,9 @@ impl Requests {
         let limit = self.reserved.client.options.body_timeout;
         let reading = async {
             let message = self.next().await?;
-            while self.body.frame().await.is_some() {}
+            while let Some(frame) = self.body.frame().await {
+                frame.map_err(|_| Status::CANCELED)?;
+            }
             Ok(message.unwrap_or_default())
         };
         in_time(limit, reading).await
@@ -364,8 +366,7 @@ impl Requests {
     }
 
     fn add(&mut self, frame: io::Result<Frame<Bytes>>) -> Result<(), Status> {
-        let canceled = |_| Status::new(Code::Cancelled, "etcdserver: request canceled");
-        let frame = frame.map_err(canceled)?;
+        let frame = frame.map_err(|_| Status::CANCELED)?;
         if let Some(data) = frame.data_ref() {
             self.buffer.extend_from_slice(data);
         }

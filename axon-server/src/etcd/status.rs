@@ -87,6 +87,7 @@ impl Status {
     const BAD_TOKEN: Self = Self::known(Code::Unauthenticated, "etcdserver: invalid auth token");
     const PERMISSION_DENIED: Self =
         Self::known(Code::PermissionDenied, "etcdserver: permission denied");
+    pub(super) const CANCELED: Self = Self::known(Code::Cancelled, "etcdserver: request canceled");
     pub(super) const NO_LEADER: Self = Self::known(Code::Unavailable, "etcdserver: no leader");
     pub(super) const STOPPED: Self = Self::known(Code::Unavailable, "etcdserver: server stopped");
 
