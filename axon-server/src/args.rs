@@ -287,7 +287,7 @@ struct Layer {
     sync_p99_max: Option<Span>,
 
     /// The log level (error, warn, info, debug, trace), or a filter such as `info,axon_core=debug`. The log
-    /// goes to standard error. openraft logs only if the filter names it: `info,openraft=debug`
+    /// goes to standard error. openraft and h2 log only if the filter names them: `info,openraft=debug`
     /// [default: info]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,

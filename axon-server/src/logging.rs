@@ -12,10 +12,11 @@ pub fn start(log: &str, format: LogFormat) -> Result<(), String> {
     let mut filter = EnvFilter::try_new(log).map_err(|error| {
         format!("--log: {log:?} is not a valid filter: {error}; use for example info, or info,axon_core=debug")
     })?;
-    // Unless it is named: openraft dumps its state at each step and warns of each heartbeat to an unreachable
-    // peer. Axon logs faults itself.
-    if !log.contains("openraft") {
-        filter = filter.add_directive("openraft=off".parse().expect("the directive is valid"));
+    // Unless they are named. openraft dumps its state at each step and warns of each heartbeat to an unreachable
+    // peer; Axon logs faults itself. h2 warns of frames that any client can send.
+    for name in ["openraft", "h2"].into_iter().filter(|name| !log.contains(name)) {
+        filter =
+            filter.add_directive(format!("{name}=off").parse().expect("the directive is valid"));
     }
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
     match format {

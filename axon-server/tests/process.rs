@@ -4,7 +4,7 @@ use crate::common::PATIENCE;
 use crate::common::child::{Running, program, run_to_end, wait};
 use rustix::process::Signal;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 
 /// Checks that the program exits with `code` and a single line that contains `parts`.
@@ -148,7 +148,7 @@ fn a_signal_stops_the_server_cleanly_without_losing_data() {
 }
 
 #[test]
-fn openraft_logs_only_if_the_filter_names_it() {
+fn openraft_and_h2_log_only_if_the_filter_names_them() {
     let parent = tempfile::tempdir().unwrap();
     let data = parent.path().join("data");
     init(&data);
@@ -156,13 +156,21 @@ fn openraft_logs_only_if_the_filter_names_it() {
     let life = |log: &[&str]| {
         let mut server = Running::start(&[&node, log].concat());
         server.call("PUT", "/kv/a", r#"{"value":"v"}"#);
+        // HTTP/2: the preface, settings, and the answer to a ping that was never sent.
+        let frames =
+            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x08\x06\x01\0\0\0\0anything";
+        let mut client = TcpStream::connect(server.api).unwrap();
+        client.write_all(frames).unwrap();
+        client.shutdown(Shutdown::Write).unwrap();
+        client.read_to_end(&mut Vec::new()).unwrap();
         server.signal(Signal::TERM);
         assert_eq!(server.exit_code(), Some(0));
-        server.logged("axon_server: stopped")
+        let log = server.logged("axon_server: stopped");
+        ["openraft", "h2::"].map(|name| log.iter().any(|line| line.contains(name)))
     };
-    assert!(life(&[]).iter().all(|line| !line.contains("openraft")));
-    assert!(life(&["--log", "debug"]).iter().all(|line| !line.contains("openraft")));
-    assert!(life(&["--log", "info,openraft=debug"]).iter().any(|line| line.contains("openraft")));
+    assert_eq!(life(&[]), [false, false]);
+    assert_eq!(life(&["--log", "debug"]), [false, false]);
+    assert_eq!(life(&["--log", "info,openraft=debug,h2=warn"]), [true, true]);
 }
 
 #[test]
