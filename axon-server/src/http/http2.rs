@@ -214,3 +214,28 @@ impl Exchange {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use std::pin::pin;
+    use tokio::io::duplex;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_is_unresponsive_once_it_stops_answering_pings() {
+        let (near, far) = duplex(1 << 10);
+        let (client, server) =
+            tokio::join!(h2::client::handshake(far), h2::server::handshake(near));
+        let ((_requests, mut client), mut server) = (client.unwrap(), server.unwrap());
+        let mut unresponsive = pin!(unresponsive(server.ping_pong().unwrap()));
+        tokio::spawn(async move { server.accept().await.is_some() });
+        tokio::select! {
+            () = &mut unresponsive => panic!("the client answers"),
+            ended = &mut client => panic!("{ended:?}"),
+            () = sleep(10 * PING_INTERVAL + PING_INTERVAL / 2) => {}
+        }
+        // The client is still connected, but no longer polled.
+        timeout(PING_INTERVAL + PING_TIMEOUT, unresponsive).await.unwrap();
+    }
+}
