@@ -28,7 +28,7 @@ use hyper::header::CONNECTION;
 use hyper::{Method, Request, Response, Version};
 use std::sync::Arc;
 use std::time::Duration;
-pub(super) use stream::StreamBody;
+pub(super) use stream::RecvBody;
 use stream::{SendError, send_body, send_head, unless_reset};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
@@ -164,7 +164,7 @@ pub(crate) async fn serve<F, B>(
                         signals: signals.clone(),
                         unanswered: unanswered.clone(),
                     };
-                    let body = StreamBody::new(&head.headers, body).into();
+                    let body = RecvBody::new(&head.headers, body).into();
                     // Boxed: the runtime would copy this large future several times.
                     tokio::spawn(exchange.run(Box::pin(handle(Request::from_parts(head, body)))));
                 }

@@ -9,7 +9,7 @@
 //!   more.
 //! * A client that sent `Expect: 100-continue` is not asked for a body that nobody reads.
 
-use super::http2::StreamBody;
+use super::http2::RecvBody;
 use axon_core::runtime::lock;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -34,7 +34,7 @@ enum Source {
     #[default]
     Empty,
     Http1(Arc<Mutex<Incoming>>),
-    Http2(StreamBody),
+    Http2(RecvBody),
 }
 
 /// The share of the connection in a request body.
@@ -79,8 +79,8 @@ impl RequestBody {
     }
 }
 
-impl From<StreamBody> for RequestBody {
-    fn from(body: StreamBody) -> Self {
+impl From<RecvBody> for RequestBody {
+    fn from(body: RecvBody) -> Self {
         Self(Source::Http2(body))
     }
 }

@@ -19,20 +19,20 @@ const PART_BYTES: usize = 64 << 10;
 
 /// The body of a request. It fails if the client resets the stream, whatever the reason: the rest is missing.
 #[derive(Debug)]
-pub(in crate::http) struct StreamBody {
+pub(in crate::http) struct RecvBody {
     stream: RecvStream,
     /// The bytes that were announced and have not been read. The `h2` crate enforces them.
     left: Option<u64>,
 }
 
-impl StreamBody {
+impl RecvBody {
     pub(super) fn new(headers: &HeaderMap, stream: RecvStream) -> Self {
         let announced = headers.get(CONTENT_LENGTH).and_then(|bytes| bytes.to_str().ok());
         Self { stream, left: announced.and_then(|bytes| bytes.parse().ok()) }
     }
 }
 
-impl Body for StreamBody {
+impl Body for RecvBody {
     type Data = Bytes;
     type Error = h2::Error;
 
