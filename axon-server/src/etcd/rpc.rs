@@ -36,6 +36,8 @@ const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const REQUIRE_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// How often a stream with that header checks for a leader.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
+/// How many checks in a row must find no leader to end such a stream. An ordinary election takes less time.
+const LEADERLESS_CHECKS: u32 = 4;
 /// What a header cannot carry, and the escape character.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
@@ -185,18 +187,19 @@ impl<A: Record, S: Stream<Item = Result<A, Status>>> Running<S> {
 /// Waits until a stream must end early.
 async fn interrupted(client: Client, require_leader: bool) -> Status {
     let mut draining = client.draining.subscribe();
-    let mut drained = pin!(async { drop(draining.wait_for(|draining| *draining).await) });
-    let mut revoked = pin!(client.caller.revoked());
-    loop {
-        tokio::select! {
-            () = &mut drained => return Status::STOPPED,
-            problem = &mut revoked => return problem.into(),
-            () = sleep(LEADER_INTERVAL), if require_leader => {
-                if !has_leader(&client) {
-                    return Status::NO_LEADER;
-                }
-            }
-        }
+    tokio::select! {
+        () = async { drop(draining.wait_for(|draining| *draining).await) } => Status::STOPPED,
+        problem = client.caller.revoked() => problem.into(),
+        () = leaderless(|| has_leader(&client)), if require_leader => Status::NO_LEADER,
+    }
+}
+
+/// Waits until there has been no leader for longer than an election takes.
+async fn leaderless(has_leader: impl Fn() -> bool) {
+    let mut misses = 0;
+    while misses < LEADERLESS_CHECKS {
+        sleep(LEADER_INTERVAL).await;
+        misses = if has_leader() { 0 } else { misses + 1 };
     }
 }
 
@@ -454,5 +457,19 @@ impl Reserved {
 impl Drop for Reserved {
     fn drop(&mut self) {
         self.client.bodies.add_permits(self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::Instant;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_that_requires_a_leader_outlasts_elections() {
+        let begun = Instant::now();
+        // Two elections of up to 3 s, then the quorum is lost.
+        leaderless(|| matches!(begun.elapsed().as_secs(), 0 | 2 | 6..10)).await;
+        assert_eq!(begun.elapsed().as_secs(), 13);
     }
 }
