@@ -34,7 +34,6 @@ use life::{Life, Phase, RunningReplica, StopMode};
 use resources::Resources;
 use std::fmt;
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -76,8 +75,6 @@ pub(crate) struct ClusterInner {
     /// Set before the replica is returned.
     transport: OnceLock<Arc<dyn Transport>>,
     phase: watch::Sender<Phase>,
-    /// Whether there are no users; not set while the replica joins.
-    is_unrestricted: Arc<OnceLock<Arc<AtomicBool>>>,
     stop: watch::Sender<Option<StopMode>>,
     /// Identifies the replica's [`Resources`].
     resources: u64,
@@ -256,18 +253,11 @@ impl Cluster {
                 session: Session::default(),
                 transport: OnceLock::new(),
                 phase: phase.clone(),
-                is_unrestricted: Arc::default(),
                 stop,
                 resources: resources.id(),
                 runtime,
             };
-            let life = Life {
-                config: inner.config.clone(),
-                phase,
-                is_unrestricted: inner.is_unrestricted.clone(),
-                stop: stop_receiver,
-                resources,
-            };
+            let life = Life { config: inner.config.clone(), phase, stop: stop_receiver, resources };
             let (started, result) = oneshot::channel();
             // It lives on after the last handle, until it has stopped.
             let runtime = inner.runtime.clone();

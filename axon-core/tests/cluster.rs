@@ -479,7 +479,7 @@ async fn users_and_authors_are_known_on_every_replica_and_after_a_restart() {
     let join = Origin::Join(vec![one.members().unwrap()[0].member.peer_address.clone()]);
     let two = Cluster::start(config(root.path(), "two", join)).await.unwrap();
     two.wait_ready(DEADLINE).await.unwrap();
-    let known = one.access().await.unwrap();
+    let known = one.access().unwrap();
     let permissions = vec![Permission::Operator];
     two.edit_access(Edit::SetRole { name: "operator".into(), permissions }).await.unwrap();
     let changed = one.access_after(&known).await.unwrap();
@@ -490,7 +490,7 @@ async fn users_and_authors_are_known_on_every_replica_and_after_a_restart() {
     one.shutdown().await.unwrap();
 
     let one = Cluster::start(config(root.path(), "one", Origin::Resume)).await.unwrap();
-    assert_eq!(one.access().await.unwrap(), changed);
+    assert_eq!(one.access().unwrap(), changed);
     let local = one.store().with_consistency(axon_core::store::ReadConsistency::Local);
     let versions = local.snapshot().await.unwrap().history(b"k", None, 1).unwrap();
     assert_eq!(versions[0].user.as_deref(), Some("ada"));

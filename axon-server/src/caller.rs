@@ -124,9 +124,6 @@ impl Authenticator {
     ) -> Result<Caller, Problem> {
         let anonymous = Identity::Anonymous(Some(self.cluster.clone()));
         let stranger = Caller { address, identity: anonymous };
-        if self.owner.is_none() && self.cluster.is_unrestricted() {
-            return Ok(stranger);
-        }
         let shown = bearer(headers).or_else(|| etcd::token(headers));
         let digest = shown.and_then(Token::digest);
         if let Some(digest) = digest
@@ -140,8 +137,8 @@ impl Authenticator {
             unauthorized(reason)
         };
         let known = match scope {
-            Scope::Keys => Box::pin(self.cluster.access()).await,
-            Scope::Replica | Scope::Process => self.cluster.access_now(),
+            Scope::Keys if self.cluster.access().is_err() => current(&self.cluster).await,
+            _ => self.cluster.access(),
         };
         let mut access = match known {
             Ok(access) => access,
@@ -211,7 +208,7 @@ const UNKNOWN: &str = "there is no user with the name in the certificate";
 /// that this replica knows.
 async fn current(cluster: &Cluster) -> Result<Arc<Access>, Error> {
     let _ = Box::pin(cluster.store().snapshot()).await;
-    cluster.access_now()
+    cluster.access()
 }
 
 impl Caller {
@@ -288,7 +285,7 @@ impl Caller {
         let missing = |access: &Access| {
             needed.iter().position(|permission| !access.allows(&user.name, permission))
         };
-        let known = user.cluster.access_now()?;
+        let known = user.cluster.access()?;
         if missing(&known).is_some()
             && let Some(missing) = missing(&*current(&user.cluster).await?)
         {
@@ -306,7 +303,7 @@ impl Caller {
         if recorded.len() > USED_MAX {
             // One stream of etcd's API may create watches for ever. From now on it ends with any of the user's
             // permissions.
-            let access = user.cluster.access_now()?;
+            let access = user.cluster.access()?;
             recorded.retain(|permission| !access.allows(&user.name, permission));
             recorded.extend(access.permissions(&user.name).cloned());
         }
@@ -320,12 +317,11 @@ impl Caller {
                 return Err(unauthorized(WRONG));
             }
             Identity::Owner(..) | Identity::Anonymous(None) => return Ok(()),
-            Identity::Anonymous(Some(cluster)) if cluster.is_unrestricted() => return Ok(()),
             Identity::Anonymous(Some(cluster)) => cluster,
             Identity::User(user) => &user.cluster,
         };
         // Without a replica there is nothing to protect.
-        cluster.access_now().map_or(Ok(()), |access| self.check(&access))
+        cluster.access().map_or(Ok(()), |access| self.check(&access))
     }
 
     fn check(&self, access: &Access) -> Result<(), Problem> {
@@ -359,7 +355,7 @@ impl Caller {
         };
         loop {
             // A replica that has stopped ends its streams by itself.
-            let Ok(access) = cluster.access_now() else { return pending().await };
+            let Ok(access) = cluster.access() else { return pending().await };
             if let Err(problem) = self.check(&access) {
                 return problem;
             }

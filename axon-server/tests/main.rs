@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
+mod attacks;
 mod cluster;
 mod common;
 mod disk;

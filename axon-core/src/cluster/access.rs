@@ -4,35 +4,26 @@ use super::Cluster;
 use crate::access::{Access, Edit};
 use crate::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 impl Cluster {
-    /// Returns the users, roles and tokens as this replica has applied them, which may be a moment ago. Waits
-    /// while the replica is joining.
+    /// Returns the users, roles and tokens as this replica has applied them, which may be a moment ago.
     ///
     /// For the current ones, take a linearizable [`snapshot`](crate::Store::snapshot) first.
-    pub async fn access(&self) -> Result<Arc<Access>, Error> {
-        match self.access_now() {
-            Err(Error::NotReady { .. }) => {
-                let timeout = self.inner.config.request_timeout;
-                self.inner.runtime().run(self.inner.replica_within(timeout)).await?;
-                self.access_now()
-            }
-            known => known,
+    ///
+    /// # Errors
+    /// [`Error::NotReady`] while the replica is joining: an empty state does not mean that there are no users.
+    pub fn access(&self) -> Result<Arc<Access>, Error> {
+        let replica = &self.inner.running()?.replica;
+        if !replica.has_joined() {
+            return Err(Error::NotReady { reason: "it has not caught up with its cluster".into() });
         }
+        Ok(replica.reader.access())
     }
 
-    /// Returns the users, roles and tokens like [`access`](Self::access), without waiting.
-    pub fn access_now(&self) -> Result<Arc<Access>, Error> {
-        Ok(self.inner.running()?.replica.reader.access())
-    }
-
-    /// Reports whether this replica knows that permissions are not [enforced](Access::is_enforced). Takes no lock:
-    /// servers ask it for each request.
+    /// Reports whether this replica follows a leader and is at most 2 s behind it. Cheap enough for each request.
     #[must_use]
-    pub fn is_unrestricted(&self) -> bool {
-        let known = self.inner.is_unrestricted.get();
-        known.is_some_and(|is_unrestricted| is_unrestricted.load(Ordering::Acquire))
+    pub fn is_current(&self) -> bool {
+        self.inner.running().is_ok_and(|running| running.replica.leader_client.lag.is_current())
     }
 
     /// Waits until the users, roles and tokens are others than `known`, and returns them. Cancel safe.
@@ -58,7 +49,7 @@ impl Cluster {
     ///
     /// let permissions = vec![Permission::Read(KeyRange::prefix("config/"))];
     /// cluster.edit_access(Edit::SetRole { name: "reader".into(), permissions }).await?;
-    /// let access = cluster.access_now()?;
+    /// let access = cluster.access()?;
     /// assert!(access.roles.contains_key("reader"));
     /// # Ok(()) }
     /// ```

@@ -26,8 +26,7 @@ use crate::transport::Transport;
 use crate::types::Member;
 use crate::watch::Hub;
 use futures_util::future::BoxFuture;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -72,8 +71,6 @@ pub(super) enum StopMode {
 pub(super) struct Life {
     pub(super) config: Arc<Config>,
     pub(super) phase: watch::Sender<Phase>,
-    /// Set when the replica starts.
-    pub(super) is_unrestricted: Arc<OnceLock<Arc<AtomicBool>>>,
     pub(super) stop: watch::Receiver<Option<StopMode>>,
     pub(super) resources: Resources,
 }
@@ -249,7 +246,6 @@ impl Life {
         };
         let parts = Parts { myself, storage, transport, config: config.clone() };
         let (replica, changes) = raft::start(parts).await?;
-        self.is_unrestricted.get_or_init(|| replica.reader.is_unrestricted());
         let created_cluster = identity.created_cluster();
         if created_cluster && replica.is_pristine() {
             if directory.is_some() && config.listen.is_some() {

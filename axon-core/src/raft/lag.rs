@@ -82,6 +82,12 @@ impl Lag {
         lock(&self.heartbeat).filter(valid)?.committed
     }
 
+    /// Reports whether the replica was current when its lag was last measured, a moment ago.
+    pub(crate) fn is_current(&self) -> bool {
+        let progress = lock(&self.progress);
+        progress.current && progress.measured.is_some_and(|at| at.elapsed() <= SUSPENDED_AFTER)
+    }
+
     /// Returns why a replica that has applied `applied` is behind `committed`; `None` when it is current.
     /// Must be called several times a second.
     pub(super) fn reason_behind(

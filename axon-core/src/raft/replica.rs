@@ -13,6 +13,7 @@ use super::log::Log;
 use super::message::{Reply, Request};
 use super::peers::Peers;
 use super::plausible::Known;
+use super::position::decode_position;
 use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use super::snapshot::SnapshotCounters;
@@ -39,7 +40,7 @@ use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -95,6 +96,8 @@ pub(crate) struct Replica {
     pub(crate) elections: AtomicU64,
     /// Changes of the leader that this replica has seen.
     pub(crate) leader_changes: AtomicU64,
+    /// Caches [`has_joined`](Self::has_joined).
+    pub(super) joined: AtomicBool,
 }
 
 impl Replica {
@@ -274,6 +277,18 @@ impl Replica {
     pub(crate) fn member(&self, id: NodeId) -> Option<(Member, bool)> {
         let found = self.members().into_iter().find(|(member, ..)| *member == id);
         found.map(|(_, member, voter)| (member, voter))
+    }
+
+    /// Reports whether this replica has applied the entry that made it a member. Before, its state is empty, or one
+    /// that the cluster had long ago.
+    pub(crate) fn has_joined(&self) -> bool {
+        if self.joined.load(Ordering::Acquire) {
+            return true;
+        }
+        let applied = decode_position(self.reader.view().position());
+        let joined = applied.is_ok_and(|(_, it)| it.membership().get_node(&self.id().0).is_some());
+        self.joined.fetch_or(joined, Ordering::Release);
+        joined
     }
 
     /// Reports whether `id` was removed from the cluster, as far as this replica knows. Ids are never reused, so this

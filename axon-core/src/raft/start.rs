@@ -29,7 +29,7 @@ use crate::transport::Transport;
 use crate::types::LogIndex;
 use openraft::SnapshotPolicy;
 use openraft::rt::WatchReceiver;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -111,6 +111,7 @@ pub(crate) async fn start(
         tasks: Mutex::default(),
         elections: AtomicU64::new(0),
         leader_changes: AtomicU64::new(0),
+        joined: AtomicBool::new(false),
     });
     replica.spawn(inbound::accept(replica.clone()));
     let members = replica.clone();

@@ -239,7 +239,6 @@ pub(crate) struct Inner {
     faults: FaultLatch,
     applied: watch::Sender<LogIndex>,
     access: watch::Sender<Arc<Access>>,
-    is_unrestricted: Arc<AtomicBool>,
     compared: watch::Sender<Option<Comparison>>,
     /// Changes when a checkpoint has ended or is cancelled, or a snapshot is installed.
     ticks: watch::Sender<()>,
@@ -269,7 +268,6 @@ impl Inner {
             let is_new = !Arc::ptr_eq(known, access);
             if is_new {
                 *known = access.clone();
-                self.is_unrestricted.store(!access.is_enforced(), Ordering::Release);
             }
             is_new
         });
@@ -329,7 +327,6 @@ impl State {
             faults: FaultLatch::default(),
             applied: watch::Sender::new(core.moment.position.index),
             access: watch::Sender::new(core.machine.access.clone()),
-            is_unrestricted: Arc::new(AtomicBool::new(!core.machine.access.is_enforced())),
             compared: watch::Sender::default(),
             ticks: watch::Sender::default(),
             durable,

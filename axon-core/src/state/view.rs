@@ -23,7 +23,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 
 /// The first fault of the state. Everyone who shares it sees the same one.
@@ -234,11 +234,6 @@ impl StateReader {
     /// Returns the users, roles and tokens after the last applied batch.
     pub fn access(&self) -> Arc<Access> {
         self.inner.access.borrow().clone()
-    }
-
-    /// Returns a flag that is set while permissions are not enforced.
-    pub(crate) fn is_unrestricted(&self) -> Arc<AtomicBool> {
-        self.inner.is_unrestricted.clone()
     }
 
     /// Returns a receiver of the users, roles and tokens.

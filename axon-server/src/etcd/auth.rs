@@ -221,7 +221,7 @@ fn keys_and_kind(permission: &Permission) -> Option<((Bytes, Bytes), PermissionT
 async fn current(shared: &Client) -> Result<Arc<Access>, Status> {
     shared.store.snapshot().await?;
     shared.caller.still_may()?;
-    Ok(shared.cluster.access_now()?)
+    Ok(shared.cluster.access()?)
 }
 
 async fn hash(shared: &Client, password: String) -> Result<String, Status> {

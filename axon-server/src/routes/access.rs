@@ -65,7 +65,7 @@ type Answer = Result<Response<Body>, Problem>;
     responses((status = 200, description = "The users.", body = Users<'_>), AccessProblems),
 )]
 async fn users(State(shared): State<Arc<Shared>>) -> Answer {
-    Ok(json(&Users::new(&*shared.cluster.access_now()?)))
+    Ok(json(&Users::new(&*shared.cluster.access()?)))
 }
 
 /// Creates or changes a user.
@@ -122,7 +122,7 @@ async fn delete_user(
     responses((status = 200, description = "The roles.", body = Roles<'_>), AccessProblems),
 )]
 async fn roles(State(shared): State<Arc<Shared>>) -> Answer {
-    Ok(json(&Roles::new(&*shared.cluster.access_now()?)))
+    Ok(json(&Roles::new(&*shared.cluster.access()?)))
 }
 
 /// Creates or replaces a role.
@@ -182,7 +182,7 @@ async fn tokens(
     params.finish()?;
     let user = user_or_self(&caller, user.or_else(|| caller.name().is_none().then(|| "*".into())));
     let user = user.await?;
-    let access = shared.cluster.access_now()?;
+    let access = shared.cluster.access()?;
     let tokens = access.tokens.iter().filter(|(_, token)| user == "*" || token.user == user);
     Ok(json(&Tokens::new(tokens)))
 }
@@ -260,7 +260,7 @@ pub(crate) async fn sign_in(
 ) -> Result<NewToken, Problem> {
     // A user who was just created on another node can sign in here.
     shared.store.snapshot().await?;
-    let access = shared.cluster.access_now()?;
+    let access = shared.cluster.access()?;
     let hash = access.users.get(&user).and_then(|user| user.password.clone());
     if !shared.passwords.verify(caller.address(), password.into_bytes(), hash).await? {
         audit::refused(caller, "wrong user or password");
@@ -289,7 +289,7 @@ async fn logout(State(shared): State<Arc<Shared>>, Extension(caller): Extension<
     responses((status = 200, description = "The user.", body = Me<'_>), AccessProblems),
 )]
 async fn me(State(shared): State<Arc<Shared>>, Extension(caller): Extension<Caller>) -> Answer {
-    let access = shared.cluster.access_now()?;
+    let access = shared.cluster.access()?;
     let permissions = caller.name().into_iter().flat_map(|name| access.permissions(name));
     Ok(json(&Me {
         user: caller.name().map(Cow::Borrowed),

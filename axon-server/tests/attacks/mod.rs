@@ -1,0 +1,87 @@
+//! What strangers and users try against real nodes.
+
+mod joining;
+
+use crate::access::private;
+use crate::common::child::{Running, run_to_end, within};
+use crate::common::{Answer, Client, PATIENCE};
+use crate::permissions::PASSWORD;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// A cluster with a secret and users. `root` may do everything, `reader` read `a/`, `writer` read and write `a/`, and
+/// `other` read and write `b/`.
+struct Site {
+    /// The first node.
+    node: Running,
+    tokens: BTreeMap<&'static str, String>,
+    secret: String,
+    root: tempfile::TempDir,
+}
+
+impl Site {
+    /// Starts the first node with the additional `flags`.
+    async fn start(flags: &[&str]) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let secret = private(&root.path().join("secret"), "86a3f7d0c1e95b24d1e0937ab5c2f846\n");
+        let data = root.path().join("n1").to_str().unwrap().to_owned();
+        let node = ["--name", "n1", "--data-dir", &data, "--secret-file", &secret];
+        assert_eq!(run_to_end(&[&["init"], &node[..]].concat()).0, 0);
+        let node = Running::start(&[&node[..], &["--listen", "127.0.0.1:0"], flags].concat());
+        node.call("GET", "/readyz", "");
+        let mut site = Self { node, tokens: BTreeMap::new(), secret, root };
+        for (user, allowed, prefix) in [
+            ("root", "read write operator admin", None),
+            ("reader", "read", Some("a/")),
+            ("writer", "read write", Some("a/")),
+            ("other", "read write", Some("b/")),
+        ] {
+            let permissions = allowed.split(' ').map(|it| json!({"allow": it, "prefix": prefix}));
+            site.add_user(user, &permissions.collect()).await;
+        }
+        site
+    }
+
+    /// Adds a user with a role of its own, and signs it in.
+    async fn add_user(&mut self, user: &'static str, permissions: &Value) {
+        let role = json!({"permissions": permissions});
+        self.ok("root", "PUT", &format!("/v1/roles/{user}"), &role).await;
+        let request = json!({"password": PASSWORD, "roles": [user]});
+        self.ok("root", "PUT", &format!("/v1/users/{user}"), &request).await;
+        let login = json!({"user": user, "password": PASSWORD});
+        let session = self.ok("", "POST", "/v1/login", &login).await;
+        self.tokens.insert(user, format!("Bearer {}", session["token"].as_str().unwrap()));
+    }
+
+    /// Starts another node, which joins through the first.
+    fn join(&self, name: &str, flags: &[&str]) -> Running {
+        let header = format!("authorization: {}\r\n", self.tokens["root"]);
+        let peer = within(PATIENCE, "the first node is a member", || {
+            let (_, body) = self.node.request_with("GET", "/v1/members", &header, "", PATIENCE)?;
+            let members: Value = serde_json::from_str(&body).ok()?;
+            Some(members["members"][0]["peer_address"].as_str()?.to_owned())
+        });
+        let data = self.root.path().join(name).to_str().unwrap().to_owned();
+        let node = ["--name", name, "--data-dir", &data, "--secret-file", &self.secret];
+        Running::start(&[&node[..], &["--listen", "127.0.0.1:0", "--join", &peer], flags].concat())
+    }
+
+    /// Returns the headers of a request of `user`; an unknown user is a stranger.
+    fn headers(&self, user: &str) -> Vec<(&str, &str)> {
+        self.tokens.get(user).map(|token| ("authorization", token.as_str())).into_iter().collect()
+    }
+
+    /// Sends a request of `user` to the first node, on a new connection.
+    async fn call(&self, user: &str, method: &str, path: &str, body: &str) -> Answer {
+        let mut client = Client::to(self.node.api).await;
+        client.call_with(method, path, &self.headers(user), body.as_bytes()).await
+    }
+
+    /// Like [`call`](Self::call), for a request that must succeed.
+    async fn ok(&self, user: &str, method: &str, path: &str, body: &Value) -> Value {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let answer = self.call(user, method, path, &body).await;
+        assert!(answer.status < 300, "{user}: {method} {path}: {}", answer.text());
+        answer.json()
+    }
+}
