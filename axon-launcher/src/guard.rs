@@ -113,6 +113,11 @@ impl Guard {
         }
     }
 
+    /// Keeps track of whether the cluster has users, until the future is dropped.
+    pub async fn follow(self: Arc<Self>) {
+        match self.users.follow().await {}
+    }
+
     async fn serve(self: &Arc<Self>, mut request: Request, next: Next) -> Response {
         let ((client, session), peer) = (self.identify(&request), sign_in::peer(&request));
         let rights = self.users.rights(&client, peer).await;

@@ -3,8 +3,8 @@
 //! The launcher stores no users. It asks a node what a token allows (`GET /v1/me`).
 //!
 //! * An answer is used for [`VALID_FOR`], and so is a request's permission.
-//! * While no node answers, clients are served only if they need no token, and the cluster had no users the
-//!   last time that a node answered. The launcher's own tokens always work.
+//! * While no node can tell, only clients without a token are served, and only if the cluster had no users when a
+//!   ready node last answered. The launcher's own tokens always work.
 
 use crate::probe::{Client, NoAnswer};
 use crate::secret::AccessToken;
@@ -17,6 +17,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -121,27 +122,15 @@ impl Users {
         {
             return Ok(rights);
         }
-        let asked = self.send(client, peer, Method::GET, "/v1/me", Bytes::new());
-        let rights = match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
-            Ok(Ok((StatusCode::UNAUTHORIZED, _))) => Some((Rights::Nothing, None)),
-            Ok(Ok((StatusCode::OK, body))) => {
-                serde_json::from_slice(&body).ok().map(|me: Me<'_>| {
-                    let operates = me.permissions.iter().any(|one| one.allow == Allowed::Operator);
-                    let operates = me.unrestricted || operates;
-                    let rights = if operates { Rights::Operator } else { Rights::User };
-                    (rights, me.user.map(Cow::into_owned))
-                })
+        let (rights, user) = match self.ask(client, peer).await {
+            Some(Ok(me)) => {
+                let operates = me.permissions.iter().any(|one| one.allow == Allowed::Operator);
+                let rights =
+                    if me.unrestricted || operates { Rights::Operator } else { Rights::User };
+                (rights, me.user.map(Cow::into_owned))
             }
-            _ => None,
-        };
-        let (rights, user) = match rights {
-            None => (self.without_nodes()?, None),
-            Some((rights, user)) => {
-                if *client == Client::Anonymous {
-                    self.remember(rights == Rights::Nothing);
-                }
-                (rights, user)
-            }
+            Some(Err(_)) => (Rights::Nothing, None),
+            None => (self.without_nodes(client)?, None),
         };
         let mut answers = self.answers();
         answers.retain(|_, answer| answer.at.elapsed() < VALID_FOR);
@@ -156,9 +145,38 @@ impl Users {
         self.answers().get(client)?.user.clone()
     }
 
-    /// Decides while no node answers.
-    fn without_nodes(&self) -> Result<Rights, Problem> {
-        if self.open && !self.marker.exists() {
+    /// Asks a node who `client` is. Returns `None` if no node can tell, and the status if the node rejects the client.
+    async fn ask(
+        &self,
+        client: &Client,
+        peer: Option<IpAddr>,
+    ) -> Option<Result<Me<'static>, StatusCode>> {
+        // A node that is behind may not know of the first user yet.
+        let nodes = self.supervisor.nodes.all();
+        let is_current = nodes.iter().any(|node| node.view().observed.ready());
+        let asked = self.send(client, peer, Method::GET, "/v1/me", Bytes::new());
+        let (status, body) = tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok()?.ok()?;
+        if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
+            return Some(Err(status));
+        }
+        let me: Me<'static> = serde_json::from_slice(&body).ok()?;
+        if me.enforced || is_current {
+            self.remember(me.enforced);
+        }
+        (me.enforced || is_current).then_some(Ok(me))
+    }
+
+    /// Keeps track of whether the cluster has users, for when no node can tell. They may be created through any node.
+    pub async fn follow(&self) -> Infallible {
+        loop {
+            self.ask(&Client::Owner, None).await;
+            tokio::time::sleep(VALID_FOR).await;
+        }
+    }
+
+    /// Decides while no node can tell.
+    fn without_nodes(&self, client: &Client) -> Result<Rights, Problem> {
+        if *client == Client::Anonymous && !self.marker.exists() {
             return Ok(Rights::Operator);
         }
         let file = self.supervisor.data.launcher_token();

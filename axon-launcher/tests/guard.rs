@@ -244,6 +244,31 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 
+#[tokio::test]
+async fn a_client_that_no_node_vouches_for_is_no_operator() {
+    let site = Site::of(1);
+    let launcher = site.launch().await;
+    // Behind the launcher's back.
+    for (path, body) in [
+        ("roles/root", r#"{"permissions":[{"allow":"admin"}]}"#),
+        ("users/ada", r#"{"password":"correct horse","roles":["root"]}"#),
+    ] {
+        assert_eq!(ask(site.base_port, &format!("PUT /v1/{path}"), &[], body).0, 200);
+    }
+    // Each byte takes three on its way to the node, which rejects the head as too large.
+    let mut request = b"POST /api/control/restart/node1 HTTP/1.1\r\nhost: localhost\r\n".to_vec();
+    request.extend([&b"authorization: Bearer "[..], &[0xff; 30_000], b"\r\n\r\n"].concat());
+    let mut stream = TcpStream::connect(("127.0.0.1", launcher.port())).unwrap();
+    stream.write_all(&request).unwrap();
+    let mut head = [0; 12];
+    stream.read_exact(&mut head).unwrap();
+    assert!([&b"401"[..], b"503"].contains(&&head[9..]), "{}", head.escape_ascii());
+
+    let marker = site.data().join("users");
+    site.until("the launcher knows of the user", async || marker.exists().then_some(())).await;
+    assert_eq!(launcher.stop().await.code(), Some(0));
+}
+
 /// Returns the paths of the launcher's own routes from their source, because a router cannot list them. They name a
 /// node that does not exist.
 fn own_paths() -> Vec<String> {

@@ -272,7 +272,10 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
 async fn the_first_user_ends_open_access() {
     let server = Server::start().await;
     let me = server.call("GET", "/v1/me", "").await.json();
-    assert_eq!(me, json!({"user": null, "unrestricted": true, "permissions": []}));
+    assert_eq!(
+        me,
+        json!({"user": null, "unrestricted": true, "enforced": false, "permissions": []})
+    );
     let (_, mut watch) = server.client().await.open("/v1/watch", &[]).await;
     let role = r#"{"permissions":[{"allow":"admin"}]}"#;
     assert_eq!(server.call("PUT", "/v1/roles/admin", role).await.status, 200);

@@ -28,7 +28,8 @@ use std::sync::Arc;
 pub fn router(launcher: &Launcher, ui: Ui) -> Router {
     let Launcher { access, accepted, actions, live, .. } = launcher;
     let supervisor = &actions.supervisor;
-    let guard = Guard::new(access, accepted.clone(), supervisor.clone());
+    let guard = Arc::new(Guard::new(access, accepted.clone(), supervisor.clone()));
+    tokio::spawn(guard.clone().follow());
     Router::new()
         .merge(alerts::routes(live.clone()))
         .merge(control::routes(actions.clone()))
@@ -47,7 +48,7 @@ pub fn router(launcher: &Launcher, ui: Ui) -> Router {
         })
         .fallback_service(Router::new().fallback(ui::serve).with_state(Arc::new(ui)))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(middleware::from_fn_with_state(Arc::new(guard), guard::guard))
+        .layer(middleware::from_fn_with_state(guard, guard::guard))
 }
 
 async fn unknown(uri: Uri) -> Problem {

@@ -294,6 +294,7 @@ async fn me(State(shared): State<Arc<Shared>>, Extension(caller): Extension<Call
     Ok(json(&Me {
         user: caller.name().map(Cow::Borrowed),
         unrestricted: caller.name().is_none(),
+        enforced: access.is_enforced(),
         permissions: permissions.map(PermissionDocument::new).collect(),
     }))
 }

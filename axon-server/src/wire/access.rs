@@ -310,6 +310,8 @@ pub struct Me<'a> {
     pub user: Option<Cow<'a, str>>,
     /// Whether the client may do everything: there are no users, or it has the node's own token.
     pub unrestricted: bool,
+    /// Whether the cluster checks the permissions of users.
+    pub enforced: bool,
     /// The permissions of the user.
     pub permissions: Vec<PermissionDocument<'a>>,
 }
