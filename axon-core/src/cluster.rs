@@ -22,7 +22,7 @@ pub use builder::Builder;
 use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error, ErrorOutcome};
 use crate::raft::replica::Replica;
-use crate::runtime::{self, TaskRuntime, simulation};
+use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::Session;
 use crate::startup::Plugins;
 use crate::store::Store;
@@ -40,6 +40,8 @@ use tokio::sync::{oneshot, watch};
 
 /// The number of threads of a replica's own runtime.
 const RUNTIME_THREADS: usize = 2;
+/// Threads that scan the state for callers.
+const SCAN_THREADS: usize = 8;
 /// The pause between two attempts of a call.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -72,6 +74,7 @@ impl fmt::Debug for Cluster {
 pub(crate) struct ClusterInner {
     config: Arc<Config>,
     session: Session,
+    scans: ScanPool,
     /// Set before the replica is returned.
     transport: OnceLock<Arc<dyn Transport>>,
     phase: watch::Sender<Phase>,
@@ -99,6 +102,10 @@ impl ClusterInner {
     /// Returns the runtime in which all calls are polled.
     pub(crate) fn runtime(&self) -> &TaskRuntime {
         &self.runtime
+    }
+
+    pub(crate) fn scans(&self) -> &ScanPool {
+        &self.scans
     }
 
     /// Returns the running replica, or why there is none or its state is suspected corrupt.
@@ -251,6 +258,7 @@ impl Cluster {
             let inner = ClusterInner {
                 config: Arc::new(config),
                 session: Session::default(),
+                scans: ScanPool::new(SCAN_THREADS),
                 transport: OnceLock::new(),
                 phase: phase.clone(),
                 stop,

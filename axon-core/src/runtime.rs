@@ -9,9 +9,11 @@
 //! * Decisions use only `tokio::time::Instant`, from [`now`].
 
 mod pacing;
+mod scan_pool;
 
 pub use pacing::give_way;
 pub(crate) use pacing::{Pace, Pacer, pace};
+pub(crate) use scan_pool::ScanPool;
 
 use crate::system;
 use futures_util::FutureExt;
@@ -163,9 +165,9 @@ pub(crate) fn write_lock<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
 }
 
 /// A task that is aborted when this is dropped.
-pub(crate) struct AbortOnDrop(pub(crate) JoinHandle<()>);
+pub(crate) struct AbortOnDrop<T = ()>(pub(crate) JoinHandle<T>);
 
-impl Drop for AbortOnDrop {
+impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
         self.0.abort();
     }

@@ -7,7 +7,6 @@ use crate::commands::{GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome};
 use crate::error::Error;
 use crate::raft::lease_client::CALL_QUERIES_MAX;
 use crate::raft::message::{LeaseQuery, LeaseTimes};
-use crate::runtime;
 use crate::state_machine::leases;
 use crate::storage::Space;
 use crate::types::LeaseId;
@@ -187,7 +186,7 @@ impl Leases {
                 view.rows(Space::Sessions, start.map(AsRef::as_ref), end.map(AsRef::as_ref))?;
             rows.take(limit.min(LEASE_LIMIT_MAX)).map(|row| Ok(row?.0)).collect()
         };
-        self.store.runtime().run(runtime::blocking(reading)).await
+        self.store.scan(reading).await
     }
 
     async fn ask(&self, ids: &[LeaseId], renew: bool) -> Result<Vec<Option<LeaseStatus>>, Error> {

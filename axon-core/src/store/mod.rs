@@ -411,6 +411,24 @@ impl Store {
         Snapshot::of(view, revision, replica.id())
     }
 
+    /// Runs `read`, a long read of a [`Snapshot`], on a thread that may block. A few such reads run at a time, and the
+    /// others wait their turn.
+    ///
+    /// Cancel safe: a read that has begun ends by itself.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let snapshot = store.snapshot().await?;
+    /// let keys = store.scan(move || snapshot.count(&axon_core::types::KeyRange::all())).await?;
+    /// assert_eq!(keys, 0);
+    /// # Ok(()) }
+    /// ```
+    pub async fn scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
+        self.runtime().run(self.inner.scans().run(read)).await
+    }
+
     /// Returns the replica's runtime: every public call is polled in it.
     fn runtime(&self) -> &TaskRuntime {
         self.inner.runtime()

@@ -47,7 +47,7 @@ pub(super) async fn places(
         places.sort_unstable_by_key(|place| place.create_revision);
         Ok((snapshot.revision(), places))
     };
-    store.runtime().run(runtime::blocking(reading)).await
+    store.scan(reading).await
 }
 
 pub(super) fn key_prefix(name: &[u8]) -> Bytes {

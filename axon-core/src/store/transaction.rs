@@ -358,7 +358,7 @@ impl Store {
         self.await_revision(&replica, latest, self.timeout).await?;
         let view = replica.reader.view();
         let read = move |key: &Bytes, at| read_at(&view, key, at, revision);
-        runtime::blocking(move || match_up(&ops, results, &read)).await
+        self.scan(move || match_up(&ops, results, &read)).await
     }
 }
 

@@ -234,7 +234,6 @@ impl FeedState {
 
     /// Reads the changes of `from` to `upto` from the state.
     async fn read(&mut self, from: Revision, upto: Revision) -> Result<(), Error> {
-        let _permit = self.hub.reads.acquire().await;
         let (reader, range, with_previous) =
             (self.hub.reader()?, self.range.clone(), self.with_previous);
         let reading = move || {
@@ -249,7 +248,7 @@ impl FeedState {
             let events = revised.filter_map(|revised| revised.event(&range, with_previous));
             Ok((events.collect(), found.through))
         };
-        let found = runtime::blocking(reading).await.map_err(|error| halted(&error));
+        let found = self.hub.reads.run(reading).await.map_err(|error| halted(&error));
         let (events, through) = found?;
         self.ready = events;
         self.hub.advance(self.id, through);
@@ -261,11 +260,10 @@ impl FeedState {
 
     /// Reads the next part of the initial state: of `rest` in `view`.
     async fn read_initial(&mut self, view: View, mut rest: KeyRange) -> Result<WatchEvent, Error> {
-        let _permit = self.hub.reads.acquire().await;
         self.hub.reader()?;
         let (reader, range) = (view.clone(), rest.clone());
         let reading = move || reader.page(&range, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX);
-        let pairs = runtime::blocking(reading).await.map_err(|error| halted(&error))?;
+        let pairs = self.hub.reads.run(reading).await.map_err(|error| halted(&error))?;
         let revision = view.revision();
         let Some(last) = pairs.last() else { return Ok(WatchEvent::Progress(revision)) };
         rest.start = Bound::Excluded(last.key.clone());

@@ -6,7 +6,7 @@ use super::read::{self, Chunk};
 use super::recent::Recent;
 use super::slot::Slot;
 use crate::error::{Error, StorageError};
-use crate::runtime;
+use crate::runtime::{self, ScanPool};
 use crate::state::{StateReader, View};
 use crate::state_machine::rows::KeyChange;
 use crate::types::{KeyRange, Revision};
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 /// The most watchers of a replica.
 pub const WATCHERS_MAX: usize = 100_000;
@@ -83,7 +83,7 @@ pub struct Hub {
     shared: Mutex<HubState>,
     /// Notified when the first watcher registers.
     occupied: Notify,
-    pub(super) reads: Semaphore,
+    pub(super) reads: ScanPool,
     pub(super) events: AtomicU64,
     pub(super) resyncs: AtomicU64,
     wakes: AtomicU64,
@@ -110,7 +110,7 @@ impl Hub {
         Arc::new(Self {
             shared: Mutex::new(shared),
             occupied: Notify::new(),
-            reads: Semaphore::new(READS_MAX),
+            reads: ScanPool::new(READS_MAX),
             events: AtomicU64::new(0),
             resyncs: AtomicU64::new(0),
             wakes: AtomicU64::new(0),

@@ -1,0 +1,55 @@
+//! Bounds the threads that scan the state for callers.
+
+use super::{AbortOnDrop, blocking, spawn};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Runs a few blocking reads at a time, in the order of their arrival. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct ScanPool(Arc<Semaphore>);
+
+impl ScanPool {
+    pub(crate) fn new(threads: usize) -> Self {
+        Self(Arc::new(Semaphore::new(threads)))
+    }
+
+    /// Runs `work` like [`blocking`], when it is its turn. Cancel safe: work that has begun ends by itself.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let turns = self.0.clone();
+        // A task waits for the turn, and the thread holds it. So a caller that is not polled keeps nobody waiting,
+        // and one that is dropped does not make room for another thread.
+        let mut task = AbortOnDrop(spawn(async move {
+            let turn = turns.acquire_owned().await;
+            blocking(move || {
+                let _turn = turn;
+                work()
+            })
+            .await
+        }));
+        match (&mut task.0).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime shuts down, and ends this task at its next await.
+            Err(_) => std::future::pending().await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn a_caller_that_is_not_polled_keeps_nobody_waiting() {
+        let pool = ScanPool::new(1);
+        let mut stalled = Box::pin(pool.run(|| 1));
+        assert_eq!(stalled.as_mut().now_or_never(), None);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(20), pool.run(|| 2)).await, Ok(2));
+        assert_eq!(stalled.await, 1);
+    }
+}
