@@ -33,6 +33,10 @@ pub enum EventKind {
     MemberUnreachable,
     /// A member answers again.
     MemberBack,
+    /// A member's wall clock differs from this replica's by seconds or more.
+    ClockSkew,
+    /// A member's wall clock agrees with this replica's again.
+    ClockBack,
     /// A joining node became a learner.
     MemberJoined,
     /// A learner became a voter.
@@ -76,6 +80,8 @@ impl EventKind {
             Self::QuorumBack => "quorum_back",
             Self::MemberUnreachable => "node_unreachable",
             Self::MemberBack => "node_back",
+            Self::ClockSkew => "clock_skew",
+            Self::ClockBack => "clock_back",
             Self::MemberJoined => "joined",
             Self::MemberPromoted => "promoted",
             Self::MemberRemoved => "removed",

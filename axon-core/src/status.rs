@@ -170,6 +170,8 @@ pub struct PeerStatus {
     pub alive: bool,
     /// How long ago it last answered; `None` if it has not since this replica started.
     pub last_contact: Option<Duration>,
+    /// How far its wall clock was ahead of this replica's then, in milliseconds; negative if it was behind.
+    pub clock_offset_millis: Option<i64>,
 }
 
 /// A member, as seen by this replica.

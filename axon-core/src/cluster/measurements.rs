@@ -164,6 +164,12 @@ impl List {
             let lag = MeasuredValue::Gauge(lag.number());
             self.add("axon_replication_lag_entries", help, label(peer), lag);
         }
+        for peer in peers {
+            let Some(millis) = peer.clock_offset_millis else { continue };
+            let help = "How far the member's wall clock is ahead of this replica's.";
+            let offset = MeasuredValue::Gauge(millis as f64 / 1e3);
+            self.add("axon_peer_clock_offset_seconds", help, label(peer), offset);
+        }
     }
 
     fn log_and_state(&mut self, metrics: &Metrics) {

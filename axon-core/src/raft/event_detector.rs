@@ -28,6 +28,8 @@ const OBSERVE_INTERVAL: Duration = Duration::from_millis(50);
 const FIRST_REPLY_WITHIN: Duration = Duration::from_secs(3);
 /// Purges of the log are recorded at most this often.
 const PURGE_EVENT_INTERVAL: Duration = Duration::from_mins(1);
+/// A wall clock that differs by so many milliseconds is reported. It agrees again at half of that.
+const CLOCK_SKEW_MILLIS: u64 = 2_000;
 
 type NewEvents = Vec<(EventKind, String)>;
 
@@ -52,6 +54,8 @@ struct Observation {
     membership: Option<MemberSet>,
     /// The members that have answered since the start, each with whether it is alive.
     answered: BTreeMap<u64, bool>,
+    /// How far their wall clocks are ahead, in milliseconds.
+    clock_offsets: BTreeMap<u64, i64>,
     /// The index of the last purged entry.
     purged: Option<u64>,
 }
@@ -62,6 +66,8 @@ struct EventDetector {
     /// Members that have not answered yet, with the time at which they were first observed.
     awaited: BTreeMap<u64, Instant>,
     unreachable: BTreeSet<u64>,
+    /// Members whose wall clock was reported to differ.
+    skewed: BTreeSet<u64>,
     purge_recorded: Option<Instant>,
 }
 
@@ -109,7 +115,8 @@ fn observe(replica: &Replica) -> Observation {
     let vote = &metrics.vote.leader_id;
     let membership = member_set(&metrics.committed_membership_config);
     let listed = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
-    let answered = listed.filter(|id| peers.report(NodeId(*id)).is_some());
+    let clock_offsets: BTreeMap<u64, i64> =
+        listed.filter_map(|id| Some((id, peers.report(NodeId(id))?.clock_offset_millis))).collect();
     Observation {
         at: runtime::now(),
         myself: metrics.id,
@@ -117,7 +124,8 @@ fn observe(replica: &Replica) -> Observation {
         leader: replica.leader_client.leader_and_term(&metrics),
         quorum: peers.quorum(),
         membership,
-        answered: answered.map(|id| (id, peers.is_alive(NodeId(id)))).collect(),
+        answered: clock_offsets.keys().map(|id| (*id, peers.is_alive(NodeId(*id)))).collect(),
+        clock_offsets,
         purged: metrics.purged.as_ref().map(|purged| purged.index),
     }
 }
@@ -135,9 +143,11 @@ impl EventDetector {
             last: first,
             awaited: BTreeMap::new(),
             unreachable: BTreeSet::new(),
+            skewed: BTreeSet::new(),
             purge_recorded: None,
         };
         event_detector.compare(event_detector.last.clone());
+        event_detector.skewed.clear();
         event_detector
     }
 
@@ -151,6 +161,7 @@ impl EventDetector {
         }
         self.memberships(&now, &mut events);
         self.reachability(&now, &mut events);
+        self.clocks(&now, &mut events);
         self.purges(&mut now, &mut events);
         self.last = now;
         events
@@ -222,6 +233,21 @@ impl EventDetector {
             } else if alive && self.unreachable.remove(id) {
                 let text = format!("{} is reachable again", name_and_id(*id, member));
                 events.push((EventKind::MemberBack, text));
+            }
+        }
+    }
+
+    fn clocks(&mut self, now: &Observation, events: &mut NewEvents) {
+        for (&id, offset) in &now.clock_offsets {
+            let millis = offset.unsigned_abs();
+            if millis >= CLOCK_SKEW_MILLIS && self.skewed.insert(id) {
+                let (name, seconds) = (self.name(now, id), millis / 1_000);
+                let direction = if *offset > 0 { "ahead of" } else { "behind" };
+                let text = format!("the clock of {name} is {seconds} s {direction} this replica's");
+                events.push((EventKind::ClockSkew, text));
+            } else if millis < CLOCK_SKEW_MILLIS / 2 && self.skewed.remove(&id) {
+                let text = format!("the clock of {} is in sync again", self.name(now, id));
+                events.push((EventKind::ClockBack, text));
             }
         }
     }
@@ -311,6 +337,7 @@ mod tests {
             quorum: Quorum { alive: 2, needed: 2, voters: 3, lost: false },
             membership: Some(member_set(&[(1, "a"), (2, "b"), (3, "c")], &[1, 2, 3])),
             answered: BTreeMap::from([(2, true)]),
+            clock_offsets: BTreeMap::new(),
             purged: Some(7),
         }
     }
@@ -356,6 +383,22 @@ mod tests {
             back,
             ["node_back: b (id 2) is reachable again", "node_back: c (id 3) is reachable again"]
         );
+    }
+
+    #[test]
+    fn a_clock_that_differs_is_reported_once() {
+        let mut event_detector = EventDetector::new(start());
+        let mut offset = |millis| {
+            let clock_offsets = BTreeMap::from([(2, millis)]);
+            texts(event_detector.compare(Observation { clock_offsets, ..start() }))
+        };
+        assert_eq!(offset(1_500), [""; 0]);
+        assert_eq!(
+            offset(-9_000),
+            ["clock_skew: the clock of b (id 2) is 9 s behind this replica's"]
+        );
+        assert_eq!(offset(1_500), [""; 0]);
+        assert_eq!(offset(0), ["clock_back: the clock of b (id 2) is in sync again"]);
     }
 
     #[test]

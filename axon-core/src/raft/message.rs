@@ -180,6 +180,8 @@ pub(crate) struct Pong {
     pub(crate) disk_low: bool,
     /// The 99th percentile of its log's latest syncs, in microseconds.
     pub(crate) sync_p99_micros: u64,
+    /// Its wall clock, in milliseconds since 1970.
+    pub(crate) clock_millis: u64,
 }
 
 /// The result of one proposed command.

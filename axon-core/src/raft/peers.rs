@@ -54,6 +54,8 @@ pub(crate) struct PeerReport {
     pub(crate) received: Instant,
     /// False once a later ping was rejected or could not be delivered.
     pub(crate) alive: bool,
+    /// How far the peer's wall clock is ahead of this one, at least; negative if it is behind.
+    pub(crate) clock_offset_millis: i64,
     pub(crate) pong: Pong,
 }
 
@@ -256,12 +258,17 @@ impl Peers {
 
     /// Returns the reason if the peer rejects this replica.
     async fn ping(&self, id: NodeId, address: String) -> Option<RefusalCode> {
+        let sent = runtime::wall_clock_millis();
         let reply = self.ask(id, &address, &Request::Ping, ALIVE_WITHIN).await;
         let mut table = lock(&self.table);
         let peer = table.get_mut(&id).filter(|peer| peer.address == address)?;
         match reply {
             Ok(Reply::Pong(pong)) if pong.id == id => {
-                peer.report = Some(PeerReport { received: runtime::now(), alive: true, pong });
+                // The peer has read its clock at some moment of the round trip.
+                let nearest = pong.clock_millis.max(sent).min(runtime::wall_clock_millis());
+                let clock_offset_millis = pong.clock_millis.wrapping_sub(nearest).cast_signed();
+                let received = runtime::now();
+                peer.report = Some(PeerReport { received, alive: true, clock_offset_millis, pong });
                 peer.rejection = None;
             }
             // The peer runs but rejects this replica, so no retry helps. Logged once, not at every ping.

@@ -74,6 +74,7 @@ impl Replica {
             matched: matched.map(LogIndex),
             lag: matched.map(|matched| last.saturating_sub(matched)),
             alive: report.as_ref().is_some_and(PeerReport::is_alive),
+            clock_offset_millis: report.as_ref().map(|report| report.clock_offset_millis),
             last_contact: report.map(|report| report.received.elapsed()),
         }
     }
@@ -102,7 +103,12 @@ impl Replica {
         if id != self.id() {
             return self.peers.report(id);
         }
-        Some(PeerReport { received: runtime::now(), alive: true, pong: self.pong() })
+        Some(PeerReport {
+            received: runtime::now(),
+            alive: true,
+            clock_offset_millis: 0,
+            pong: self.pong(),
+        })
     }
 
     /// Returns the reply to a ping.
@@ -114,6 +120,7 @@ impl Replica {
             promotion: self.config.promotion,
             disk_low: self.leader_client.admission.policy().is_low(),
             sync_p99_micros: self.log_metrics().sync_p99_micros,
+            clock_millis: runtime::wall_clock_millis(),
         }
     }
 

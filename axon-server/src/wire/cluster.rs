@@ -201,7 +201,7 @@ impl From<status::Status> for Status {
             Leader { id, name, address }
         };
         let peer = |peer: &status::PeerStatus| {
-            let status::PeerStatus { id, matched, lag, alive, last_contact } = *peer;
+            let status::PeerStatus { id, matched, lag, alive, last_contact, .. } = *peer;
             Peer { id, matched, lag, alive, last_contact_ms: last_contact.map(millis) }
         };
         let status::Quorum { alive, needed, voters, lost } = status.quorum;
@@ -444,6 +444,7 @@ mod tests {
                     lag: Some(0),
                     alive: true,
                     last_contact: Some(Duration::from_millis(12)),
+                    clock_offset_millis: Some(0),
                 },
                 status::PeerStatus {
                     id: NodeId(3),
@@ -451,6 +452,7 @@ mod tests {
                     lag: None,
                     alive: false,
                     last_contact: None,
+                    clock_offset_millis: None,
                 },
             ],
             voters: vec![NodeId(1), NodeId(2), NodeId(3)],

@@ -4,6 +4,7 @@ import type { Event, Operation, Severity } from '$lib/api/types';
 import type { Icon, Tone } from '$lib/ui/types';
 import Ban from '@lucide/svelte/icons/ban';
 import CircleCheck from '@lucide/svelte/icons/circle-check';
+import Clock from '@lucide/svelte/icons/clock';
 import Crown from '@lucide/svelte/icons/crown';
 import HardDrive from '@lucide/svelte/icons/hard-drive';
 import HeartCrack from '@lucide/svelte/icons/heart-crack';
@@ -48,6 +49,8 @@ const KINDS: Record<string, Look> = {
 
 	node_unreachable: { label: 'Node unreachable', group: 'Membership', icon: Unplug },
 	node_back: { label: 'Node reachable', group: 'Membership', icon: Plug, tone: 'ok' },
+	clock_skew: { label: 'Clock skew', group: 'Membership', icon: Clock },
+	clock_back: { label: 'Clock in sync', group: 'Membership', icon: Clock, tone: 'ok' },
 	joined: { label: 'Joined', group: 'Membership', icon: LogIn, tone: 'learn' },
 	promoted: { label: 'Promoted', group: 'Membership', icon: LogIn, tone: 'learn' },
 	removed: { label: 'Removed', group: 'Membership', icon: LogOut },
