@@ -270,7 +270,7 @@ impl<R: ReadRows> Execution<'_, R> {
             KeyLease::None => None,
             KeyLease::Keep => lease_before,
             KeyLease::Attached(lease) => {
-                if leases::read(self.store, lease)?.is_none_or(leases::Lease::is_ending) {
+                if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
                     self.rejection.get_or_insert(Outcome::LeaseNotFound(lease));
                 }
                 Some(lease)

@@ -181,7 +181,7 @@ mod tests {
     const B: LeaseId = LeaseId(2);
 
     fn lease(ttl_millis: u64, remaining_millis: u64) -> Lease {
-        Lease { ttl_millis, remaining_millis }
+        Lease { ttl_millis, remaining_millis, owner: bytes::Bytes::new() }
     }
 
     #[test]

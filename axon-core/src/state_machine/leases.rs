@@ -7,7 +7,7 @@
 //!   [`kv::step`] takes several steps. After the first one it is ending, and accepts no more keys.
 //!
 //! The rows, in `sessions`: `fc` and the lease (big endian) to `1`, time to live and remaining time in
-//! milliseconds (varints); `fd`, the lease and a key to `1`.
+//! milliseconds (varints), and its owner, if it has one; `fd`, the lease and a key to `1`.
 
 use super::kv::{self, Edit};
 use super::rows::{Reader, put_varint};
@@ -31,12 +31,14 @@ const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
 const KEY_PREFIX_BYTES: usize = 9;
 
 /// A lease, as its row has it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
     /// How long it lasts without being kept alive.
     pub ttl_millis: u64,
     /// How long it lasts after a change of leader; 0: it is ending.
     pub remaining_millis: u64,
+    /// The user who has created it; empty if it was no user.
+    pub owner: Bytes,
 }
 
 /// What the end of a lease did.
@@ -54,19 +56,20 @@ impl Lease {
     /// Decodes its row.
     pub fn decode(row: &Bytes) -> Result<Self> {
         let mut reader = Reader::new("a lease", row, FORMAT)?;
-        let lease = Self { ttl_millis: reader.varint()?, remaining_millis: reader.varint()? };
-        reader.end().map(|()| lease)
+        let (ttl_millis, remaining_millis) = (reader.varint()?, reader.varint()?);
+        Ok(Self { ttl_millis, remaining_millis, owner: reader.rest() })
     }
 
-    fn encode(self, out: &mut BytesMut) {
+    fn encode(&self, out: &mut BytesMut) {
         out.put_u8(FORMAT);
         put_varint(out, self.ttl_millis);
         put_varint(out, self.remaining_millis);
+        out.put_slice(&self.owner);
     }
 
     /// Reports whether it is ending: only its removal is incomplete.
     #[must_use]
-    pub const fn is_ending(self) -> bool {
+    pub const fn is_ending(&self) -> bool {
         self.remaining_millis == 0
     }
 }
@@ -140,9 +143,10 @@ pub fn choose_id(
     }
 }
 
-/// Creates a lease, which must not exist.
+/// Creates a lease, which must not exist. The author of the command owns it.
 pub fn grant(registers: &mut Registers, batch: &mut Batch, lease: LeaseId, ttl_millis: u64) {
-    let row = Lease { ttl_millis, remaining_millis: ttl_millis };
+    let owner = batch.author.clone().unwrap_or_default();
+    let row = Lease { ttl_millis, remaining_millis: ttl_millis, owner };
     let row = batch.row(|out| row.encode(out));
     batch.change(Space::Sessions, row_key(lease), None, Some(row));
     registers.leases += 1;

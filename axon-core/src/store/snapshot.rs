@@ -8,7 +8,9 @@ use super::query::is_everything;
 use super::scan::{Budget, Count, Scan, StepEnd};
 use crate::error::Error;
 use crate::state::View;
-use crate::types::{KeyRange, KeyValue, LogIndex, NodeId, Revision};
+use crate::state_machine::leases;
+use crate::storage::Space;
+use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
 use std::fmt;
 use std::sync::Arc;
 
@@ -77,6 +79,17 @@ impl Snapshot {
     #[must_use]
     pub fn served_by(&self) -> NodeId {
         self.node_id
+    }
+
+    /// Returns the [user](super::Store::as_user) who has created `lease`; `None` if it was no user. Leases have no
+    /// history: this is the newest state of the snapshot.
+    ///
+    /// # Errors
+    /// [`Error::LeaseNotFound`].
+    pub fn lease_owner(&self, lease: LeaseId) -> Result<Option<String>, Error> {
+        let row = self.view.row(Space::Sessions, &leases::row_key(lease))?;
+        let owner = leases::Lease::decode(&row.ok_or(Error::LeaseNotFound { lease })?)?.owner;
+        Ok((!owner.is_empty()).then(|| String::from_utf8_lossy(&owner).into_owned()))
     }
 
     /// Reads `key`. May block on the disk.

@@ -197,7 +197,7 @@ fn the_remaining_time_is_recorded_but_never_revives_a_lease() {
     };
     for (remaining, stored) in [(3_000, 3_000), (0, 1), (9_000, 5_000)] {
         replica.apply(None, checkpoint(A, remaining));
-        let lease = Lease { ttl_millis: 5_000, remaining_millis: stored };
+        let lease = Lease { ttl_millis: 5_000, remaining_millis: stored, owner: Bytes::new() };
         assert_eq!(replica.lease_rows().0, BTreeMap::from([(A, lease)]));
     }
     replica.apply(None, checkpoint(B, 5));
