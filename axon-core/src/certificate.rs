@@ -28,6 +28,7 @@ pub(crate) struct Subject {
     /// The nonce for which the id was allocated.
     pub(crate) nonce: u128,
     pub(crate) public_key: Vec<u8>,
+    pub(crate) host: String,
 }
 
 impl Certificate {
@@ -41,6 +42,12 @@ impl Certificate {
     #[must_use]
     pub fn public_key(&self) -> &[u8] {
         &self.subject.public_key
+    }
+
+    /// Returns the name or address under which its holder may serve clients.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        &self.subject.host
     }
 
     /// Encodes it, with a version.

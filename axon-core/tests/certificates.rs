@@ -40,7 +40,8 @@ async fn join(first: &Cluster, name: &str, key: &Secret) -> Cluster {
 async fn issue(by: &Cluster, secret: &str) -> (Secret, Certificate) {
     let (key, secret) =
         (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap(), Secret::new(secret).unwrap());
-    let certificate = by.issue_certificate(&secret, &key.subject_public_key_info()).await.unwrap();
+    let certificate =
+        by.issue_certificate(&secret, &key.subject_public_key_info(), "host").await.unwrap();
     (Secret::certified(&key.serialize_der(), certificate.clone()).unwrap(), certificate)
 }
 
@@ -74,7 +75,7 @@ async fn a_key_is_valid_for_one_id_until_that_is_removed() {
     assert_eq!(second.store().get("k").await.unwrap().unwrap().value, "v");
     assert_eq!(refusal(&first, &key, id).await, None);
     cannot_join(&first, &key).await;
-    let signed = second.issue_certificate(&key, certificate.public_key()).await;
+    let signed = second.issue_certificate(&key, certificate.public_key(), "host").await;
     assert!(matches!(signed, Err(Error::Conflict { .. })), "{signed:?}");
 
     first.remove(id).await.unwrap();

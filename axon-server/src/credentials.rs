@@ -176,7 +176,7 @@ async fn post(
 /// A key and a host that may be signed for HTTPS.
 pub(crate) struct SigningRequest {
     key: PublicKey,
-    host: String,
+    pub(crate) host: String,
 }
 
 impl SigningRequest {

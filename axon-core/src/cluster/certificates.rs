@@ -31,7 +31,8 @@ impl Cluster {
         }
     }
 
-    /// Allocates a node id, and signs `public_key` for it with the cluster's `secret`.
+    /// Allocates a node id, and signs `public_key` for it with the cluster's `secret`. `host` is signed along: see
+    /// [`Certificate::host`].
     ///
     /// A new node joins with its key and this certificate ([`Secret::certified`]), once, and never learns the secret.
     /// [`remove`](Self::remove) revokes the key, also before the node has joined.
@@ -44,9 +45,10 @@ impl Cluster {
         &self,
         secret: &Secret,
         public_key: &[u8],
+        host: &str,
     ) -> Result<Certificate, Error> {
         let (replica, timeout) = (self.inner.replica()?, self.inner.config.request_timeout);
-        let public_key = public_key.to_vec();
+        let (public_key, host) = (public_key.to_vec(), host.to_owned());
         let allocating = async move {
             let (cluster_id, nonce) = (replica.peers.myself().cluster_id, runtime::random_u128());
             let command =
@@ -55,7 +57,7 @@ impl Cluster {
             loop {
                 match replica.propose(&command, timeout).await? {
                     Outcome::NodeAllocated(node_id) => {
-                        return Ok(Subject { cluster_id, node_id, nonce, public_key });
+                        return Ok(Subject { cluster_id, node_id, nonce, public_key, host });
                     }
                     // A new cluster serves writes a moment before it allocates ids.
                     Outcome::Refused(_) if begun.elapsed() < timeout => {
@@ -68,7 +70,7 @@ impl Cluster {
         sign(secret, self.inner.run(allocating).await?)
     }
 
-    /// Signs a member's certificate again, and returns it with the member. While the secret is replaced, its holder
+    /// Signs a member's certificate again. While the secret is replaced, its holder
     /// needs the new one after each step. Cancel safe.
     ///
     /// # Errors
@@ -77,7 +79,7 @@ impl Cluster {
         &self,
         secret: &Secret,
         old: &Certificate,
-    ) -> Result<(Certificate, Member), Error> {
+    ) -> Result<Certificate, Error> {
         let (replica, timeout) = (self.inner.replica()?, self.inner.config.request_timeout);
         let (id, authorities) = (old.node_id(), secret.authorities());
         let signer = signer(old).filter(|signer| authorities.contains(signer));
@@ -92,17 +94,17 @@ impl Cluster {
             let unknown = || Error::UnknownMember { member: id.to_string() };
             let (member, _) = replica.member(id).ok_or_else(unknown)?;
             if keeps_signer {
-                return Ok(member);
+                return Ok(());
             }
             // The old secret may have leaked, and a certificate that was forged with it must not outlive it.
             let channel = replica.peers.dial(id, &member.peer_address, Lane::Control).await;
             match channel.ok().and_then(|channel| channel.certificate) {
-                Some(shown) if shown.subject == subject => Ok(member),
+                Some(shown) if shown.subject == subject => Ok(()),
                 _ => Err(conflict("the member does not answer with this key at its address")),
             }
         };
-        let member = self.inner.run(checking).await?;
-        Ok((sign(secret, old.subject.clone())?, member))
+        self.inner.run(checking).await?;
+        sign(secret, old.subject.clone())
     }
 }
 

@@ -101,7 +101,8 @@ async fn join(
     if !invitation::use_up(&shared.store, &id).await? {
         return Err(refuse(USED));
     }
-    let certificate = shared.cluster.issue_certificate(&secret, &public_key.0).await?;
+    let certificate =
+        shared.cluster.issue_certificate(&secret, &public_key.0, &request.host).await?;
     audit::record(
         &caller,
         "use_invitation",
@@ -122,9 +123,9 @@ async fn renew(State(shared): State<Arc<Shared>>, body: Body) -> Answer {
     let secret = secret(&shared)?;
     let old = Certificate::from_bytes(&certificate.0);
     let old = old.ok_or_else(|| Problem::bad_request("the certificate is damaged"))?;
-    let (new, member) = shared.cluster.renew_certificate(&secret, &old).await?;
-    let request =
-        SigningRequest::new(new.public_key(), &member.address).map_err(Problem::bad_request)?;
+    let new = shared.cluster.renew_certificate(&secret, &old).await?;
+    let request = SigningRequest::new(new.public_key(), &format!("{}:1", new.host()))
+        .map_err(Problem::bad_request)?;
     Ok(json(&request.sign(&secret, &new)))
 }
 
