@@ -7,13 +7,18 @@
 //! * Without a user there is nothing to check. While permissions are [enforced](Access::is_enforced), one user
 //!   is an administrator with a password.
 //! * Passwords and tokens are stored as hashes, which the caller computes.
-//! * Times are seconds since 1970 and come with the [`Edit`], so that every replica applies it alike.
+//! * An [`Edit`] is checked against its [`Author`] when it is applied.
+//! * A node rejects a token by its own wall clock. Only cluster time removes one, so a wrong clock harms no other node.
 
 mod amendment;
+mod author;
+mod tokens;
 
 pub use amendment::Amendment;
+pub use author::Author;
+pub use tokens::{NewToken, Token, TokenDigest};
 
-use crate::types::KeyRange;
+use crate::types::{KeyRange, LogIndex};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +62,8 @@ pub mod reason {
     pub const ROLE_NOT_GRANTED: &str = "the user does not have the role";
     /// The permission to revoke was not granted.
     pub const PERMISSION_NOT_GRANTED: &str = "the role does not have the permission";
+    /// The author of the edit has lost its token or its permission.
+    pub const NOT_AUTHORIZED: &str = "the author of the change is no longer authorized";
     /// Nobody could manage users any more.
     pub const NO_ADMINISTRATOR: &str = "no administrator with a password would be left";
 }
@@ -68,10 +75,12 @@ pub enum Permission {
     Read(KeyRange),
     /// To change the keys of a range.
     Write(KeyRange),
-    /// To see and change the members, and to take backups, which contain all data.
+    /// To change the members, and all that `Monitor` allows. With `Read` of all keys, to take backups.
     Operator,
     /// To manage users, roles and tokens.
     Admin,
+    /// To see the status, the members, events and metrics.
+    Monitor,
 }
 
 /// A person or a program.
@@ -81,25 +90,17 @@ pub struct User {
     pub password: Option<String>,
     /// The names of the user's roles.
     pub roles: BTreeSet<String>,
+    /// The log entry that created the user, or last ended a session of it on purpose: by signing out, or with a new
+    /// password. A session that is gone while this stays the same has only aged.
+    pub signed_out: LogIndex,
 }
 
-/// The hash of a token: SHA-256.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct TokenDigest(pub [u8; 32]);
-
-/// A token, which proves to be a user.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Token {
-    /// The user.
-    pub user: String,
-    /// Its name, which its successor gets as well; `None` for a session.
-    pub name: Option<String>,
-    /// When it was created.
-    pub created: u64,
-    /// When it expires.
-    pub expires: Option<u64>,
-    /// When it was last used, to the hour.
-    pub used: Option<u64>,
+/// When an edit is applied.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Applied {
+    pub(crate) index: LogIndex,
+    /// Cluster time.
+    pub(crate) millis: u64,
 }
 
 /// All users, roles and tokens.
@@ -147,14 +148,9 @@ pub enum Edit {
     },
     /// Removes a role, also from its users.
     RemoveRole(String),
-    /// Adds a token, and removes those that are expired when it is created. The previous token of the same
-    /// name stays valid for [`ROTATION_SECONDS`].
-    AddToken {
-        /// Its hash.
-        digest: TokenDigest,
-        /// The token.
-        token: Token,
-    },
+    /// Adds a token, and removes those whose time is up. The previous token of the same name stays valid for
+    /// [`ROTATION_SECONDS`].
+    AddToken(NewToken),
     /// Removes the tokens of a user with this name.
     RemoveToken {
         /// The user.
@@ -196,7 +192,10 @@ impl Access {
     pub fn allows(&self, user: &str, needed: &Permission) -> bool {
         let mut permissions = self.permissions(user);
         let (Permission::Read(range) | Permission::Write(range)) = needed else {
-            return permissions.any(|permission| permission == needed);
+            let includes = |permission: &Permission| {
+                (permission, needed) == (&Permission::Operator, &Permission::Monitor)
+            };
+            return permissions.any(|permission| permission == needed || includes(permission));
         };
         let granted = permissions.filter_map(|permission| match (permission, needed) {
             (Permission::Read(range), Permission::Read(_))
@@ -212,24 +211,18 @@ impl Access {
         roles.filter_map(|role| self.roles.get(role)).flatten()
     }
 
-    /// Returns the token with this hash, unless it is expired at `now`.
-    #[must_use]
-    pub fn token(&self, digest: &TokenDigest, now: u64) -> Option<&Token> {
-        self.tokens.get(digest).filter(|token| !token.is_expired(now))
-    }
-
     /// Applies an edit. Returns the items that may have changed.
     ///
     /// # Errors
     /// Why it is rejected. Then `self` may be changed in part: apply it to a copy.
-    pub(crate) fn apply(&mut self, edit: Edit) -> Result<Vec<Item>, String> {
+    pub(crate) fn apply(&mut self, edit: Edit, at: Applied) -> Result<Vec<Item>, String> {
         let had_users = !self.users.is_empty();
         let items = match edit {
             Edit::SetUser { name, password, roles } => {
                 self.disabled = false;
-                [self.set_user(name, password, roles)?, vec![Item::Disabled]].concat()
+                [self.set_user(name, password, roles, at)?, vec![Item::Disabled]].concat()
             }
-            Edit::Amend(amendment) => self.amend(amendment)?,
+            Edit::Amend(amendment) => self.amend(amendment, at)?,
             Edit::RemoveUser(name) => {
                 let mut items = self.remove_tokens(|token| token.user == name);
                 self.users.remove(&name).ok_or(reason::NO_USER)?;
@@ -248,12 +241,7 @@ impl Access {
                 items.push(Item::Role(name));
                 items
             }
-            Edit::AddToken { digest, token } => {
-                let is_full = self.tokens.len() >= TOKENS_MAX;
-                let evicted = is_full.then(|| self.evict_session()).flatten();
-                let items = self.add_token(digest, token, SESSIONS_OF_USER_MAX)?;
-                items.into_iter().chain(evicted).collect()
-            }
+            Edit::AddToken(token) => self.add_token(token, at)?,
             Edit::RemoveToken { user, name } => {
                 let is_meant =
                     |token: &Token| token.user == user && token.name.as_ref() == Some(&name);
@@ -261,10 +249,7 @@ impl Access {
                     .filter(|removed| !removed.is_empty())
                     .ok_or(reason::NO_TOKEN)?
             }
-            Edit::Revoke(digest) => {
-                self.tokens.remove(&digest);
-                vec![Item::Token(digest)]
-            }
+            Edit::Revoke(digest) => self.revoke(digest, at),
             Edit::RecordUse { digest, at } => {
                 if let Some(token) = self.tokens.get_mut(&digest) {
                     token.used = token.used.max(Some(at));
@@ -293,6 +278,7 @@ impl Access {
         name: String,
         password: PasswordChange,
         roles: Option<BTreeSet<String>>,
+        at: Applied,
     ) -> Result<Vec<Item>, String> {
         let mut items = Vec::new();
         if let PasswordChange::Replace(_) = &password {
@@ -301,84 +287,16 @@ impl Access {
         if let Some(unknown) = roles.iter().flatten().find(|role| !self.roles.contains_key(*role)) {
             return Err(format!("there is no role {unknown}"));
         }
-        let user = self.users.entry(name.clone()).or_default();
+        let new = || User { signed_out: at.index, ..User::default() };
+        let user = self.users.entry(name.clone()).or_insert_with(new);
         if let PasswordChange::Replace(password) = password {
-            user.password = password;
+            (user.password, user.signed_out) = (password, at.index);
         }
         if let Some(roles) = roles {
             user.roles = roles;
         }
         items.push(Item::User(name));
         Ok(items)
-    }
-
-    /// Adds a token. Its user keeps at most `sessions_max` sessions.
-    pub(crate) fn add_token(
-        &mut self,
-        digest: TokenDigest,
-        token: Token,
-        sessions_max: usize,
-    ) -> Result<Vec<Item>, String> {
-        if !self.users.contains_key(&token.user) {
-            return Err(reason::NO_USER.into());
-        }
-        let now = token.created;
-        let mut items = self.remove_tokens(|token| token.is_expired(now));
-        // The user's tokens with the same name, or all sessions: oldest first. Of two from the same second, the
-        // one that was replaced expires first.
-        let same = self
-            .tokens
-            .iter()
-            .filter(|(_, other)| (&other.user, &other.name) == (&token.user, &token.name));
-        let expires = |token: &Token| token.expires.unwrap_or(u64::MAX);
-        let mut same: Vec<(u64, u64, TokenDigest)> =
-            same.map(|(digest, other)| (other.created, expires(other), *digest)).collect();
-        same.sort_unstable();
-        let kept = if token.name.is_some() { 1 } else { sessions_max - 1 };
-        for (.., old) in same.drain(..same.len().saturating_sub(kept)) {
-            self.tokens.remove(&old);
-            items.push(Item::Token(old));
-        }
-        if token.name.is_some() {
-            for (.., old) in same {
-                if let Some(previous) = self.tokens.get_mut(&old) {
-                    let end = now.saturating_add(ROTATION_SECONDS);
-                    previous.expires =
-                        Some(previous.expires.map_or(end, |expires| expires.min(end)));
-                    items.push(Item::Token(old));
-                }
-            }
-            let others = self.tokens.values().filter(|other| {
-                other.user == token.user && other.name.is_some() && other.name != token.name
-            });
-            if others.count() >= TOKENS_OF_USER_MAX {
-                return Err(format!("a user can have at most {TOKENS_OF_USER_MAX} tokens"));
-            }
-        }
-        if self.tokens.len() >= TOKENS_MAX {
-            return Err(format!("there can be at most {TOKENS_MAX} tokens"));
-        }
-        self.tokens.insert(digest, token);
-        items.push(Item::Token(digest));
-        Ok(items)
-    }
-
-    /// Ends the oldest session of the user who has most, so that no user can keep others from signing in.
-    fn evict_session(&mut self) -> Option<Item> {
-        let mut by_user: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for (digest, session) in self.tokens.iter().filter(|(_, token)| token.name.is_none()) {
-            by_user.entry(&session.user).or_default().push((session.created, *digest));
-        }
-        let sessions = by_user.into_values().max_by_key(Vec::len)?;
-        let (_, oldest) = sessions.into_iter().min()?;
-        self.tokens.remove(&oldest);
-        Some(Item::Token(oldest))
-    }
-
-    /// Removes the tokens that `is_meant` selects, and returns them.
-    fn remove_tokens(&mut self, is_meant: impl Fn(&Token) -> bool) -> Vec<Item> {
-        let removed = self.tokens.extract_if(.., |_, token| is_meant(token));
-        removed.map(|(digest, _)| Item::Token(digest)).collect()
     }
 }
 
@@ -390,14 +308,6 @@ impl Permission {
             Bound::Unbounded => 0,
         };
         bytes(&range.start) + bytes(&range.end)
-    }
-}
-
-impl Token {
-    /// Reports whether it is expired at `now`.
-    #[must_use]
-    pub fn is_expired(&self, now: u64) -> bool {
-        self.expires.is_some_and(|expires| expires <= now)
     }
 }
 
@@ -433,7 +343,7 @@ impl Edit {
                 }
                 Ok(())
             }
-            Self::AddToken { token, .. } => {
+            Self::AddToken(token) => {
                 token.name.as_ref().map_or(Ok(()), |name| check_name("token", name))
             }
             _ => Ok(()),

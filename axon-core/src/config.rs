@@ -232,6 +232,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Reports whether it listens for peers, and does not authenticate them.
+    pub(crate) fn admits_any_peer(&self) -> bool {
+        self.listen.is_some() && self.secret.is_none()
+    }
+
     /// Returns the certificate of a replica that has one instead of the cluster's secret.
     #[cfg(feature = "tcp")]
     pub(crate) fn certificate(&self) -> Option<&Certificate> {

@@ -292,6 +292,7 @@ impl Caller {
             let reason = match needed[missing] {
                 Permission::Read(_) => "may not read these keys",
                 Permission::Write(_) => "may not change these keys",
+                Permission::Monitor => "needs the permission `monitor`",
                 Permission::Operator => "needs the permission `operator`",
                 Permission::Admin => "needs the permission `admin`",
             };
@@ -360,7 +361,7 @@ impl Caller {
                 return problem;
             }
             let token = self.token().and_then(|token| access.tokens.get(&token));
-            let expires = token.and_then(|token| token.expires).unwrap_or(u64::MAX);
+            let expires = token.map_or(u64::MAX, |token| token.expires);
             // Timers cannot represent every duration.
             let left = expires.saturating_sub(unix_seconds()).clamp(1, 24 * 3600);
             tokio::select! {

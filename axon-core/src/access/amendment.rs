@@ -2,7 +2,7 @@
 //!
 //! Each reads and changes a user or a role in one step, so concurrent amendments never overwrite each other.
 
-use super::{Access, Edit, Item, PasswordChange, Permission, reason};
+use super::{Access, Applied, Edit, Item, PasswordChange, Permission, reason};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -60,42 +60,42 @@ pub enum Amendment {
 }
 
 impl Access {
-    pub(super) fn amend(&mut self, amendment: Amendment) -> Result<Vec<Item>, String> {
+    pub(super) fn amend(&mut self, amendment: Amendment, at: Applied) -> Result<Vec<Item>, String> {
         match amendment {
             Amendment::AddUser { name, .. } if self.users.contains_key(&name) => {
                 Err(reason::USER_EXISTS.into())
             }
             Amendment::AddUser { name, password } => {
                 self.disabled |= self.users.is_empty();
-                let items = self.amend_user(name, PasswordChange::Replace(password), None)?;
+                let items = self.amend_user(name, PasswordChange::Replace(password), None, at)?;
                 Ok([items, vec![Item::Disabled]].concat())
             }
             Amendment::RemoveUser(name) if self.is_enforced() && self.users.keys().eq([&name]) => {
                 Err(reason::NO_ADMINISTRATOR.into())
             }
-            Amendment::RemoveUser(name) => self.apply(Edit::RemoveUser(name)),
+            Amendment::RemoveUser(name) => self.apply(Edit::RemoveUser(name), at),
             Amendment::SetPassword { user, password } => {
                 let roles = self.roles_of(&user)?;
-                self.amend_user(user, PasswordChange::Replace(Some(password)), Some(roles))
+                self.amend_user(user, PasswordChange::Replace(Some(password)), Some(roles), at)
             }
             Amendment::AddRole { name, .. } if self.roles.contains_key(&name) => {
                 Err(reason::ROLE_EXISTS.into())
             }
-            Amendment::AddRole { name, permissions } => self.amend_role(name, permissions),
+            Amendment::AddRole { name, permissions } => self.amend_role(name, permissions, at),
             Amendment::GrantRole { user, role } => {
                 let mut roles = self.roles_of(&user)?;
                 if !self.roles.contains_key(&role) {
                     return Err(reason::NO_ROLE.into());
                 }
                 roles.insert(role);
-                self.amend_user(user, PasswordChange::Keep, Some(roles))
+                self.amend_user(user, PasswordChange::Keep, Some(roles), at)
             }
             Amendment::RevokeRole { user, role } => {
                 let mut roles = self.roles_of(&user)?;
                 if !roles.remove(&role) {
                     return Err(reason::ROLE_NOT_GRANTED.into());
                 }
-                self.amend_user(user, PasswordChange::Keep, Some(roles))
+                self.amend_user(user, PasswordChange::Keep, Some(roles), at)
             }
             Amendment::ReplacePermissions { role, old, new } => {
                 let before = self.roles.get(&role).ok_or(reason::NO_ROLE)?;
@@ -104,7 +104,7 @@ impl Access {
                 }
                 let kept = before.iter().filter(|permission| !old.contains(permission));
                 let permissions = kept.cloned().chain(new).collect();
-                self.amend_role(role, permissions)
+                self.amend_role(role, permissions, at)
             }
             Amendment::Enforce(true) if self.users.is_empty() => {
                 Err(reason::NO_ADMINISTRATOR.into())
@@ -126,10 +126,11 @@ impl Access {
         name: String,
         password: PasswordChange,
         roles: Option<BTreeSet<String>>,
+        at: Applied,
     ) -> Result<Vec<Item>, String> {
         Edit::SetUser { name: name.clone(), password: password.clone(), roles: roles.clone() }
             .check()?;
-        self.set_user(name, password, roles)
+        self.set_user(name, password, roles, at)
     }
 
     /// Stores a role, within the limits of [`Edit::SetRole`].
@@ -137,9 +138,10 @@ impl Access {
         &mut self,
         name: String,
         permissions: Vec<Permission>,
+        at: Applied,
     ) -> Result<Vec<Item>, String> {
         let edit = Edit::SetRole { name, permissions };
         edit.check()?;
-        self.apply(edit)
+        self.apply(edit, at)
     }
 }

@@ -17,20 +17,34 @@ fn set_user(name: &str, roles: &[&str]) -> Edit {
     }
 }
 
-fn token(user: &str, name: Option<&str>, created: u64) -> Token {
-    let name = name.map(str::to_owned);
-    Token { user: user.into(), name, created, expires: None, used: None }
+const DAY: u64 = 24 * 3600;
+
+impl Access {
+    fn edit(&mut self, edit: Edit) -> Result<Vec<Item>, String> {
+        self.apply(edit, Applied::default())
+    }
 }
 
-fn add(access: &mut Access, number: u8, token: Token) -> Result<Vec<Item>, String> {
-    access.apply(Edit::AddToken { digest: TokenDigest([number; 32]), token })
+/// A token that is valid for a day.
+fn token(digest: TokenDigest, user: &str, name: Option<&str>, created: u64) -> NewToken {
+    NewToken { digest, user: user.into(), name: name.map(str::to_owned), created, seconds: DAY }
+}
+
+/// Adds a token at a node whose clock is right.
+fn add(access: &mut Access, token: NewToken) -> Result<Vec<Item>, String> {
+    let at = Applied { index: LogIndex(token.created), millis: token.created * 1_000 };
+    access.apply(Edit::AddToken(token), at)
+}
+
+const fn digest(number: u8) -> TokenDigest {
+    TokenDigest([number; 32])
 }
 
 /// One administrator, `root`.
 fn administered() -> Access {
     let mut access = Access::default();
-    access.apply(set_role(ADMIN, [Permission::Admin])).unwrap();
-    access.apply(set_user("root", &[ADMIN])).unwrap();
+    access.edit(set_role(ADMIN, [Permission::Admin])).unwrap();
+    access.edit(set_user("root", &[ADMIN])).unwrap();
     access
 }
 
@@ -43,10 +57,10 @@ fn a_user_may_do_what_the_roles_say_and_nothing_else() {
     let mut access = administered();
     let read = |prefix: &str| Permission::Read(KeyRange::prefix(prefix));
     let write = |prefix: &str| Permission::Write(KeyRange::prefix(prefix));
-    access.apply(set_role("reader", [read("a/"), read("b/")])).unwrap();
-    access.apply(set_role("writer", [write("a/")])).unwrap();
-    access.apply(set_user("ada", &["reader"])).unwrap();
-    access.apply(set_user("bob", &["reader", "writer"])).unwrap();
+    access.edit(set_role("reader", [read("a/"), read("b/")])).unwrap();
+    access.edit(set_role("writer", [write("a/")])).unwrap();
+    access.edit(set_user("ada", &["reader"])).unwrap();
+    access.edit(set_user("bob", &["reader", "writer"])).unwrap();
     for (user, needed, allowed) in [
         ("ada", read("a/"), true),
         ("ada", read("a/b"), true),
@@ -59,25 +73,26 @@ fn a_user_may_do_what_the_roles_say_and_nothing_else() {
         ("bob", write("b/"), false),
         ("root", Permission::Admin, true),
         ("root", Permission::Operator, false),
+        ("root", Permission::Monitor, false),
         ("root", read("a/"), false),
         ("nobody", read("a/"), false),
     ] {
         assert_eq!(access.allows(user, &needed), allowed, "{user} {needed:?}");
     }
-    access.apply(Edit::RemoveRole("reader".into())).unwrap();
+    access.edit(Edit::RemoveRole("reader".into())).unwrap();
     assert!(!access.allows("ada", &read("a/")) && access.users["ada"].roles.is_empty());
 }
 
 #[test]
 fn an_administrator_with_a_password_always_remains() {
     let mut access = Access::default();
-    access.apply(set_role(ADMIN, [Permission::Admin])).unwrap();
-    access.apply(set_role("operator", [Permission::Operator])).unwrap();
+    access.edit(set_role(ADMIN, [Permission::Admin])).unwrap();
+    access.edit(set_role("operator", [Permission::Operator])).unwrap();
     assert!(
-        access.clone().apply(set_user("ada", &["operator"])).unwrap_err().contains("first user")
+        access.clone().edit(set_user("ada", &["operator"])).unwrap_err().contains("first user")
     );
-    access.apply(set_user("ada", &[ADMIN])).unwrap();
-    access.apply(set_user("bob", &["operator"])).unwrap();
+    access.edit(set_user("ada", &[ADMIN])).unwrap();
+    access.edit(set_user("bob", &["operator"])).unwrap();
     let without_password =
         Edit::SetUser { name: "ada".into(), password: PasswordChange::Replace(None), roles: None };
     for edit in [
@@ -88,12 +103,12 @@ fn an_administrator_with_a_password_always_remains() {
         without_password,
     ] {
         assert!(
-            access.clone().apply(edit.clone()).unwrap_err().contains("no administrator"),
+            access.clone().edit(edit.clone()).unwrap_err().contains("no administrator"),
             "{edit:?}"
         );
     }
-    access.apply(Edit::RemoveUser("bob".into())).unwrap();
-    access.apply(Edit::RemoveUser("ada".into())).unwrap();
+    access.edit(Edit::RemoveUser("bob".into())).unwrap();
+    access.edit(Edit::RemoveUser("ada".into())).unwrap();
     assert!(access.users.is_empty(), "without users there is nothing to check");
 }
 
@@ -101,23 +116,23 @@ fn an_administrator_with_a_password_always_remains() {
 fn a_new_token_leaves_its_predecessor_valid_for_a_while() {
     let mut access = administered();
     for (number, created) in [(1, 10), (2, 20), (3, 30)] {
-        add(&mut access, number, token("root", Some("ci"), created)).unwrap();
+        add(&mut access, token(digest(number), "root", Some("ci"), created)).unwrap();
     }
     assert_eq!(numbers(&access), [2, 3]);
-    add(&mut access, 1, token("root", Some("ci"), 30)).unwrap();
+    add(&mut access, token(digest(1), "root", Some("ci"), 30)).unwrap();
     assert_eq!(numbers(&access), [1, 3], "in the same second");
-    add(&mut access, 2, token("root", Some("ci"), 30)).unwrap();
+    add(&mut access, token(digest(2), "root", Some("ci"), 30)).unwrap();
     assert_eq!(numbers(&access), [1, 2]);
-    add(&mut access, 3, token("root", Some("ci"), 30)).unwrap();
+    add(&mut access, token(digest(3), "root", Some("ci"), 30)).unwrap();
     let previous = TokenDigest([2; 32]);
     assert!(access.token(&previous, 30 + ROTATION_SECONDS - 1).is_some());
     assert!(access.token(&previous, 30 + ROTATION_SECONDS).is_none());
-    add(&mut access, 4, token("root", Some("other"), 30 + ROTATION_SECONDS)).unwrap();
+    add(&mut access, token(digest(4), "root", Some("other"), 30 + ROTATION_SECONDS)).unwrap();
     assert_eq!(numbers(&access), [3, 4], "expired tokens are removed");
-    access.apply(Edit::RemoveToken { user: "root".into(), name: "ci".into() }).unwrap();
+    access.edit(Edit::RemoveToken { user: "root".into(), name: "ci".into() }).unwrap();
     assert_eq!(numbers(&access), [4]);
     let again = Edit::RemoveToken { user: "root".into(), name: "ci".into() };
-    assert!(access.apply(again).is_err());
+    assert!(access.edit(again).is_err());
 }
 
 fn numbered(number: usize) -> TokenDigest {
@@ -129,11 +144,11 @@ fn numbered(number: usize) -> TokenDigest {
 #[test]
 fn the_sessions_of_others_keep_nobody_from_signing_in() {
     let mut access = administered();
-    add(&mut access, 200, token("root", None, 0)).unwrap();
-    let sessions =
-        (1..TOKENS_MAX).map(|number| (numbered(number), token("busy", None, number as u64)));
+    add(&mut access, token(digest(200), "root", None, 0)).unwrap();
+    let session = Token { user: "busy".into(), ..access.tokens[&digest(200)].clone() };
+    let sessions = (1..TOKENS_MAX).map(|number| (numbered(number), session.clone()));
     access.tokens.extend(sessions);
-    add(&mut access, 201, token("root", None, 1)).unwrap();
+    add(&mut access, token(digest(201), "root", None, 1)).unwrap();
     assert_eq!(access.tokens.len(), TOKENS_MAX);
     assert!(!access.tokens.contains_key(&numbered(1)));
 }
@@ -143,36 +158,74 @@ fn permissions_are_enforced_only_with_an_administrator() {
     let mut access = Access::default();
     let add_user =
         |name: &str| Edit::Amend(Amendment::AddUser { name: name.into(), password: None });
-    access.apply(add_user("first")).unwrap();
+    access.edit(add_user("first")).unwrap();
     assert!(!access.is_enforced());
-    let enforced = access.clone().apply(Edit::Amend(Amendment::Enforce(true)));
+    let enforced = access.clone().edit(Edit::Amend(Amendment::Enforce(true)));
     assert_eq!(enforced.unwrap_err(), reason::NO_ADMINISTRATOR);
-    access.apply(set_role(ADMIN, [Permission::Admin])).unwrap();
-    access.apply(set_user("root", &[ADMIN])).unwrap();
+    access.edit(set_role(ADMIN, [Permission::Admin])).unwrap();
+    access.edit(set_user("root", &[ADMIN])).unwrap();
     assert!(access.is_enforced(), "whoever sets a user expects that");
-    access.apply(add_user("third")).unwrap();
+    access.edit(add_user("third")).unwrap();
     assert!(access.is_enforced());
 }
 
 #[test]
 fn an_amendment_does_not_open_the_cluster_by_removing_its_last_user() {
-    let removed = administered().apply(Edit::Amend(Amendment::RemoveUser("root".into())));
+    let removed = administered().edit(Edit::Amend(Amendment::RemoveUser("root".into())));
     assert_eq!(removed.unwrap_err(), reason::NO_ADMINISTRATOR);
 }
 
 #[test]
 fn sessions_are_bounded_and_end_with_the_password() {
     let mut access = administered();
-    add(&mut access, 200, token("root", Some("ci"), 0)).unwrap();
+    add(&mut access, token(digest(200), "root", Some("ci"), 0)).unwrap();
     for number in 0..=SESSIONS_OF_USER_MAX {
-        let token = token("root", None, number as u64);
-        access.apply(Edit::AddToken { digest: numbered(number), token }).unwrap();
+        add(&mut access, token(numbered(number), "root", None, number as u64)).unwrap();
     }
     assert!(!access.tokens.contains_key(&numbered(0)), "the oldest session has ended");
     assert_eq!(access.tokens.len(), SESSIONS_OF_USER_MAX + 1);
-    access.apply(set_user("root", &[ADMIN])).unwrap();
+    access.edit(set_user("root", &[ADMIN])).unwrap();
     assert_eq!(numbers(&access), [200], "the password was replaced");
-    assert!(add(&mut access, 1, token("nobody", None, 0)).is_err());
+    assert!(add(&mut access, token(digest(1), "nobody", None, 0)).is_err());
+}
+
+#[test]
+fn one_clock_ends_no_token() {
+    let now = 1_000 * DAY;
+    for wrong in [now + 100 * DAY, now - 100 * DAY] {
+        let mut access = administered();
+        access.edit(Edit::AddToken(token(digest(1), "root", Some("ci"), now))).unwrap();
+        access.edit(Edit::AddToken(token(digest(2), "root", None, wrong))).unwrap();
+        access.edit(Edit::AddToken(token(digest(3), "root", Some("ci"), wrong))).unwrap();
+        assert!(access.token(&digest(1), now + ROTATION_SECONDS - 1).is_some());
+        let later = Applied { millis: DAY * 1_000, ..Applied::default() };
+        access.apply(Edit::AddToken(token(digest(4), "root", None, now + DAY)), later).unwrap();
+        assert_eq!(numbers(&access), [4], "nor does it keep one");
+    }
+}
+
+#[test]
+fn an_edit_is_checked_against_its_author() {
+    let mut access = administered();
+    access.edit(set_user("ada", &[])).unwrap();
+    add(&mut access, token(digest(1), "root", None, 0)).unwrap();
+    add(&mut access, token(digest(2), "ada", None, 0)).unwrap();
+    let user = |name: &str, number| Author::User { name: name.into(), token: Some(digest(number)) };
+    let password = |hash: &str| Author::Password { name: "ada".into(), hash: hash.into() };
+    let session = |name| Edit::AddToken(token(digest(9), name, None, 0));
+    let edits = [set_user("new", &[]), session("root"), Edit::Revoke(digest(2)), session("ada")];
+    for (author, permitted) in [
+        (Author::Trusted, [true; 4]),
+        (Author::Anonymous, [false; 4]),
+        (user("root", 1), [true; 4]),
+        (user("root", 2), [false; 4]),
+        (user("root", 3), [false; 4]),
+        (user("ada", 2), [false, false, true, true]),
+        (password("hash"), [false, false, false, true]),
+        (password("replaced"), [false; 4]),
+    ] {
+        assert_eq!(edits.each_ref().map(|it| access.permits(&author, it)), permitted, "{author:?}");
+    }
 }
 
 #[test]

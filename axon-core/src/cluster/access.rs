@@ -1,9 +1,22 @@
 //! The users, roles and tokens of the cluster.
 
 use super::Cluster;
-use crate::access::{Access, Edit};
-use crate::error::Error;
+use crate::access::{Access, Amendment, Author, Edit};
+use crate::error::{ConfigError, Error};
+use crate::raft::replica::Replica;
 use std::sync::Arc;
+
+const WITHOUT_SECRET: &str = "without one, any program on this machine can join the cluster and read all data; \
+     restart every member with the same secret (--secret-file)";
+
+/// Waits until a replica without a secret learns of users, and returns why it must not run.
+pub(super) async fn users_without_secret(replica: &Replica) -> Error {
+    let mut updates = replica.reader.access_updates();
+    // The replica has the sender.
+    let _ = updates.wait_for(|access| !access.users.is_empty()).await;
+    let reason = format!("is required, because the cluster has users: {WITHOUT_SECRET}");
+    ConfigError { setting: "secret", reason }.into()
+}
 
 impl Cluster {
     /// Returns the users, roles and tokens as this replica has applied them, which may be a moment ago.
@@ -13,11 +26,17 @@ impl Cluster {
     /// # Errors
     /// [`Error::NotReady`] while the replica is joining: an empty state does not mean that there are no users.
     pub fn access(&self) -> Result<Arc<Access>, Error> {
-        let replica = &self.inner.running()?.replica;
-        if !replica.has_joined() {
-            return Err(Error::NotReady { reason: "it has not caught up with its cluster".into() });
+        match self.inner.running() {
+            Ok(running) if running.replica.has_joined() => Ok(running.replica.reader.access()),
+            // A cluster without a secret has no users.
+            Ok(_) | Err(Error::NotReady { .. }) if self.inner.config.admits_any_peer() => {
+                Ok(Arc::default())
+            }
+            Ok(_) => {
+                Err(Error::NotReady { reason: "it has not caught up with its cluster".into() })
+            }
+            Err(error) => Err(error),
         }
-        Ok(replica.reader.access())
     }
 
     /// Reports whether this replica follows a leader and is at most 2 s behind it. Cheap enough for each request.
@@ -38,7 +57,8 @@ impl Cluster {
     /// Not cancel safe: if the future is dropped, the edit may still be applied.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the reason, for example if no administrator would be left.
+    /// [`Error::Refused`] with the reason, for example if no administrator would be left, or if a user is added
+    /// to a cluster that listens without a secret.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -54,8 +74,24 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub async fn edit_access(&self, edit: Edit) -> Result<(), Error> {
+        self.edit_access_as(Author::Trusted, edit).await
+    }
+
+    /// Changes the users, roles and tokens like [`edit_access`](Self::edit_access), if `author` may do so at the moment
+    /// when the edit is applied.
+    ///
+    /// # Errors
+    /// Also [`Error::Refused`] with [`NOT_AUTHORIZED`](crate::access::reason::NOT_AUTHORIZED).
+    pub async fn edit_access_as(&self, author: Author, edit: Edit) -> Result<(), Error> {
+        let adds_user =
+            matches!(edit, Edit::SetUser { .. } | Edit::Amend(Amendment::AddUser { .. }));
+        if adds_user && self.inner.config.admits_any_peer() {
+            return Err(Error::Refused {
+                reason: format!("users need a secret: {WITHOUT_SECRET}"),
+            });
+        }
         let store = self.store();
-        store.edit_access(edit).await?;
+        store.edit_access(author, edit).await?;
         // It is applied: the outcome does not depend on whether this replica reaches the leader now.
         let _ = store.snapshot().await;
         Ok(())

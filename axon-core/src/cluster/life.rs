@@ -5,6 +5,7 @@
 //! * A replica that has halted keeps its directory locked until it is stopped.
 //! * When it reports [`Phase::Stopped`], the data directory and the address are free.
 
+use super::access::users_without_secret;
 use super::gossip::{self, GossipHandle};
 use super::resources::Resources;
 use crate::commands::VOCABULARY;
@@ -281,6 +282,10 @@ impl Life {
                 },
                 halt_order = integrity::must_halt(&watched) => {
                     integrity::quarantine(&watched, quarantined, halt_order).await
+                }
+                cause = users_without_secret(&watched), if config.admits_any_peer() => {
+                    watched.stop_core().await;
+                    cause
                 }
                 cause = watched.claimed_elsewhere(), if created_cluster => {
                     // No other node may join this cluster any more.

@@ -231,7 +231,7 @@ fn refused(reason: &str) -> Error {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::access::Edit;
+    use crate::access::{Author, Edit};
     use crate::txn;
     use crate::types::{ClusterId, KeyRange, LogIndex, Member};
     use proptest::prelude::*;
@@ -341,7 +341,7 @@ mod tests {
             ExpireLeases { leases: vec![LeaseId(9)] }.into(),
             CheckpointLeases { remaining: vec![(LeaseId(9), 7)] }.into(),
             leased.into(),
-            EditAccess(Edit::RemoveUser("u".into())).into(),
+            EditAccess { edit: Edit::RemoveUser("u".into()), author: Author::Anonymous }.into(),
             Authored { user: "u".into(), command: Box::new(put("k", "v")) }.into(),
         ];
         let encoded = commands.map(|command| {
@@ -372,7 +372,7 @@ mod tests {
             "0101fb2c0102010f0109",
             "0101fb2c01020110010907",
             "0101fb2c01020106000105016b010176020900",
-            "0101fb2c01020111010175",
+            "0101fb2c0102011101017501",
             "0101fb2c01020112017501016b0176",
         ];
         assert_eq!(encoded, known);

@@ -135,8 +135,8 @@ pub struct Registers {
     pub leases: u64,
     /// The number of keys that are attached to a lease.
     pub leased_keys: u64,
-    /// Whether older commands follow the rules of vocabulary 7: versions are inlined (see [`kv`]), and a user may have
-    /// more sessions. All replicas set it at the same log entry.
+    /// Whether older commands follow the rules of vocabulary 7: versions are inlined (see [`kv`]). All
+    /// replicas set it at the same log entry.
     pub uses_vocabulary_7: bool,
 }
 

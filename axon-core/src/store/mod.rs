@@ -40,7 +40,7 @@ pub use transaction::{Expect, OpResult, Swap, Transaction, TxnResult};
 pub use typed::{Codec, Json, Typed};
 pub use watch::{Watch, Watcher};
 
-use crate::access::Edit;
+use crate::access::{Author, Edit, NAME_BYTES_MAX};
 use crate::cluster::ClusterInner;
 use crate::codec;
 use crate::commands::{
@@ -91,7 +91,8 @@ pub struct DeletedRange {
 
 /// The longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
-const _: () = assert!(IDEMPOTENCY_KEY_BYTES_MAX + 5 <= KEY_BYTES_MAX, "see `with_key`");
+const _: () =
+    assert!(IDEMPOTENCY_KEY_BYTES_MAX + 6 + NAME_BYTES_MAX <= KEY_BYTES_MAX, "see `with_key`");
 
 /// A handle on the replicated store. Cheap to clone.
 #[derive(Clone)]
@@ -156,7 +157,7 @@ impl Store {
     /// sent under `key`: a repeated write returns the result of the first one. A different write under
     /// the same key is rejected.
     ///
-    /// The cluster stores the latest 1,000,000 keys for 24 h; after that a key can be used again. A
+    /// Each [user](Self::as_user) has keys of its own. The cluster stores the latest 1,000,000 keys for 24 h; after that a key can be used again. A
     /// rejected write does not use up its key. [`Store`] retries within a call by itself: that needs no
     /// key.
     ///
@@ -186,7 +187,8 @@ impl Store {
     }
 
     /// Returns a handle whose writes name `user`: in the history ([`KeyVersion`]) and to watchers
-    /// ([`WatchEvent`]). It does not check what the user may do.
+    /// ([`WatchEvent`]). The user [owns](Snapshot::lease_owner) the leases that it creates. The handle does not check
+    /// what the user may do.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -493,8 +495,8 @@ impl Store {
         tokio::time::timeout(timeout, reached).await.unwrap_or(Err(late))
     }
 
-    pub(crate) async fn edit_access(&self, edit: Edit) -> Result<(), Error> {
-        self.runtime().run(self.write(EditAccess(edit))).await.map(drop)
+    pub(crate) async fn edit_access(&self, author: Author, edit: Edit) -> Result<(), Error> {
+        self.runtime().run(self.write(EditAccess { edit, author })).await.map(drop)
     }
 
     async fn write(&self, command: impl Into<Command>) -> Result<Outcome, Error> {
@@ -506,7 +508,7 @@ impl Store {
         command.check(&self.inner.config().limits)?;
         let command = match &self.idempotency_key {
             None => command,
-            Some(key) => with_key(key, step, command),
+            Some(key) => with_key(self.user.as_deref().unwrap_or_default(), key, step, command),
         };
         let command = match &self.user {
             None => command,
@@ -534,19 +536,12 @@ impl Store {
     }
 }
 
-/// Wraps a step of a write so that it is applied once under `key`. The first step uses the key itself,
-/// each further one a derived key that is longer than any that a caller may choose.
-fn with_key(key: &Bytes, step: u32, command: Command) -> Command {
+/// Wraps a step of a write so that it is applied once under the `key` of `user`, who may be empty.
+fn with_key(user: &str, key: &Bytes, step: u32, command: Command) -> Command {
     let fingerprint = xxh3_128(&codec::encode(&command));
-    let key = if step == 0 {
-        key.clone()
-    } else {
-        let mut longer = key.to_vec();
-        longer.resize(IDEMPOTENCY_KEY_BYTES_MAX, 0);
-        longer.push(key.len() as u8);
-        longer.extend(step.to_be_bytes());
-        longer.into()
-    };
+    // With their lengths, no two sets of parts are equal.
+    let lengths = [user.len() as u8, key.len() as u8];
+    let key = [&lengths, user.as_bytes(), key, &step.to_be_bytes()].concat().into();
     Idempotent { key, fingerprint, command: Box::new(command) }.into()
 }
 

@@ -1,10 +1,14 @@
 //! Users, roles, tokens, and who made a change.
 
 use super::*;
-use axon_core::access::{Amendment, Edit, PasswordChange, Permission, Token, TokenDigest};
+use axon_core::access::{Author, Edit, NewToken, PasswordChange, Permission, TokenDigest};
 use axon_core::commands::{Authored, EditAccess, ExpireLeases, GrantLease, Idempotent};
 use axon_core::txn::{Op as TxnOp, Txn};
 use axon_core::types::KeyRange;
+
+fn trusted(edit: Edit) -> Command {
+    EditAccess { edit, author: Author::Trusted }.into()
+}
 
 fn set_role() -> Edit {
     let permissions = vec![Permission::Admin, Permission::Write(KeyRange::prefix("a/"))];
@@ -20,29 +24,21 @@ fn set_user(roles: &[&str]) -> Edit {
 #[test]
 fn users_roles_and_tokens_survive_a_restart() {
     let mut replica = Replica::default();
-    let token = Token {
-        user: "ada".into(),
-        name: Some("ci".into()),
-        created: 5,
-        expires: Some(9),
-        used: None,
-    };
     let digest = TokenDigest([7; 32]);
-    for edit in [
-        set_role(),
-        set_user(&["admin"]),
-        Edit::AddToken { digest, token },
-        Edit::RecordUse { digest, at: 6 },
-    ] {
-        assert_eq!(replica.apply(None, EditAccess(edit).into()), Outcome::Done);
+    let token =
+        NewToken { digest, user: "ada".into(), name: Some("ci".into()), created: 5, seconds: 4 };
+    for edit in
+        [set_role(), set_user(&["admin"]), Edit::AddToken(token), Edit::RecordUse { digest, at: 6 }]
+    {
+        assert_eq!(replica.apply(None, trusted(edit)), Outcome::Done);
         assert_eq!(replica.reload(), replica.machine);
     }
     assert_eq!(replica.machine.registers.revision, Revision(0), "data is not changed");
     let before = replica.store.0.clone();
-    let refused = replica.apply(None, EditAccess(set_user(&[])).into());
+    let refused = replica.apply(None, trusted(set_user(&[])));
     assert!(matches!(refused, Outcome::Refused(_)), "{refused:?}");
     assert_eq!(replica.store.0, before);
-    replica.apply(None, EditAccess(Edit::RemoveUser("ada".into())).into());
+    replica.apply(None, trusted(Edit::RemoveUser("ada".into())));
     assert_eq!(replica.session_rows().count(), 1, "the role is left");
     assert_eq!(replica.reload(), replica.machine);
 }
@@ -62,8 +58,8 @@ impl Replica {
 #[test]
 fn a_lease_that_expires_removes_its_keys_for_the_user_who_attached_them() {
     let mut replica = Replica::default();
-    replica.apply(None, EditAccess(set_role()).into());
-    replica.apply(None, EditAccess(set_user(&["admin"])).into());
+    replica.apply(None, trusted(set_role()));
+    replica.apply(None, trusted(set_user(&["admin"])));
     let attach = |key: &'static str, lease| {
         let then = vec![TxnOp::put_leased(key, "v", lease)];
         Command::Txn(Txn { then, ..Txn::default() })
@@ -98,23 +94,4 @@ fn a_revision_names_the_user_who_made_it() {
     for (_, row) in changes {
         assert_eq!(rows::changes(row).unwrap().len(), 1);
     }
-}
-
-#[test]
-fn signing_in_works_alike_on_old_and_new_members_until_all_are_upgraded() {
-    let mut replica = Replica::default();
-    let add = Edit::Amend(Amendment::AddUser { name: "ada".into(), password: None });
-    let add = Command::from(EditAccess(add));
-    assert_eq!(add.vocabulary(), 7);
-    replica.apply(None, add);
-    for number in 0..50 {
-        replica.machine.registers.uses_vocabulary_7 = number >= 40;
-        let token = Token { user: "ada".into(), name: None, created: 0, expires: None, used: None };
-        let sign_in =
-            Command::from(EditAccess(Edit::AddToken { digest: TokenDigest([number; 32]), token }));
-        assert_eq!(sign_in.vocabulary(), 6);
-        replica.apply(None, sign_in);
-    }
-    assert_eq!(replica.machine.access.tokens.len(), 32 + 10);
-    assert_eq!(replica.reload(), replica.machine);
 }

@@ -15,7 +15,7 @@ use super::status::{Code, Status};
 use crate::routes::access::sign_in;
 use crate::{audit, problem};
 use axon_core::Error;
-use axon_core::access::Permission::{self, Admin, Operator, Read, Write};
+use axon_core::access::Permission::{self, Admin, Monitor, Operator, Read, Write};
 use axon_core::access::{Access, Amendment, Edit, reason};
 use axon_core::types::KeyRange;
 use bytes::Bytes;
@@ -200,7 +200,7 @@ fn keys_and_kind(permission: &Permission) -> Option<((Bytes, Bytes), PermissionT
     let (keys, kind) = match permission {
         Read(keys) => (keys, PermissionType::READ),
         Write(keys) => (keys, PermissionType::WRITE),
-        Operator | Admin => return None,
+        Monitor | Operator | Admin => return None,
     };
     let after = |key: &[u8]| Bytes::from([key, &[0]].concat());
     let start = match &keys.start {

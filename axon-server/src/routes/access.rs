@@ -339,8 +339,8 @@ async fn new_token(
     let digest = Token::digest(text.as_bytes()).expect("it is short enough");
     let created = unix_seconds();
     let expires = created + seconds;
-    let token = access::Token { user, name, created, expires: Some(expires), used: None };
-    shared.cluster.edit_access(Edit::AddToken { digest, token }).await.map_err(problem)?;
+    let token = access::NewToken { digest, user, name, created, seconds };
+    shared.cluster.edit_access(Edit::AddToken(token)).await.map_err(problem)?;
     Ok(NewToken { token: text, expires: expires * 1000 })
 }
 

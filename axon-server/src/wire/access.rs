@@ -21,7 +21,9 @@ pub enum Allowed {
     Read,
     /// To change keys.
     Write,
-    /// To see and change the members, and to take backups, which contain all data.
+    /// To see the status, the members, events, metrics and usage.
+    Monitor,
+    /// To change the members, and all that `monitor` allows. With `read` of all keys, to take backups.
     Operator,
     /// To manage users, roles and tokens.
     Admin,
@@ -76,6 +78,7 @@ impl PermissionDocument<'_> {
             Allowed::Read => Ok(Permission::Read(range)),
             Allowed::Write => Ok(Permission::Write(range)),
             _ if has_range => Err("only `read` and `write` have keys".into()),
+            Allowed::Monitor => Ok(Permission::Monitor),
             Allowed::Operator => Ok(Permission::Operator),
             Allowed::Admin => Ok(Permission::Admin),
         }
@@ -87,6 +90,7 @@ impl PermissionDocument<'_> {
         let (allow, range) = match permission {
             Permission::Read(range) => (Allowed::Read, Some(range)),
             Permission::Write(range) => (Allowed::Write, Some(range)),
+            Permission::Monitor => (Allowed::Monitor, None),
             Permission::Operator => (Allowed::Operator, None),
             Permission::Admin => (Allowed::Admin, None),
         };
@@ -277,8 +281,7 @@ pub struct TokenEntry<'a> {
     /// When it was created.
     created: u64,
     /// When it expires.
-    #[schema(required = true)]
-    expires: Option<u64>,
+    expires: u64,
     /// When it was last used, to the hour.
     #[schema(required = true)]
     used: Option<u64>,
@@ -295,7 +298,7 @@ impl<'a> Tokens<'a> {
             user: &token.user,
             name: token.name.as_deref(),
             created: millis(token.created),
-            expires: token.expires.map(millis),
+            expires: millis(token.expires),
             used: token.used.map(millis),
         });
         Self { tokens: tokens.collect() }

@@ -4,7 +4,7 @@ import { request } from './client';
 import type { Encoding } from './types';
 
 export type Permission = {
-	allow: 'read' | 'write' | 'operator' | 'admin';
+	allow: 'read' | 'write' | 'monitor' | 'operator' | 'admin';
 	key?: string;
 	prefix?: string;
 	start?: string;

@@ -71,8 +71,8 @@
 				aria-describedby="{form}-hint"
 				bind:value={lines}></textarea>
 			<p id="{form}-hint" class="mt-1 text-xs text-ink-3">
-				One per line: read config/ (a prefix), write =lock (one key), read (all keys), operator,
-				admin
+				One per line: read config/ (a prefix), write =lock (one key), read (all keys), monitor,
+				operator, admin
 			</p>
 			<p class="mt-1 text-xs text-crit" aria-live="polite">{wrong ?? rejected ?? ''}</p>
 		</div>

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { isEditable, parseLines, toLine } from './permissions';
 
 it('parses the lines that it writes', () => {
-	const lines = ['read', 'read config/', 'write =lock', 'operator', 'admin'];
+	const lines = ['read', 'read config/', 'write =lock', 'monitor', 'operator', 'admin'];
 	const permissions = parseLines(lines.join('\n'));
 	if (typeof permissions === 'string') throw new Error(permissions);
 	expect(permissions.map(toLine)).toEqual(lines);

@@ -1,5 +1,5 @@
 // Permissions as lines of text: `read config/` (a prefix), `write =lock` (one key), `read` (all keys),
-// `operator`, `admin`.
+// `monitor`, `operator`, `admin`.
 
 import type { Permission } from '$lib/api/access';
 
@@ -28,7 +28,7 @@ export function parseLines(text: string): Permission[] | string {
 		const space = line.indexOf(' ');
 		const allow = (space < 0 ? line : line.slice(0, space)).trim();
 		const keys = space < 0 ? '' : line.slice(space + 1);
-		if (allow === 'operator' || allow === 'admin') {
+		if (allow === 'monitor' || allow === 'operator' || allow === 'admin') {
 			if (keys.trim() !== '') return `“${allow}” has no keys`;
 			permissions.push({ allow });
 		} else if (allow === 'read' || allow === 'write') {
@@ -36,7 +36,7 @@ export function parseLines(text: string): Permission[] | string {
 			else if (keys.startsWith('=')) permissions.push({ allow, key: keys.slice(1) });
 			else permissions.push({ allow, prefix: keys });
 		} else {
-			return `“${allow}” is not read, write, operator or admin`;
+			return `“${allow}” is not read, write, monitor, operator or admin`;
 		}
 	}
 	return permissions;
