@@ -2,7 +2,7 @@
 
 use crate::manifest::{FileError, NodeName};
 use crate::wire::Effect;
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use tokio::task::JoinError;
 
 /// Why the cluster cannot be started, in a sentence for the user.

@@ -20,7 +20,7 @@ use crate::report::Reports;
 use crate::supervisor::Supervisor;
 use crate::wire::{Cluster, Event, Health, Node, NodeTick, Severity, millis};
 use axon_core::status::EventKind;
-use axon_server::metrics::Counters;
+use axon_server::wire::counters::Counters;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::Method;

@@ -1,17 +1,17 @@
 //! `axon-launcher`: see `--help`, and the library of the same name.
 
 use axon_launcher::args::Args;
-use axon_server::args::LogFormat;
+use axon_server::cli::args::LogFormat;
 use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    if let Err(error) = axon_server::logging::start(&args.log, LogFormat::Text) {
+    if let Err(error) = axon_server::cli::logging::start(&args.log, LogFormat::Text) {
         eprintln!("axon-launcher: {error}");
         return ExitCode::from(2);
     }
-    axon_server::http::raise_open_files_limit();
+    axon_server::net::raise_open_files_limit();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let outcome = match runtime {

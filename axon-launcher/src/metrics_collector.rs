@@ -5,7 +5,7 @@
 
 use crate::proc;
 use crate::wire::Tick;
-use axon_server::metrics::{Counters, Latencies};
+use axon_server::wire::counters::{Counters, Latencies};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;

@@ -10,7 +10,7 @@
 
 use crate::metrics_collector::{Work, to_thousandths};
 use crate::wire::{MetricsPage, NodeTick, Tick};
-use axon_server::metrics::Latencies;
+use axon_server::wire::counters::Latencies;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::path::Path;
@@ -255,7 +255,7 @@ pub fn commit_rate(before: Option<(u64, u64)>, now: (u64, Option<u64>)) -> Optio
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use axon_server::metrics::Counters;
+    use axon_server::wire::counters::Counters;
 
     /// So many writes, all within 1 to 2.5 ms, or within 25 to 50 ms if they are `slow`.
     fn writes(count: u64, slow: bool) -> Latencies {

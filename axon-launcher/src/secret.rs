@@ -17,7 +17,7 @@ use crate::directory::DataDir;
 use crate::manifest::{Manifest, if_exists, replace_file};
 use crate::process::Process;
 use axon_core::config::Secret;
-use axon_server::args::access;
+use axon_server::cli::args::access;
 use axon_server::{Token, random_digits};
 use axum::http::HeaderValue;
 use std::fmt;

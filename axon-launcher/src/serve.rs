@@ -1,11 +1,11 @@
 //! Connections to the launcher: the limits, and the way to the router.
 //!
-//! [`axon_server::http`] enforces the limits on heads, idle connections and stalled answers. Request bodies
+//! [`axon_server::net`] enforces the limits on heads, idle connections and stalled answers. Request bodies
 //! have one here, so that a slow client holds neither a connection nor a node behind the proxy.
 
-use axon_server::http::{self, Arrival, Timeouts};
-use axon_server::problem::{Code, Problem};
-use axon_server::tls::Tls;
+use axon_server::net::tls::Tls;
+use axon_server::net::{self, Arrival, Timeouts};
+use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::response::{IntoResponse, Response};
@@ -32,7 +32,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Answers requests at `listener` with `router`; those of other machines with `tls` only. Dropping the future closes every
 /// connection.
 pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
-    let connections_max = http::connections_within_limit(CONNECTIONS_MAX, DESCRIPTORS);
+    let connections_max = net::connections_within_limit(CONNECTIONS_MAX, DESCRIPTORS);
     let (_open, draining) = watch::channel(false);
     let serve = |stream, peer, surplus: bool| {
         let (router, tls, draining) = (router.clone(), tls.clone(), draining.clone());
@@ -47,12 +47,12 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
         };
         async move {
             let timeouts = Timeouts::default();
-            if let Some(socket) = http::open(stream, Some(&tls), timeouts, draining.clone()).await {
-                http::drive(socket, handle, timeouts, draining).await;
+            if let Some(socket) = net::open(stream, Some(&tls), timeouts, draining.clone()).await {
+                net::drive(socket, handle, timeouts, draining).await;
             }
         }
     };
-    http::accept(&listener, connections_max, &mut JoinSet::new(), serve, |_| {}).await;
+    net::accept(&listener, connections_max, &mut JoinSet::new(), serve, |_| {}).await;
 }
 
 fn too_many(connections_max: usize) -> Response {

@@ -12,9 +12,9 @@
 use crate::probe::Client;
 use crate::session::{Credentials, SESSION_TIME};
 use crate::users::Users;
-use axon_server::http::Encrypted;
-use axon_server::problem::{Code, Problem};
+use axon_server::net::Encrypted;
 use axon_server::random_digits;
+use axon_server::wire::problem::{Code, Problem};
 use axum::body::to_bytes;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};

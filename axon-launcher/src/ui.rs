@@ -7,8 +7,8 @@
 //!   scripts do not run.
 //! * A path never leaves the directory: only plain names are looked up.
 
-use axon_server::problem::{Code, Problem};
 use axon_server::random_digits;
+use axon_server::wire::problem::{Code, Problem};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};

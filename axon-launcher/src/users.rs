@@ -9,8 +9,8 @@
 use crate::probe::{Client, NoAnswer};
 use crate::secret::AccessToken;
 use crate::supervisor::Supervisor;
-use axon_server::problem::{Code, Problem};
 use axon_server::wire::access::{Allowed, Me, NewToken};
+use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::http::{HeaderValue, Method, Request, StatusCode, header};
 use bytes::Bytes;

@@ -15,46 +15,26 @@
 
 #![deny(missing_docs)]
 
-mod app;
-pub mod args;
-mod audit;
-mod body;
-mod caller;
-mod conditions;
-pub mod credentials;
-mod etcd;
-mod guard;
-pub mod http;
-pub mod invitation;
-pub mod key;
-pub mod logging;
-pub mod metrics;
-pub mod offline;
-mod openapi;
-pub mod params;
-mod passwords;
-pub mod problem;
-pub mod reload;
-mod routes;
-mod shared;
-mod stream_permits;
-pub mod tls;
-pub mod watched_file;
+mod api;
+pub mod auth;
+pub mod cli;
+pub mod net;
+mod service;
 pub mod wire;
 
-use crate::http::Timeouts;
-use app::App;
+use crate::net::Timeouts;
+pub use api::rest::params;
+pub use auth::guard::{FORWARDED_FOR, Hosts, Token, bearer, random_digits};
 use axon_core::Cluster;
 use axon_core::types::Limits;
 use axum::http::Version;
-pub use etcd::import;
 use futures_util::future::BoxFuture;
-pub use guard::{FORWARDED_FOR, Hosts, Token, bearer, random_digits};
+use net::tls::Tls;
+use service::App;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tls::Tls;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -166,7 +146,7 @@ async fn serve_until(
     shutdown: BoxFuture<'static, ()>,
 ) -> usize {
     let local = listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
-    let connections_max = http::connections_within_limit(options.connections_max, 1);
+    let connections_max = net::connections_within_limit(options.connections_max, 1);
     if connections_max < options.connections_max {
         let configured = options.connections_max;
         tracing::warn!(
@@ -182,20 +162,20 @@ async fn serve_until(
         async move {
             let over = surplus.then_some(connections_max);
             let Options { tls, timeouts, .. } = &app.shared.options;
-            let opened = http::open(stream, tls.as_deref(), *timeouts, draining.clone()).await;
+            let opened = net::open(stream, tls.as_deref(), *timeouts, draining.clone()).await;
             let Some(socket) = opened else { return };
-            match http::http2::version(&socket, *timeouts, draining.clone()).await {
+            match net::http2::version(&socket, *timeouts, draining.clone()).await {
                 None => {}
                 Some(Version::HTTP_2) => {
                     let handle = |request| {
                         let app = app.clone();
                         async move { app.handle(request, peer.ip(), over).await }
                     };
-                    http::http2::serve(socket, handle, *timeouts, draining).await;
+                    net::http2::serve(socket, handle, *timeouts, draining).await;
                 }
                 Some(_) => {
                     let handle = |request| app.handle(request, peer.ip(), over);
-                    http::drive(socket, handle, *timeouts, draining).await;
+                    net::drive(socket, handle, *timeouts, draining).await;
                 }
             }
         }
@@ -203,7 +183,7 @@ async fn serve_until(
     let count = |open| app.shared.requests.connections.store(open as u64, Ordering::Relaxed);
     let mut connections = JoinSet::new();
     tokio::select! {
-        () = http::accept(&listener, connections_max, &mut connections, serve, count) => {}
+        () = net::accept(&listener, connections_max, &mut connections, serve, count) => {}
         () = shutdown => {}
     }
     // The kernel refuses new connections from here on.

@@ -8,9 +8,10 @@ use axon_core::config::{Config, Origin, Secret};
 use axon_core::error::StorageError;
 use axon_core::status::Status;
 use axon_core::{Cluster, Error};
-use axon_server::args::{self, ArgsError, Command, HostPort, LogFormat, Settings};
-use axon_server::tls::Authority;
-use axon_server::{exit_code, http, import, logging, offline, reload};
+use axon_server::cli::args::{self, ArgsError, Command, HostPort, LogFormat, Settings};
+use axon_server::cli::{import, logging, offline, reload};
+use axon_server::net::tls::Authority;
+use axon_server::{exit_code, net};
 use rustix::fs::Mode;
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
@@ -103,7 +104,7 @@ fn main() -> ExitCode {
 }
 
 fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failure> {
-    http::raise_open_files_limit();
+    net::raise_open_files_limit();
     // Nobody else may read what this program writes.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     logging::start(log, format).map_err(|line| Failure { code: exit_code::USAGE, line })?;

@@ -3,7 +3,7 @@
 use crate::common::child::{Running, run_to_end, within};
 use crate::common::{Answer, Client, PATIENCE, Server};
 use axon_core::config::Secret;
-use axon_server::tls::client_config;
+use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::CertificateDer;

@@ -4,8 +4,8 @@
 use crate::common::{PATIENCE, Server};
 use axon_core::config::Secret;
 use axon_server::Options;
-use axon_server::http::Timeouts;
-use axon_server::tls::{Certificates, Tls};
+use axon_server::net::Timeouts;
+use axon_server::net::tls::{Certificates, Tls};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;

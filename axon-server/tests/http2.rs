@@ -3,8 +3,8 @@
 use crate::common::{PATIENCE, Server};
 use axon_core::config::Secret;
 use axon_server::Options;
-use axon_server::http::Timeouts;
-use axon_server::tls::{Certificates, Tls, client_config};
+use axon_server::net::Timeouts;
+use axon_server::net::tls::{Certificates, Tls, client_config};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, SendStream};

@@ -4,7 +4,7 @@ use crate::access::{TOKEN, call, connect, private, start_first, trusting};
 use crate::common::child::{Running, within};
 use crate::common::{PATIENCE, Server};
 use axon_core::config::Secret;
-use axon_server::tls::client_config;
+use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
 use futures_util::future::join_all;
 use rustls::ClientConfig;

@@ -5,7 +5,7 @@ use axon_core::Op;
 use axon_core::config::History;
 use axon_core::types::Limits;
 use axon_server::Options;
-use axon_server::http::Timeouts;
+use axon_server::net::Timeouts;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;

@@ -4,7 +4,7 @@ use super::request::{actor, body};
 use crate::alerts::post as send;
 use crate::live::Live;
 use crate::wire::{AlertSettings, Event, Severity};
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::HeaderMap;

@@ -8,7 +8,7 @@ use crate::action::Action;
 use crate::actions::{Actions, Started};
 use crate::error::ControlError;
 use crate::manifest::NodeName;
-use axon_server::problem::Problem;
+use axon_server::wire::problem::Problem;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::HeaderMap;

@@ -3,7 +3,7 @@
 use super::request::number;
 use crate::events::{EventLog, Filter};
 use crate::wire::Severity;
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};

@@ -3,7 +3,7 @@
 use super::request::{Id, actor};
 use crate::live::Live;
 use crate::wire::{Event, Incident, Severity};
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::routing::{get, post};

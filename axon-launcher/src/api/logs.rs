@@ -9,7 +9,7 @@ use crate::logs::line::{self, Line, LineFilter};
 use crate::manifest::NodeName;
 use crate::node::Location;
 use axon_server::params::Params;
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;

@@ -4,7 +4,7 @@ use crate::live::Live;
 use crate::metrics_history::LEVELS;
 use crate::wire::MetricsPage;
 use axon_server::params::Params;
-use axon_server::problem::Problem;
+use axon_server::wire::problem::Problem;
 use axum::extract::{RawQuery, State};
 use axum::routing::get;
 use axum::{Json, Router};

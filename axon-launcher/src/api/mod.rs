@@ -16,7 +16,7 @@ mod stream;
 use crate::guard::{self, Guard};
 use crate::launcher::Launcher;
 use crate::ui::{self, Ui};
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use axum::extract::DefaultBodyLimit;
 use axum::http::Uri;
 use axum::routing::any;

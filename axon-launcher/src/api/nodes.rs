@@ -11,7 +11,7 @@ use crate::live::Live;
 use crate::manifest::NodeName;
 use crate::wire::{Cluster, Node, Progress};
 use axon_server::params::Params;
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};

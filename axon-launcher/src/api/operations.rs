@@ -4,7 +4,7 @@ use super::request::{Id, actor};
 use crate::actions::Actions;
 use crate::error::ControlError;
 use crate::wire::{Event, Operation, Severity};
-use axon_server::problem::Problem;
+use axon_server::wire::problem::Problem;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::routing::{get, post};

@@ -17,7 +17,7 @@ use crate::report::is_leader;
 use crate::sign_in;
 use crate::supervisor::Supervisor;
 use crate::users::FORWARDED;
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderName};

@@ -1,7 +1,7 @@
 //! Parts of requests to the launcher itself.
 
 use crate::error::ControlError;
-use axon_server::problem::{Code, Problem};
+use axon_server::wire::problem::{Code, Problem};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::HeaderMap;

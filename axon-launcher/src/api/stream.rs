@@ -7,7 +7,7 @@ use super::request::too_many;
 use super::sse;
 use crate::live::ring::{Message, Ring};
 use crate::live::{Live, READERS_MAX};
-use axon_server::problem::Problem;
+use axon_server::wire::problem::Problem;
 use axum::Router;
 use axum::extract::State;
 use axum::http::HeaderMap;

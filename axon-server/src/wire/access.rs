@@ -1,7 +1,7 @@
 //! Users, roles and tokens. Times are in milliseconds since 1970.
 
 use super::text::{Encoding, decode};
-use crate::key;
+use crate::wire::key;
 use axon_core::access::{self, Permission, TokenDigest};
 use axon_core::types::KeyRange;
 use base64::Engine;

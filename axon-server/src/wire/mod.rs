@@ -8,10 +8,13 @@
 
 pub mod access;
 pub mod cluster;
+pub mod counters;
 pub mod events;
 pub mod join;
+pub mod key;
 pub mod kv;
 pub mod lease;
+pub mod problem;
 pub mod simple;
 pub mod text;
 pub mod txn;

@@ -7,7 +7,7 @@
 
 use super::kv::Envelope;
 use super::text::{Encoding, decode};
-use crate::key;
+use crate::wire::key;
 use axon_core::store::{OpResult, TxnResult};
 use axon_core::txn::{self, OPERATIONS_MAX, Relation, Target, Txn};
 use axon_core::types::{KeyRange, LeaseId, Revision};

@@ -4,7 +4,7 @@ use super::is_installed;
 use crate::common::{PATIENCE, Server};
 use axon_core::Cluster;
 use axon_core::backup::{RestoreOptions, restore};
-use axon_server::tls::{Certificates, Tls};
+use axon_server::net::tls::{Certificates, Tls};
 use axon_server::{Options, Token};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::fs::{self, File};

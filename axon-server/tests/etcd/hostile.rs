@@ -4,7 +4,7 @@ use super::grpc::{connect, framed, outcome, request};
 use crate::common::child::{Running, run_to_end};
 use crate::common::{PATIENCE, Server};
 use axon_server::Options;
-use axon_server::http::Timeouts;
+use axon_server::net::Timeouts;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};

@@ -3,7 +3,7 @@
 use super::Check;
 use crate::ensure;
 use axon_core::config::Secret;
-use axon_server::tls::client_config;
+use axon_server::net::tls::client_config;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;

@@ -12,7 +12,7 @@ use axon_benches::harness::process::Process;
 use axon_benches::harness::{PATIENCE, binary, ports, proc, until};
 use axon_benches::{Replicas, ensure};
 use axon_core::config::Secret;
-use axon_server::tls::client_config;
+use axon_server::net::tls::client_config;
 use hyper::{Method, StatusCode};
 use std::any::Any;
 use std::net::SocketAddr;

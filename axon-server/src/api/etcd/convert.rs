@@ -1,0 +1,125 @@
+//! Conversions between the messages and core's types.
+//!
+//! The first write of etcd has revision 2, that of Axon revision 1. So a revision here is one higher than in Axon's own
+//! API; 0 means none in both.
+
+use super::messages::{self, ResponseHeader};
+use super::status::Status;
+use crate::service::node::Shared;
+use axon_core::types::{KeyRange, KeyValue, LeaseId, Revision};
+use bytes::Bytes;
+use std::ops::Bound;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How old the Raft term in a header may be.
+const HEADER_AGE_MAX: Duration = Duration::from_millis(100);
+
+/// Returns etcd's number of `revision`.
+pub(super) const fn revision(revision: Revision) -> i64 {
+    revision.0.cast_signed() + 1
+}
+
+/// Returns Axon's number of a revision of a request; `None` if there is none.
+pub(super) fn requested(revision: i64) -> Option<Revision> {
+    u64::try_from(revision).ok()?.checked_sub(1).map(Revision)
+}
+
+/// The part of headers that seldom changes.
+#[derive(Default)]
+pub(super) struct HeaderCache(Mutex<Option<(Instant, ResponseHeader)>>);
+
+/// Returns the header of a response that shows `at`.
+#[allow(clippy::unnecessary_wraps, reason = "the fields of messages are optional")]
+pub(super) fn header(shared: &Shared, at: Revision) -> Option<ResponseHeader> {
+    let mut cache = shared.etcd.header.0.lock().unwrap_or_else(PoisonError::into_inner);
+    if cache.as_ref().is_none_or(|(read, _)| read.elapsed() > HEADER_AGE_MAX) {
+        // Without a status, the replica has stopped: the old values are the best.
+        if let Ok(status) = shared.cluster.status() {
+            let header = ResponseHeader {
+                cluster_id: status.cluster_id.0 as u64,
+                member_id: status.node_id.0,
+                revision: 0,
+                raft_term: status.term,
+            };
+            *cache = Some((Instant::now(), header));
+        }
+    }
+    let header = cache.as_ref().map(|(_, header)| header.clone()).unwrap_or_default();
+    Some(ResponseHeader { revision: revision(at), ..header })
+}
+
+/// Returns a header with the revision that this server has applied.
+pub(super) async fn current_header(shared: &Shared) -> Result<Option<ResponseHeader>, Status> {
+    let snapshot = shared.local.snapshot().await?;
+    Ok(header(shared, snapshot.revision()))
+}
+
+/// Returns the keys from `key` to before `end`: only `key` if `end` is empty, and all from `key` on if it is a zero byte.
+pub(super) fn range(key: &Bytes, end: &Bytes) -> KeyRange {
+    // It is the smallest key.
+    let all = key[..] == [0];
+    let start = if all { Bound::Unbounded } else { Bound::Included(key.clone()) };
+    match &end[..] {
+        [] => KeyRange::key(key.clone()),
+        [0] => KeyRange { start, end: Bound::Unbounded },
+        _ if end <= key => {
+            KeyRange { start: Bound::Included(key.clone()), end: Bound::Excluded(key.clone()) }
+        }
+        _ => KeyRange { start, end: Bound::Excluded(end.clone()) },
+    }
+}
+
+pub(super) fn pair(pair: KeyValue) -> messages::KeyValue {
+    messages::KeyValue {
+        key: pair.key,
+        create_revision: revision(pair.create_revision),
+        mod_revision: revision(pair.mod_revision),
+        version: pair.version.cast_signed(),
+        value: pair.value,
+        lease: pair.lease.map_or(0, |lease| lease.0.cast_signed()),
+    }
+}
+
+/// Returns the lease of a request; `None` if there is none.
+pub(super) fn lease(id: i64) -> Result<Option<LeaseId>, Status> {
+    match u64::try_from(id) {
+        Ok(0) => Ok(None),
+        Ok(id) => Ok(Some(LeaseId(id))),
+        // Axon grants no such lease.
+        Err(_) => Err(Status::LEASE_NOT_FOUND),
+    }
+}
+
+/// Returns the lease of a request that must have one.
+pub(super) fn given_lease(id: i64) -> Result<LeaseId, Status> {
+    lease(id)?.ok_or(Status::LEASE_NOT_FOUND)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_those_of_etcd() {
+        let range = |key: &'static [u8], end: &'static [u8]| {
+            range(&Bytes::from_static(key), &Bytes::from_static(end))
+        };
+        assert_eq!(range(b"a", b""), KeyRange::key("a"));
+        assert_eq!(range(b"a/", b"a0"), KeyRange::prefix("a/"));
+        assert_eq!(range(b"\0", b"\0"), KeyRange::all());
+        assert!(range(b"a", b"\0").contains(b"z") && !range(b"b", b"\0").contains(b"a"));
+        for empty in [range(b"b", b"a"), range(b"b", b"b")] {
+            assert!(!empty.contains(b"a") && !empty.contains(b"b"));
+        }
+    }
+
+    #[test]
+    fn the_first_write_has_revision_2() {
+        assert_eq!(revision(Revision(1)), 2);
+        assert_eq!(requested(2), Some(Revision(1)));
+        assert_eq!(requested(1), Some(Revision(0)));
+        assert_eq!((requested(0), requested(-1)), (None, None));
+    }
+}

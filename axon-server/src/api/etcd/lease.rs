@@ -1,0 +1,133 @@
+//! The `Lease` service.
+
+use super::access::Client;
+use super::convert::{self, current_header, given_lease, header};
+use super::messages::{
+    HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
+    LeaseLeasesResponse, LeaseRequest, LeaseStatus, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use super::rpc::Requests;
+use super::status::Status;
+use crate::api::rest::leases::may_revoke;
+use crate::service::node::Shared;
+use axon_core::Error;
+use axon_core::store::LEASE_LIMIT_MAX;
+use axon_core::types::LeaseId;
+use bytes::Bytes;
+use futures_util::{FutureExt, Stream, TryStreamExt, stream};
+use std::time::Duration;
+
+/// The shortest time to live: etcd's, with its default election timeout.
+const TTL_SECONDS_MIN: u64 = 2;
+
+/// Creates a lease.
+pub(super) async fn grant(
+    shared: Client,
+    request: LeaseGrantRequest,
+) -> Result<LeaseGrantResponse, Status> {
+    let seconds = u64::try_from(request.ttl).unwrap_or(0).max(TTL_SECONDS_MIN);
+    let id = convert::lease(request.id)?;
+    let id = shared.store.leases().grant(id, Duration::from_secs(seconds)).await?;
+    let header = current_header(&shared).await?;
+    Ok(LeaseGrantResponse { header, id: id.0.cast_signed(), ttl: seconds.cast_signed() })
+}
+
+/// Ends a lease, and removes its keys.
+pub(super) async fn revoke(
+    shared: Client,
+    request: LeaseRequest,
+) -> Result<HeaderResponse, Status> {
+    let id = given_lease(request.id)?;
+    may_revoke(&shared, &shared.caller, id).await?;
+    let revoked = shared.store.leases().revoke(id).await?;
+    Ok(HeaderResponse { header: header(&shared, revoked.revision) })
+}
+
+/// Keeps leases alive, one for each request. A client uses one stream for all its leases, so the requests that have
+/// arrived are answered together.
+pub(super) fn keep_alive(
+    shared: Client,
+    requests: Requests,
+) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + 'static {
+    const BATCH_MAX: usize = 256;
+    let batches = stream::try_unfold((shared, requests), async |(shared, mut requests)| {
+        let Some(LeaseRequest { id }) = requests.next().await? else { return Ok(None) };
+        // No lease has a negative id, with or without its sign.
+        let mut ids = vec![LeaseId(id.cast_unsigned())];
+        while ids.len() < BATCH_MAX
+            && let Some(Some(LeaseRequest { id })) = requests.next().now_or_never().transpose()?
+        {
+            ids.push(LeaseId(id.cast_unsigned()));
+        }
+        // Read before: a client that sees this revision knows that the lease existed then.
+        let header = current_header(&shared).await?;
+        let statuses = shared.store.leases().keep_all_alive(&ids).await?;
+        let responses = ids.into_iter().zip(statuses).map(move |(id, status)| {
+            let ttl = status.map_or(0, |status| status.ttl.as_secs().cast_signed());
+            Ok(LeaseKeepAliveResponse { header: header.clone(), id: id.0.cast_signed(), ttl })
+        });
+        Ok::<_, Status>(Some((stream::iter(responses), (shared, requests))))
+    });
+    batches.try_flatten()
+}
+
+/// Returns the remaining time of a lease, and its keys if they are requested.
+pub(super) async fn time_to_live(
+    shared: Client,
+    request: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse, Status> {
+    let LeaseTimeToLiveRequest { id, keys } = request;
+    let found = match given_lease(id) {
+        Ok(lease) => match shared.store.leases().get(lease).await {
+            Err(Error::LeaseNotFound { .. }) => None,
+            status => Some(status?),
+        },
+        Err(_) => None,
+    };
+    let header = current_header(&shared).await?;
+    let Some(status) = found else {
+        return Ok(LeaseTimeToLiveResponse {
+            header,
+            id,
+            ttl: -1,
+            ..LeaseTimeToLiveResponse::default()
+        });
+    };
+    let keys = if keys { all_keys(&shared, status.id).await? } else { Vec::new() };
+    shared.caller.may_read_keys(&keys).await?;
+    Ok(LeaseTimeToLiveResponse {
+        header,
+        id,
+        ttl: status.remaining.as_secs().cast_signed(),
+        granted_ttl: status.ttl.as_secs().cast_signed(),
+        keys,
+    })
+}
+
+async fn all_keys(shared: &Shared, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
+    let leases = shared.store.leases();
+    let mut keys: Vec<Bytes> = Vec::new();
+    loop {
+        let page = leases.keys(lease, keys.last().map(AsRef::as_ref), LEASE_LIMIT_MAX).await?;
+        let is_last = page.len() < LEASE_LIMIT_MAX;
+        keys.extend(page);
+        if is_last {
+            return Ok(keys);
+        }
+    }
+}
+
+/// Lists the leases.
+pub(super) async fn leases(shared: Client, (): ()) -> Result<LeaseLeasesResponse, Status> {
+    let (all, mut after) = (shared.store.leases(), None);
+    let mut leases = Vec::new();
+    loop {
+        let page = all.list(after, LEASE_LIMIT_MAX).await?;
+        leases.extend(page.iter().map(|status| LeaseStatus { id: status.id.0.cast_signed() }));
+        // Leases that end meanwhile are missing in a page, so that only an empty one is the last.
+        let Some(last) = page.last() else { break };
+        after = Some(last.id);
+    }
+    Ok(LeaseLeasesResponse { header: current_header(&shared).await?, leases })
+}

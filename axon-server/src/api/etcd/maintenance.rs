@@ -1,0 +1,176 @@
+//! The `Maintenance` service.
+
+use super::VERSION;
+use super::access::Client;
+use super::convert::{self, current_header, header};
+use super::messages::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, HashKvRequest,
+    HashKvResponse, HashResponse, HeaderResponse, MoveLeaderRequest, SnapshotResponse,
+    StatusResponse,
+};
+use super::rpc::Requests;
+use super::status::{Code, Status};
+use crate::net::stream_permits::StreamPermit;
+use axon_core::backup::{Backup, PADDING_ALIGNMENT};
+use axon_core::status::Membership;
+use axon_core::store::Snapshot;
+use axon_core::types::{KeyRange, NodeId};
+use axon_core::{Error, runtime};
+use bytes::Bytes;
+use futures_util::{Stream, stream};
+use prost::Message;
+use sha2::{Digest, Sha256};
+use std::ops::Bound;
+
+/// Pairs hashed at once.
+const PAGE_ITEMS: usize = 1_000;
+/// Bytes of pairs hashed at once.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// Returns the status of this server.
+pub(super) async fn status(shared: Client, (): ()) -> Result<StatusResponse, Status> {
+    let (status, metrics) = (shared.cluster.status()?, shared.cluster.metrics());
+    let mut errors = Vec::new();
+    errors.extend(status.leader.is_none().then(|| "etcdserver: no leader".to_owned()));
+    errors.extend(status.integrity.doubt);
+    Ok(StatusResponse {
+        header: header(&shared, status.revision),
+        version: VERSION.to_owned(),
+        db_size: metrics.state_disk_bytes.cast_signed(),
+        leader: status.leader.map_or(0, |(leader, _)| leader.0),
+        raft_index: status.committed_index.0,
+        raft_term: status.term,
+        raft_applied_index: status.applied_index.0,
+        errors,
+        db_size_in_use: metrics.state_row_bytes.cast_signed(),
+        is_learner: status.membership == Membership::Learner,
+        storage_version: VERSION.to_owned(),
+    })
+}
+
+/// Lists the alarms of this server: there is one while its disk has too little space. It ends by itself.
+pub(super) async fn alarm(shared: Client, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+    if request.action == AlarmAction::ACTIVATE {
+        return Err(Status::new(Code::Unimplemented, "etcdserver: alarms cannot be activated"));
+    }
+    let status = shared.cluster.status()?;
+    let is_low = status.disk.is_some_and(|disk| disk.low);
+    let is_listed = request.action == AlarmAction::GET && is_low;
+    let alarm = AlarmMember { member_id: status.node_id.0, alarm: AlarmType::NOSPACE };
+    let alarms = is_listed.then_some(alarm).into_iter().collect();
+    Ok(AlarmResponse { header: header(&shared, status.revision), alarms })
+}
+
+/// Does nothing: free space is returned in the background.
+pub(super) async fn defragment(shared: Client, (): ()) -> Result<HeaderResponse, Status> {
+    Ok(HeaderResponse { header: current_header(&shared).await? })
+}
+
+/// Returns the hash of the whole state.
+pub(super) async fn hash(shared: Client, (): ()) -> Result<HashResponse, Status> {
+    let status = shared.cluster.status()?;
+    Ok(HashResponse { header: header(&shared, status.revision), hash: status.state_hash as u32 })
+}
+
+/// Returns a hash of all pairs at a revision, which is the same on every server.
+pub(super) async fn hash_kv(
+    shared: Client,
+    request: HashKvRequest,
+) -> Result<HashKvResponse, Status> {
+    let _permit = shared.backups.acquire(&shared.caller)?;
+    let snapshot = match convert::requested(request.revision) {
+        Some(revision) => shared.local.snapshot_at(revision).await?,
+        None => shared.local.snapshot().await?,
+    };
+    let revision = snapshot.revision();
+    let hash = runtime::blocking(move || hash_of(&snapshot)).await?;
+    Ok(HashKvResponse {
+        header: current_header(&shared).await?,
+        hash,
+        compact_revision: convert::revision(shared.cluster.status()?.compacted_revision),
+        hash_revision: convert::revision(revision),
+    })
+}
+
+fn hash_of(snapshot: &Snapshot) -> Result<u32, Error> {
+    let (mut digest, mut rest) = (Sha256::new(), KeyRange::all());
+    loop {
+        let page = snapshot.page(&rest, PAGE_ITEMS, PAGE_BYTES)?;
+        let Some(last) = page.last() else { break };
+        rest.start = Bound::Excluded(last.key.clone());
+        for pair in page {
+            digest.update(convert::pair(pair).encode_length_delimited_to_vec());
+        }
+    }
+    let digest: [u8; 32] = digest.finalize().into();
+    let [a, b, c, d, ..] = digest;
+    Ok(u32::from_be_bytes([a, b, c, d]))
+}
+
+/// Transfers leadership to another member.
+pub(super) async fn move_leader(
+    shared: Client,
+    request: MoveLeaderRequest,
+) -> Result<HeaderResponse, Status> {
+    match shared.cluster.transfer_leadership(Some(NodeId(request.target_id))).await {
+        Err(Error::UnknownMember { .. }) => Err(Status::BAD_TRANSFEREE),
+        Err(error) => Err(error.into()),
+        Ok(_) => Ok(HeaderResponse { header: current_header(&shared).await? }),
+    }
+}
+
+/// Streams a backup for `axon-server restore`, padded and with a digest, as etcd's tools expect a snapshot.
+pub(super) fn snapshot(
+    shared: Client,
+    requests: Requests,
+) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static {
+    let saving =
+        Saving { shared, requests, backup: None, digest: Sha256::new(), bytes: 0, is_done: false };
+    stream::try_unfold(saving, async |mut saving| {
+        let response = saving.next().await?;
+        Ok::<_, Status>(response.map(|response| (response, saving)))
+    })
+}
+
+struct Saving {
+    shared: Client,
+    requests: Requests,
+    /// `None` before the first part.
+    backup: Option<(Backup, StreamPermit)>,
+    /// Of everything that was sent.
+    digest: Sha256,
+    bytes: usize,
+    is_done: bool,
+}
+
+impl Saving {
+    async fn next(&mut self) -> Result<Option<SnapshotResponse>, Status> {
+        if self.is_done {
+            return Ok(None);
+        }
+        let (backup, permit) = match &mut self.backup {
+            Some(backup) => backup,
+            none => {
+                self.requests.only::<()>().await?;
+                let permit = self.shared.backups.acquire(&self.shared.caller)?;
+                none.insert((self.shared.cluster.backup().await?, permit))
+            }
+        };
+        let header = header(&self.shared, backup.revision());
+        let (remaining_bytes, blob) = if let Some(part) = backup.next().await? {
+            permit.record(part.len())?;
+            self.digest.update(&part);
+            self.bytes += part.len();
+            // The size is not known before the end.
+            (1, part)
+        } else {
+            self.is_done = true;
+            let mut end = vec![0; self.bytes.next_multiple_of(PADDING_ALIGNMENT) - self.bytes];
+            self.digest.update(&end);
+            end.extend(std::mem::take(&mut self.digest).finalize());
+            (0, Bytes::from(end))
+        };
+        let version = VERSION.to_owned();
+        Ok(Some(SnapshotResponse { header, remaining_bytes, blob, version }))
+    }
+}

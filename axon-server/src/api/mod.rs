@@ -1,0 +1,4 @@
+//! The APIs.
+
+pub(crate) mod etcd;
+pub(crate) mod rest;

@@ -1,0 +1,133 @@
+//! Streams the pairs of a range, which may be larger than memory, in chunks.
+//!
+//! * A response shows one snapshot, which it holds until its last byte was handed over.
+//! * It holds one chunk and the pairs of one page in memory. The next chunk is built on a blocking thread
+//!   when the client has accepted the previous one.
+//! * A response that fits into one chunk counts as a page. Only larger ones need a stream permit
+//!   ([`stream_permits`](crate::net::stream_permits)).
+//! * After an error the chunked body ends without its terminating chunk, so the client notices that it is
+//!   incomplete.
+
+use crate::auth::caller::Caller;
+use crate::net::receive::PagePermit;
+use crate::service::node::Shared;
+use crate::wire::problem::Problem;
+use axon_core::store::Snapshot;
+use axon_core::types::{KeyRange, KeyValue};
+use axon_core::{Error, runtime};
+use axum::body::Body;
+use axum::http::{HeaderMap, Response};
+use bytes::Bytes;
+use futures_util::stream;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use std::ops::Bound;
+
+/// The target size of a chunk: large enough to outweigh the switch to a blocking thread, small enough for ten
+/// slow clients.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Pairs read from the store at once.
+const PAGE_ITEMS_MAX: usize = 1000;
+
+/// The format of the body.
+pub(super) trait Encoder: Send + 'static {
+    /// Appends the text before the first pair.
+    fn begin(&mut self, _chunk: &mut Vec<u8>) {}
+
+    /// Appends `pair`.
+    fn append(&mut self, pair: &KeyValue, chunk: &mut Vec<u8>);
+
+    /// Appends the text after the last pair.
+    fn end(&mut self, _chunk: &mut Vec<u8>) {}
+
+    /// Returns the trailers of a body of several chunks.
+    fn trailers(&self) -> Option<HeaderMap> {
+        None
+    }
+}
+
+/// The pairs of a range, encoded in chunks.
+pub(super) struct Chunks<E> {
+    snapshot: Snapshot,
+    range: KeyRange,
+    reverse: bool,
+    pub(super) encoder: E,
+    begun: bool,
+    /// Whether the last chunk was built.
+    pub(super) finished: bool,
+}
+
+impl<E: Encoder> Chunks<E> {
+    /// Starts with the last pair if `reverse`.
+    pub(super) fn new(snapshot: Snapshot, range: KeyRange, reverse: bool, encoder: E) -> Self {
+        Self { snapshot, range, reverse, encoder, begun: false, finished: false }
+    }
+
+    /// Builds the next chunk on a blocking thread.
+    pub(super) async fn next(mut self) -> Result<(Vec<u8>, Self), Error> {
+        runtime::blocking(move || {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES + (CHUNK_BYTES >> 2));
+            self.fill(&mut chunk)?;
+            // Many small responses may be waiting for slow clients.
+            chunk.shrink_to_fit();
+            Ok((chunk, self))
+        })
+        .await
+    }
+
+    fn fill(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
+        if !std::mem::replace(&mut self.begun, true) {
+            self.encoder.begin(chunk);
+        }
+        while chunk.len() < CHUNK_BYTES {
+            let pairs = if self.reverse {
+                self.snapshot.page_back(&self.range, PAGE_ITEMS_MAX, CHUNK_BYTES)?
+            } else {
+                self.snapshot.page(&self.range, PAGE_ITEMS_MAX, CHUNK_BYTES)?
+            };
+            let Some(last) = pairs.last() else {
+                self.encoder.end(chunk);
+                self.finished = true;
+                break;
+            };
+            let next = Bound::Excluded(last.key.clone());
+            *(if self.reverse { &mut self.range.end } else { &mut self.range.start }) = next;
+            for pair in &pairs {
+                self.encoder.append(pair, chunk);
+            }
+        }
+        Ok(())
+    }
+
+    /// Responds with the chunk `first` and all that follow. `page` is the memory that `first` was built in.
+    pub(super) fn into_response(
+        self,
+        first: Vec<u8>,
+        page: PagePermit,
+        shared: &Shared,
+        caller: &Caller,
+    ) -> Result<Response<Body>, Problem> {
+        if self.finished {
+            return Ok(page.hold(Response::new(Body::from(first))));
+        }
+        let permit = shared.lists.acquire(caller)?;
+        let begin = Some((Some(first), Box::new(self), permit));
+        let frames = stream::try_unfold(begin, async |state| {
+            let Some((first, chunks, permit)) = state else { return Ok(None) };
+            let (chunk, chunks) = match first {
+                Some(first) => (first, chunks),
+                None if chunks.finished => {
+                    let trailers = chunks.encoder.trailers().map(Frame::trailers);
+                    return Ok::<_, Error>(trailers.map(|trailers| (trailers, None)));
+                }
+                None => {
+                    let (chunk, chunks) = chunks.next().await?;
+                    (chunk, Box::new(chunks))
+                }
+            };
+            permit.record(chunk.len())?;
+            Ok(Some((Frame::data(Bytes::from(chunk)), Some((None, chunks, permit)))))
+        });
+        Ok(Response::new(Body::new(StreamBody::new(frames))))
+    }
+}

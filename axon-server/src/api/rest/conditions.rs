@@ -1,0 +1,320 @@
+//! Request headers that change the response: entity tags, `Idempotency-Key` and `Accept`.
+//!
+//! The entity tag of a key is the revision of its last change in quotes, in every media type, so a tag from
+//! one representation works in a write of the other. Reads support all conditions of RFC 9110. A write
+//! compares one revision of one key, so it supports `If-Match` with one tag or `*`, and `If-None-Match: *`.
+//! Any other condition is rejected: ignoring it would do a write that the client wanted to prevent.
+
+use crate::api::rest::params::parse_digits;
+use crate::wire::problem::Problem;
+use axon_core::Store;
+use axon_core::store::IDEMPOTENCY_KEY_BYTES_MAX;
+use axon_core::txn::{Compare, Relation};
+use axon_core::types::Revision;
+use axum::http::header::{ACCEPT, IF_MATCH, IF_NONE_MATCH};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use bytes::Bytes;
+use std::borrow::Cow;
+
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// Returns the entity tag of a key that was last changed by `revision`.
+pub(crate) fn etag(revision: Revision) -> HeaderValue {
+    HeaderValue::try_from(format!("\"{revision}\"")).expect("digits in quotes are a valid header")
+}
+
+/// The value of `If-Match` or `If-None-Match`.
+#[derive(Debug, PartialEq, Eq)]
+enum Tags {
+    /// `*`
+    Any,
+    /// Entity tags, and whether each is weak.
+    Listed(Vec<(bool, Vec<u8>)>),
+}
+
+impl Tags {
+    /// Parses the header `name`, which may have several lines.
+    fn parse(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Self>, Problem> {
+        let lines: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+        match lines[..] {
+            [] => return Ok(None),
+            [line] if line.trim_ascii() == b"*" => return Ok(Some(Self::Any)),
+            _ => {}
+        }
+        let mut listed = Vec::new();
+        for line in lines {
+            parse_tags(line, &mut listed).ok_or_else(|| {
+                invalid(name, "must be `*` or a comma-separated list of quoted entity tags")
+            })?;
+        }
+        Ok(Some(Self::Listed(listed)))
+    }
+
+    /// Reports whether they match a key that was last changed by `current`. With `strong`, weak tags never
+    /// match.
+    fn match_key(&self, current: Option<Revision>, strong: bool) -> bool {
+        let Some(current) = current else { return false };
+        match self {
+            Self::Any => true,
+            Self::Listed(tags) => {
+                let digits = current.to_string();
+                let same =
+                    |(weak, tag): &(bool, Vec<u8>)| !(strong && *weak) && *tag == digits.as_bytes();
+                tags.iter().any(same)
+            }
+        }
+    }
+}
+
+/// Appends the tags of `line` to `tags`. Returns `None` if it is not a list of tags.
+fn parse_tags(line: &[u8], tags: &mut Vec<(bool, Vec<u8>)>) -> Option<()> {
+    let mut rest = line.trim_ascii();
+    let before = tags.len();
+    loop {
+        // Lists may have empty elements (RFC 9110, 5.6.1.2).
+        while let Some(after) = rest.strip_prefix(b",") {
+            rest = after.trim_ascii_start();
+        }
+        if rest.is_empty() {
+            return (tags.len() > before).then_some(());
+        }
+        let weak = rest.starts_with(b"W/");
+        let opened = rest.strip_prefix(b"W/").unwrap_or(rest).strip_prefix(b"\"")?;
+        let end = opened.iter().position(|byte| *byte == b'"')?;
+        let opaque = |byte: &u8| matches!(byte, 0x21 | 0x23..=0x7e | 0x80..);
+        if !opened[..end].iter().all(opaque) {
+            return None;
+        }
+        tags.push((weak, opened[..end].to_vec()));
+        rest = opened[end + 1..].trim_ascii_start();
+        if !rest.is_empty() && !rest.starts_with(b",") {
+            return None;
+        }
+    }
+}
+
+fn invalid(name: &HeaderName, reason: &str) -> Problem {
+    // In the usual capitalization; `HeaderName` is lowercase.
+    let name = if name == IF_MATCH { "If-Match" } else { "If-None-Match" };
+    Problem::bad_request(format!("`{name}` {reason}")).detail("header", name)
+}
+
+/// The result of the conditions of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Precondition {
+    /// The value is returned.
+    Met,
+    /// The client already has the value: 304.
+    NotModified,
+    /// The key does not have the expected revision: 412.
+    Failed,
+}
+
+/// Evaluates the conditions of a read of a key that was last changed by `current`, in the order of RFC 9110.
+pub(crate) fn evaluate(
+    headers: &HeaderMap,
+    current: Option<Revision>,
+) -> Result<Precondition, Problem> {
+    let expected = Tags::parse(headers, &IF_MATCH)?;
+    if expected.is_some_and(|tags| !tags.match_key(current, true)) {
+        return Ok(Precondition::Failed);
+    }
+    let known = Tags::parse(headers, &IF_NONE_MATCH)?;
+    let known = known.is_some_and(|tags| tags.match_key(current, false));
+    Ok(if known { Precondition::NotModified } else { Precondition::Met })
+}
+
+/// Returns the condition of a write of `key`, if it has one.
+pub(crate) fn compare_of_write(
+    headers: &HeaderMap,
+    key: &Bytes,
+) -> Result<Option<Compare>, Problem> {
+    let expected = Tags::parse(headers, &IF_MATCH)?;
+    let unexpected = Tags::parse(headers, &IF_NONE_MATCH)?;
+    match (expected, unexpected) {
+        (None, None) => Ok(None),
+        (Some(_), Some(_)) => Err(invalid(&IF_NONE_MATCH, "cannot be combined with `If-Match`")),
+        (None, Some(Tags::Any)) => Ok(Some(Compare::absent(key.clone()))),
+        (None, Some(Tags::Listed(_))) => {
+            Err(invalid(&IF_NONE_MATCH, "must be `*` on a write: the key must be absent"))
+        }
+        (Some(Tags::Any), None) => Ok(Some(Compare::present(key.clone()))),
+        (Some(Tags::Listed(tags)), None) => {
+            let revision = match &tags[..] {
+                [(false, tag)] => revision(tag),
+                _ => None,
+            };
+            let revision = revision.ok_or_else(|| {
+                invalid(
+                    &IF_MATCH,
+                    "must be `*` or one entity tag on a write: a quoted revision, as in `ETag`",
+                )
+            })?;
+            Ok(Some(Compare::mod_revision(key.clone(), Relation::Equal, revision)))
+        }
+    }
+}
+
+/// Parses an entity tag that [`etag`] can return. 0 is not one: a compare would take it for an absent key.
+fn revision(tag: &[u8]) -> Option<Revision> {
+    parse_digits(tag).filter(|_| !tag.starts_with(b"0")).map(Revision)
+}
+
+/// Rejects conditions of a request that does not address a single key.
+pub(crate) fn reject_conditions(headers: &HeaderMap) -> Result<(), Problem> {
+    match [IF_MATCH, IF_NONE_MATCH].iter().find(|name| headers.contains_key(*name)) {
+        None => Ok(()),
+        Some(name) => Err(invalid(name, "applies to a single key: use a compare in POST /v1/txn")),
+    }
+}
+
+/// Returns `store`, with the idempotency key of the request if it has one.
+pub(crate) fn idempotent<'a>(
+    store: &'a Store,
+    headers: &HeaderMap,
+) -> Result<Cow<'a, Store>, Problem> {
+    let mut keys = headers.get_all(IDEMPOTENCY_KEY).iter();
+    let Some(key) = keys.next() else { return Ok(Cow::Borrowed(store)) };
+    let valid = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
+        && key.as_bytes().iter().all(u8::is_ascii_graphic)
+        && keys.next().is_none();
+    if !valid {
+        return Err(Problem::bad_request(format!(
+            "`Idempotency-Key` must occur once and have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII \
+             characters"
+        ))
+        .detail("header", "Idempotency-Key"));
+    }
+    Ok(Cow::Owned(store.with_idempotency_key(Bytes::copy_from_slice(key.as_bytes()))?))
+}
+
+/// Reports whether `Accept` names `media_type` explicitly, with at least the weight of `default`.
+pub(crate) fn accepts(headers: &HeaderMap, media_type: &str, default: &str) -> bool {
+    let quality = |wanted: &str| {
+        let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
+        let named = lines.flat_map(|line| line.split(',')).filter_map(|range| {
+            let mut parts = range.split(';').map(str::trim);
+            let named = parts.next().is_some_and(|name| name.eq_ignore_ascii_case(wanted));
+            let weight = parts.find_map(|part| {
+                let (name, value) = part.split_once('=')?;
+                name.trim().eq_ignore_ascii_case("q").then_some(value.trim())
+            });
+            named.then(|| weight.map_or(1.0, |weight| weight.parse::<f32>().unwrap_or(0.0)))
+        });
+        named.fold(0.0, f32::max)
+    };
+    let wanted = quality(media_type);
+    wanted > 0.0 && wanted >= quality(default)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use proptest::prelude::*;
+
+    fn headers(lines: &[(HeaderName, &str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, line) in lines {
+            headers.append(name, HeaderValue::from_bytes(line.as_bytes()).unwrap());
+        }
+        headers
+    }
+
+    fn read(name: HeaderName, line: &str, current: Option<u64>) -> Option<Precondition> {
+        evaluate(&headers(&[(name, line)]), current.map(Revision)).ok()
+    }
+
+    #[test]
+    fn conditions_of_reads_follow_rfc_9110() {
+        use Precondition::{Failed, Met, NotModified};
+        let cases = [
+            ("\"17\"", Some(17), NotModified, Met),
+            ("\"17\"", Some(18), Met, Failed),
+            ("\"17\"", None, Met, Failed),
+            ("W/\"17\"", Some(17), NotModified, Failed),
+            ("*", Some(17), NotModified, Met),
+            ("*", None, Met, Failed),
+            ("\"a,b\" , ,\"17\"", Some(17), NotModified, Met),
+            ("\"\"", Some(17), Met, Failed),
+            ("\"017\"", Some(17), Met, Failed),
+        ];
+        for (line, current, none_match, matched) in cases {
+            assert_eq!(read(IF_NONE_MATCH, line, current), Some(none_match), "{line}");
+            assert_eq!(read(IF_MATCH, line, current), Some(matched), "{line}");
+        }
+        let both = headers(&[(IF_NONE_MATCH, "\"17\""), (IF_MATCH, "\"16\"")]);
+        assert_eq!(
+            evaluate(&both, Some(Revision(17))).unwrap(),
+            Failed,
+            "If-Match takes precedence"
+        );
+        let lines = headers(&[(IF_NONE_MATCH, "\"16\""), (IF_NONE_MATCH, "\"17\"")]);
+        assert_eq!(evaluate(&lines, Some(Revision(17))).unwrap(), NotModified);
+    }
+
+    #[test]
+    fn rejects_malformed_lists_of_tags() {
+        for line in ["", "17", "\"17", "w/\"17\"", "\"1\" \"2\"", "*, \"1\"", ",", "\"a b\"", "W/"]
+        {
+            assert_eq!(read(IF_MATCH, line, Some(17)), None, "{line}");
+            assert_eq!(read(IF_NONE_MATCH, line, Some(17)), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_write_accepts_one_tag_or_a_wildcard() {
+        let key = Bytes::from("k");
+        let write = |lines: &[_]| compare_of_write(&headers(lines), &key).ok();
+        assert_eq!(write(&[]), Some(None));
+        assert_eq!(write(&[(IF_NONE_MATCH, "*")]), Some(Some(Compare::absent("k"))));
+        assert_eq!(write(&[(IF_MATCH, "*")]), Some(Some(Compare::present("k"))));
+        let at = Compare::mod_revision("k", Relation::Equal, Revision(17));
+        assert_eq!(write(&[(IF_MATCH, " \"17\" ")]), Some(Some(at)));
+        let tags =
+            ["W/\"17\"", "\"1\", \"2\"", "\"x\"", "\"0\"", "\"017\"", "\"\"", "17", "\"-1\""];
+        for line in tags {
+            assert_eq!(write(&[(IF_MATCH, line)]), None, "{line}");
+        }
+        assert_eq!(write(&[(IF_NONE_MATCH, "\"17\"")]), None);
+        assert_eq!(write(&[(IF_MATCH, "*"), (IF_NONE_MATCH, "*")]), None);
+        assert_eq!(write(&[(IF_MATCH, "\"1\""), (IF_MATCH, "\"2\"")]), None);
+        assert!(reject_conditions(&headers(&[(IF_MATCH, "*")])).is_err());
+        assert!(reject_conditions(&headers(&[])).is_ok());
+    }
+
+    #[test]
+    fn a_media_type_must_be_named_explicitly() {
+        let accepted = |line: &str| {
+            let headers = headers(&[(ACCEPT, line)]);
+            accepts(&headers, "application/json", "application/octet-stream")
+        };
+        for line in [
+            "application/json",
+            "Application/JSON; charset=utf-8",
+            "text/html, application/json;q=0.1, */*",
+            "application/octet-stream;q=0.5, application/json",
+        ] {
+            assert!(accepted(line), "{line}");
+        }
+        for line in [
+            "*/*",
+            "application/*",
+            "",
+            "application/json;q=0",
+            "application/json; Q=x",
+            "application/octet-stream, application/json;q=0.9",
+            "application/jsonx",
+        ] {
+            assert!(!accepted(line), "{line}");
+        }
+        assert!(!accepts(&HeaderMap::new(), "application/json", "*/*"));
+    }
+
+    proptest! {
+        #[test]
+        fn any_header_is_parsed_or_rejected(line in r#"[ -~é]{0,20}|([W/"*, 0-9]){0,20}"#) {
+            let _ = evaluate(&headers(&[(IF_MATCH, &line), (IF_NONE_MATCH, &line)]), Some(Revision(1)));
+        }
+    }
+}

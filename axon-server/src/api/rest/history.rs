@@ -1,0 +1,114 @@
+//! The versions of one key in the stored history.
+
+use super::freshness::{Consistency, Freshness, HISTORIES};
+use crate::api::rest::openapi::responses::{QUORUM, problems};
+use crate::api::rest::params::Params;
+use crate::api::rest::{check_key, json_document};
+use crate::auth::caller::Caller;
+use crate::net::RequestBody;
+use crate::service::node::Shared;
+use crate::wire::key;
+use crate::wire::problem::{Code, Problem};
+use crate::wire::{self, kv};
+use axon_core::store::{KeyVersion, PAGE_BYTES_MAX, Snapshot};
+use axon_core::types::Revision;
+use axon_core::{Error, runtime};
+use axum::body::Body;
+use axum::http::{Method, Request, Response};
+use bytes::Bytes;
+use std::sync::Arc;
+use utoipa::OpenApi;
+use utoipa_axum::router::OpenApiRouter;
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+
+problems! {
+    HistoryProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge], QUORUM;
+}
+
+#[derive(OpenApi)]
+#[openapi(paths(answer))]
+struct Operations;
+
+/// The route of a key's history. Only described here: they are dispatched before the router.
+pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
+    OpenApiRouter::with_openapi(Operations::openapi())
+}
+
+/// Lists the versions of a key in the stored history, newest first.
+#[utoipa::path(
+    get, path = "/v1/history/{key}", tag = "data", operation_id = "history",
+    params(
+        ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
+        ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "The maximum number of versions: 1 to 1,000, default 100. A page of large versions has fewer."),
+        ("before" = Option<u64>, Query, description = "Returns versions older than this revision: `next` of the previous page."),
+        ("consistency" = inline(Option<Consistency>), Query, description = "`linearizable` (the default) or `local`."),
+        ("min_revision" = Option<u64>, Query, description = "Reads this revision or a later one."),
+    ),
+    responses(
+        (status = 200, description = "The versions; none if the key never existed.", body = kv::History<'_>,
+            headers(
+                ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
+                ("X-Axon-Applied-Index" = u64, description = "Of a local read: the last applied log index."),
+            )),
+        HistoryProblems,
+    ),
+)]
+pub(super) async fn answer(
+    shared: &Shared,
+    caller: &Caller,
+    request: Request<RequestBody>,
+) -> Result<Response<Body>, Problem> {
+    let key = Bytes::from(key::bytes(&request.uri().path()[HISTORIES.len()..])?.into_owned());
+    check_key(shared, &key)?;
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        return Err(Problem::method_not_allowed("GET, HEAD"));
+    }
+    let mut params = Params::parse(request.uri().query())?;
+    let limit = params.count("limit", LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
+    let before = params.revision("before")?;
+    let freshness = Freshness::take_current(&mut params)?;
+    params.finish()?;
+    caller.may_read_key(&key).await?;
+    let page = shared.pages.acquire().await?;
+    let snapshot = freshness.snapshot(shared).await?;
+    let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
+    // A response exceeds the size of a page by at most one step, which is another page if the values are as
+    // large as possible.
+    let step = (PAGE_BYTES_MAX / shared.options.limits.value_bytes_max.max(1)).clamp(1, limit);
+    let read = move || read(&snapshot, &key, before, limit, step);
+    let document = runtime::blocking(read);
+    let response = page.hold(json_document(document.await?));
+    Ok(freshness.add_headers(revision, applied_index, response))
+}
+
+/// Reads up to `limit` versions, `step` at a time, until they have the size of a page.
+fn read(
+    snapshot: &Snapshot,
+    key: &Bytes,
+    before: Option<Revision>,
+    limit: usize,
+    step: usize,
+) -> Result<Bytes, Error> {
+    let mut below = before;
+    let mut versions: Vec<KeyVersion> = Vec::new();
+    let mut bytes = 0;
+    while versions.len() < limit && bytes < PAGE_BYTES_MAX {
+        let read = snapshot.history(key, below, step.min(limit - versions.len()))?;
+        let Some(last) = read.last() else {
+            below = None;
+            break;
+        };
+        below = Some(last.revision);
+        let values = read.iter().filter_map(|version| version.pair.as_ref());
+        bytes += values.map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
+        versions.extend(read);
+    }
+    if below.is_some() && snapshot.history(key, below, 1)?.is_empty() {
+        below = None;
+    }
+    let versions = versions.iter().map(|version| kv::HistoryEntry::new(key, version));
+    Ok(wire::encode(&kv::History { versions: versions.collect(), next: below }))
+}

@@ -1,0 +1,128 @@
+//! The error responses of operations: which codes each can return, and how they are described.
+//!
+//! A route names its codes with [`problems!`]; those in [`ANY`] are added. The document has one response per
+//! status, so codes with the same status share one.
+
+use crate::wire;
+use crate::wire::problem::{Code, MEDIA_TYPE};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+use utoipa::openapi::header::Header;
+use utoipa::openapi::schema::{AllOfBuilder, Object, ObjectBuilder, Schema, Type};
+use utoipa::openapi::{Content, Ref, RefOr, Response};
+
+/// Errors of every request.
+pub(super) const ANY: &[Code] = &[
+    Code::BadRequest,
+    Code::Unauthorized,
+    Code::Forbidden,
+    Code::RequestTimeout,
+    Code::UriTooLong,
+    Code::HeadersTooLarge,
+    Code::Internal,
+    Code::TooManyConnections,
+];
+
+/// Errors of requests that need only this replica.
+pub(crate) const REPLICA: &[Code] = &[Code::NotReady, Code::Halted, Code::Removed];
+
+/// Errors of requests that need a quorum.
+pub(crate) const QUORUM: &[Code] = &[
+    Code::NoLeader,
+    Code::NoQuorum,
+    Code::NotReady,
+    Code::Halted,
+    Code::Removed,
+    Code::Timeout,
+    Code::Overloaded,
+];
+
+/// Errors of requests with a body.
+pub(crate) const BODY: &[Code] = &[Code::TooLarge, Code::UnsupportedMediaType, Code::Overloaded];
+
+/// Further errors of writes.
+pub(crate) const WRITE: &[Code] = &[Code::DiskFull, Code::RequestExpired, Code::UpgradeNeeded];
+
+/// Errors of requests with an idempotency key.
+pub(crate) const IDEMPOTENT: &[Code] = &[Code::IdempotencyMismatch];
+
+/// Declares types that stand for the error responses of an operation.
+macro_rules! problems {
+    ($($name:ident = $($codes:expr),*;)*) => {$(
+        pub(crate) struct $name;
+
+        impl utoipa::IntoResponses for $name {
+            fn responses() -> std::collections::BTreeMap<
+                String,
+                utoipa::openapi::RefOr<utoipa::openapi::Response>,
+            > {
+                $crate::api::rest::openapi::responses::references(&[$(&$codes[..]),*])
+            }
+        }
+    )*};
+}
+pub(crate) use problems;
+
+problems! {
+    Problems = [];
+}
+
+/// Returns references to the responses for `codes` and [`ANY`], by status.
+///
+/// The name of a response lists its status and codes, such as `503.no_leader.no_quorum`; [`describe`] reads
+/// it back.
+pub(crate) fn references(codes: &[&[Code]]) -> BTreeMap<String, RefOr<Response>> {
+    let mut statuses = BTreeMap::<String, String>::new();
+    for code in codes.iter().copied().flatten().chain(ANY) {
+        let status = code.status().as_str().to_owned();
+        let name = statuses.entry(status.clone()).or_insert(status);
+        if !codes_of(name).any(|known| known == *code) {
+            name.push('.');
+            name.push_str(code.as_str());
+        }
+    }
+    let reference = |(status, name): (_, String)| (status, Ref::from_response_name(name).into());
+    statuses.into_iter().map(reference).collect()
+}
+
+fn codes_of(name: &str) -> impl Iterator<Item = Code> {
+    let code = |word| Code::ALL.iter().copied().find(|code| code.as_str() == word);
+    name.split('.').filter_map(code)
+}
+
+/// Describes the response `name`.
+pub(super) fn describe(name: &str) -> Response {
+    let sentence = |code: Code| format!("{} (`{}`)", code.title(), code.as_str());
+    let sentences: Vec<_> = codes_of(name).map(sentence).collect();
+    let mut response = Response::new(sentences.join(", ") + ".");
+    let codes = codes_of(name).map(Code::as_str);
+    let code = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(codes));
+    let schema = AllOfBuilder::new()
+        .item(Ref::from_schema_name(wire::ProblemDocument::name()))
+        .item(ObjectBuilder::new().property("code", code));
+    let content = Content::new(Some(Schema::from(schema.build())));
+    response.content.insert(MEDIA_TYPE.to_owned(), content);
+    if codes_of(name).any(|code| code == Code::Overloaded) {
+        response.headers.insert("Retry-After".into(), header(Type::Integer, "In seconds."));
+    }
+    if codes_of(name).any(|code| code == Code::Unauthorized) {
+        let bearer = header(Type::String, "`Bearer`.");
+        response.headers.insert("WWW-Authenticate".into(), bearer);
+    }
+    add_common_headers(&mut response);
+    response
+}
+
+/// Adds the headers that every response has.
+pub(super) fn add_common_headers(response: &mut Response) {
+    let id = header(Type::String, "The request id: the client's, or a generated one.");
+    response.headers.insert("X-Request-Id".into(), id);
+    let node = header(Type::String, "The name of the node that answered.");
+    response.headers.insert("X-Axon-Served-By".into(), node);
+}
+
+fn header(of: Type, description: &str) -> Header {
+    let mut header = Header::new(Object::with_type(of));
+    header.description = Some(description.into());
+    header
+}

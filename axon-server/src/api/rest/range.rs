@@ -1,0 +1,358 @@
+//! Ranges of keys: pages, counts, folders, NDJSON streams and deletes.
+
+use super::freshness::Freshness;
+use crate::api::rest::chunks::{Chunks, Encoder};
+use crate::api::rest::conditions;
+use crate::api::rest::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
+use crate::api::rest::params::{Params, invalid};
+use crate::api::rest::{NDJSON, json, json_document, with_revision};
+use crate::auth::caller::Caller;
+use crate::net::RequestBody;
+use crate::service::node::Shared;
+use crate::wire::key;
+use crate::wire::problem::{Code, Problem};
+use crate::wire::{self, kv};
+use axon_core::runtime;
+use axon_core::store::{Counted, Cursor, LIMIT_DEFAULT, LIMIT_MAX, Query};
+use axon_core::types::{KeyRange, KeyValue};
+use axum::body::Body;
+use axum::http::header::{CONTENT_TYPE, VARY};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, Request, Response};
+use bytes::Bytes;
+use std::sync::Arc;
+use utoipa::OpenApi;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+
+problems! {
+    ListProblems = [Code::FutureRevision, Code::BadCursor, Code::Compacted, Code::TooLarge], QUORUM;
+    DeleteProblems = [Code::TooLarge], IDEMPOTENT, WRITE, QUORUM;
+}
+
+/// `GET, HEAD, DELETE /v1/kv`
+pub(super) async fn answer(
+    shared: &Shared,
+    caller: &Caller,
+    request: Request<RequestBody>,
+) -> Result<Response<Body>, Problem> {
+    let (head, _) = request.into_parts();
+    match head.method {
+        Method::GET | Method::HEAD => list(shared, caller, &head).await,
+        Method::DELETE => delete(shared, caller, &head).await,
+        _ => Err(Problem::method_not_allowed("GET, HEAD, DELETE")),
+    }
+}
+
+#[derive(OpenApi)]
+#[openapi(paths(list, delete))]
+struct Operations;
+
+/// The routes of ranges. Only described here: they are dispatched before the router.
+pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
+    OpenApiRouter::with_openapi(Operations::openapi())
+}
+
+/// Lists the keys of a range.
+///
+/// All pages show the revision of the first page. With `count_only` the response has only their number,
+/// with `delimiter` it groups them into folders. With `Accept: application/x-ndjson` it streams all
+/// pairs, one envelope per line.
+#[utoipa::path(
+    get, path = "/v1/kv", tag = "data", operation_id = "list",
+    params(RangeParams, ListParams, Freshness),
+    responses(
+        (status = 200, description = "A page, or a stream of all pairs.",
+            content((kv::Page<'_> = "application/json"), (kv::Envelope<'_> = "application/x-ndjson")),
+            headers(
+                ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
+                ("X-Axon-Applied-Index" = u64, description = "Of a local read: the last applied log index."),
+            )),
+        ListProblems,
+    ),
+)]
+async fn list(shared: &Shared, caller: &Caller, head: &Parts) -> Result<Response<Body>, Problem> {
+    let params = ListParams::parse(head.uri.query())?;
+    caller.may_read(&params.keys.range()?).await?;
+    let mut response = if conditions::accepts(&head.headers, NDJSON, "application/json") {
+        ndjson(shared, caller, params).await?
+    } else if params.count_only {
+        count(shared, params).await?
+    } else {
+        page(shared, params).await?
+    };
+    response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
+    Ok(response)
+}
+
+/// A range of keys: those that begin with `prefix`, or those from `start` to before `end`.
+#[derive(Debug, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct RangeParams {
+    /// Selects the keys with this prefix. Cannot be combined with `start` and `end`.
+    #[param(value_type = Option<String>)]
+    prefix: Option<Bytes>,
+    /// The first key.
+    #[param(value_type = Option<String>)]
+    start: Option<Bytes>,
+    /// The end of the range, which is not part of it.
+    #[param(value_type = Option<String>)]
+    end: Option<Bytes>,
+}
+
+impl RangeParams {
+    /// Parses `prefix`, `start` and `end`.
+    pub(crate) fn take(params: &mut Params<'_>) -> Result<Self, Problem> {
+        Ok(Self {
+            prefix: params.bytes("prefix")?,
+            start: params.bytes("start")?,
+            end: params.bytes("end")?,
+        })
+    }
+
+    /// Reports whether any of them is present.
+    pub(crate) fn is_given(&self) -> bool {
+        [&self.prefix, &self.start, &self.end].into_iter().any(Option::is_some)
+    }
+
+    fn has_bounds(&self) -> bool {
+        [&self.start, &self.end].into_iter().flatten().any(|end| !end.is_empty())
+    }
+
+    pub(crate) fn range(&self) -> Result<KeyRange, Problem> {
+        let Self { prefix, start, end } = self;
+        key::range(prefix.clone(), start.clone(), end.clone())
+            .map_err(|(name, reason)| Problem::bad_request(reason).detail("parameter", name))
+    }
+}
+
+/// The parameters of `GET /v1/kv`.
+#[derive(Debug, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ListParams {
+    #[param(ignore)]
+    keys: RangeParams,
+    /// The maximum number of items in a page: 1 to 10,000, default 100. A page of large items has fewer.
+    #[param(minimum = 1, maximum = 10_000)]
+    limit: Option<usize>,
+    /// The start of the page: `next` of the previous page.
+    #[param(value_type = Option<String>)]
+    cursor: Option<Cursor>,
+    /// Lists the keys in descending order.
+    #[param(required = false)]
+    reverse: bool,
+    /// Omits the values.
+    #[param(required = false)]
+    keys_only: bool,
+    /// Returns only the number of keys.
+    #[param(required = false)]
+    count_only: bool,
+    /// Groups keys that contain this after the prefix into folders.
+    #[param(value_type = Option<String>, min_length = 1)]
+    delimiter: Option<Bytes>,
+    /// Truncates each value to this many bytes and adds its size.
+    preview: Option<usize>,
+    #[param(ignore)]
+    freshness: Freshness,
+}
+
+impl ListParams {
+    fn parse(query: Option<&str>) -> Result<Self, Problem> {
+        let mut params = Params::parse(query)?;
+        let parsed = Self {
+            keys: RangeParams::take(&mut params)?,
+            limit: params.count("limit", LIMIT_MAX)?,
+            cursor: params.bytes("cursor")?.map(|text| cursor(&text)).transpose()?,
+            reverse: params.flag("reverse")?,
+            keys_only: params.flag("keys_only")?,
+            count_only: params.flag("count_only")?,
+            delimiter: params.bytes("delimiter")?,
+            preview: params.number("preview")?.map(|bytes| bytes as usize),
+            freshness: Freshness::take(&mut params)?,
+        };
+        params.finish()?;
+        if parsed.preview.is_some() && parsed.keys_only {
+            return Err(invalid("preview", "cannot be combined with `keys_only`"));
+        }
+        if parsed.delimiter.as_ref().is_some_and(Bytes::is_empty) {
+            return Err(invalid("delimiter", "must not be empty"));
+        }
+        if parsed.delimiter.is_some() && parsed.keys.has_bounds() {
+            return Err(invalid(
+                "delimiter",
+                "can be combined with `prefix`, not with `start` and `end`",
+            ));
+        }
+        if parsed.count_only {
+            let reason = "cannot be combined with `count_only`";
+            parsed.reject_paging(reason)?;
+            let other = [
+                ("reverse", parsed.reverse),
+                ("keys_only", parsed.keys_only),
+                ("preview", parsed.preview.is_some()),
+            ];
+            reject_given(&other, reason)?;
+        }
+        Ok(parsed)
+    }
+
+    /// Rejects parameters that only pages support.
+    fn reject_paging(&self, reason: &str) -> Result<(), Problem> {
+        let paging = [
+            ("limit", self.limit.is_some()),
+            ("cursor", self.cursor.is_some()),
+            ("delimiter", self.delimiter.is_some()),
+        ];
+        reject_given(&paging, reason)
+    }
+
+    /// Returns how much of each value the response contains.
+    fn values(&self) -> kv::Values {
+        match self.preview {
+            Some(bytes) => kv::Values::Preview(bytes),
+            None if self.keys_only => kv::Values::Omitted,
+            None => kv::Values::Full,
+        }
+    }
+
+    fn query(&self, shared: &Shared) -> Result<Query, Problem> {
+        let mut query = self.freshness.store(shared).range(self.keys.range()?);
+        query = query.limit(self.limit.unwrap_or(LIMIT_DEFAULT));
+        if let Some(cursor) = &self.cursor {
+            query = query.cursor(cursor.clone());
+        }
+        if let Some(revision) = self.freshness.revision {
+            query = query.at(revision);
+        }
+        if self.reverse {
+            query = query.reverse();
+        }
+        Ok(if self.keys_only { query.keys_only() } else { query })
+    }
+}
+
+fn cursor(text: &[u8]) -> Result<Cursor, Problem> {
+    let not_text = "the cursor is not text: start again without it";
+    let text = std::str::from_utf8(text).map_err(|_| Problem::new(Code::BadCursor, not_text))?;
+    Ok(text.parse()?)
+}
+
+fn reject_given(given: &[(&str, bool)], reason: &str) -> Result<(), Problem> {
+    match given.iter().find(|(_, is_given)| *is_given) {
+        None => Ok(()),
+        Some((name, _)) => Err(invalid(name, reason)),
+    }
+}
+
+async fn page(shared: &Shared, params: ListParams) -> Result<Response<Body>, Problem> {
+    let values = params.values();
+    let query = params.query(shared)?;
+    let memory = shared.pages.acquire().await?;
+    let (items, children, next, revision, applied_index) = match params.delimiter {
+        None => {
+            let page = query.page().await?;
+            (page.items, None, page.next, page.revision, page.applied_index)
+        }
+        Some(delimiter) => {
+            let page = query.list(delimiter).await?;
+            (page.items, Some(page.children), page.next, page.revision, page.applied_index)
+        }
+    };
+    // Encoding megabytes would block the runtime like a slow disk.
+    let document = runtime::blocking(move || {
+        wire::encode(&kv::Page {
+            items: items.iter().map(|pair| kv::Envelope::with(pair, values)).collect(),
+            prefixes: children.as_ref().map(|all| all.iter().map(kv::Folder::from).collect()),
+            next: next.map(|cursor| cursor.to_string()),
+            revision,
+            count: None,
+        })
+    });
+    let response = memory.hold(json_document(document.await));
+    Ok(params.freshness.add_headers(revision, applied_index, response))
+}
+
+async fn count(shared: &Shared, params: ListParams) -> Result<Response<Body>, Problem> {
+    let query = params.query(shared)?;
+    // A count needs little memory but reads as much as many pages, so it is limited like a page.
+    let _memory = shared.pages.acquire().await?;
+    let Counted { count, revision, applied_index } = query.count().await?;
+    let page = kv::Page { items: vec![], prefixes: None, next: None, revision, count: Some(count) };
+    Ok(params.freshness.add_headers(revision, applied_index, json(&page)))
+}
+
+/// Streams all pairs, one envelope per line.
+async fn ndjson(
+    shared: &Shared,
+    caller: &Caller,
+    params: ListParams,
+) -> Result<Response<Body>, Problem> {
+    let reason = "is not supported for NDJSON, which streams all items";
+    params.reject_paging(reason)?;
+    reject_given(&[("count_only", params.count_only)], reason)?;
+    let range = params.keys.range()?;
+    let memory = shared.pages.acquire().await?;
+    let snapshot = params.freshness.snapshot(shared).await?;
+    let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
+    let chunks = Chunks::new(snapshot, range, params.reverse, NdJson(params.values()));
+    let (first, chunks) = chunks.next().await?;
+    let mut response = chunks.into_response(first, memory, shared, caller)?;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
+    Ok(params.freshness.add_headers(revision, applied_index, response))
+}
+
+/// Encodes pairs as lines.
+struct NdJson(kv::Values);
+
+impl Encoder for NdJson {
+    fn append(&mut self, pair: &KeyValue, chunk: &mut Vec<u8>) {
+        wire::append(chunk, &kv::Envelope::with(pair, self.0));
+        chunk.push(b'\n');
+    }
+}
+
+/// The values of `confirm`.
+#[derive(Clone, Copy, ToSchema)]
+#[schema(rename_all = "lowercase")]
+enum Confirm {
+    All,
+}
+
+/// Deletes the keys of a range.
+///
+/// Up to 1,000 keys are deleted atomically, under one revision; more keys in steps of that size.
+#[utoipa::path(
+    delete, path = "/v1/kv", tag = "data", operation_id = "delete_range",
+    params(
+        RangeParams,
+        ("confirm" = inline(Option<Confirm>), Query, description = "Must be `all` to delete every key."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 visible ASCII characters."),
+    ),
+    responses(
+        (status = 200, description = "The keys are deleted.", body = kv::Delete,
+            headers(("X-Axon-Revision" = u64, description = "The revision of the store after the delete."))),
+        DeleteProblems,
+    ),
+)]
+async fn delete(shared: &Shared, caller: &Caller, head: &Parts) -> Result<Response<Body>, Problem> {
+    let mut params = Params::parse(head.uri.query())?;
+    let keys = RangeParams::take(&mut params)?;
+    let confirm = params.choice("confirm", &[("all", Confirm::All)])?;
+    params.finish()?;
+    conditions::reject_conditions(&head.headers)?;
+    let store = caller.sign(conditions::idempotent(&shared.store, &head.headers)?);
+    let range = keys.range()?;
+    let all = range == KeyRange::all();
+    // Somebody may have forgotten a `prefix`.
+    if all && confirm.is_none() {
+        let reason = "must be `all` to delete every key; to delete some, give `prefix`, or `start` and `end`";
+        return Err(invalid("confirm", reason));
+    }
+    if !all && confirm.is_some() {
+        return Err(invalid("confirm", "is only allowed without `prefix`, `start` and `end`"));
+    }
+    caller.may_write(&range).await?;
+    let deleted = store.range(range).delete().await?;
+    let document = kv::Delete { deleted: deleted.deleted, revision: deleted.revision };
+    Ok(with_revision(deleted.revision, json(&document)))
+}

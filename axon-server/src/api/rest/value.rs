@@ -1,0 +1,308 @@
+//! One key. The value is the raw body; the entity tag is the revision of its last change.
+
+use super::freshness::{Freshness, PAIRS};
+use crate::api::rest::conditions::{self, Precondition};
+use crate::api::rest::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
+use crate::api::rest::params::{Params, invalid};
+use crate::api::rest::{REVISION, check_key, json, with_revision};
+use crate::auth::caller::Caller;
+use crate::net::RequestBody;
+use crate::net::receive;
+use crate::service::node::Shared;
+use crate::wire::key;
+use crate::wire::kv;
+use crate::wire::lease::TTL_SECONDS_MAX;
+use crate::wire::problem::{Code, Problem};
+use axon_core::store::{Deleted, OpResult, Written};
+use axon_core::txn::KeyLease;
+use axon_core::types::{KeyValue, Revision};
+use axon_core::{Compare, Op, Store, runtime};
+use axum::body::Body;
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG, VARY,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use std::sync::Arc;
+use utoipa::OpenApi;
+use utoipa_axum::router::OpenApiRouter;
+
+const RAW: &str = "application/octet-stream";
+
+problems! {
+    GetProblems = [
+        Code::NotFound, Code::FutureRevision, Code::Compacted, Code::PreconditionFailed, Code::TooLarge,
+    ], QUORUM;
+    PutProblems = [
+        Code::PreconditionFailed, Code::TooLarge, Code::UnsupportedMediaType, Code::LeaseNotFound,
+    ], IDEMPOTENT, WRITE, QUORUM;
+    DeleteProblems = [Code::PreconditionFailed, Code::TooLarge], IDEMPOTENT, WRITE, QUORUM;
+}
+
+/// `GET, HEAD, PUT, DELETE /v1/kv/{key}`
+pub(super) async fn answer(
+    shared: &Shared,
+    caller: &Caller,
+    request: Request<RequestBody>,
+) -> Result<Response<Body>, Problem> {
+    let (head, body) = request.into_parts();
+    let key = key::bytes(&head.uri.path()[PAIRS.len()..])?;
+    check_key(shared, &key)?;
+    match head.method {
+        Method::GET | Method::HEAD => get(shared, caller, &key, &head).await,
+        Method::PUT => put(shared, caller, &key, &head, body).await,
+        Method::DELETE => Box::pin(delete(shared, caller, &key, &head)).await,
+        _ => Err(Problem::method_not_allowed("GET, HEAD, PUT, DELETE")),
+    }
+}
+
+#[derive(OpenApi)]
+#[openapi(paths(get, put, delete))]
+struct Operations;
+
+/// The routes of one key. Only described here: they are dispatched before the router.
+pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
+    OpenApiRouter::with_openapi(Operations::openapi())
+}
+
+/// Reads a value: its bytes, or with `Accept: application/json` its envelope.
+#[utoipa::path(
+    get, path = "/v1/kv/{key}", tag = "data", operation_id = "get_value",
+    params(
+        ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
+        Freshness,
+        ("If-Match" = Option<String>, Header, description = "Entity tags, one of which the key must have, or `*`."),
+        ("If-None-Match" = Option<String>, Header, description = "Entity tags of values that the client has, or `*`."),
+    ),
+    responses(
+        (status = 200, description = "The value.",
+            content(("application/octet-stream"), (kv::Envelope<'_> = "application/json")),
+            headers(
+                ("ETag" = String, description = "The revision of the key's last change, in quotes."),
+                ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
+                ("X-Axon-Applied-Index" = u64, description = "Of a local read: the last applied log index."),
+            )),
+        (status = 304, description = "The client already has this value.",
+            headers(("ETag" = String, description = "The revision of the key's last change, in quotes."))),
+        GetProblems,
+    ),
+)]
+async fn get(
+    shared: &Shared,
+    caller: &Caller,
+    key: &[u8],
+    head: &Parts,
+) -> Result<Response<Body>, Problem> {
+    let mut params = Params::parse(head.uri.query())?;
+    let freshness = Freshness::take(&mut params)?;
+    params.finish()?;
+    caller.may_read_key(key).await?;
+    let snapshot = freshness.snapshot(shared).await?;
+    let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
+    // The current value is in memory or in one page on disk. Reading history may take longer and must not
+    // block.
+    let found = if freshness.revision.is_none() {
+        snapshot.get(key)?
+    } else {
+        let key = Bytes::copy_from_slice(key);
+        runtime::blocking(move || snapshot.get(&key)).await?
+    };
+    let current = found.as_ref().map(|pair| pair.mod_revision);
+    let mut response = match (conditions::evaluate(&head.headers, current)?, &found) {
+        (Precondition::Failed, _) => precondition_failed(current).into_response(),
+        (Precondition::NotModified, _) => {
+            let mut response = Response::new(Body::empty());
+            *response.status_mut() = StatusCode::NOT_MODIFIED;
+            response
+        }
+        (Precondition::Met, Some(pair)) => encode(pair, &head.headers),
+        (Precondition::Met, None) => {
+            Problem::new(Code::NotFound, "the key does not exist").into_response()
+        }
+    };
+    let headers = response.headers_mut();
+    if let Some(current) = current {
+        headers.insert(ETAG, conditions::etag(current));
+        // Caches may store it but must revalidate it, which costs only a 304.
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        headers.insert(VARY, HeaderValue::from_static("accept"));
+    }
+    Ok(freshness.add_headers(revision, applied_index, response))
+}
+
+fn encode(pair: &KeyValue, headers: &HeaderMap) -> Response<Body> {
+    if conditions::accepts(headers, "application/json", RAW) {
+        return json(&kv::Envelope::new(pair));
+    }
+    let mut response = Response::new(Body::from(pair.value.clone()));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(RAW));
+    // A browser must not treat a value as a page with scripts.
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// Stores the body as the value.
+///
+/// Acknowledged once a majority has it on disk.
+#[utoipa::path(
+    put, path = "/v1/kv/{key}", tag = "data", operation_id = "put_value",
+    params(
+        ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
+        ("ttl" = Option<u64>, Query, minimum = 1, maximum = 31_536_000, description = "Deletes the key after this many seconds, unless it is stored again before."),
+        ("lease" = Option<String>, Query, description = "Attaches the key to this lease, which deletes it when it ends."),
+        ("If-Match" = Option<String>, Header, description = "The entity tag that the key must have, or `*` if it must exist."),
+        ("If-None-Match" = Option<String>, Header, description = "`*` if the key must not exist."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 visible ASCII characters."),
+    ),
+    request_body(content(("application/octet-stream")), description = "The value; may be empty."),
+    responses(
+        (status = 200, description = "The value of an existing key was replaced.", body = kv::Put,
+            headers(
+                ("ETag" = String, description = "The revision that stored it, in quotes."),
+                ("X-Axon-Revision" = u64, description = "The revision that stored it."),
+            )),
+        (status = 201, description = "The key was created.", body = kv::Put,
+            headers(
+                ("ETag" = String, description = "The revision that stored it, in quotes."),
+                ("X-Axon-Revision" = u64, description = "The revision that stored it."),
+            )),
+        PutProblems,
+    ),
+)]
+async fn put(
+    shared: &Shared,
+    caller: &Caller,
+    key: &[u8],
+    head: &Parts,
+    body: RequestBody,
+) -> Result<Response<Body>, Problem> {
+    let mut params = Params::parse(head.uri.query())?;
+    let ttl = params.count("ttl", TTL_SECONDS_MAX as usize)?;
+    let lease = match (params.lease("lease")?, ttl) {
+        (Some(_), Some(_)) => return Err(invalid("ttl", "cannot be combined with `lease`")),
+        (Some(lease), None) => KeyLease::Attached(lease),
+        (None, Some(seconds)) => KeyLease::New { ttl_millis: seconds as u64 * 1_000 },
+        (None, None) => KeyLease::None,
+    };
+    params.finish()?;
+    let key = Bytes::copy_from_slice(key);
+    let condition = conditions::compare_of_write(&head.headers, &key)?;
+    caller.may_write_key(&key, condition.is_some()).await?;
+    let store = caller.sign(conditions::idempotent(&shared.store, &head.headers)?);
+    require_complete_value(&head.headers)?;
+    let limit = shared.options.limits.value_bytes_max;
+    let received =
+        receive::receive(body, limit, shared.options.body_timeout, &shared.bodies).await?;
+    let value = received.keep(received.bytes());
+    let written = match condition {
+        None => store.put(key, value).key_lease(lease).await?,
+        Some(compare) => {
+            let op = match lease {
+                KeyLease::None => Op::put(key, value),
+                lease => Op::put_leased(key, value, lease),
+            };
+            match Box::pin(conditional(&store, compare, op)).await? {
+                (revision, OpResult::Put { previous, .. }) => Written { revision, previous },
+                (_, other) => unreachable!("{other:?} is not the result of a put"),
+            }
+        }
+    };
+    let mut response =
+        json(&kv::Put { revision: written.revision, previous_revision: written.previous });
+    if written.previous.is_none() {
+        *response.status_mut() = StatusCode::CREATED;
+    }
+    response.headers_mut().insert(ETAG, conditions::etag(written.revision));
+    Ok(with_revision(written.revision, response))
+}
+
+/// Deletes a key, if it exists.
+#[utoipa::path(
+    delete, path = "/v1/kv/{key}", tag = "data", operation_id = "delete_value",
+    params(
+        ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
+        ("If-Match" = Option<String>, Header, description = "The entity tag that the key must have, or `*` if it must exist."),
+        ("If-None-Match" = Option<String>, Header, description = "`*` if the key must not exist."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 visible ASCII characters."),
+    ),
+    responses(
+        (status = 200, description = "The key does not exist any more.", body = kv::Delete,
+            headers(("X-Axon-Revision" = u64, description = "The revision of the store after the delete."))),
+        DeleteProblems,
+    ),
+)]
+async fn delete(
+    shared: &Shared,
+    caller: &Caller,
+    key: &[u8],
+    head: &Parts,
+) -> Result<Response<Body>, Problem> {
+    Params::parse(head.uri.query())?.finish()?;
+    let key = Bytes::copy_from_slice(key);
+    let condition = conditions::compare_of_write(&head.headers, &key)?;
+    caller.may_write_key(&key, condition.is_some()).await?;
+    let store = caller.sign(conditions::idempotent(&shared.store, &head.headers)?);
+    let deleted = match condition {
+        None => store.delete(key).await?,
+        Some(compare) => match conditional(&store, compare, Op::delete(key)).await? {
+            (revision, OpResult::Delete { existed }) => Deleted { revision, existed },
+            (_, other) => unreachable!("{other:?} is not the result of a delete"),
+        },
+    };
+    let document = kv::Delete { deleted: deleted.existed.into(), revision: deleted.revision };
+    Ok(with_revision(deleted.revision, json(&document)))
+}
+
+/// Applies `op` if `compare` holds. It is a transaction, which also returns the current revision if it does
+/// not hold.
+async fn conditional(
+    store: &Store,
+    compare: Compare,
+    op: Op,
+) -> Result<(Revision, OpResult), Problem> {
+    let read = Op::get(compare.key.clone());
+    let mut done = store.txn().when([compare]).then([op]).or_else([read]).commit().await?;
+    let result = done.results.pop().expect("each branch has one operation");
+    match result {
+        OpResult::Get(found) => {
+            let current = found.map(|pair| pair.mod_revision);
+            let revision = HeaderValue::from(done.revision.0);
+            Err(precondition_failed(current).header(REVISION, revision))
+        }
+        result => Ok((done.revision, result)),
+    }
+}
+
+/// The key does not have the expected revision. `current` is its last change, if it exists.
+fn precondition_failed(current: Option<Revision>) -> Problem {
+    let problem = |sentence| Problem::new(Code::PreconditionFailed, sentence);
+    match current {
+        None => {
+            problem(String::from("the key does not exist")).detail("current_revision", None::<u64>)
+        }
+        Some(revision) => problem(format!("the key was last changed by revision {revision}"))
+            .detail("current_revision", revision.0)
+            .header(ETAG, conditions::etag(revision)),
+    }
+}
+
+/// Rejects a partial or encoded body, which would be stored as the value.
+fn require_complete_value(headers: &HeaderMap) -> Result<(), Problem> {
+    if headers.contains_key(CONTENT_RANGE) {
+        return Err(Problem::bad_request(
+            "partial updates are not supported: send the complete value without `Content-Range`",
+        )
+        .detail("header", "Content-Range"));
+    }
+    match headers.get(CONTENT_ENCODING) {
+        Some(coding) if !coding.as_bytes().eq_ignore_ascii_case(b"identity") => Err(Problem::new(
+            Code::UnsupportedMediaType,
+            "the body is stored unchanged: send it without `Content-Encoding`",
+        )),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,373 @@
+//! `GET /v1/watch`: changes as server-sent events or NDJSON.
+//!
+//! The response body pulls from the watch: there is no task and no queue between core and the socket. Hyper
+//! polls for a chunk when the socket has accepted the previous one, and only then is the watch polled.
+//!
+//! * A client that does not read costs one chunk ([`CHUNK_BYTES`] and one change) and hyper's buffer, until
+//!   the connection's stall timeout ends it. Core tracks how far it is behind.
+//! * A client that resumes after the `id` of the last complete event misses nothing and sees nothing twice.
+//!   The initial state has no ids: if interrupted, it starts again.
+//! * Invalid requests and compacted history are answered with an error status. Later errors are an `error`
+//!   event, which is the last one.
+//! * The stream is never silent for longer than [`KEEP_ALIVE`], or as NDJSON for longer than its progress
+//!   interval, which is bounded too. So a disconnected client is noticed.
+//! * A shutdown ends it immediately, with a retryable `error`, and so does the end of the client's token or
+//!   permission.
+//!
+//! The number of watches is limited only by `connections_max`.
+
+use crate::api::rest::conditions;
+use crate::api::rest::openapi::responses::{QUORUM, problems};
+use crate::api::rest::params::{Params, invalid, parse_digits};
+use crate::api::rest::range::RangeParams;
+use crate::api::rest::{NDJSON, with_revision};
+use crate::auth::caller::Caller;
+use crate::service::node::{Shared, shutting_down};
+use crate::wire;
+use crate::wire::problem::{Code, Problem};
+use crate::wire::watch::{Change, EventLine, ServerSentEvent};
+use axon_core::Error;
+use axon_core::store::{WatchChange, WatchEvent};
+use axon_core::types::{KeyRange, Revision};
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::{RawQuery, State};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, VARY};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use std::convert::Infallible;
+use std::future::pending;
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+use std::vec;
+use tokio::sync::watch::Receiver;
+use tokio::time::sleep;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// The target size of a chunk: large enough to send a long history efficiently.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The interval of comments in a silent stream of server-sent events.
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// The longest progress interval that a client can request.
+const PROGRESS_SECONDS_MAX: usize = 60;
+
+pub(crate) const EVENT_STREAM: &str = "text/event-stream";
+
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+problems! {
+    WatchProblems = [Code::Compacted, Code::FutureRevision], QUORUM;
+}
+
+/// The route of watches.
+pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
+    OpenApiRouter::new().routes(routes!(watch))
+}
+
+/// Streams changes, in order and without gaps, until the client disconnects.
+///
+/// The range is a `prefix`, a `key`, the keys from `start` to before `end`, or everything. The stream starts
+/// with the changes of revision `from`, or with new changes by default. With `initial` it starts with the
+/// existing pairs, as `change` events without an id, up to the first `progress`.
+///
+/// Events are `change` (one per revision), `progress`, `resync` (the changes from `from` to `to` were
+/// compacted before they could be sent) and `error` (a problem document; the last event). The `id` of an
+/// event is its revision. A client that reconnects with `Last-Event-ID` continues after it.
+#[utoipa::path(
+    get, path = "/v1/watch", tag = "data",
+    params(
+        RangeParams,
+        ("key" = Option<String>, Query, min_length = 1, description = "Watches a single key."),
+        WatchParams,
+        ("Last-Event-ID" = Option<u64>, Header,
+            description = "The id of the last received event. The watch continues after it; `from` and \
+                `initial` are ignored."),
+    ),
+    responses(
+        (status = 200, description = "The changes, until the node or the client ends the stream.",
+            content((ServerSentEvent<'_> = "text/event-stream"), (EventLine<'_> = "application/x-ndjson")),
+            headers(
+                ("X-Axon-Revision" = u64, description = "The revision of the store at the start of the watch."),
+                ("Cache-Control" = String, description = "`no-store`"),
+            )),
+        WatchProblems,
+    ),
+)]
+async fn watch(
+    State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Result<Response<Body>, Problem> {
+    let (format, media_type) = if conditions::accepts(&headers, NDJSON, EVENT_STREAM) {
+        (Format::NdJson, NDJSON)
+    } else {
+        (Format::ServerSentEvents, EVENT_STREAM)
+    };
+    let params = WatchParams::parse(query.as_deref(), last_event_id(&headers)?)?;
+    caller.may_read(&params.range).await?;
+    let mut watch = shared.store.range(params.range).watch();
+    if let Some(from) = params.from {
+        watch = watch.from(from);
+    }
+    if params.initial {
+        watch = watch.with_initial_state();
+    }
+    if params.previous {
+        watch = watch.with_previous();
+    }
+    if let Some(interval) = params.progress {
+        watch = watch.progress_interval(interval);
+    }
+    let watcher = Box::pin(watch.start().await?);
+    let revision = shared.local.snapshot().await?.revision();
+    let mut feed = Feed::new(watcher, format, params.initial, shared.draining.subscribe());
+    feed.names_users = params.user;
+    feed.revoked = Box::pin(async move { caller.revoked().await });
+    let mut response = Response::new(Body::from_stream(feed.into_chunks()));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(VARY, HeaderValue::from_static("accept"));
+    Ok(with_revision(revision, response))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Format {
+    ServerSentEvents,
+    NdJson,
+}
+
+/// Parses `Last-Event-ID`, which a reconnecting client sends.
+fn last_event_id(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
+    let Some(id) = headers.get(LAST_EVENT_ID).map(HeaderValue::as_bytes) else { return Ok(None) };
+    parse_digits(id).map(|id| Some(Revision(id))).ok_or_else(|| {
+        Problem::bad_request(
+            "`Last-Event-ID` must be a revision: the id of an event of this stream",
+        )
+    })
+}
+
+/// The parameters of `GET /v1/watch`.
+#[derive(Debug, PartialEq, Eq, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct WatchParams {
+    #[param(ignore)]
+    range: KeyRange,
+    /// The first revision to send. Default: the next one.
+    #[param(value_type = Option<u64>, minimum = 1)]
+    from: Option<Revision>,
+    /// Starts with the existing pairs.
+    #[param(required = false)]
+    initial: bool,
+    /// Adds the previous pair to each change.
+    #[param(required = false)]
+    previous: bool,
+    /// Adds the user who made the changes, if known.
+    #[param(required = false)]
+    user: bool,
+    /// The interval of `progress` events while nothing changes, in seconds. Default 10.
+    #[param(value_type = Option<u64>, minimum = 1, maximum = 60)]
+    progress: Option<Duration>,
+}
+
+impl WatchParams {
+    fn parse(query: Option<&str>, last_event_id: Option<Revision>) -> Result<Self, Problem> {
+        let mut params = Params::parse(query)?;
+        let (keys, key) = (RangeParams::take(&mut params)?, params.bytes("key")?);
+        let from = params.revision("from")?;
+        let initial = params.flag("initial")?;
+        let previous = params.flag("previous")?;
+        let user = params.flag("user")?;
+        let progress = params.count("progress", PROGRESS_SECONDS_MAX)?;
+        params.finish()?;
+        let range = match key {
+            None => keys.range()?,
+            Some(_) if keys.is_given() => {
+                return Err(invalid("key", "cannot be combined with `prefix`, `start` or `end`"));
+            }
+            Some(key) if key.is_empty() => return Err(Error::EmptyKey.into()),
+            Some(key) => KeyRange::key(key),
+        };
+        if from == Some(Revision(0)) {
+            return Err(invalid("from", "must be at least 1, the first revision"));
+        }
+        if initial && from.is_some() {
+            return Err(invalid("initial", "cannot be combined with `from`"));
+        }
+        let resumed = last_event_id.map(|last| Revision(last.0.saturating_add(1)));
+        Ok(Self {
+            range,
+            from: resumed.or(from),
+            // A reconnecting client already has the initial state.
+            initial: initial && resumed.is_none(),
+            previous,
+            user,
+            progress: progress.map(|seconds| Duration::from_secs(seconds as u64)),
+        })
+    }
+}
+
+/// The events of a watch, encoded in chunks.
+struct Feed<S> {
+    events: S,
+    format: Format,
+    draining: Receiver<bool>,
+    /// Whether the events still belong to the initial state, which has no ids.
+    initial: bool,
+    /// Whether events name the user who made the changes.
+    names_users: bool,
+    /// Returns when the client has lost its permission.
+    revoked: BoxFuture<'static, Problem>,
+    /// The remaining changes of the current revision, and whether the first of them comes next.
+    changes: Option<(vec::IntoIter<WatchChange>, bool)>,
+    over: bool,
+}
+
+impl<S> Feed<S>
+where
+    S: Stream<Item = Result<WatchEvent, Error>> + Unpin,
+{
+    fn new(events: S, format: Format, initial: bool, draining: Receiver<bool>) -> Self {
+        Self {
+            events,
+            format,
+            draining,
+            initial,
+            names_users: false,
+            revoked: Box::pin(pending()),
+            changes: None,
+            over: false,
+        }
+    }
+
+    fn into_chunks(self) -> impl Stream<Item = Result<Vec<u8>, Infallible>> {
+        stream::unfold(self, async |mut feed| {
+            let chunk = feed.next_chunk().await;
+            (!chunk.is_empty()).then_some((Ok(chunk), feed))
+        })
+    }
+
+    /// Waits for an event; writes it and the events that are available by then. Empty at the end of the
+    /// stream.
+    async fn next_chunk(&mut self) -> Vec<u8> {
+        let mut chunk = Vec::new();
+        while chunk.len() < CHUNK_BYTES && !self.over {
+            if self.changes.is_some() {
+                self.write_changes(&mut chunk);
+                continue;
+            }
+            let event = if chunk.is_empty() {
+                let drained = async { drop(self.draining.wait_for(|draining| *draining).await) };
+                tokio::select! {
+                    biased;
+                    () = drained => Some(Err(shutting_down().into())),
+                    problem = &mut self.revoked => Some(Err(problem)),
+                    event = self.events.next() => event.map(|event| event.map_err(Problem::from)),
+                    // NDJSON has no comments: its progress events keep it alive.
+                    () = sleep(KEEP_ALIVE), if self.format == Format::ServerSentEvents => {
+                        return b":\n\n".to_vec();
+                    }
+                }
+            } else {
+                let Some(event) = self.events.next().now_or_never() else { break };
+                event.map(|event| event.map_err(Problem::from))
+            };
+            // A watch ends only when the replica does.
+            self.begin(event.unwrap_or_else(|| Err(Error::ShutDown.into())), &mut chunk);
+        }
+        chunk
+    }
+
+    /// Writes `event`, except for the changes of a batch, which [`write_changes`](Self::write_changes) writes.
+    fn begin(&mut self, event: Result<WatchEvent, Problem>, chunk: &mut Vec<u8>) {
+        match event {
+            Ok(WatchEvent::Batch { revision, changes, user }) => {
+                self.head("change", (!self.initial).then_some(revision), chunk);
+                append(chunk, format_args!(r#""revision":{revision},"#));
+                if let Some(user) = user.filter(|_| self.names_users) {
+                    // A name has no characters to escape.
+                    append(chunk, format_args!(r#""user":"{user}","#));
+                }
+                append(chunk, format_args!(r#""changes":["#));
+                self.changes = Some((changes.into_iter(), true));
+            }
+            Ok(WatchEvent::Progress(revision)) => {
+                self.initial = false;
+                self.head("progress", Some(revision), chunk);
+                append(chunk, format_args!(r#""revision":{revision}"#));
+                self.tail(chunk);
+            }
+            Ok(WatchEvent::Resync { from, to }) => {
+                self.head("resync", Some(to), chunk);
+                append(chunk, format_args!(r#""from":{from},"to":{to}"#));
+                self.tail(chunk);
+            }
+            Err(problem) => {
+                let document = problem.document();
+                self.head("error", None, chunk);
+                match self.format {
+                    Format::ServerSentEvents => {
+                        chunk.extend_from_slice(&document[1..document.len() - 1]);
+                    }
+                    // Nested, because a problem has its own `type`.
+                    Format::NdJson => {
+                        chunk.extend_from_slice(br#""problem":"#);
+                        chunk.extend_from_slice(&document);
+                    }
+                }
+                self.tail(chunk);
+                self.over = true;
+            }
+        }
+    }
+
+    /// Writes changes until the chunk is full or the revision complete.
+    fn write_changes(&mut self, chunk: &mut Vec<u8>) {
+        let Some((changes, first)) = &mut self.changes else { return };
+        while chunk.len() < CHUNK_BYTES
+            && let Some(change) = changes.next()
+        {
+            if !std::mem::take(first) {
+                chunk.push(b',');
+            }
+            wire::append(chunk, &Change::from(&change));
+        }
+        if changes.len() == 0 {
+            self.changes = None;
+            chunk.push(b']');
+            self.tail(chunk);
+        }
+    }
+
+    /// Starts an event and the JSON object that is its data.
+    fn head(&self, name: &str, id: Option<Revision>, chunk: &mut Vec<u8>) {
+        match (self.format, id) {
+            (Format::NdJson, _) => append(chunk, format_args!(r#"{{"type":"{name}","#)),
+            (Format::ServerSentEvents, None) => {
+                append(chunk, format_args!("event: {name}\ndata: {{"));
+            }
+            (Format::ServerSentEvents, Some(id)) => {
+                append(chunk, format_args!("event: {name}\nid: {id}\ndata: {{"));
+            }
+        }
+    }
+
+    fn tail(&self, chunk: &mut Vec<u8>) {
+        chunk.extend_from_slice(match self.format {
+            Format::ServerSentEvents => b"}\n\n",
+            Format::NdJson => b"}\n",
+        });
+    }
+}
+
+fn append(chunk: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+    chunk.write_fmt(text).expect("writing to a buffer succeeds");
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,226 @@
+//! Tests the parameters and the format of a watch without a server.
+
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use super::*;
+use axon_core::types::KeyValue;
+use bytes::Bytes;
+use futures_util::stream;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::watch::Sender;
+
+fn pair(key: &'static str, value: impl Into<Bytes>, revision: u64) -> KeyValue {
+    KeyValue {
+        key: Bytes::from(key),
+        value: value.into(),
+        create_revision: Revision(revision),
+        mod_revision: Revision(revision),
+        version: 1,
+        lease: None,
+    }
+}
+
+fn put(key: &'static str, value: impl Into<Bytes>, revision: u64) -> WatchChange {
+    WatchChange::Put { pair: pair(key, value, revision), previous: None }
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "the item type of a watch")]
+fn batch(revision: u64, changes: Vec<WatchChange>) -> Result<WatchEvent, Error> {
+    Ok(WatchEvent::Batch { revision: Revision(revision), changes, user: Some("ada".into()) })
+}
+
+/// Returns the response body for `events`, after which the replica stops.
+async fn body(format: Format, initial: bool, events: Vec<Result<WatchEvent, Error>>) -> String {
+    let draining = Sender::new(false);
+    let feed = Feed::new(stream::iter(events), format, initial, draining.subscribe());
+    let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
+    String::from_utf8(chunks.concat()).unwrap()
+}
+
+fn example() -> Vec<Result<WatchEvent, Error>> {
+    let previous = Some(pair("b", "old", 3));
+    let deleted = WatchChange::Delete { key: Bytes::from("b"), revision: Revision(18), previous };
+    vec![
+        batch(18, vec![put("a", "1\n", 18), deleted]),
+        batch(19, vec![put("c", &b"\xff"[..], 19)]),
+        Ok(WatchEvent::Progress(Revision(21))),
+        Ok(WatchEvent::Resync { from: Revision(22), to: Revision(30) }),
+        Err(Error::Halted { cause: "x".into() }),
+    ]
+}
+
+#[tokio::test]
+async fn server_sent_events_are_encoded_as_documented() {
+    let fixture = include_str!("../../../../tests/fixtures/watch.sse");
+    assert_eq!(body(Format::ServerSentEvents, false, example()).await, fixture);
+}
+
+#[tokio::test]
+async fn ndjson_is_encoded_as_documented() {
+    let fixture = include_str!("../../../../tests/fixtures/watch.ndjson");
+    assert_eq!(body(Format::NdJson, false, example()).await, fixture);
+}
+
+#[tokio::test]
+async fn the_initial_state_has_no_ids_before_its_progress() {
+    let events = vec![
+        batch(7, vec![put("a", "1", 2)]),
+        batch(7, vec![put("b", "2", 7)]),
+        Ok(WatchEvent::Progress(Revision(7))),
+        batch(8, vec![put("a", "3", 8)]),
+    ];
+    let text = body(Format::ServerSentEvents, true, events).await;
+    let ids: Vec<_> = text
+        .split_terminator("\n\n")
+        .map(|event| event.lines().find_map(|line| line.strip_prefix("id: ")))
+        .collect();
+    // The last event is the error at the end.
+    assert_eq!(ids, [None, None, Some("7"), Some("8"), None]);
+}
+
+#[tokio::test]
+async fn a_large_revision_is_sent_in_bounded_chunks() {
+    const CHANGES: usize = 1000;
+    const VALUE_BYTES: usize = 3000;
+    let changes = vec![put("k", vec![b'v'; VALUE_BYTES], 5); CHANGES];
+    for format in [Format::ServerSentEvents, Format::NdJson] {
+        // Small events before it shift the boundaries of the chunks.
+        for before in 0..3 {
+            let mut events = vec![batch(4, vec![put("a", vec![b'x'; before], 4)]); before];
+            events.push(batch(5, changes.clone()));
+            let draining = Sender::new(false);
+            let feed = Feed::new(stream::iter(events), format, false, draining.subscribe());
+            let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
+            let change_bytes_max = VALUE_BYTES + 200;
+            assert!(chunks.iter().all(|chunk| chunk.len() < CHUNK_BYTES + change_bytes_max));
+            let text = String::from_utf8(chunks.concat()).unwrap();
+            let line = text.lines().find(|line| line.contains(r#""revision":5"#)).unwrap();
+            let document = line.strip_prefix("data: ").unwrap_or(line);
+            let event: serde_json::Value = serde_json::from_str(document).unwrap();
+            assert_eq!(event["changes"].as_array().unwrap().len(), CHANGES);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_chunk_may_end_after_the_head_of_an_event() {
+    // With one of these sizes, the head of the second event fills the chunk.
+    for size in CHUNK_BYTES - 220..CHUNK_BYTES {
+        let events =
+            vec![batch(4, vec![put("a", vec![b'x'; size], 4)]), batch(5, vec![put("b", "", 5)])];
+        let text = body(Format::NdJson, false, events).await;
+        for line in text.lines() {
+            serde_json::from_str::<serde_json::Value>(line).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn events_are_pulled_only_as_the_client_reads() {
+    let pulled = AtomicUsize::new(0);
+    let value = Bytes::from(vec![b'v'; 10 << 10]);
+    let events = stream::iter(1..1000).map(|revision| {
+        pulled.fetch_add(1, Ordering::Relaxed);
+        batch(revision, vec![put("k", value.clone(), revision)])
+    });
+    let draining = Sender::new(false);
+    let mut chunks = Box::pin(
+        Feed::new(events, Format::ServerSentEvents, false, draining.subscribe()).into_chunks(),
+    );
+    assert_eq!(pulled.load(Ordering::Relaxed), 0, "nothing was read yet");
+    chunks.next().await;
+    let first = pulled.load(Ordering::Relaxed);
+    assert!(first <= CHUNK_BYTES / (10 << 10) + 1, "{first} events for one chunk");
+    chunks.next().await;
+    assert!(pulled.load(Ordering::Relaxed) <= 2 * first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_stream_sends_keep_alive_comments() {
+    let draining = Sender::new(false);
+    let feed = Feed::new(stream::pending(), Format::ServerSentEvents, false, draining.subscribe());
+    let mut chunks = Box::pin(feed.into_chunks());
+    let started = tokio::time::Instant::now();
+    for beat in 1..4 {
+        assert_eq!(chunks.next().await.unwrap().unwrap(), b":\n\n");
+        assert_eq!(started.elapsed(), KEEP_ALIVE * beat);
+    }
+}
+
+#[tokio::test]
+async fn a_shutdown_ends_a_stream_with_a_retryable_error() {
+    let draining = Sender::new(false);
+    let feed = Feed::new(stream::pending(), Format::NdJson, false, draining.subscribe());
+    let mut chunks = Box::pin(feed.into_chunks());
+    assert!(chunks.next().now_or_never().is_none());
+    draining.send_replace(true);
+    let line: serde_json::Value =
+        serde_json::from_slice(&chunks.next().await.unwrap().unwrap()).unwrap();
+    assert_eq!((&line["type"], &line["problem"]["code"]), (&"error".into(), &"not_ready".into()));
+    assert_eq!(line["problem"]["retryable"], true);
+    assert!(chunks.next().await.is_none());
+}
+
+#[test]
+fn a_watch_covers_a_key_a_prefix_a_range_or_everything() {
+    let range = |query| WatchParams::parse(Some(query), None).unwrap().range;
+    assert_eq!(range(""), KeyRange::all());
+    assert_eq!(range("prefix="), KeyRange::all());
+    assert_eq!(range("prefix=a%2F"), KeyRange::prefix("a/"));
+    assert_eq!(range("key=a+b"), KeyRange::key("a b"));
+    assert!(range("start=a&end=c").contains(b"b") && !range("start=a&end=c").contains(b"c"));
+    for wrong in [
+        "key=",
+        "key=a&prefix=a",
+        "key=a&end=b",
+        "prefix=a&start=a",
+        "start=b&end=a",
+        "from=0",
+        "from=-1",
+        "from=x",
+        "from=1&from=2",
+        "initial",
+        "initial=1",
+        "from=1&initial=true",
+        "progress=0",
+        "progress=61",
+        "form=1",
+        "key=%",
+    ] {
+        let problem = WatchParams::parse(Some(wrong), None).unwrap_err();
+        assert_eq!(problem.code(), Code::BadRequest, "{wrong}");
+    }
+}
+
+#[test]
+fn last_event_id_takes_precedence_over_the_query() {
+    let resume = |query, last| WatchParams::parse(Some(query), Some(Revision(last))).unwrap();
+    assert_eq!(resume("from=3", 7).from, Some(Revision(8)));
+    let resumed = resume("initial=true", 7);
+    assert_eq!((resumed.from, resumed.initial), (Some(Revision(8)), false));
+    assert_eq!(resume("", u64::MAX).from, Some(Revision(u64::MAX)));
+
+    let parsed = |id: &'static [u8]| {
+        let mut headers = HeaderMap::new();
+        headers.insert(LAST_EVENT_ID, HeaderValue::from_bytes(id).unwrap());
+        last_event_id(&headers).ok()
+    };
+    assert_eq!(parsed(b"0"), Some(Some(Revision(0))));
+    for wrong in [&b""[..], b"+1", b"-1", b"x", b"\xff", b"18446744073709551616"] {
+        assert_eq!(parsed(wrong), None);
+    }
+    assert_eq!(last_event_id(&HeaderMap::new()).unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_change_names_its_user_on_request() {
+    let draining = Sender::new(false);
+    let events = stream::iter(vec![batch(18, vec![put("a", "1", 18)])]);
+    let mut feed = Feed::new(events, Format::NdJson, false, draining.subscribe());
+    feed.names_users = true;
+    let line = String::from_utf8(feed.next_chunk().await).unwrap();
+    assert!(
+        line.starts_with(r#"{"type":"change","revision":18,"user":"ada","changes":["#),
+        "{line}"
+    );
+}

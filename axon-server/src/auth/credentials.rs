@@ -1,0 +1,222 @@
+//! The key and the certificates of an invited node, which does not have the cluster's secret.
+//!
+//! The node makes one key, which never leaves it. A member that has the secret signs it twice: for the node's id between
+//! peers, and for its host with HTTPS. The node keeps asking such a member for current certificates. So it follows a
+//! replaced secret and a changed address, and its certificate for HTTPS does not expire.
+
+use crate::auth::caller::unix_seconds;
+use crate::cli::args::{HostPort, access};
+use crate::net::tls::{Authority, MEMBER, PublicKey, trusting};
+use crate::wire::{self, Base64, NodeCertificates};
+use axon_core::Cluster;
+use axon_core::config::{Certificate, Secret};
+use bytes::Bytes;
+use futures_util::future::select_ok;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::Request;
+use hyper::client::conn::http1;
+use hyper::header::{CONTENT_TYPE, HOST};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
+
+/// The file in the data directory, and its name while it is written.
+const FILE_NAME: &str = "credentials";
+const NEW_FILE_NAME: &str = "credentials.new";
+/// The age at which unchanged certificates are replaced, in seconds. The one for HTTPS is valid for 30 days.
+const RENEW_AFTER_SECONDS: u64 = 24 * 3600;
+/// How long a member may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after one member the next one is asked.
+const NEXT_MEMBER_AFTER: Duration = Duration::from_millis(250);
+/// Of an answer, and of the file.
+const BYTES_MAX: usize = 16 << 10;
+
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The key of an invited node, with its certificates.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Credentials {
+    /// In PKCS #8.
+    pub(crate) private_key: Base64,
+    pub(crate) certificates: NodeCertificates,
+    /// When the certificates arrived, in seconds since 1970.
+    received: u64,
+}
+
+impl Credentials {
+    pub(crate) fn new(private_key: Base64, certificates: NodeCertificates) -> Self {
+        Self { private_key, certificates, received: unix_seconds() }
+    }
+
+    /// Reads them from a data directory; `None` if it has none.
+    pub(crate) fn load(directory: &Path) -> Result<Option<Self>, String> {
+        let file = directory.join(FILE_NAME);
+        if !file.exists() {
+            return Ok(None);
+        }
+        let bytes = access::read_private(&file, 1, BYTES_MAX)?;
+        let damaged = |_| {
+            format!("{} is damaged: empty the directory, and invite the node again", file.display())
+        };
+        serde_json::from_slice(&bytes).map(Some).map_err(damaged)
+    }
+
+    /// Creates the file that [`store`](Self::store) writes first.
+    pub(crate) fn create_file(directory: &Path) -> io::Result<File> {
+        fs::create_dir_all(directory)?;
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(directory.join(NEW_FILE_NAME))
+    }
+
+    /// Replaces the file in a data directory. Durable when it returns.
+    pub(crate) fn store(&self, directory: &Path) -> io::Result<()> {
+        let mut file = Self::create_file(directory)?;
+        file.write_all(&wire::encode(self))?;
+        file.sync_all()?;
+        fs::rename(directory.join(NEW_FILE_NAME), directory.join(FILE_NAME))?;
+        File::open(directory)?.sync_all()
+    }
+
+    /// Returns what the replica authenticates with.
+    pub(crate) fn secret(&self) -> Result<Secret, String> {
+        let certificate = Certificate::from_bytes(&self.certificates.peer.0);
+        let certificate = certificate.ok_or("this node's certificate is damaged")?;
+        Secret::certified(&self.private_key.0, certificate).map_err(|error| error.reason)
+    }
+
+    /// Reports whether the certificates should have been replaced because of their age.
+    pub(crate) fn is_due(&self) -> bool {
+        unix_seconds().abs_diff(self.received) >= RENEW_AFTER_SECONDS
+    }
+
+    /// Asks the other members for current certificates, the oldest member first. `None` if these are as good.
+    pub(crate) async fn renew(&self, cluster: &Cluster) -> Result<Option<Self>, String> {
+        let NodeCertificates { peer, host, authorities, .. } = &self.certificates;
+        let client = Arc::new(trusting(authorities.iter().map(|key| &key.0[..])));
+        let body = wire::encode(&wire::RenewRequest { certificate: peer.clone() });
+        let own = Certificate::from_bytes(&peer.0).map(|own| own.node_id());
+        let members = cluster.members().map_err(|error| error.to_string())?.into_iter();
+        let others = members.filter(|other| Some(other.id) != own);
+        let addresses = others.filter_map(|other| other.member.address.parse::<HostPort>().ok());
+        let ask = |(address, position): (HostPort, u32)| {
+            let (client, body) = (client.clone(), body.clone());
+            Box::pin(async move {
+                sleep(NEXT_MEMBER_AFTER * position).await;
+                request(client, &address, "/v1/renew", body).await
+            })
+        };
+        let requests: Vec<_> = addresses.zip(0..).map(ask).collect();
+        if requests.is_empty() {
+            return Err("there is no other member".into());
+        }
+        let (new, _) = select_ok(requests).await?;
+        let differs = new.peer != *peer || new.host != *host;
+        Ok((differs || self.is_due()).then(|| Self::new(self.private_key.clone(), new)))
+    }
+}
+
+/// Requests certificates from the member at `address`, which must prove that it has the cluster's secret.
+pub(crate) async fn request(
+    client: Arc<ClientConfig>,
+    address: &HostPort,
+    path: &str,
+    body: Bytes,
+) -> Result<NodeCertificates, String> {
+    let answer = timeout(ANSWER_TIMEOUT, post(client, address, path, body)).await;
+    let answer =
+        answer.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_TIMEOUT:?}").into()));
+    answer.map_err(|error| format!("{address}: {error}"))
+}
+
+async fn post(
+    client: Arc<ClientConfig>,
+    address: &HostPort,
+    path: &str,
+    body: Bytes,
+) -> Result<NodeCertificates, AnyError> {
+    let stream = TcpStream::connect(address.to_string()).await?;
+    let stream = TlsConnector::from(client).connect(ServerName::try_from(MEMBER)?, stream).await?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let request = Request::post(path)
+        .header(HOST, address.to_string())
+        .header(CONTENT_TYPE, "application/json")
+        .body(Full::new(body))?;
+    let exchange = async {
+        let answer = sender.send_request(request).await?;
+        let accepted = answer.status().is_success();
+        let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await?.to_bytes();
+        if accepted {
+            return Ok(serde_json::from_slice(&body)?);
+        }
+        let problem = serde_json::from_slice::<wire::ProblemDocument<'_>>(&body)?;
+        Err::<_, AnyError>(problem.error.into_owned().into())
+    };
+    tokio::select! {
+        answer = exchange => answer,
+        // Ends only after an error, or when the answer is complete.
+        Err(error) = connection => Err(error.into()),
+    }
+}
+
+/// A key and a host that may be signed for HTTPS.
+pub(crate) struct SigningRequest {
+    key: PublicKey,
+    pub(crate) host: String,
+}
+
+impl SigningRequest {
+    /// Checks a node's public key and the address of its API.
+    pub(crate) fn new(public_key: &[u8], address: &str) -> Result<Self, String> {
+        let key = PublicKey::parse(public_key).ok_or("the public key is not on the curve P-256")?;
+        let address: HostPort = address.parse()?;
+        let host = address.host.trim_matches(['[', ']', '.']).to_ascii_lowercase();
+        // With that name, or a wildcard, a node would pass for one that has the secret.
+        if host == MEMBER || ServerName::try_from(host.as_str()).is_err() {
+            return Err(format!("there are no certificates for the host {host:?}"));
+        }
+        Ok(Self { key, host })
+    }
+
+    /// Adds the certificate for HTTPS to the one for peers.
+    pub(crate) fn sign(self, secret: &Secret, peer: &Certificate) -> NodeCertificates {
+        let authorities = Authority::all_of(secret);
+        NodeCertificates {
+            peer: Base64(peer.to_bytes().into()),
+            https: Base64(authorities[0].sign(vec![self.host.clone()], &self.key).to_vec()),
+            host: self.host,
+            authorities: authorities.iter().map(|one| Base64(one.public_key().into())).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
+
+    #[test]
+    fn no_node_gets_the_name_of_those_with_the_secret() {
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap().subject_public_key_info();
+        let is_signed = |host: &str| SigningRequest::new(&key, &format!("{host}:9000")).is_ok();
+        assert!(["node2.example", "10.0.0.2", "[::1]"].into_iter().all(is_signed));
+        assert!(
+            ![MEMBER, "Member.Axon.Internal.", "*.axon.internal", ""].into_iter().any(is_signed)
+        );
+    }
+}

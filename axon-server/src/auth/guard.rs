@@ -1,0 +1,403 @@
+//! Rejects requests of foreign web pages, before a route runs. [`caller`](crate::auth::caller) authenticates the
+//! others.
+//!
+//! The adversary is a page of another site in a browser that can reach the node, typically on a laptop:
+//!
+//! * It can send requests here. So a request with an `Origin` other than the node's own is rejected, and without an
+//!   `Origin` one for which `Sec-Fetch-Site` reports another site. A link may still be followed: the other page cannot
+//!   read where it leads.
+//! * It can point its own host name to the node's address (DNS rebinding) and thereby become the same origin.
+//!   So without a token `Host` must be an address, `localhost` or the advertised host; if only this machine can
+//!   connect, an address of this machine. With a token any name is accepted, because such a page does not know the
+//!   token; a proxy may be in front.
+//! * It can display what it receives. Values are arbitrary bytes, so every response forbids the browser to
+//!   treat it as a page or a script.
+//!
+//! Programs other than browsers send neither header. Accepting a request allocates nothing. Only a digest of
+//! the node's own token is kept.
+
+use crate::wire::problem::{Code, Problem};
+use axon_core::access::TokenDigest;
+use axum::http::header::{
+    AUTHORIZATION, CONTENT_SECURITY_POLICY, HOST, ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Version};
+use rand::RngExt;
+use sha2::{Digest, Sha256};
+use std::fmt;
+use std::net::IpAddr;
+use tokio::sync::watch;
+
+/// The header with which the launcher forwards a request: its token, a space and the address of the client.
+pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-axon-forwarded-for");
+
+const POLICY: HeaderValue =
+    HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
+const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
+
+/// The secret that clients send in `Authorization: Bearer`. Clones share it, so that it can be replaced while a server
+/// runs. Meanwhile two texts may be valid.
+#[derive(Clone)]
+pub struct Token(watch::Sender<[[u8; 32]; 2]>);
+
+impl Token {
+    /// The shortest token, in bytes.
+    pub const BYTES_MIN: usize = 16;
+    /// The longest token, in bytes.
+    pub const BYTES_MAX: usize = 1024;
+
+    /// Creates a token. Returns `None` if `text` is too short or too long, or has other than visible ASCII
+    /// characters, the only ones that a header can carry.
+    #[must_use]
+    pub fn new(text: &str) -> Option<Self> {
+        let fits = (Self::BYTES_MIN..=Self::BYTES_MAX).contains(&text.len())
+            && text.bytes().all(|byte| byte.is_ascii_graphic());
+        fits.then(|| Self(watch::Sender::new([Sha256::digest(text).into(); 2])))
+    }
+
+    /// Returns a token for which `other` is valid as well.
+    pub(crate) fn or(&self, other: &Self) -> Self {
+        Self(watch::Sender::new([self.current()[0], other.current()[0]]))
+    }
+
+    /// Replaces this token and its clones by `other`.
+    pub fn replace_by(&self, other: &Self) {
+        self.0.send_replace(other.current());
+    }
+
+    /// Waits until `digest` is no longer that of the token. Cancel safe.
+    pub(crate) async fn replaced(&self, digest: &TokenDigest) {
+        // The sender is in `self`, so this cannot fail.
+        let _ = self.0.subscribe().wait_for(|valid| !valid.contains(&digest.0)).await;
+    }
+
+    fn current(&self) -> [[u8; 32]; 2] {
+        *self.0.borrow()
+    }
+
+    /// Reports whether `candidate` is the token. The time does not depend on how much of it matches.
+    #[must_use]
+    pub fn is(&self, candidate: &[u8]) -> bool {
+        Self::digest(candidate).is_some_and(|digest| self.has(&digest))
+    }
+
+    /// Reports whether `digest` is that of the token.
+    pub(crate) fn has(&self, digest: &TokenDigest) -> bool {
+        self.current().iter().any(|valid| equal(valid, &digest.0))
+    }
+
+    /// Returns the hash of a token that a client has sent; `None` if it is too long.
+    pub(crate) fn digest(candidate: &[u8]) -> Option<TokenDigest> {
+        let fits = candidate.len() <= Self::BYTES_MAX;
+        fits.then(|| TokenDigest(Sha256::digest(candidate).into()))
+    }
+}
+
+/// Reports whether two secrets are equal. The time depends only on their length.
+pub(crate) fn equal(ours: &[u8], theirs: &[u8]) -> bool {
+    let differ = ours.iter().zip(theirs).fold(0, |differ, (ours, theirs)| {
+        // Keeps the compiler from ending the loop at the first difference.
+        std::hint::black_box(differ | (ours ^ theirs))
+    });
+    differ == 0 && ours.len() == theirs.len()
+}
+
+/// Returns 256 random bits in hexadecimal digits.
+#[must_use]
+pub fn random_digits() -> String {
+    let mut random = rand::rng();
+    format!("{:032x}{:032x}", random.random::<u128>(), random.random::<u128>())
+}
+
+impl PartialEq for Token {
+    fn eq(&self, other: &Self) -> bool {
+        self.current() == other.current()
+    }
+}
+
+impl Eq for Token {}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Token(..)")
+    }
+}
+
+/// The values of `Host` that a server accepts. A page that gives its own name the server's address (DNS
+/// rebinding) sends that name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Hosts {
+    /// Any: a token protects the server.
+    Any,
+    /// IP addresses, `localhost` and this name, if there is one.
+    Addresses(Option<String>),
+    /// Loopback addresses, `localhost` and this name, if there is one.
+    Loopback(Option<String>),
+}
+
+impl Hosts {
+    /// Returns the rule of a node. `local`: whether only this machine can connect.
+    pub(crate) fn of_node(has_token: bool, local: bool, advertised_host: Option<String>) -> Self {
+        match (has_token, local) {
+            (true, _) => Self::Any,
+            (false, true) => Self::Loopback(advertised_host),
+            (false, false) => Self::Addresses(advertised_host),
+        }
+    }
+
+    /// Rejects `request` if a page of another site may have sent it.
+    ///
+    /// # Errors
+    /// The answer: 400 without exactly one host, 403 otherwise.
+    pub fn check<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        let headers = request.headers();
+        // Exactly one (RFC 9112, 3.2): of two, a proxy in front may have read the other one.
+        let hosts = headers.get_all(HOST).iter().count();
+        if hosts == 0 && request.version() == Version::HTTP_11 {
+            return Err(Problem::bad_request("an HTTP/1.1 request needs a `Host` header"));
+        }
+        if hosts > 1 {
+            return Err(Problem::bad_request("the request has more than one `Host` header"));
+        }
+        // An absolute request line carries the host in the target instead.
+        let host = match request.uri().authority() {
+            Some(target) => Some(target.as_str().as_bytes()),
+            None => headers.get(HOST).map(HeaderValue::as_bytes),
+        };
+        // Every browser sends `Host`.
+        if host.is_some_and(|host| !self.accept(host)) {
+            let sentence = match self {
+                Self::Loopback(_) => {
+                    "the `Host` header does not name this machine: use localhost, or give the node \
+                     this name with --advertise"
+                }
+                _ => {
+                    "without a token, the `Host` header must be an IP address, localhost or the name that the \
+                     server has from --advertise"
+                }
+            };
+            return Err(Problem::new(Code::Forbidden, sentence));
+        }
+        let is_own = if let Some(origin) = headers.get(ORIGIN).map(HeaderValue::as_bytes) {
+            // A proxy in front may add TLS.
+            let origin = origin.strip_prefix(b"http://").or(origin.strip_prefix(b"https://"));
+            origin.zip(host).is_some_and(|(origin, host)| origin.eq_ignore_ascii_case(host))
+        } else {
+            let header = |name| headers.get(name).map(HeaderValue::as_bytes);
+            let follows_link = matches!(*request.method(), Method::GET | Method::HEAD)
+                && header("sec-fetch-mode") == Some(b"navigate")
+                && header("sec-fetch-dest") == Some(b"document");
+            follows_link
+                || matches!(header("sec-fetch-site"), None | Some(b"same-origin" | b"none"))
+        };
+        if is_own {
+            return Ok(());
+        }
+        Err(Problem::new(Code::Forbidden, "the request comes from a page of another site"))
+    }
+
+    /// Reports whether `host`, with or without a port, is accepted.
+    fn accept(&self, host: &[u8]) -> bool {
+        if *self == Self::Any {
+            return true;
+        }
+        let Ok(host) = std::str::from_utf8(host) else { return false };
+        let name = without_port(host);
+        let bare = name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(name);
+        let (loopback_only, own) = match self {
+            Self::Loopback(own) => (true, own.as_deref()),
+            Self::Addresses(own) => (false, own.as_deref()),
+            Self::Any => (false, None),
+        };
+        name.eq_ignore_ascii_case("localhost")
+            || bare.parse::<IpAddr>().is_ok_and(|address| !loopback_only || address.is_loopback())
+            || own.is_some_and(|own| own.eq_ignore_ascii_case(name))
+    }
+}
+
+/// Adds the headers that keep a browser from treating a response as a page of this node.
+pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
+    headers.insert(X_CONTENT_TYPE_OPTIONS, NOSNIFF);
+    headers.insert(CONTENT_SECURITY_POLICY, POLICY);
+}
+
+pub(crate) fn unauthorized(sentence: &'static str) -> Problem {
+    Problem::new(Code::Unauthorized, sentence)
+        .header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
+}
+
+/// Returns the bearer token of a request.
+#[must_use]
+pub fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    let value = headers.get(AUTHORIZATION)?.as_bytes();
+    let (scheme, token) = value.split_at_checked(7)?;
+    scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
+}
+
+fn without_port(host: &str) -> &str {
+    match host.rsplit_once(':') {
+        // A colon inside brackets belongs to the address.
+        Some((name, port)) if !port.ends_with(']') => name,
+        _ => host,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    const TOKEN: &str = "0123456789abcdef";
+
+    fn guard(token: bool, local: bool) -> Hosts {
+        Hosts::of_node(token, local, Some("node1.example".into()))
+    }
+
+    fn ask(guard: &Hosts, method: &str, path: &str, headers: &[(&str, &str)]) -> u16 {
+        let mut request = Request::builder().method(method).uri(path);
+        if headers.iter().all(|(name, _)| *name != "host") {
+            // HTTP/1.0 needs no `Host`.
+            request = request.version(Version::HTTP_10);
+        }
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let checked = guard.check(&request.body(()).unwrap());
+        checked.map_or_else(|problem| problem.code().status().as_u16(), |()| 200)
+    }
+
+    #[test]
+    fn accepts_programs_and_pages_of_the_node() {
+        let guard = guard(false, true);
+        assert_eq!(ask(&guard, "PUT", "/kv/a", &[]), 200, "not a browser");
+        for host in [
+            "127.0.0.1:9000",
+            "127.0.0.1",
+            "localhost:9000",
+            "LOCALHOST",
+            "[::1]:9000",
+            "[::1]",
+            "Node1.example:9000",
+        ] {
+            assert_eq!(ask(&guard, "PUT", "/kv/a", &[("host", host)]), 200, "{host}");
+            for scheme in ["http", "https"] {
+                let origin = format!("{scheme}://{host}");
+                let own = [("host", host), ("origin", &origin), ("sec-fetch-site", "same-origin")];
+                assert_eq!(ask(&guard, "PUT", "/kv/a", &own), 200, "{origin}");
+            }
+        }
+        let host = ("host", "localhost:9000");
+        assert_eq!(ask(&guard, "GET", "/kv/a", &[host, ("sec-fetch-site", "none")]), 200);
+        let link = [("sec-fetch-mode", "navigate"), ("sec-fetch-dest", "document")];
+        let headers = [&[host, ("sec-fetch-site", "cross-site")][..], &link].concat();
+        assert_eq!(ask(&guard, "GET", "/kv/a", &headers), 200, "a link may be followed");
+    }
+
+    #[test]
+    fn rejects_pages_of_other_sites() {
+        let host = ("host", "127.0.0.1:9000");
+        for guard in [guard(false, true), guard(false, false), guard(true, false)] {
+            for origin in [
+                "http://evil.example",
+                "null",
+                "",
+                "http://127.0.0.1:9001",
+                "http://127.0.0.1",
+                "http://localhost:9000",
+                "ftp://127.0.0.1:9000",
+            ] {
+                for method in ["GET", "PUT", "DELETE", "OPTIONS"] {
+                    let status = ask(&guard, method, "/kv/a", &[host, ("origin", origin)]);
+                    assert_eq!(status, 403, "{method} from {origin:?}");
+                }
+                assert_eq!(ask(&guard, "GET", "/kv/a", &[("origin", origin)]), 403, "no host");
+            }
+            for site in ["cross-site", "same-site", "anything"] {
+                let headers = [host, ("sec-fetch-site", site)];
+                for method in ["GET", "HEAD", "DELETE"] {
+                    assert_eq!(ask(&guard, method, "/kv/a", &headers), 403, "{method} {site}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn rejects_foreign_host_names_if_dns_rebinding_is_possible() {
+        for host in [
+            "evil.example:9000",
+            "127.0.0.1.evil.example",
+            "10.0.0.1:9000",
+            "a@127.0.0.1",
+            "localhost:9000:evil",
+            "node1.example.evil",
+            "",
+        ] {
+            let headers = [("host", host)];
+            assert_eq!(ask(&guard(false, true), "GET", "/livez", &headers), 403, "{host}");
+            let is_address = host.starts_with("10.");
+            let elsewhere = ask(&guard(false, false), "GET", "/livez", &headers);
+            assert_eq!(elsewhere == 200, is_address, "{host}");
+            assert_eq!(ask(&guard(true, true), "GET", "/livez", &headers), 200, "{host}");
+        }
+        let absolute = "http://evil.example/kv/a";
+        assert_eq!(ask(&guard(false, true), "GET", absolute, &[("host", "localhost")]), 403);
+    }
+
+    #[test]
+    fn requires_exactly_one_host() {
+        let ask = |headers: &[(&str, &str)]| {
+            let mut request = Request::builder().method("PUT").uri("/kv/a");
+            for (name, value) in headers {
+                request = request.header(*name, *value);
+            }
+            let checked = guard(false, true).check(&request.body(()).unwrap());
+            checked.map_or_else(|problem| problem.code().status().as_u16(), |()| 200)
+        };
+        let own = ("host", "127.0.0.1:9000");
+        assert_eq!(ask(&[own]), 200);
+        assert_eq!(ask(&[]), 400);
+        assert_eq!(ask(&[own, ("host", "evil.example")]), 400);
+        assert_eq!(ask(&[own, own]), 400);
+    }
+
+    #[test]
+    fn a_bearer_token_is_compared_as_a_whole() {
+        let token = Token::new(TOKEN).unwrap();
+        let accepts = |value: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(AUTHORIZATION, HeaderValue::from_str(value).unwrap());
+            bearer(&headers).is_some_and(|shown| token.is(shown))
+        };
+        for right in [format!("Bearer {TOKEN}"), format!("bearer  {TOKEN} ")] {
+            assert!(accepts(&right), "{right}");
+        }
+        for wrong in [
+            String::new(),
+            "Bearer".into(),
+            "Bearer ".into(),
+            TOKEN.into(),
+            format!("Basic {TOKEN}"),
+            format!("Bearer {TOKEN}0"),
+            format!("Bearer {}", &TOKEN[1..]),
+            format!("Bearer {}", "a".repeat(60_000)),
+        ] {
+            assert!(!accepts(&wrong), "{wrong}");
+        }
+        assert!(equal(b"a", b"a") && !equal(b"a", b"ab") && !equal(b"", b"a"));
+    }
+
+    #[test]
+    fn a_token_has_16_to_1024_visible_characters_and_is_never_printed() {
+        for (text, fits) in [
+            ("a".repeat(15), false),
+            ("a".repeat(16), true),
+            ("a".repeat(1024), true),
+            ("a".repeat(1025), false),
+            ("two words, and long enough".into(), false),
+            ("ünicode-and-long-enough".into(), false),
+        ] {
+            assert_eq!(Token::new(&text).is_some(), fits, "{text}");
+        }
+        assert_eq!(format!("{:?}", Token::new(TOKEN).unwrap()), "Token(..)");
+    }
+}

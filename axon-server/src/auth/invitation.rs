@@ -1,0 +1,169 @@
+//! Invitations: a new node gets certificates for its own key, once.
+//!
+//! An invitation is a line of text for `axon-server run --join-token`. It names a member, the cluster's authority and a
+//! code. Whoever has the secret can make one. The new node connects to the member with HTTPS, and shows the code only to a
+//! node with a certificate of that authority. It stores its [`Credentials`] in its data directory, and joins.
+//!
+//! * A code is valid until it expires or is used. Nothing is stored when it is made: it carries its expiry, and a proof
+//!   that is made with the secret.
+//! * Using it writes an idempotency key, through the log. So of two nodes with one code, on any two members, one is
+//!   rejected. Revoking a code uses it.
+
+use crate::auth::caller::unix_seconds;
+use crate::auth::credentials::{self, Credentials};
+use crate::cli::args::HostPort;
+use crate::net::tls::{Authority, trusting};
+use crate::wire::{self, Base64};
+use axon_core::config::Secret;
+use axon_core::runtime::random_u128;
+use axon_core::{Error, Store};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
+use ring::hmac;
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long an invitation is valid by default.
+pub const VALID_FOR: Duration = Duration::from_hours(1);
+/// Used codes are remembered at least this long, as idempotency keys are.
+pub const VALID_FOR_MAX: Duration = Duration::from_hours(24);
+
+/// What the key is derived for that proves who has made a code.
+const PURPOSE: &str = "axon invitations";
+const PREFIX: &str = "axon-";
+const AUTHORITY_BYTES: usize = 65;
+/// An id, the expiry and the proof.
+const CODE_BYTES: usize = 16 + 8 + 32;
+
+/// An invitation for one node.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Invitation {
+    code: [u8; CODE_BYTES],
+    /// The public key of the cluster's authority.
+    authority: [u8; AUTHORITY_BYTES],
+    /// A member's API.
+    api: HostPort,
+    /// The same member's address for replicas.
+    pub(crate) peer: HostPort,
+}
+
+impl Invitation {
+    /// Makes an invitation to the cluster with `secret`, through the member at these addresses.
+    #[must_use]
+    pub fn new(secret: &Secret, api: HostPort, peer: HostPort, valid_for: Duration) -> Self {
+        let mut code = [0; CODE_BYTES];
+        let expires = unix_seconds() + valid_for.min(VALID_FOR_MAX).as_secs();
+        code[..16].copy_from_slice(&random_u128().to_be_bytes());
+        code[16..24].copy_from_slice(&expires.to_be_bytes());
+        let proof = hmac::sign(&keys(secret)[0], &code[..24]);
+        code[24..].copy_from_slice(proof.as_ref());
+        let authority = Authority::all_of(secret).swap_remove(0);
+        let authority = authority.public_key().try_into().expect("it is a point of the curve");
+        Self { code, authority, api, peer }
+    }
+
+    /// Returns its id, in 32 hexadecimal digits, and when it expires, in seconds since 1970.
+    #[must_use]
+    pub fn id_and_expiry(&self) -> (String, u64) {
+        id_and_expiry(&self.code)
+    }
+
+    /// Makes a key, and has the member sign it for the node whose API is at `address`.
+    ///
+    /// # Errors
+    /// One line, if the member cannot be reached, is not of the cluster, or rejects the code.
+    pub async fn accept(&self, address: String) -> Result<Credentials, String> {
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| format!("cannot make a key: {error}"))?;
+        let (code, public_key) = (Base64(self.code.into()), Base64(key.subject_public_key_info()));
+        let body = wire::encode(&wire::JoinRequest { code, public_key, address });
+        let client = Arc::new(trusting(std::iter::once(&self.authority[..])));
+        let answer = credentials::request(client, &self.api, "/v1/join", body).await;
+        let certificates =
+            answer.map_err(|error| format!("the invitation was not accepted by {error}"))?;
+        Ok(Credentials::new(Base64(key.serialize_der()), certificates))
+    }
+}
+
+impl fmt::Display for Invitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let addresses = format!("{} {}", self.api, self.peer);
+        let bytes = [&self.code[..], &self.authority, addresses.as_bytes()].concat();
+        write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+}
+
+impl fmt::Debug for Invitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Invitation({})", self.api)
+    }
+}
+
+impl FromStr for Invitation {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = || {
+            let bytes = URL_SAFE_NO_PAD.decode(text.trim().strip_prefix(PREFIX)?).ok()?;
+            let (code, rest) = bytes.split_first_chunk()?;
+            let (authority, addresses) = rest.split_first_chunk()?;
+            let (api, peer) = std::str::from_utf8(addresses).ok()?.split_once(' ')?;
+            let (api, peer) = (api.parse().ok()?, peer.parse().ok()?);
+            Some(Self { code: *code, authority: *authority, api, peer })
+        };
+        parse().ok_or_else(|| "it is not the complete output of `axon-server invite`".into())
+    }
+}
+
+fn id_and_expiry(code: &[u8; CODE_BYTES]) -> (String, u64) {
+    let id = code[..16].try_into().map_or(0, u128::from_be_bytes);
+    (format!("{id:032x}"), code[16..24].try_into().map_or(0, u64::from_be_bytes))
+}
+
+/// Returns the id of a code that was made with `secret` and has not expired, or why it is rejected.
+pub(crate) fn verify(secret: &Secret, code: &[u8]) -> Result<String, &'static str> {
+    let code = <&[u8; CODE_BYTES]>::try_from(code).map_err(|_| "the invitation is damaged")?;
+    let (signed, proof) = code.split_at(24);
+    if !keys(secret).iter().any(|key| hmac::verify(key, signed, proof).is_ok()) {
+        return Err("the invitation is not of this cluster, or its secret was replaced");
+    }
+    let (id, expires) = id_and_expiry(code);
+    if unix_seconds() < expires { Ok(id) } else { Err("the invitation has expired") }
+}
+
+/// Marks the invitation `id` as used. Returns whether it was unused.
+pub(crate) async fn use_up(store: &Store, id: &str) -> Result<bool, Error> {
+    // The same key with another command is rejected. Deleting a key that does not exist changes nothing.
+    let once = store.with_idempotency_key(format!("axon invitation {id}"))?;
+    match once.delete(random_u128().to_be_bytes()).await {
+        Err(Error::IdempotencyMismatch) => Ok(false),
+        deleted => deleted.map(|_| true),
+    }
+}
+
+fn keys(secret: &Secret) -> Vec<hmac::Key> {
+    secret.keys(PURPOSE).iter().map(|key| hmac::Key::new(hmac::HMAC_SHA256, key)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn an_invitation_is_one_word_of_text() {
+        let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
+        let address = |port| HostPort::new("10.0.0.1", port);
+        let invitation = Invitation::new(&secret, address(9000), address(9001), VALID_FOR);
+        let text = invitation.to_string();
+        assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)), "{text}");
+        assert!(text.parse() == Ok(invitation.clone()));
+        assert_eq!(format!("{invitation:?}"), "Invitation(10.0.0.1:9000)", "no code");
+        for cut in 0..text.len() - 20 {
+            assert!(text[..cut].parse::<Invitation>().is_err(), "{cut}");
+        }
+    }
+}

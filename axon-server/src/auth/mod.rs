@@ -1,0 +1,8 @@
+//! Who sends a request, and what they may do.
+
+pub(crate) mod audit;
+pub(crate) mod caller;
+pub mod credentials;
+pub(crate) mod guard;
+pub mod invitation;
+pub(crate) mod passwords;

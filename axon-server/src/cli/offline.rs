@@ -1,0 +1,195 @@
+//! Runs `restore` and `recover` of core and prints the results.
+
+use crate::cli::args::{Recover, Restore};
+use axon_core::Error;
+use axon_core::backup;
+use axon_core::error::StorageError;
+use axon_core::recovery::{self, OfflineStatus, Recovered, Replica, Survey};
+use serde_json::{Value, json};
+use std::fs::File;
+use std::io::{self, BufReader, Write};
+
+/// Creates a new cluster from a backup and prints its id, revision and size.
+///
+/// # Errors
+/// As [`backup::restore`].
+pub fn restore(restore: &Restore) -> Result<(), Error> {
+    let Restore { options, from } = restore;
+    let restored = match from {
+        Some(path) => {
+            let file =
+                File::open(path).map_err(|error| StorageError::io("cannot open", path, &error))?;
+            backup::restore(BufReader::new(file), options)?
+        }
+        None => backup::restore(io::stdin().lock(), options)?,
+    };
+    let backup::Restored { cluster_id, node_id, revision, keys } = restored;
+    let (name, path) = (&options.name, options.data_dir.display());
+    print(&format!(
+        "cluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n\
+         Start it with: axon-server run --name {name} --data-dir {path}\n"
+    ))
+}
+
+/// Shows the surviving replicas of a cluster and, if confirmed, creates a new cluster from the best one.
+///
+/// # Errors
+/// As [`recovery::survey`] and [`Survey::recover`].
+pub async fn recover(args: &Recover) -> Result<(), Error> {
+    let survey = recovery::survey(&args.data_dirs)?;
+    let (mut document, text) = (document(&survey), text(&survey, args));
+    if !args.json {
+        print(&text)?;
+    }
+    let recovered = match args.yes {
+        Some(consent) => Some(survey.recover(consent, args.force).await?),
+        None => None,
+    };
+    if args.json {
+        let recovered = recovered.map(|recovered| {
+            json!({
+                "data_dir": recovered.data_dir,
+                "kept": recovered.kept,
+                "cluster_id": recovered.cluster_id.to_string(),
+                "id": recovered.node_id,
+                "name": recovered.name,
+                "revision": recovered.revision,
+                "keys": recovered.keys,
+            })
+        });
+        document["recovered"] = json!(recovered);
+        return print(&format!("{document}\n"));
+    }
+    let Some(Recovered { data_dir, kept, cluster_id, node_id, name, revision, keys }) = recovered
+    else {
+        return Ok(());
+    };
+    print(&format!(
+        "\nDone. {name} is the only member of the new cluster {cluster_id}. It has the new id {node_id}, \
+         revision {revision} and {keys} keys.\nIts old files are in {}.\nStart it with its previous \
+         command line: axon-server run --name {name} --data-dir {} ...\nThen start the others with \
+         empty directories to join it. Never start a replica of the lost cluster again.\n",
+        kept.display(),
+        data_dir.display()
+    ))
+}
+
+fn print(text: &str) -> Result<(), Error> {
+    let written = io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush());
+    Ok(written.map_err(|error| StorageError::io("cannot write to", "standard output", &error))?)
+}
+
+fn document(survey: &Survey) -> Value {
+    let missing = survey
+        .missing()
+        .map(|(id, member, votes)| json!({ "id": id.0, "name": member.name, "votes": votes }));
+    json!({
+        "cluster_id": survey.cluster_id().to_string(),
+        "majority": survey.has_majority(),
+        "best": survey.best().map(|best| &best.data_dir),
+        "unfinished": survey.replicas().iter().any(|replica| replica.unfinished),
+        "replicas": survey.replicas().iter().map(replica).collect::<Vec<_>>(),
+        "missing": missing.collect::<Vec<_>>(),
+    })
+}
+
+fn replica(replica: &Replica) -> Value {
+    let identity = replica.identity.as_ref().ok();
+    let status = replica.status.as_ref().ok();
+    json!({
+        "data_dir": replica.data_dir,
+        "id": identity.map(|(_, id, _)| id.0),
+        "name": identity.map(|(.., name)| name),
+        "term": status.map(|status| status.term),
+        "last_index": status.map(|status| status.last_index.0),
+        "committed_index": status.map(|status| status.committed_index.0),
+        "checkpoint_index": status.map(|status| status.checkpoint_index.0),
+        "revision": status.map(|status| status.revision.0),
+        "unfinished": replica.unfinished,
+        "damage": damage(replica),
+    })
+}
+
+fn damage(replica: &Replica) -> Option<String> {
+    let error = replica.identity.as_ref().err().or(replica.status.as_ref().err())?;
+    (!replica.unfinished).then(|| error.to_string())
+}
+
+/// Describes the surviving replicas and the next step.
+fn text(survey: &Survey, args: &Recover) -> String {
+    let mut out = format!("Surviving replicas of cluster {}:\n\n", survey.cluster_id());
+    out.extend(survey.replicas().iter().map(|replica| describe(replica, survey.best())));
+    let Some(best) = survey.best() else {
+        return out + "\nNone of them can be used. Restore a backup, if there is one.\n";
+    };
+    let state = if best.unfinished {
+        format!("\nA recovery was interrupted in {}.\n", best.data_dir.display())
+    } else {
+        describe_best(survey, best)
+    };
+    if args.yes.is_some() {
+        return out + &state;
+    }
+    let what = if best.unfinished { "finish it" } else { "create a new cluster from it" };
+    let paths = args.data_dirs.iter().map(|path| format!(" --data-dir {}", path.display()));
+    let force = if survey.has_majority() { " --force" } else { "" };
+    let next = format!(
+        "\nNothing was changed. To {what}:\n\n  axon-server recover{}{force} --yes {}\n",
+        paths.collect::<Vec<_>>().concat(),
+        survey.cluster_id()
+    );
+    out + &state + &next
+}
+
+fn describe(replica: &Replica, best: Option<&Replica>) -> String {
+    let who = match &replica.identity {
+        Ok((_, id, name)) => format!("{name} (id {id})"),
+        Err(_) => "unknown".to_owned(),
+    };
+    let mark = if best == Some(replica) { "*" } else { " " };
+    let state = match (&replica.status, damage(replica)) {
+        (
+            Ok(OfflineStatus {
+                term, last_index, committed_index, checkpoint_index, revision, ..
+            }),
+            None,
+        ) => format!(
+            "last entry {last_index} of term {term}, known committed {committed_index}, checkpoint \
+             {checkpoint_index} at revision {revision}"
+        ),
+        (_, Some(damage)) => format!("cannot be used: {damage}"),
+        (_, None) => "a recovery was interrupted here".to_owned(),
+    };
+    format!("{mark} {who}  {}\n    {state}\n", replica.data_dir.display())
+}
+
+/// Describes the best survivor, the missing members and the possible data loss.
+fn describe_best(survey: &Survey, best: &Replica) -> String {
+    let name = best.identity.as_ref().map_or("it", |(.., name)| name.as_str());
+    let members = survey.members().iter().map(|(id, member, votes)| {
+        let votes = if *votes { "" } else { ", no vote" };
+        format!("{} (id {id}{votes})", member.name)
+    });
+    let missing = survey.missing().map(|(id, member, _)| format!("{} (id {id})", member.name));
+    let missing: Vec<_> = missing.collect();
+    let missing = if missing.is_empty() {
+        String::new()
+    } else {
+        format!("Missing or unusable: {}.\n", missing.join(", "))
+    };
+    let risk = if survey.has_majority() {
+        "These replicas are a majority. Recovery is not needed: start them, and nothing is lost.\n"
+            .to_owned()
+    } else {
+        format!(
+            "What may be lost: writes that only the missing members had, including acknowledged ones if \
+             {name} was behind when the others were lost.\nWhat may appear: writes in the log of {name} \
+             that were never acknowledged.\n"
+        )
+    };
+    format!(
+        "\nThe best survivor is {name} (*): no other replica has a later last log entry.\nThe members \
+         according to it: {}.\n{missing}{risk}",
+        members.collect::<Vec<_>>().join(", ")
+    )
+}

@@ -1,0 +1,199 @@
+//! Reads the rest of a request that is answered before all of it has arrived.
+//!
+//! Hyper sends such a response and then closes the connection without a `Connection: close` header. A client
+//! that reuses connections, such as a proxy, then sends its next request into a closed one. So the handler
+//! shares the body with the connection, which reads the rest of it before the response is sent. Guarantees:
+//!
+//! * A response after which the connection closes has `Connection: close`.
+//! * At most [`REST_BYTES_MAX`] are read, for at most [`REST_TIMEOUT`]: saving the connection is not worth
+//!   more.
+//! * A client that sent `Expect: 100-continue` is not asked for a body that nobody reads.
+
+use super::http2::RecvBody;
+use axon_core::runtime::lock;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::timeout;
+
+const REST_BYTES_MAX: u64 = 64 << 10;
+const REST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A request body. If one of HTTP/1.1 is dropped early, the rest of it is read before the response is sent, unless it
+/// is large.
+#[derive(Debug, Default)]
+pub struct RequestBody(Source);
+
+#[derive(Debug, Default)]
+enum Source {
+    #[default]
+    Empty,
+    Http1(Arc<Mutex<Incoming>>),
+    Http2(RecvBody),
+}
+
+/// The share of the connection in a request body.
+#[derive(Debug)]
+pub(crate) struct Rest(Option<Arc<Mutex<Incoming>>>);
+
+impl Rest {
+    /// Reads the rest of the body within bounds, after the handler has answered. Returns whether all of it has
+    /// arrived, so that the connection can be reused.
+    pub(crate) async fn read(self, expects_continue: bool) -> bool {
+        let Some(body) = self.0 else { return true };
+        // Otherwise the response still reads it, and the connection ends after both.
+        let Some(body) = Arc::into_inner(body) else { return false };
+        let body = body.into_inner().unwrap_or_else(PoisonError::into_inner);
+        if body.is_end_stream() {
+            return true;
+        }
+        if expects_continue || body.size_hint().lower() > REST_BYTES_MAX {
+            return false;
+        }
+        timeout(REST_TIMEOUT, read(body)).await.unwrap_or(false)
+    }
+}
+
+/// Reads `body`; returns whether it ended within the limit.
+async fn read(mut body: Incoming) -> bool {
+    let mut left = REST_BYTES_MAX;
+    while let Some(frame) = body.frame().await {
+        let Ok(frame) = frame else { return false };
+        let bytes = frame.data_ref().map_or(0, |data| data.len() as u64);
+        let Some(remaining) = left.checked_sub(bytes) else { return false };
+        left = remaining;
+    }
+    true
+}
+
+impl RequestBody {
+    /// Shares `body` between the handler and the connection.
+    pub(crate) fn share(body: Incoming) -> (Self, Rest) {
+        let shared = (!body.is_end_stream()).then(|| Arc::new(Mutex::new(body)));
+        (Self(shared.clone().map_or(Source::Empty, Source::Http1)), Rest(shared))
+    }
+}
+
+impl From<RecvBody> for RequestBody {
+    fn from(body: RecvBody) -> Self {
+        Self(Source::Http2(body))
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        match &mut self.0 {
+            Source::Empty => Poll::Ready(None),
+            Source::Http1(body) => {
+                Pin::new(&mut *lock(body)).poll_frame(context).map_err(io::Error::other)
+            }
+            Source::Http2(body) => Pin::new(body).poll_frame(context).map_err(io::Error::other),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.0 {
+            Source::Empty => true,
+            Source::Http1(body) => lock(body).is_end_stream(),
+            Source::Http2(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.0 {
+            Source::Empty => SizeHint::with_exact(0),
+            Source::Http1(body) => lock(body).size_hint(),
+            Source::Http2(body) => body.size_hint(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use crate::net::{Timeouts, drive};
+    use http_body_util::Empty;
+    use hyper::{Request, Response, StatusCode};
+    use std::time::Duration;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::sync::watch;
+    use tokio::time::{Instant, sleep};
+    use tokio_util::either::Either;
+
+    /// Connects to a server that rejects each request without reading its body.
+    async fn connect() -> TcpStream {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        tokio::spawn(async move {
+            let reject = |request: Request<super::RequestBody>| async {
+                drop(request);
+                let mut response = Response::new(Empty::new());
+                *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
+                response
+            };
+            let (_open, draining) = watch::channel(false);
+            drive(Either::Left(stream), reject, Timeouts::default(), draining).await;
+        });
+        client
+    }
+
+    /// Reads one response, which has no body.
+    async fn response(client: &mut TcpStream) -> String {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(client.read_u8().await.unwrap());
+        }
+        String::from_utf8(head).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_connection_survives_a_rejected_request_with_a_short_body() {
+        let mut client = connect().await;
+        for _ in 0..2 {
+            client.write_all(b"PUT /a HTTP/1.1\r\ncontent-length: 2\r\n\r\na").await.unwrap();
+            sleep(Duration::from_millis(50)).await;
+            client.write_all(b"b").await.unwrap();
+            let head = response(&mut client).await;
+            assert!(head.starts_with("HTTP/1.1 413"), "{head}");
+            assert!(!head.contains("connection: close"), "{head}");
+        }
+        let chunk = b"PUT /a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n";
+        client.write_all(chunk).await.unwrap();
+        sleep(Duration::from_millis(50)).await;
+        client.write_all(b"0\r\n\r\n").await.unwrap();
+        assert!(response(&mut client).await.starts_with("HTTP/1.1 413"));
+    }
+
+    #[tokio::test]
+    async fn a_large_slow_or_withheld_body_is_not_read() {
+        for (head, at_most) in [
+            ("content-length: 70000\r\n", Duration::from_millis(500)),
+            ("content-length: 2\r\nexpect: 100-continue\r\n", Duration::from_millis(500)),
+            ("content-length: 2\r\n", super::REST_TIMEOUT + Duration::from_secs(1)),
+        ] {
+            let mut client = connect().await;
+            let begun = Instant::now();
+            client.write_all(format!("PUT /a HTTP/1.1\r\n{head}\r\n").as_bytes()).await.unwrap();
+            let response = response(&mut client).await;
+            assert!(response.starts_with("HTTP/1.1 413"), "{head}: {response}");
+            assert!(response.contains("connection: close"), "{head}: {response}");
+            assert!(begun.elapsed() < at_most, "{head}: {:?}", begun.elapsed());
+            let mut more = Vec::new();
+            client.read_to_end(&mut more).await.unwrap();
+            assert_eq!(more, b"", "{head}: the connection is closed");
+        }
+    }
+}

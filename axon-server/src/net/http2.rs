@@ -1,0 +1,241 @@
+//! HTTP/2 connections, which gRPC needs: the `h2` crate on a socket, with limits.
+//!
+//! A client begins with the preface of HTTP/2, without negotiation ("prior knowledge"), or negotiates it with TLS.
+//! Guarantees:
+//!
+//! * A client that does not send its preface in time is disconnected.
+//! * A client that does not answer a ping is disconnected after [`PING_TIMEOUT`].
+//! * A connection has at most [`STREAMS_MAX`] requests at once, and buffers a few hundred KiB for each that its client
+//!   does not read. A client that stops reading within a large message is disconnected.
+//!
+//! An open connection may be idle: gRPC clients keep theirs for later calls.
+
+mod cork;
+mod stream;
+
+use super::drain::RequestBody;
+use super::open::{Socket, encryption};
+use super::{HEAD_BYTES_MAX, Timeouts};
+use crate::net::tls::HTTP_2;
+use bytes::Bytes;
+use cork::Corked;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use h2::server::{Builder, SendResponse};
+use h2::{Ping, PingPong};
+use hyper::body::Body;
+use hyper::header::CONNECTION;
+use hyper::{Method, Request, Response, Version};
+use std::sync::Arc;
+use std::time::Duration;
+pub(super) use stream::RecvBody;
+use stream::{SendError, send_body, send_head, unless_reset};
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use tokio_util::either::Either;
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The pause before the next look at a preface that arrives in parts, which hardly ever happens.
+const PEEK_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a preface may arrive in parts. After that the connection counts as HTTP/1.1, which answers slow clients.
+const PREFACE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Requests of a connection at once. A client opens one for each of its streams of watches.
+const STREAMS_MAX: u32 = 10_000;
+/// Bytes of a request that may be in flight before the server has read any of them.
+const WINDOW_BYTES: u32 = 1 << 20;
+/// The same for all requests of a connection.
+const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns the version of HTTP that a new connection begins with; `None` if nothing arrives in time.
+pub(crate) async fn version(
+    socket: &Socket,
+    timeouts: Timeouts,
+    draining: watch::Receiver<bool>,
+) -> Option<Version> {
+    let stream = match socket {
+        Either::Left(stream) => stream,
+        Either::Right(stream) => {
+            let is_h2 = stream.get_ref().1.alpn_protocol() == Some(HTTP_2);
+            return Some(if is_h2 { Version::HTTP_2 } else { Version::HTTP_11 });
+        }
+    };
+    tokio::select! {
+        version = peek(stream) => version,
+        () = sleep(timeouts.head) => None,
+        () = drained(draining) => None,
+    }
+}
+
+async fn peek(stream: &TcpStream) -> Option<Version> {
+    let mut start = [0; PREFACE.len()];
+    for _ in 0..PREFACE_TIMEOUT.as_millis() / PEEK_INTERVAL.as_millis() {
+        let bytes = stream.peek(&mut start).await.ok()?;
+        if bytes == 0 {
+            return None;
+        }
+        if !PREFACE.starts_with(&start[..bytes]) {
+            return Some(Version::HTTP_11);
+        }
+        if bytes == PREFACE.len() {
+            return Some(Version::HTTP_2);
+        }
+        sleep(PEEK_INTERVAL).await;
+    }
+    Some(Version::HTTP_11)
+}
+
+async fn drained(mut draining: watch::Receiver<bool>) {
+    drop(draining.wait_for(|draining| *draining).await);
+}
+
+/// How a connection ends.
+enum End {
+    /// After the running requests.
+    Graceful,
+    Immediate,
+}
+
+/// What requests tell their connection.
+#[derive(Default)]
+struct Signals {
+    /// A response had `Connection: close`.
+    closing: Notify,
+    stalled: Notify,
+}
+
+/// Serves one HTTP/2 connection to its end. `handle` answers requests, each in a task of its own. Once `draining` holds
+/// `true`, or after a response with `Connection: close`, the connection ends with the running requests.
+pub(crate) async fn serve<F, B>(
+    socket: Socket,
+    handle: impl Fn(Request<RequestBody>) -> F,
+    timeouts: Timeouts,
+    draining: watch::Receiver<bool>,
+) where
+    F: Future<Output = Response<B>> + Send + 'static,
+    B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
+{
+    let encryption = encryption(&socket);
+    let socket = Corked::new(socket);
+    let signals = Arc::new(Signals::default());
+    // Each request without a response holds a reference.
+    let unanswered = Arc::new(());
+    let serving = async {
+        let handshake = Builder::new()
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_header_list_size(HEAD_BYTES_MAX as u32)
+            .initial_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .handshake(&socket);
+        let connection = tokio::select! {
+            biased;
+            connection = timeout(timeouts.head, handshake) => connection,
+            () = drained(draining.clone()) => return,
+        };
+        let Ok(Ok(mut connection)) = connection else { return };
+        let pings = connection.ping_pong().expect("it is taken once");
+        // Unlike branches of `select!`, these are not polled with each request.
+        let mut ends = FuturesUnordered::from_iter([
+            drained(draining).map(|()| End::Graceful).boxed(),
+            signals.closing.notified().map(|()| End::Graceful).boxed(),
+            signals.stalled.notified().map(|()| End::Immediate).boxed(),
+            unresponsive(pings).map(|()| End::Immediate).boxed(),
+        ]);
+        loop {
+            tokio::select! {
+                biased;
+                end = ends.next() => match end {
+                    Some(End::Graceful) => connection.graceful_shutdown(),
+                    Some(End::Immediate) | None => return,
+                },
+                accepted = connection.accept() => {
+                    let Some(Ok((request, reply))) = accepted else { return };
+                    let (mut head, body) = request.into_parts();
+                    if let Some(encryption) = &encryption {
+                        head.extensions.insert(encryption.clone());
+                    }
+                    let exchange = Exchange {
+                        reply,
+                        is_head_only: head.method == Method::HEAD,
+                        stall: timeouts.stall,
+                        signals: signals.clone(),
+                        unanswered: unanswered.clone(),
+                    };
+                    let body = RecvBody::new(&head.headers, body).into();
+                    // Boxed: the runtime would copy this large future several times.
+                    tokio::spawn(exchange.run(Box::pin(handle(Request::from_parts(head, body)))));
+                }
+            }
+        }
+    };
+    socket.drive(serving, || Arc::strong_count(&unanswered) > 1).await;
+}
+
+/// Completes when the client does not answer a ping in time.
+async fn unresponsive(mut pings: PingPong) {
+    loop {
+        sleep(PING_INTERVAL).await;
+        let Ok(Ok(_)) = timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await else { return };
+    }
+}
+
+/// A request that is not answered yet.
+struct Exchange {
+    reply: SendResponse<Bytes>,
+    is_head_only: bool,
+    stall: Duration,
+    signals: Arc<Signals>,
+    unanswered: Arc<()>,
+}
+
+impl Exchange {
+    /// Sends the response that `handling` returns. Drops `handling` if the client resets the stream.
+    async fn run<B: Body<Data = Bytes> + Unpin>(
+        mut self,
+        handling: impl Future<Output = Response<B>> + Unpin,
+    ) {
+        let started = unless_reset(handling, |context| self.reply.poll_reset(context))
+            .await
+            .and_then(|mut response| {
+                // HTTP/2 forbids the header.
+                if response.headers_mut().remove(CONNECTION).is_some() {
+                    self.signals.closing.notify_one();
+                }
+                send_head(&mut self.reply, response, self.is_head_only)
+            });
+        drop(self.unanswered);
+        if let Ok(Some((stream, body))) = started
+            && send_body(stream, body, self.stall).await == Err(SendError::Stalled)
+        {
+            self.signals.stalled.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use std::pin::pin;
+    use tokio::io::duplex;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_is_unresponsive_once_it_stops_answering_pings() {
+        let (near, far) = duplex(1 << 10);
+        let (client, server) =
+            tokio::join!(h2::client::handshake(far), h2::server::handshake(near));
+        let ((_requests, mut client), mut server) = (client.unwrap(), server.unwrap());
+        let mut unresponsive = pin!(unresponsive(server.ping_pong().unwrap()));
+        tokio::spawn(async move { server.accept().await.is_some() });
+        tokio::select! {
+            () = &mut unresponsive => panic!("the client answers"),
+            ended = &mut client => panic!("{ended:?}"),
+            () = sleep(10 * PING_INTERVAL + PING_INTERVAL / 2) => {}
+        }
+        // The client is still connected, but no longer polled.
+        timeout(PING_INTERVAL + PING_TIMEOUT, unresponsive).await.unwrap();
+    }
+}

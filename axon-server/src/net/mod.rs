@@ -1,0 +1,36 @@
+//! Connections of Axon's HTTP servers, the node's and the launcher's: hyper on a socket, with limits.
+//!
+//! A server calls [`accept`] with a function that serves one connection through [`open`] and [`drive`]. Everything
+//! that a slow or broken client can hold on to is bounded here:
+//!
+//! * the number of connections, within the files that the process may open;
+//! * the time for a TLS handshake, for a request head, between requests, and for a response that is not read: [`Timeouts`];
+//! * the time for a request body, for handlers that do not bound it themselves: [`Arrival`];
+//! * the rest of a request that is answered early: [`RequestBody`] reads it;
+//! * the memory of responses that are not read, over all connections (`unsent`).
+//!
+//! One port serves HTTP and HTTPS, told apart by the first byte of a connection. Without TLS only clients on this
+//! machine are served; others are told to use it.
+//!
+//! Input that is not HTTP gets a [`Problem`](crate::wire::problem::Problem), where hyper would send a bare status.
+//! HTTP/2 connections have limits of their own ([`http2`]). Routing is out of scope.
+
+mod accept;
+mod body;
+mod conn;
+mod drain;
+pub(crate) mod http2;
+mod open;
+pub(crate) mod receive;
+pub(crate) mod stream_permits;
+pub mod tls;
+mod unsent;
+
+pub use accept::{accept, connections_within_limit, raise_open_files_limit};
+pub use body::{Arrival, guarded};
+pub use conn::{Timeouts, drive};
+pub use drain::RequestBody;
+pub use open::{Encrypted, Socket, open};
+
+/// The largest request head: a key of 4 KiB is 12 KiB when every byte is percent-encoded.
+pub const HEAD_BYTES_MAX: usize = 64 << 10;

@@ -1,0 +1,152 @@
+//! Limits how many clients stream the whole store at the same time.
+//!
+//! A stream holds a snapshot, and disk space with it, for as long as its client takes to read. Guarantees:
+//!
+//! * At most [`STREAMS_MAX`] streams run at once.
+//! * When all permits are taken, a new stream takes one from a client with more streams. So nobody can keep
+//!   others from their first stream, however fast or slow it reads and however often it connects again.
+//! * Otherwise it takes the permit of the slowest one below [`BYTES_PER_SECOND_MIN`], except in its first
+//!   minute, and never from a client with fewer streams.
+//! * A stream ends with the token or the permission of its client.
+//!
+//! A client is a user, or without users an address. A response that loses its permit breaks off.
+
+use crate::auth::caller::Caller;
+use crate::wire::problem::Problem;
+use axon_core::Error;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const STREAMS_MAX: usize = 8;
+/// How long a stream keeps its permit, however slow its client is.
+const PROTECTED_FOR: Duration = Duration::from_mins(1);
+/// The average rate at which a stream keeps its permit when others wait for one.
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct StreamPermits(Arc<Mutex<Vec<Arc<Progress>>>>);
+
+#[derive(Debug)]
+struct Progress {
+    caller: Caller,
+    since: Instant,
+    bytes: AtomicU64,
+}
+
+impl Progress {
+    /// Returns the average rate in bytes a second.
+    fn rate(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed) / self.since.elapsed().as_secs().max(1)
+    }
+
+    fn is_slow(&self) -> bool {
+        self.since.elapsed() >= PROTECTED_FOR && self.rate() < BYTES_PER_SECOND_MIN
+    }
+}
+
+/// The right to stream; released when dropped.
+#[derive(Debug)]
+pub(crate) struct StreamPermit {
+    progress: Arc<Progress>,
+    permits: StreamPermits,
+}
+
+impl StreamPermits {
+    pub(crate) fn acquire(&self, caller: &Caller) -> Result<StreamPermit, Problem> {
+        let (since, bytes) = (Instant::now(), AtomicU64::new(0));
+        let progress = Arc::new(Progress { caller: caller.clone(), since, bytes });
+        let mut streams = self.streams();
+        if streams.len() >= STREAMS_MAX {
+            let count = |caller: &Caller| {
+                streams.iter().filter(|stream| stream.caller.is_same_client(caller)).count()
+            };
+            let own = count(caller);
+            let candidates = streams.iter().enumerate().filter_map(|(at, stream)| {
+                let others = count(&stream.caller);
+                let gives_way = others > own + 1 || (others >= own && stream.is_slow());
+                gives_way.then(|| (usize::MAX - others, stream.rate(), at))
+            });
+            let (_, _, chosen) = candidates.min().ok_or_else(|| {
+                Problem::overloaded("too many clients are streaming the whole store; retry shortly")
+            })?;
+            streams.swap_remove(chosen);
+        }
+        streams.push(progress.clone());
+        drop(streams);
+        Ok(StreamPermit { progress, permits: self.clone() })
+    }
+
+    fn streams(&self) -> MutexGuard<'_, Vec<Arc<Progress>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StreamPermit {
+    /// Counts bytes produced for the client; fails if it has lost its permission, or another stream has taken
+    /// the permit.
+    pub(crate) fn record(&self, bytes: usize) -> Result<(), Error> {
+        self.progress.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        if self.progress.caller.still_may().is_err() {
+            return Err(Error::Refused { reason: "the client has lost its permission".into() });
+        }
+        if self.permits.streams().iter().any(|stream| Arc::ptr_eq(stream, &self.progress)) {
+            return Ok(());
+        }
+        tracing::warn!("cut off a client that streams the whole store: others are waiting");
+        Err(Error::Overloaded { retry_after: PROTECTED_FOR })
+    }
+}
+
+impl Drop for StreamPermit {
+    fn drop(&mut self) {
+        self.permits.streams().retain(|stream| !Arc::ptr_eq(stream, &self.progress));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::auth::caller::Authenticator;
+
+    fn client(number: usize) -> Caller {
+        Authenticator::anyone([10, 0, 0, number as u8].into())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_slow_streams_lose_their_permit_and_only_to_new_clients() {
+        let permits = StreamPermits::default();
+        let streams: Vec<StreamPermit> =
+            (0..STREAMS_MAX).map(|number| permits.acquire(&client(number)).unwrap()).collect();
+        assert!(permits.acquire(&client(10)).is_err(), "all are protected at first");
+        tokio::time::advance(PROTECTED_FOR).await;
+        for (number, stream) in streams.iter().enumerate() {
+            let bytes = if number < 2 { 10 << 20 } else { 100 << 20 };
+            stream.record(bytes).unwrap();
+        }
+        streams[1].record(1).unwrap();
+        let new = [permits.acquire(&client(10)).unwrap(), permits.acquire(&client(11)).unwrap()];
+        assert!(permits.acquire(&client(12)).is_err(), "fast streams keep their permits");
+        for (number, stream) in streams.iter().enumerate() {
+            assert_eq!(stream.record(1).is_ok(), number >= 2);
+        }
+        drop(streams);
+        assert_eq!(permits.streams().len(), new.len());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_with_many_streams_cannot_keep_out_others() {
+        let permits = StreamPermits::default();
+        let many: Vec<StreamPermit> =
+            (0..STREAMS_MAX).map(|_| permits.acquire(&client(1)).unwrap()).collect();
+        let other = permits.acquire(&client(2)).unwrap();
+        assert_eq!(many.iter().filter(|stream| stream.record(1).is_ok()).count(), STREAMS_MAX - 1);
+        // It connects again at once, and later, when the other stream is slow.
+        assert!(permits.acquire(&client(1)).is_err());
+        tokio::time::advance(2 * PROTECTED_FOR).await;
+        let _again = permits.acquire(&client(1)).unwrap();
+        other.record(1).unwrap();
+    }
+}

@@ -1,0 +1,279 @@
+//! HTTPS: certificates for the API, and clients that check them.
+//!
+//! By default a cluster is its own authority, whose key follows from the cluster's secret. So a client has to know one
+//! certificate (`axon-server ca`), whichever node it connects to, and there is nothing to hand out or to renew. An
+//! operator can give a certificate of another authority instead, and one that clients' certificates come from.
+//!
+//! * TLS 1.3 only.
+//! * [`Tls::set`] replaces everything for new connections; open ones continue.
+//! * A client that shows no certificate is served like one without TLS. One that shows a bad certificate is rejected.
+//! * Clients that ask for [`MEMBER`] get a certificate of the cluster's authority, whatever the operator has given.
+
+mod authority;
+mod client;
+
+pub use authority::Authority;
+pub(crate) use authority::PublicKey;
+pub(crate) use client::grpc_config;
+pub use client::{client_config, trusting};
+
+use crate::auth::credentials::Credentials;
+use axon_core::config::Secret;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{RootCertStore, ServerConfig, version};
+use std::fmt;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// The name by which an invited node asks for a member that has the cluster's secret, wherever that listens.
+pub(crate) const MEMBER: &str = "member.axon.internal";
+
+/// The name of HTTP/2 in a handshake.
+pub(crate) const HTTP_2: &[u8] = b"h2";
+
+/// Where a server's certificate comes from.
+#[derive(Debug, Clone)]
+pub enum Certificates {
+    /// From the authority of the cluster with this secret.
+    Cluster {
+        /// The cluster's secret.
+        secret: Secret,
+        /// The name or address that clients use, if the server does not listen on it itself.
+        advertised_host: Option<String>,
+    },
+    /// From another member, for the key of an invited node.
+    Invited(Credentials),
+    /// From files in PEM.
+    Files {
+        /// The certificate, and those between it and its authority.
+        certificate: PathBuf,
+        /// Its private key.
+        key: PathBuf,
+        /// The cluster's secret, if it has one.
+        secret: Option<Secret>,
+    },
+}
+
+/// Encrypts the connections of a server.
+pub struct Tls(RwLock<Current>);
+
+#[derive(Clone)]
+struct Current {
+    config: ServerConfig,
+    chooser: Chooser,
+    secret: Option<Secret>,
+}
+
+impl Tls {
+    /// Loads `certificates`. With `client_ca`, clients may authenticate with certificates of the authorities in that
+    /// file.
+    ///
+    /// # Errors
+    /// One line, if a file cannot be used.
+    pub fn new(certificates: &Certificates, client_ca: Option<&Path>) -> Result<Self, String> {
+        Current::load(certificates, client_ca).map(|current| Self(RwLock::new(current)))
+    }
+
+    /// Uses other certificates from the next connection on, or the same files again.
+    ///
+    /// # Errors
+    /// One line, if a file cannot be used. Nothing changes then.
+    pub fn set(&self, certificates: &Certificates, client_ca: Option<&Path>) -> Result<(), String> {
+        let current = Current::load(certificates, client_ca)?;
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = current;
+        Ok(())
+    }
+
+    /// Returns the cluster's secret, if it has one.
+    pub(crate) fn secret(&self) -> Option<Secret> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).secret.clone()
+    }
+
+    /// Completes the handshake with a client.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let address = stream.local_addr()?.ip().to_canonical();
+        let Current { mut config, chooser, .. } =
+            self.0.read().unwrap_or_else(PoisonError::into_inner).clone();
+        config.cert_resolver = Arc::new(Chooser { address: Some(address), ..chooser });
+        TlsAcceptor::from(Arc::new(config)).accept(stream).await
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Tls(..)")
+    }
+}
+
+impl Current {
+    fn load(certificates: &Certificates, client_ca: Option<&Path>) -> Result<Self, String> {
+        let provider = provider();
+        let builder = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&version::TLS13])
+            .expect("the provider supports TLS 1.3");
+        let builder = match client_ca {
+            None => builder.with_no_client_auth(),
+            Some(file) => {
+                let roots = read_roots(file)?;
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
+                let verifier = verifier.allow_unauthenticated().build();
+                builder.with_client_cert_verifier(
+                    verifier.map_err(|error| format!("{}: {error}", file.display()))?,
+                )
+            }
+        };
+        let authority = |secret: &Secret| Arc::new(Authority::all_of(secret).swap_remove(0));
+        let (secret, chooser) = match certificates {
+            Certificates::Cluster { secret, advertised_host } => (
+                Some(secret),
+                Chooser {
+                    authority: Some(authority(secret)),
+                    // An IPv6 address has brackets.
+                    advertised: advertised_host
+                        .as_ref()
+                        .map(|host| host.trim_matches(['[', ']']).to_owned()),
+                    ..Chooser::default()
+                },
+            ),
+            Certificates::Invited(Credentials { private_key, certificates, .. }) => {
+                let key = PrivateKeyDer::Pkcs8(private_key.0.clone().into());
+                let given = CertifiedKey::from_der(
+                    vec![certificates.https.0.clone().into()],
+                    key,
+                    &provider,
+                );
+                let given = given
+                    .map_err(|error| format!("this node's certificate is damaged: {error}"))?;
+                (None, Chooser { given: Some(Arc::new(given)), ..Chooser::default() })
+            }
+            Certificates::Files { certificate, key, secret } => {
+                let chooser = Chooser {
+                    authority: secret.as_ref().map(authority),
+                    given: Some(read_key(certificate, key)?),
+                    ..Chooser::default()
+                };
+                (secret.as_ref(), chooser)
+            }
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(chooser.clone()));
+        // By preference: only gRPC clients offer nothing but HTTP/2.
+        config.alpn_protocols = vec![b"http/1.1".to_vec(), HTTP_2.to_vec()];
+        // A ticket that a client never reads would have its system reset the connection when it closes it.
+        config.send_tls13_tickets = 0;
+        Ok(Self { config, chooser, secret: secret.cloned() })
+    }
+}
+
+/// Reads the certificates of authorities.
+fn read_roots(file: &Path) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    for root in read_certificates(file)? {
+        roots.add(root).map_err(|error| format!("{}: {error}", file.display()))?;
+    }
+    Ok(roots)
+}
+
+/// Reads a certificate and its private key.
+fn read_key(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, String> {
+    let unusable = |error: String| format!("{}: {error}", key.display());
+    let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(error.to_string()))?;
+    let key = CertifiedKey::from_der(read_certificates(certificate)?, private, &provider());
+    key.map(Arc::new).map_err(|error| unusable(error.to_string()))
+}
+
+fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let unusable = |error: String| format!("{}: {error}", file.display());
+    let certificates =
+        CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let certificates = certificates.map_err(|error| unusable(error.to_string()))?;
+    if certificates.is_empty() {
+        return Err(unusable("it holds no certificate in PEM".into()));
+    }
+    Ok(certificates)
+}
+
+/// Chooses the certificate of a connection: the operator's, or a new one for the address that the client has connected to
+/// and the name that it asks for.
+#[derive(Clone, Default)]
+struct Chooser {
+    authority: Option<Arc<Authority>>,
+    given: Option<Arc<CertifiedKey>>,
+    advertised: Option<String>,
+    address: Option<IpAddr>,
+}
+
+impl ResolvesServerCert for Chooser {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let asked = hello.server_name();
+        if let Some(given) = &self.given
+            && asked != Some(MEMBER)
+        {
+            return Some(given.clone());
+        }
+        let address = self.address.map(|address| address.to_string());
+        let names = asked.map(str::to_owned).into_iter().chain(address);
+        let names = names.chain(self.advertised.clone()).collect();
+        Some(Arc::new(self.authority.as_ref()?.issue(names)))
+    }
+}
+
+impl fmt::Debug for Chooser {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Chooser(..)")
+    }
+}
+
+/// The implementation of cryptography: the one that `axon-core` uses, too.
+#[allow(
+    deprecated,
+    reason = "it lacks post-quantum algorithms; the provider that has them needs cmake"
+)]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Returns the common name of the subject of a client's certificate, which was verified.
+pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+    let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
+    let mut names = certificate.subject();
+    while !names.is_empty() {
+        // A set of sequences of an identifier and a text.
+        let mut attribute = take(&mut take(&mut names)?)?;
+        if take(&mut attribute)? == COMMON_NAME {
+            return String::from_utf8(take(&mut attribute)?.to_vec()).ok();
+        }
+    }
+    None
+}
+
+/// Removes the first value from its encoding (DER), and returns its content.
+fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (_tag, rest) = bytes.split_first()?;
+    let (&first, mut rest) = rest.split_first()?;
+    let mut length = usize::from(first);
+    if first > 0x80 {
+        let (digits, after) = rest.split_at_checked(usize::from(first & 0x7f))?;
+        // Longer ones do not fit into a handshake.
+        length = digits
+            .iter()
+            .try_fold(0_usize, |sum, digit| Some(sum.checked_mul(256)? | usize::from(*digit)))?;
+        rest = after;
+    }
+    let (content, rest) = rest.split_at_checked(length)?;
+    *bytes = rest;
+    Some(content)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,488 @@
+//! Errors as HTTP responses. Only this file maps errors to status codes.
+//!
+//! * Every error response of the server, from whichever layer, is a [`Problem`]: JSON, never empty.
+//! * `outcome` is `unknown` if core reports that a write may have entered the log.
+//! * A request that the server itself rejects never reached the log: `not_applied`.
+
+use crate::wire;
+use crate::wire::text::Text;
+use axon_core::Error;
+use axon_core::error::ErrorOutcome;
+use axum::body::Body;
+use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+
+/// The media type of every error.
+pub const MEDIA_TYPE: &str = "application/problem+json";
+
+macro_rules! codes {
+    ($($(#[$doc:meta])* $name:ident = $status:ident, $code:literal, $title:literal;)*) => {
+        /// What went wrong, for programs.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Code {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Code {
+            /// Every code.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// Returns its HTTP status.
+            #[must_use]
+            pub const fn status(self) -> StatusCode {
+                match self { $(Self::$name => StatusCode::$status,)* }
+            }
+
+            /// Returns the value of `code`.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self { $(Self::$name => $code,)* }
+            }
+
+            /// Returns its meaning in words.
+            #[must_use]
+            pub const fn title(self) -> &'static str {
+                match self { $(Self::$name => $title,)* }
+            }
+        }
+    };
+}
+
+codes! {
+    /// The request is invalid.
+    BadRequest = BAD_REQUEST, "bad_request", "Bad request";
+    /// The token or the password is missing or wrong.
+    Unauthorized = UNAUTHORIZED, "unauthorized", "Unauthorized";
+    /// The user may not do this, or the request comes from a page of another site.
+    Forbidden = FORBIDDEN, "forbidden", "Forbidden";
+    /// The resource does not exist.
+    NotFound = NOT_FOUND, "not_found", "Not found";
+    /// The path does not support the method.
+    MethodNotAllowed = METHOD_NOT_ALLOWED, "method_not_allowed", "Method not allowed";
+    /// The value cannot be represented in this format.
+    NotAcceptable = NOT_ACCEPTABLE, "not_acceptable", "Not acceptable";
+    /// The request took too long to arrive.
+    RequestTimeout = REQUEST_TIMEOUT, "request_timeout", "Request timeout";
+    /// The requested revision does not exist yet.
+    FutureRevision = BAD_REQUEST, "future_revision", "Future revision";
+    /// The cursor is damaged or belongs to another query.
+    BadCursor = BAD_REQUEST, "bad_cursor", "Bad cursor";
+    /// A compare of a transaction is malformed.
+    BadCompare = BAD_REQUEST, "bad_compare", "Bad compare";
+    /// A transaction would change a key twice.
+    DuplicateKey = BAD_REQUEST, "duplicate_key", "Duplicate key";
+    /// The lease has ended, or never existed.
+    LeaseNotFound = NOT_FOUND, "lease_not_found", "Lease not found";
+    /// The id of the new lease is in use.
+    LeaseExists = CONFLICT, "lease_exists", "Lease exists";
+    /// Somebody else holds the lock, or leads.
+    Held = CONFLICT, "held", "Held by somebody else";
+    /// Nobody holds the lock, or leads, with this token.
+    NotHeld = CONFLICT, "not_held", "Not held";
+    /// The state of the cluster does not allow it.
+    Conflict = CONFLICT, "conflict", "Conflict";
+    /// The request's session has expired, so it is unknown whether the request was applied.
+    RequestExpired = CONFLICT, "request_expired", "Request expired";
+    /// The requested history was compacted.
+    Compacted = GONE, "compacted", "Compacted";
+    /// The key does not have the expected revision.
+    PreconditionFailed = PRECONDITION_FAILED, "precondition_failed", "Precondition failed";
+    /// The body, a key, a value or a list is too large.
+    TooLarge = PAYLOAD_TOO_LARGE, "too_large", "Too large";
+    /// The request line is too long.
+    UriTooLong = URI_TOO_LONG, "uri_too_long", "URI too long";
+    /// The media type of the body is not supported.
+    UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", "Unsupported media type";
+    /// The idempotency key was used for another request.
+    IdempotencyMismatch = UNPROCESSABLE_ENTITY, "idempotency_mismatch", "Idempotency mismatch";
+    /// Too many requests are in flight.
+    Overloaded = TOO_MANY_REQUESTS, "overloaded", "Overloaded";
+    /// The headers are too large.
+    HeadersTooLarge = REQUEST_HEADER_FIELDS_TOO_LARGE, "headers_too_large", "Headers too large";
+    /// A node does not start. Only the launcher returns it.
+    StartFailed = INTERNAL_SERVER_ERROR, "start_failed", "Start failed";
+    /// A fault of the server.
+    Internal = INTERNAL_SERVER_ERROR, "internal", "Internal error";
+    /// No leader is known.
+    NoLeader = SERVICE_UNAVAILABLE, "no_leader", "No leader";
+    /// Too few voters are reachable.
+    NoQuorum = SERVICE_UNAVAILABLE, "no_quorum", "No quorum";
+    /// The replica or the server is starting or stopping.
+    NotReady = SERVICE_UNAVAILABLE, "not_ready", "Not ready";
+    /// The replica has halted after a fault.
+    Halted = SERVICE_UNAVAILABLE, "halted", "Halted";
+    /// The replica was removed from its cluster.
+    Removed = SERVICE_UNAVAILABLE, "removed", "Removed";
+    /// A member must be upgraded first.
+    UpgradeNeeded = SERVICE_UNAVAILABLE, "upgrade_needed", "Upgrade needed";
+    /// The maximum number of connections is open.
+    TooManyConnections = SERVICE_UNAVAILABLE, "too_many_connections", "Too many connections";
+    /// The cluster did not answer in time.
+    Timeout = GATEWAY_TIMEOUT, "timeout", "Timeout";
+    /// The disk is full.
+    DiskFull = INSUFFICIENT_STORAGE, "disk_full", "Disk full";
+}
+
+/// An error, ready to be sent.
+// Boxed: it is rare, and part of every `Result` of the hot path.
+#[derive(Debug)]
+pub struct Problem(Box<Fields>);
+
+#[derive(Debug)]
+struct Fields {
+    code: Code,
+    error: Cow<'static, str>,
+    retryable: bool,
+    outcome: ErrorOutcome,
+    details: Map<String, Value>,
+    headers: HeaderMap,
+}
+
+impl Problem {
+    /// Creates a problem with `code` and the description `error`. It reports that no write happened.
+    pub fn new(code: Code, error: impl Into<Cow<'static, str>>) -> Self {
+        Self(Box::new(Fields {
+            code,
+            error: error.into(),
+            retryable: false,
+            outcome: ErrorOutcome::NotApplied,
+            details: Map::new(),
+            headers: HeaderMap::new(),
+        }))
+    }
+
+    /// The request is invalid; `error` describes why.
+    pub fn bad_request(error: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(Code::BadRequest, error)
+    }
+
+    /// The path supports only the methods in `allow`.
+    pub fn method_not_allowed(allow: &'static str) -> Self {
+        let sentence = format!("this path does not support the method; it supports {allow}");
+        Self::new(Code::MethodNotAllowed, sentence).header(ALLOW, HeaderValue::from_static(allow))
+    }
+
+    /// The body is larger than `limit` bytes.
+    pub fn body_too_large(limit: usize) -> Self {
+        Self::new(Code::TooLarge, format!("the body is over the limit of {limit} bytes"))
+            .detail("what", "body")
+            .detail("limit", limit)
+    }
+
+    /// Too many requests are in flight.
+    pub fn overloaded(error: &'static str) -> Self {
+        let problem = Self::new(Code::Overloaded, error).retryable();
+        problem.header(RETRY_AFTER, HeaderValue::from_static("1"))
+    }
+
+    /// The maximum number of connections, `limit`, is open.
+    pub fn too_many_connections(limit: usize) -> Self {
+        Self::new(Code::TooManyConnections, "the maximum number of connections is open")
+            .retryable()
+            .detail("limit", limit)
+    }
+
+    /// The handler panicked. The outcome is unknown.
+    pub fn panicked() -> Self {
+        let sentence = "an internal error; the server's log has details under this request's id";
+        Self::new(Code::Internal, sentence).outcome_unknown()
+    }
+
+    /// Reports that the same request may succeed later.
+    #[must_use]
+    pub fn retryable(mut self) -> Self {
+        self.0.retryable = true;
+        self
+    }
+
+    /// Reports that a write may have happened.
+    #[must_use]
+    pub fn outcome_unknown(mut self) -> Self {
+        self.0.outcome = ErrorOutcome::Unknown;
+        self
+    }
+
+    /// Adds a member to `details`.
+    #[must_use]
+    pub fn detail(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.0.details.insert(name.to_owned(), value.into());
+        self
+    }
+
+    /// Adds a header to the response.
+    #[must_use]
+    pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.0.headers.insert(name, value);
+        self
+    }
+
+    /// Returns the code.
+    #[must_use]
+    pub fn code(&self) -> Code {
+        self.0.code
+    }
+
+    /// Encodes the JSON document.
+    #[must_use]
+    pub fn document(&self) -> Bytes {
+        let Fields { code, error, retryable, outcome, details, .. } = self.0.as_ref();
+        wire::encode(&wire::ProblemDocument {
+            r#type: "about:blank".into(),
+            title: code.title().into(),
+            status: code.status().as_u16(),
+            error: error.as_ref().into(),
+            code: code.as_str().into(),
+            retryable: *retryable,
+            outcome: match outcome {
+                ErrorOutcome::NotApplied => wire::NOT_APPLIED,
+                ErrorOutcome::Unknown => "unknown",
+            }
+            .into(),
+            details: Cow::Borrowed(details),
+        })
+    }
+
+    /// Encodes a complete response that closes the connection, for places without an HTTP library.
+    #[must_use]
+    pub(crate) fn raw_response(&self) -> Vec<u8> {
+        let status = self.0.code.status();
+        let document = self.document();
+        let mut response = format!(
+            "HTTP/1.1 {} {}\r\ncontent-type: {MEDIA_TYPE}\r\ncontent-length: {}\r\n\
+             x-content-type-options: nosniff\r\nconnection: close\r\n\r\n",
+            status.as_u16(),
+            status.canonical_reason().unwrap_or_default(),
+            document.len(),
+        )
+        .into_bytes();
+        response.extend_from_slice(&document);
+        response
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response<Body> {
+        let mut response = Response::new(Body::from(self.document()));
+        *response.status_mut() = self.0.code.status();
+        *response.headers_mut() = self.0.headers;
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+        response
+    }
+}
+
+/// Returns the code of an error and its `details`: the values of the listed fields.
+macro_rules! describe {
+    ($error:expr; $($kind:ident => $code:ident $($field:ident)*;)*) => {
+        match $error {
+            $(Error::$kind { $($field,)* .. } => {
+                (Code::$code, Map::from_iter([$((stringify!($field).to_owned(), json!($field))),*]))
+            })*
+            // Errors of storage, transport and configuration, and those that a newer core may add, are not
+            // caused by the client.
+            _ => (Code::Internal, Map::new()),
+        }
+    };
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let (code, details) = describe! { &error;
+            NoLeader => NoLeader;
+            NoQuorum => NoQuorum alive needed;
+            Timeout => Timeout;
+            TooLarge => TooLarge what limit got;
+            TooMany => TooLarge what limit;
+            Compacted => Compacted requested oldest;
+            ReadsCompacted => Compacted revision oldest;
+            FutureRevision => FutureRevision requested newest;
+            BadCursor => BadCursor;
+            DuplicateKey => DuplicateKey;
+            IdempotencyMismatch => IdempotencyMismatch;
+            UpgradeNeeded => UpgradeNeeded member;
+            EmptyKey => BadRequest;
+            Refused => BadRequest;
+            InvalidTtl => BadRequest;
+            KeyNotFound => NotFound;
+            LeaseNotFound => LeaseNotFound;
+            LeaseExists => LeaseExists;
+            Held => Held token;
+            NotHeld => NotHeld token;
+            Overloaded => Overloaded;
+            DiskFull => DiskFull;
+            RequestExpired => RequestExpired;
+            Halted => Halted;
+            Removed => Removed id;
+            ShutDown => NotReady;
+            NotReady => NotReady;
+            UnknownMember => NotFound member;
+            WouldLoseQuorum => Conflict alive needed voters;
+            Conflict => Conflict;
+        };
+        let mut problem = Self::new(code, error.to_string());
+        problem.0.retryable = error.is_retryable();
+        problem.0.outcome = error.outcome();
+        problem.0.details = details;
+        match &error {
+            Error::Timeout { waited, .. } => problem.detail("waited_ms", waited.as_millis() as u64),
+            Error::DuplicateKey { key } => {
+                let text = Text::new(key);
+                let problem = problem.detail("key", json!(text));
+                match text.encoding() {
+                    None => problem,
+                    Some(encoding) => problem.detail("key_encoding", json!(encoding)),
+                }
+            }
+            Error::Overloaded { retry_after } => {
+                // The header has whole seconds. 0 would make all clients retry immediately.
+                let seconds = retry_after.as_millis().div_ceil(1000).max(1) as u64;
+                problem
+                    .header(RETRY_AFTER, HeaderValue::from(seconds))
+                    .detail("retry_after_ms", retry_after.as_millis() as u64)
+            }
+            Error::LeaseNotFound { lease }
+            | Error::LeaseExists { lease }
+            | Error::Held { lease, .. } => problem.detail("lease", lease.to_string()),
+            _ => problem,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use axon_core::error::{ConfigError, StorageError, TransportError};
+    use axon_core::types::{NodeId, Revision};
+    use std::io;
+    use std::time::Duration;
+
+    fn parsed(problem: &Problem) -> Value {
+        serde_json::from_slice(&problem.document()).unwrap()
+    }
+
+    type Expected = (u16, &'static str, bool, &'static str);
+
+    /// Checks the status, code, `retryable` and `outcome` of each error.
+    fn check(cases: impl IntoIterator<Item = (Error, Expected)>) {
+        for (error, (status, code, retryable, outcome)) in cases {
+            let sentence = error.to_string();
+            let problem = Problem::from(error);
+            let document = parsed(&problem);
+            assert_eq!(document["status"], status, "{sentence}");
+            assert_eq!(document["code"], code, "{sentence}");
+            assert_eq!(document["retryable"], retryable, "{sentence}");
+            assert_eq!(document["outcome"], outcome, "{sentence}");
+            assert_eq!(document["error"], sentence.as_str());
+            assert_eq!(problem.into_response().status().as_u16(), status, "{sentence}");
+        }
+    }
+
+    #[test]
+    fn cluster_errors_have_their_documented_status_and_code() {
+        let unknown = ErrorOutcome::Unknown;
+        let reason = String::from("r");
+        let second = Duration::from_secs(1);
+        let storage = StorageError::io("cannot sync", "x", &io::Error::other("y"));
+        let transport = TransportError::Timeout { waited: second };
+        let config = ConfigError { setting: "s", reason: reason.clone() };
+        let internal = (500, "internal", false, "not_applied");
+        check([
+            (Error::NoLeader { outcome: unknown }, (503, "no_leader", true, "unknown")),
+            (
+                Error::Timeout { waited: second, outcome: unknown },
+                (504, "timeout", true, "unknown"),
+            ),
+            (Error::Overloaded { retry_after: second }, (429, "overloaded", true, "not_applied")),
+            (Error::DiskFull, (507, "disk_full", true, "not_applied")),
+            (Error::RequestExpired, (409, "request_expired", false, "unknown")),
+            (Error::Halted { cause: reason.clone() }, (503, "halted", false, "unknown")),
+            (Error::Removed { id: NodeId(4) }, (503, "removed", false, "not_applied")),
+            (Error::ShutDown, (503, "not_ready", false, "unknown")),
+            (Error::NotReady { reason: reason.clone() }, (503, "not_ready", true, "not_applied")),
+            (
+                Error::UpgradeNeeded { member: "n".into() },
+                (503, "upgrade_needed", true, "not_applied"),
+            ),
+            (Error::UnknownMember { member: "9".into() }, (404, "not_found", false, "not_applied")),
+            (
+                Error::WouldLoseQuorum { reason: reason.clone(), alive: 1, needed: 2, voters: 2 },
+                (409, "conflict", false, "not_applied"),
+            ),
+            (Error::Conflict { reason }, (409, "conflict", true, "not_applied")),
+            (Error::Storage(storage), internal),
+            (Error::Transport(transport), internal),
+            (Error::Config(config), internal),
+        ]);
+    }
+
+    #[test]
+    fn data_errors_have_their_documented_status_and_code() {
+        let reason = String::from("r");
+        let rejected = |status, code| (status, code, false, "not_applied");
+        let (requested, oldest, newest) = (Revision(7), Revision(8), Revision(6));
+        check([
+            (Error::TooLarge { what: "key", limit: 1, got: 2 }, rejected(413, "too_large")),
+            (Error::TooMany { what: "operations", limit: 1 }, rejected(413, "too_large")),
+            (Error::EmptyKey, rejected(400, "bad_request")),
+            (Error::Refused { reason: reason.clone() }, rejected(400, "bad_request")),
+            (Error::Compacted { requested, oldest }, rejected(410, "compacted")),
+            (
+                Error::ReadsCompacted { revision: requested, oldest },
+                (410, "compacted", false, "unknown"),
+            ),
+            (Error::FutureRevision { requested, newest }, rejected(400, "future_revision")),
+            (Error::BadCursor { reason }, rejected(400, "bad_cursor")),
+            (Error::DuplicateKey { key: "k".into() }, rejected(400, "duplicate_key")),
+            (Error::IdempotencyMismatch, rejected(422, "idempotency_mismatch")),
+        ]);
+        let alone = Error::WouldLoseQuorum { reason: "why".into(), alive: 1, needed: 2, voters: 2 };
+        let alone = parsed(&Problem::from(alone));
+        assert_eq!(alone["details"], json!({ "alive": 1, "needed": 2, "voters": 2 }));
+        let gone = parsed(&Problem::from(Error::Compacted { requested, oldest }));
+        assert_eq!(gone["details"], json!({ "requested": 7, "oldest": 8 }));
+        let binary = parsed(&Problem::from(Error::DuplicateKey { key: (&b"\xff"[..]).into() }));
+        assert_eq!(binary["details"], json!({ "key": "/w==", "key_encoding": "base64" }));
+    }
+
+    #[test]
+    fn no_quorum_is_encoded_as_documented() {
+        let outcome = ErrorOutcome::NotApplied;
+        let problem = Problem::from(Error::NoQuorum { alive: 1, needed: 2, voters: 3, outcome });
+        let fixture = include_str!("../../tests/fixtures/problem.json");
+        assert_eq!(String::from_utf8(problem.document().to_vec()).unwrap(), fixture.trim_end());
+    }
+
+    #[test]
+    fn retry_after_is_in_whole_seconds_and_at_least_one() {
+        for (millis, header) in [(0, "1"), (1, "1"), (1000, "1"), (1001, "2")] {
+            let retry_after = Duration::from_millis(millis);
+            let response = Problem::from(Error::Overloaded { retry_after }).into_response();
+            assert_eq!(response.headers()["retry-after"], header);
+        }
+    }
+
+    #[test]
+    fn every_code_has_an_error_status_and_reports_it_in_the_body() {
+        for code in Code::ALL {
+            let document = parsed(&Problem::new(*code, "why"));
+            assert!(code.status().is_client_error() || code.status().is_server_error());
+            assert_eq!(document["status"], code.status().as_u16());
+            assert_eq!(document["details"], json!({}));
+        }
+    }
+
+    #[test]
+    fn a_raw_response_is_complete() {
+        let response = Problem::new(Code::RequestTimeout, "too slow").raw_response();
+        let text = String::from_utf8(response).unwrap();
+        let (head, body) = text.split_once("\r\n\r\n").unwrap();
+        assert!(head.starts_with("HTTP/1.1 408 Request Timeout\r\n"), "{head}");
+        assert!(head.contains(&format!("content-length: {}\r\n", body.len())), "{head}");
+        assert!(head.ends_with("connection: close"), "{head}");
+    }
+}
