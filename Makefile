@@ -72,9 +72,10 @@ test-deep: doc deep-sizes ui-e2e fuzz proof beside ## Run what takes long: all s
 	$(CARGO) build --release -p axon-server -p axon-launcher
 	cd $(UI) && AXON_LAUNCHER_BIN=$(abspath $(TARGET))/release/axon-launcher npm run test:e2e:deep
 
-# The randomised tests of core, with more cases.
+# The randomised tests of core with more cases, and the latency of a node under attack.
 deep-sizes: build
 	AXON_DEEP=1 $(CARGO) test --workspace --test integration -- golden:: history_checker:: exactly_once:: log_corruption::
+	AXON_DEEP=1 $(CARGO) test --workspace --test integration -- all_attacks_at_once
 
 check: fmt clippy doc advisories tidy ## Run the quick checks: format, lints, documentation, advisories, layers
 

@@ -1,4 +1,4 @@
-//! Rules that the compiler does not check: the layers of `axon-core`, where dependencies are used, the length
+//! Rules that the compiler does not check: the layers of core and server, where dependencies are used, the length
 //! of files, and that the documentation quotes the examples.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
@@ -18,6 +18,9 @@ const LAYERS: [&str; 9] = [
     "membership session startup bootstrap compaction disk_space integrity backup recovery",
     "store cluster",
 ];
+
+/// The same for `axon-server`.
+const SERVER_LAYERS: [&str; 6] = ["wire", "net", "auth", "service", "api", "cli"];
 
 /// Dependencies, and the only path under `axon-core/src` that uses them.
 const ONLY_IN: [(&str, &str); 9] = [
@@ -51,9 +54,9 @@ fn sources(directory: &Path) -> Vec<(String, String)> {
     found
 }
 
-/// Returns the files of `axon-core/src` without tests and comments.
-fn core() -> Vec<(String, String)> {
-    let source = root().join("axon-core/src");
+/// Returns the files of `package` without tests and comments.
+fn code(package: &str) -> Vec<(String, String)> {
+    let source = root().join(package).join("src");
     let code = |(path, text): (String, String)| {
         let code = text.split("#[cfg(test)]\nmod ").next().unwrap().lines();
         let code: Vec<&str> = code.filter(|line| !line.trim_start().starts_with("//")).collect();
@@ -62,18 +65,16 @@ fn core() -> Vec<(String, String)> {
     sources(&source).into_iter().map(code).filter(|(path, _)| !path.contains("tests")).collect()
 }
 
-fn layer_of(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.split(' ').any(|name| name == module))
-}
-
-#[test]
-fn modules_use_only_lower_layers() {
-    for (path, code) in core() {
+/// Checks that the modules of `package` use only their own layer and lower ones.
+fn assert_layered(package: &str, layers: &[&str]) {
+    let layer_of =
+        |module: &str| layers.iter().position(|layer| layer.split(' ').any(|name| name == module));
+    for (path, code) in code(package) {
         let module = path.split(['/', '.']).next().unwrap();
-        if ["lib", "testing"].contains(&module) {
+        if ["lib", "main", "testing"].contains(&module) {
             continue;
         }
-        let layer = layer_of(module).unwrap_or_else(|| panic!("add {module} to LAYERS"));
+        let layer = layer_of(module).unwrap_or_else(|| panic!("add {module} to the layers"));
         for used in code.split("crate::").skip(1) {
             // One module, or a group such as `{codec, types::Key}`.
             let group = used.strip_prefix('{').and_then(|group| group.split('}').next());
@@ -86,8 +87,23 @@ fn modules_use_only_lower_layers() {
 }
 
 #[test]
+fn modules_use_only_lower_layers() {
+    assert_layered("axon-core", &LAYERS);
+    assert_layered("axon-server", &SERVER_LAYERS);
+}
+
+#[test]
+fn the_two_apis_do_not_know_each_other() {
+    for (path, code) in code("axon-server") {
+        for (own, other) in [("api/rest/", "etcd::"), ("api/etcd/", "rest::")] {
+            assert!(!path.starts_with(own) || !code.contains(other), "{path} uses {other}");
+        }
+    }
+}
+
+#[test]
 fn dependencies_are_used_only_where_they_belong() {
-    for (path, code) in core() {
+    for (path, code) in code("axon-core") {
         for (name, place) in ONLY_IN {
             let path_continues =
                 |at| code[..at].ends_with(|c: char| c.is_alphanumeric() || "_:".contains(c));

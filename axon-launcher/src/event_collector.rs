@@ -40,7 +40,8 @@ const ERRORS: [EventKind; 4] = [
     EventKind::DuplicateIdentity,
 ];
 
-const WARNINGS: [EventKind; 5] = [
+const WARNINGS: [EventKind; 6] = [
+    EventKind::ClockSkew,
     EventKind::LeadershipLost,
     EventKind::MemberUnreachable,
     EventKind::MemberRemoved,

@@ -31,6 +31,7 @@ use crate::sign_in;
 use crate::supervisor::Supervisor;
 use crate::users::{Rights, Users, VALID_FOR, is_forwarded};
 use axon_server::cli::args::{ArgsError, access};
+use axon_server::net::{self, Budget, Connection};
 use axon_server::wire::problem::{Code, Problem};
 use axon_server::{Hosts, Token, bearer};
 use axum::body::{Body, HttpBody};
@@ -44,6 +45,9 @@ use std::sync::Arc;
 
 /// The header that names who requests an action.
 const ACTOR: header::HeaderName = header::HeaderName::from_static("x-axon-actor");
+
+/// The memory for responses that clients have not read yet.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Who may use the launcher.
 #[derive(Debug, Clone)]
@@ -96,6 +100,8 @@ pub struct Guard {
     hosts: Hosts,
     credentials: Credentials,
     users: Users,
+    /// Responses that clients have not read yet.
+    responses: Budget,
 }
 
 impl Guard {
@@ -110,6 +116,7 @@ impl Guard {
             hosts,
             credentials: Credentials::new(accepted, supervisor.events.clone()),
             users: Users::new(supervisor, access.token().is_none()),
+            responses: Budget::new(RESPONSE_BYTES_MAX),
         }
     }
 
@@ -152,15 +159,11 @@ impl Guard {
                     .into_response();
             }
         }
+        // The node ends the streams of a user, and lets them outlast the session.
+        let is_left_to_node = matches!(client, Client::User(_)) && is_forwarded(path);
         request.extensions_mut().insert(client.clone());
-        if let Some(name) = self.users.name(&client)
-            && let Ok(name) = HeaderValue::from_str(&name)
-        {
-            // Events name the user, whatever the client claims.
-            request.headers_mut().insert(ACTOR, name);
-        }
-        let response = next.run(request).await;
-        if response.body().size_hint().exact().is_some() {
+        let response = self.run(self.users.name(&client), request, next).await;
+        if is_left_to_node || response.body().size_hint().exact().is_some() {
             return response;
         }
         // A stream ends when its client loses the right to it.
@@ -179,6 +182,24 @@ impl Guard {
         };
         response
             .map(|body| Body::from_stream(body.into_data_stream().take_until(Box::pin(revoked))))
+    }
+
+    /// Serves a request of `user` within that user's share of the connections and the memory.
+    async fn run(&self, user: Option<String>, mut request: Request, next: Next) -> Response {
+        // Events name the user, whatever the client claims.
+        let actor = user.as_ref().and_then(|name| HeaderValue::from_str(name).ok());
+        request.headers_mut().extend(actor.map(|name| (ACTOR, name)));
+        let Some(connection) = request.extensions().get::<Connection>().cloned() else {
+            return next.run(request).await;
+        };
+        let anonymous = || net::Client::at(connection.address());
+        let client = user.map_or_else(anonymous, |name| net::Client::User(name.into()));
+        if let Err(problem) = connection.admit(&client) {
+            return problem.into_response();
+        }
+        let (budget, account) = (self.responses.clone(), connection.account(client));
+        let charge = move |data| Ok(budget.permit(account.clone()).attach(data));
+        next.run(request).await.map(|body| Body::new(net::map_data(body, charge)))
     }
 
     /// Identifies the sender by its token, or else by its session, whose id it returns as well.

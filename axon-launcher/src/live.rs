@@ -20,7 +20,6 @@ use crate::report::Reports;
 use crate::supervisor::Supervisor;
 use crate::wire::{Cluster, Event, Health, Node, NodeTick, Severity, millis};
 use axon_core::status::EventKind;
-use axon_server::wire::counters::Counters;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::Method;
@@ -299,9 +298,10 @@ impl Live {
         let mut counters = None;
         if view.status().is_some() {
             let client = &self.supervisor.client;
-            let sent = client.send(Method::GET, port, "/metrics", Bytes::new(), METRICS_TIMEOUT);
+            let sent =
+                client.send(Method::GET, port, "/v1/counters", Bytes::new(), METRICS_TIMEOUT);
             let answer = sent.await.ok().filter(|answer| answer.status.is_success());
-            counters = answer.map(|answer| Counters::parse(&String::from_utf8_lossy(&answer.body)));
+            counters = answer.and_then(|answer| serde_json::from_slice(&answer.body).ok());
         }
         let used = view.pid.and_then(proc::usage);
         (node.name().to_string(), Sample { at: Instant::now(), pid: view.pid, counters, used })

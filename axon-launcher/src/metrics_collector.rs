@@ -44,7 +44,7 @@ pub fn work(t: u64, last: &BTreeMap<String, Sample>, samples: &BTreeMap<String, 
         node.rss = sample.used.map(|used| used.rss);
         node.cpu = last.and_then(|last| share(last, sample));
         let Some(counters) = &sample.counters else { continue };
-        node.log_bytes = counters.log_bytes;
+        node.log_bytes = Some(counters.log_bytes);
         let Some(last) = last else { continue };
         let Some(before) = &last.counters else { continue };
         let reads = counters.reads.since(&before.reads);
@@ -103,7 +103,7 @@ pub fn size(directory: &Path) -> Option<u64> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use std::fmt::Write;
+    use axon_server::wire::counters::UNBOUNDED;
     use std::time::Duration;
 
     /// The last samples.
@@ -122,26 +122,15 @@ mod tests {
         }
     }
 
-    /// A page of metrics; all requests took 1 to 2.5 ms.
-    fn page(reads: u64, writes: u64, errors: u64) -> String {
-        let mut page = "axon_log_disk_bytes 8388608\n".to_owned();
-        for (method, status, count) in
-            [("GET", 200, reads), ("PUT", 201, writes), ("PUT", 503, errors)]
-        {
-            for (bound, count) in [("0.001", 0), ("0.0025", count), ("+Inf", count)] {
-                writeln!(
-                    page,
-                    "axon_http_request_duration_seconds_bucket{{route=\"/v1/kv/{{key}}\",\
-                     method=\"{method}\",status=\"{status}\",le=\"{bound}\"}} {count}"
-                )
-                .unwrap();
-            }
-        }
-        page
+    /// All requests took 1 to 2.5 ms.
+    fn counters(reads: u64, writes: u64, errors: u64) -> Counters {
+        let [reads, writes, errors] = [reads, writes, errors]
+            .map(|count| Latencies([(1_000, 0), (2_500, count), (UNBOUNDED, count)].into()));
+        Counters { reads, writes, errors, log_bytes: 8_388_608 }
     }
 
-    fn sample(at: Instant, page: Option<&str>) -> Sample {
-        Sample { at, pid: Some(1), counters: page.map(Counters::parse), used: None }
+    fn sample(at: Instant, counters: Option<&Counters>) -> Sample {
+        Sample { at, pid: Some(1), counters: counters.cloned(), used: None }
     }
 
     fn samples(sample: Sample) -> BTreeMap<String, Sample> {
@@ -152,10 +141,11 @@ mod tests {
     fn rates_are_differences_over_time_and_the_first_sample_is_a_gap() {
         let (begun, second) = (Instant::now(), Duration::from_secs(1));
         let mut collector = Collector::default();
-        let tick = collector.collect(0, samples(sample(begun, Some(&page(10, 100, 0)))));
+        let tick = collector.collect(0, samples(sample(begun, Some(&counters(10, 100, 0)))));
         assert_eq!((tick.reads, tick.writes), (None, None));
         assert_eq!(tick.nodes["node1"].log_bytes, Some(8_388_608));
-        let work = collector.work(1, samples(sample(begun + second * 2, Some(&page(16, 300, 1)))));
+        let work =
+            collector.work(1, samples(sample(begun + second * 2, Some(&counters(16, 300, 1)))));
         let tick = &work.tick;
         assert_eq!((tick.reads, tick.writes, tick.errors), (Some(3.0), Some(100.0), Some(0.5)));
         assert_eq!((work.reads.count(), work.writes.count()), (6, 200));
@@ -168,22 +158,23 @@ mod tests {
     fn counters_of_a_restarted_node_count_from_0() {
         let (begun, second) = (Instant::now(), Duration::from_secs(1));
         let mut collector = Collector::default();
-        collector.collect(0, samples(sample(begun, Some(&page(500, 500, 500)))));
-        let tick = collector.collect(1, samples(sample(begun + second, Some(&page(7, 3, 0)))));
+        collector.collect(0, samples(sample(begun, Some(&counters(500, 500, 500)))));
+        let tick = collector.collect(1, samples(sample(begun + second, Some(&counters(7, 3, 0)))));
         assert_eq!((tick.reads, tick.writes, tick.errors), (Some(7.0), Some(3.0), Some(0.0)));
     }
 
     #[test]
     fn nodes_are_summed_and_a_removed_one_is_forgotten() {
         let (begun, second) = (Instant::now(), Duration::from_secs(1));
-        let both = |at, one: &str, other: &str| {
+        let both = |at, one: &Counters, other: &Counters| {
             let mut both = samples(sample(at, Some(one)));
             both.insert("node2".to_owned(), sample(at, Some(other)));
             both
         };
         let mut collector = Collector::default();
-        collector.collect(0, both(begun, &page(0, 0, 0), &page(0, 0, 0)));
-        let tick = collector.collect(1, both(begun + second, &page(2, 4, 0), &page(3, 4, 1)));
+        collector.collect(0, both(begun, &counters(0, 0, 0), &counters(0, 0, 0)));
+        let tick =
+            collector.collect(1, both(begun + second, &counters(2, 4, 0), &counters(3, 4, 1)));
         assert_eq!((tick.reads, tick.writes, tick.errors), (Some(5.0), Some(8.0), Some(1.0)));
         let tick = collector.collect(2, samples(sample(begun + second * 2, None)));
         assert_eq!(tick.nodes.len(), 1);

@@ -255,23 +255,14 @@ pub fn commit_rate(before: Option<(u64, u64)>, now: (u64, Option<u64>)) -> Optio
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use axon_server::wire::counters::Counters;
+    use axon_server::wire::counters::UNBOUNDED;
 
     /// So many writes, all within 1 to 2.5 ms, or within 25 to 50 ms if they are `slow`.
     fn writes(count: u64, slow: bool) -> Latencies {
-        let buckets = [
-            ("0.001", 0),
-            ("0.0025", u64::from(!slow) * count),
-            ("0.025", u64::from(!slow) * count),
-            ("0.05", count),
-            ("+Inf", count),
-        ];
-        let line = |(bound, count): (&str, u64)| {
-            format!(
-                "axon_http_request_duration_seconds_bucket{{route=\"/v1/kv/{{key}}\",method=\"PUT\",status=\"200\",le=\"{bound}\"}} {count}"
-            )
-        };
-        Counters::parse(&buckets.map(line).join("\n")).writes
+        let fast = u64::from(!slow) * count;
+        Latencies(
+            [(1_000, 0), (2_500, fast), (25_000, fast), (50_000, count), (UNBOUNDED, count)].into(),
+        )
     }
 
     fn second(t: u64, count: u64, slow: bool) -> Work {

@@ -119,7 +119,7 @@ pub fn share(
     provide(&path, &[])?;
     let mut outdated = running(LAUNCHER_OPTION, &path);
     outdated.retain(|node| !node.has_secret);
-    let digits = access::read_private(&path, Token::BYTES_MIN, Token::BYTES_MAX)?;
+    let digits = axon_server::auth::read_private(&path, Token::BYTES_MIN, Token::BYTES_MAX)?;
     let own = String::from_utf8(digits).ok().and_then(|text| Some((Token::new(&text)?, text)));
     let own = own.ok_or_else(|| format!("{} is garbled", path.display()))?;
     let path = data.token();

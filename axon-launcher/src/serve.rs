@@ -4,16 +4,13 @@
 //! have one here, so that a slow client holds neither a connection nor a node behind the proxy.
 
 use axon_server::net::tls::Tls;
-use axon_server::net::{self, Arrival, Timeouts};
+use axon_server::net::{self, Arrival, Connection, Connections, RequestBody, Timeouts};
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
-use axum::extract::ConnectInfo;
 use axum::response::{IntoResponse, Response};
 use axum::{BoxError, Router};
 use bytes::Bytes;
 use hyper::Request;
-use hyper::header::{CONNECTION, HeaderValue};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -29,21 +26,15 @@ const DESCRIPTORS: u64 = 2;
 /// How long a request's body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Answers requests at `listener` with `router`; those of other machines with `tls` only. Dropping the future closes every
-/// connection.
+/// Answers requests at `listener` with `router`; those of other machines with `tls` only. Each request has its
+/// [`Connection`] as an extension. Dropping the future closes every connection.
 pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
-    let connections_max = net::connections_within_limit(CONNECTIONS_MAX, DESCRIPTORS);
     let (_open, draining) = watch::channel(false);
-    let serve = |stream, peer, surplus: bool| {
+    let serve = |stream, connection: Connection| {
         let (router, tls, draining) = (router.clone(), tls.clone(), draining.clone());
-        let handle = move |request| {
-            let router = router.clone();
-            async move {
-                if surplus {
-                    return too_many(connections_max);
-                }
-                answer(router, peer, request).await
-            }
+        let handle = move |mut request: Request<RequestBody>| {
+            request.extensions_mut().insert(connection.clone());
+            answer(router.clone(), request)
         };
         async move {
             let timeouts = Timeouts::default();
@@ -52,22 +43,18 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
             }
         }
     };
-    net::accept(&listener, connections_max, &mut JoinSet::new(), serve, |_| {}).await;
+    Connections::new(CONNECTIONS_MAX, DESCRIPTORS)
+        .accept(&listener, &mut JoinSet::new(), serve)
+        .await;
 }
 
-fn too_many(connections_max: usize) -> Response {
-    let problem = Problem::too_many_connections(connections_max);
-    problem.header(CONNECTION, HeaderValue::from_static("close")).into_response()
-}
-
-async fn answer<B>(router: Router, peer: SocketAddr, request: Request<B>) -> Response
+async fn answer<B>(router: Router, request: Request<B>) -> Response
 where
     B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static,
 {
     let (head, body) = request.into_parts();
     let (body, arrival) = Arrival::of(body);
-    let mut request = Request::from_parts(head, Body::new(body));
-    request.extensions_mut().insert(ConnectInfo(peer));
+    let request = Request::from_parts(head, Body::new(body));
     tokio::select! {
         answer = router.oneshot(request) => {
             let Ok(answer) = answer;
@@ -117,12 +104,11 @@ mod tests {
             });
             std::future::pending::<()>().await;
         });
-        let peer = SocketAddr::from(([127, 0, 0, 1], 1));
         let body = http_body_util::StreamBody::new(futures_util::stream::pending::<
             Result<hyper::body::Frame<Bytes>, std::convert::Infallible>,
         >());
         let request = Request::put("/").body(body).unwrap();
-        let answer = answer(Router::new().route("/", read), peer, request).await;
+        let answer = answer(Router::new().route("/", read), request).await;
         assert_eq!(answer.status(), 408);
         tokio::time::timeout(Duration::from_secs(1), reader_ended).await.unwrap().unwrap();
     }

@@ -3,8 +3,8 @@
 //! Everything is in memory: after a restart of the launcher, browsers sign in again. Only the digest of a
 //! session's id is stored.
 //!
-//! * There are at most [`SESSIONS_MAX`] sessions; a further one ends the oldest. Each ends after
-//!   [`SESSION_TIME`].
+//! * There are at most [`SESSIONS_MAX`] sessions; a further one ends the oldest of the user who has most.
+//!   Each ends after [`SESSION_TIME`].
 //! * A right token is always accepted, however many wrong ones are sent: a token is too long to guess, and
 //!   nobody can lock others out. Nodes limit how fast passwords are guessed.
 
@@ -12,12 +12,13 @@ use crate::events::EventLog;
 use crate::probe::Client;
 use crate::wire::{Event, Severity};
 use axon_server::{Token, random_digits};
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-const SESSIONS_MAX: usize = 64;
+const SESSIONS_MAX: usize = 4_096;
 
 /// How long a session lasts.
 pub const SESSION_TIME: Duration = Duration::from_hours(12);
@@ -61,9 +62,9 @@ impl Credentials {
         self.events.record(Event::new(Severity::Warning, "sign_in_refused", text));
     }
 
-    /// Opens a session for `client` and returns its id.
-    pub fn open_session(&self, client: Client) -> String {
-        self.sessions().open(client, Instant::now())
+    /// Opens a session for `client`, who has signed in as `user`, and returns its id.
+    pub fn open_session(&self, client: Client, user: String) -> String {
+        self.sessions().open(client, user, Instant::now())
     }
 
     /// Returns whose session `id` is, if it is open.
@@ -81,29 +82,41 @@ impl Credentials {
     }
 }
 
-/// The digests of open sessions' ids, oldest first, and whose sessions they are.
+/// The open sessions, oldest first.
 #[derive(Debug, Default)]
-struct Sessions(VecDeque<(Token, Instant, Client)>);
+struct Sessions(Vec<Session>);
+
+#[derive(Debug)]
+struct Session {
+    id: Token,
+    opened: Instant,
+    client: Client,
+    user: String,
+}
 
 impl Sessions {
-    fn open(&mut self, client: Client, now: Instant) -> String {
-        let id = random_digits();
+    fn open(&mut self, client: Client, user: String, now: Instant) -> String {
         if self.0.len() == SESSIONS_MAX {
-            self.0.pop_front();
+            let mut counts: HashMap<&str, usize> = HashMap::new();
+            self.0.iter().for_each(|session| *counts.entry(&session.user).or_default() += 1);
+            let oldest = (0..SESSIONS_MAX).min_by_key(|at| Reverse(counts[&*self.0[*at].user]));
+            self.0.remove(oldest.expect("there are sessions"));
         }
-        self.0.push_back((Token::new(&id).expect("it is as long as a token"), now, client));
-        id
+        let text = random_digits();
+        let id = Token::new(&text).expect("it is as long as a token");
+        self.0.push(Session { id, opened: now, client, user });
+        text
     }
 
     fn find(&mut self, id: &str, now: Instant) -> Option<Client> {
-        self.0.retain(|(_, opened, _)| now.duration_since(*opened) < SESSION_TIME);
+        self.0.retain(|session| now.duration_since(session.opened) < SESSION_TIME);
         let id = Token::new(id)?;
-        self.0.iter().find(|(known, ..)| *known == id).map(|(.., client)| client.clone())
+        self.0.iter().find(|session| session.id == id).map(|session| session.client.clone())
     }
 
     fn close(&mut self, id: &str) {
         let id = Token::new(id);
-        self.0.retain(|(known, ..)| Some(known) != id.as_ref());
+        self.0.retain(|session| Some(&session.id) != id.as_ref());
     }
 }
 
@@ -133,7 +146,8 @@ mod tests {
     #[test]
     fn a_session_is_valid_until_it_is_closed_or_old() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        let (one, two) = (sessions.open(Client::Owner, now), sessions.open(Client::Anonymous, now));
+        let [one, two] = [Client::Owner, Client::Anonymous]
+            .map(|client| sessions.open(client, String::new(), now));
         assert_ne!(one, two);
         assert_eq!(sessions.find(&one, now), Some(Client::Owner));
         assert_eq!(sessions.find(&two, now), Some(Client::Anonymous));
@@ -146,11 +160,13 @@ mod tests {
     }
 
     #[test]
-    fn one_session_too_many_ends_the_oldest() {
+    fn one_session_too_many_ends_the_oldest_of_the_user_who_has_most() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        let ids: Vec<_> = (0..=SESSIONS_MAX).map(|_| sessions.open(Client::Owner, now)).collect();
-        assert!(sessions.find(&ids[0], now).is_none());
-        assert!(ids[1..].iter().all(|id| sessions.find(id, now).is_some()));
+        let mut open = |user: &str| sessions.open(Client::Owner, user.into(), now);
+        let other = open("ada");
+        let ids: Vec<_> = (0..SESSIONS_MAX).map(|_| open("eve")).collect();
+        let is_open = [&other, &ids[0], &ids[1]].map(|id| sessions.find(id, now).is_some());
+        assert_eq!(is_open, [true, false, true]);
     }
 
     #[test]

@@ -12,15 +12,15 @@
 use crate::probe::Client;
 use crate::session::{Credentials, SESSION_TIME};
 use crate::users::Users;
-use axon_server::net::Encrypted;
+use axon_server::net::{Connection, Encrypted};
 use axon_server::random_digits;
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::to_bytes;
-use axum::extract::{ConnectInfo, Request};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// Where a browser signs in.
@@ -63,7 +63,7 @@ fn session_in(headers: &HeaderMap, secure: bool) -> Option<&str> {
 
 /// Returns the address that a request comes from.
 pub fn peer(request: &Request) -> Option<IpAddr> {
-    request.extensions().get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0.ip())
+    request.extensions().get().map(Connection::address)
 }
 
 /// Answers at [`PATH`] and [`OUT_PATH`].
@@ -99,10 +99,11 @@ async fn sign_in(credentials: &Credentials, users: &Users, request: Request) -> 
     let next = field(&form, "next").unwrap_or_default();
     let [user, password, token] = ["user", "password", "token"].map(|name| field(&form, name));
     let token = token.unwrap_or_default();
+    let name = user.as_deref().unwrap_or_default().trim().to_owned();
     let client = match (user, password) {
         _ if credentials.is_own(token.trim().as_bytes()) => Some(Client::Owner),
         (Some(user), Some(password)) if !user.is_empty() => {
-            match users.sign_in(user.trim(), &password, peer).await {
+            match users.sign_in(&name, &password, peer).await {
                 Ok(client) => client,
                 Err(problem) => return problem.into_response(),
             }
@@ -113,7 +114,7 @@ async fn sign_in(credentials: &Credentials, users: &Users, request: Request) -> 
         credentials.refuse(peer);
         return page(StatusCode::UNAUTHORIZED, "Wrong user, password or token.", &next);
     };
-    let cookie = cookie(&credentials.open_session(client), SESSION_TIME, secure);
+    let cookie = cookie(&credentials.open_session(client, name), SESSION_TIME, secure);
     ([(header::SET_COOKIE, cookie)], Redirect::to(local(&next))).into_response()
 }
 

@@ -3,12 +3,13 @@
 //! The launcher stores no users. It asks a node what a token allows (`GET /v1/me`).
 //!
 //! * An answer is used for [`VALID_FOR`], and so is a request's permission.
-//! * While no node can tell, only clients without a token are served, and only if the cluster had no users when a
+//! * While no node can tell, clients are served only if they need no token, and the cluster had no users when a
 //!   ready node last answered. The launcher's own tokens always work.
 
 use crate::probe::{Client, NoAnswer};
 use crate::secret::AccessToken;
 use crate::supervisor::Supervisor;
+use axon_server::Access;
 use axon_server::wire::access::{Allowed, Me, NewToken};
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
@@ -32,39 +33,14 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// How long a node may take to tell what a client may do.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The routes of the cluster's own API that the launcher forwards. The nodes decide about them.
-pub const FORWARDED: [&str; 23] = [
-    "/api/v1/kv",
-    "/api/v1/kv/",
-    "/api/v1/kv/{*key}",
-    "/api/v1/history/{*key}",
-    "/api/v1/txn",
-    "/api/v1/watch",
-    "/api/v1/snapshot",
-    "/api/v1/leases",
-    "/api/v1/leases/{*id}",
-    "/api/v1/locks/{*name}",
-    "/api/v1/elections/{*name}",
-    "/api/v1/members",
-    "/api/v1/status",
-    "/api/v1/users",
-    "/api/v1/users/{name}",
-    "/api/v1/roles",
-    "/api/v1/roles/{name}",
-    "/api/v1/tokens",
-    "/api/v1/tokens/{user}/{name}",
-    "/api/v1/invitations",
-    "/api/v1/invitations/{id}",
-    "/api/v1/me",
-    "/api/openapi.json",
-];
-
-/// Reports whether the nodes decide about a request to `path`.
+/// Reports whether the launcher forwards requests for `path` to a node, which then decides about them.
+///
+/// It has routes of its own to sign in, to change the members, and for the events of all nodes.
 pub fn is_forwarded(path: &str) -> bool {
-    FORWARDED.iter().any(|pattern| match pattern.split_once('{') {
-        Some((prefix, _)) => path.starts_with(prefix),
-        None => path == *pattern,
-    })
+    let Some(path) = path.strip_prefix("/api") else { return false };
+    let is_api = path.starts_with("/v1/") && path != "/v1/events" || path == "/openapi.json";
+    let mut routes = axon_server::routes_at(path).iter();
+    is_api && routes.any(|route| !matches!(route.access, Access::Public | Access::Operator))
 }
 
 /// What a client may do.
@@ -130,7 +106,7 @@ impl Users {
                 (rights, me.user.map(Cow::into_owned))
             }
             Some(Err(_)) => (Rights::Nothing, None),
-            None => (self.without_nodes(client)?, None),
+            None => (self.without_nodes()?, None),
         };
         let mut answers = self.answers();
         answers.retain(|_, answer| answer.at.elapsed() < VALID_FOR);
@@ -175,8 +151,8 @@ impl Users {
     }
 
     /// Decides while no node can tell.
-    fn without_nodes(&self, client: &Client) -> Result<Rights, Problem> {
-        if *client == Client::Anonymous && !self.marker.exists() {
+    fn without_nodes(&self) -> Result<Rights, Problem> {
+        if self.open && !self.marker.exists() {
             return Ok(Rights::Operator);
         }
         let file = self.supervisor.data.launcher_token();

@@ -257,7 +257,7 @@ async fn a_client_that_no_node_vouches_for_is_no_operator() {
     }
     // Each byte takes three on its way to the node, which rejects the head as too large.
     let mut request = b"POST /api/control/restart/node1 HTTP/1.1\r\nhost: localhost\r\n".to_vec();
-    request.extend([&b"authorization: Bearer "[..], &[0xff; 30_000], b"\r\n\r\n"].concat());
+    request.extend([&b"authorization: Bearer "[..], &vec![0xff; 30_000], b"\r\n\r\n"].concat());
     let mut stream = TcpStream::connect(("127.0.0.1", launcher.port())).unwrap();
     stream.write_all(&request).unwrap();
     let mut head = [0; 12];

@@ -8,9 +8,10 @@ use axon_core::config::{Config, Origin, Secret};
 use axon_core::error::StorageError;
 use axon_core::status::Status;
 use axon_core::{Cluster, Error};
-use axon_server::cli::args::{self, ArgsError, Command, HostPort, LogFormat, Settings};
+use axon_server::cli::args::{self, ArgsError, Command, LogFormat, Settings};
 use axon_server::cli::{import, logging, offline, reload};
 use axon_server::net::tls::Authority;
+use axon_server::wire::HostPort;
 use axon_server::{exit_code, net};
 use rustix::fs::Mode;
 use std::io::{self, ErrorKind, Write};
@@ -185,7 +186,7 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
     let api = listener.local_addr().map_err(|error| {
         Failure::fault(format!("cannot determine the port of {}: {error}", settings.listen))
     })?;
-    settings.accept_invitation(api.port()).await.map_err(Failure::fault)?;
+    settings.accept_invitation().await.map_err(Failure::fault)?;
     let config = settings.config(api.port());
     check_something_to_run(&config)?;
     let mut signals = Signals::new()?;

@@ -38,7 +38,8 @@ async fn only_liveness_and_readiness_need_no_token() {
     assert_eq!(document.status, 200);
     let document = document.json();
     assert_eq!(document["components"]["securitySchemes"]["token"]["scheme"], "bearer");
-    for path in document["paths"].as_object().unwrap().keys() {
+    for (path, item) in document["paths"].as_object().unwrap() {
+        let method = &item.as_object().unwrap().keys().next().unwrap().to_uppercase();
         let path = path.replace("{key}", "k").replace("{id}", "1");
         let path = path.replace("{name}", "n").replace("{user}", "u");
         // Invited nodes send a POST there.
@@ -48,12 +49,12 @@ async fn only_liveness_and_readiness_need_no_token() {
         let open = ["/livez", "/readyz", "/v1/login"].contains(&path.as_str());
         for wrong in ["Bearer another-token-of-some-length", "Basic YWxhZGRpbjpzZXNhbWU="] {
             let headers = [("authorization", wrong)];
-            let answer = server.client().await.call_with("GET", &path, &headers, b"").await;
+            let answer = server.client().await.call_with(method, &path, &headers, b"").await;
             assert_eq!(answer.status == 401, !open, "{path}: {answer:?}");
         }
-        let answer = server.call("GET", &path, "").await;
+        let answer = server.call(method, &path, "").await;
         if open {
-            assert!([200, 405].contains(&answer.status), "{path}");
+            assert!([200, 400].contains(&answer.status), "{path}");
             continue;
         }
         assert_eq!((answer.status, problem(&answer).as_str()), (401, "unauthorized"), "{path}");

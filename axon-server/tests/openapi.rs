@@ -70,7 +70,10 @@ async fn every_example_of_a_body_is_accepted() {
             }
         }
     }
-    assert_eq!(accepted, 6, "a put, a transaction, a transfer, a lease, a lock and a candidate");
+    assert_eq!(
+        accepted, 7,
+        "a put, a transaction, a transfer, a lease, a lock, a candidate, an invitation"
+    );
 }
 
 /// Checks that `value` has all members that `schema` requires and no undescribed ones.

@@ -1,132 +1,15 @@
-//! Users, roles and tokens: every route as clients with different permissions.
+//! Users, roles and tokens. `attacks/table.rs` checks who may use which route.
 
 use crate::common::{Answer, Server};
-use axon_core::types::LeaseId;
+use axon_core::access::{Edit, NewToken, TokenDigest};
+use futures_util::future::try_join_all;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
 
 pub const PASSWORD: &str = "correct horse battery staple";
 
-/// The clients: nobody, and users with no role, with `read` or `write` for `a/`, with `operator`, with `admin`.
-const CLIENTS: [&str; 6] = ["nobody", "plain", "reader", "writer", "operator", "root"];
-const SIGNED_IN: &str = "plain reader writer operator root";
-
-/// Each operation with a request and the clients that are allowed to send it. An operation may have several
-/// lines.
-const TABLE: &[(&str, &str, &str, &str)] = &[
-    // First: a write of its key detaches it from the lease.
-    ("GET /v1/leases/{id}", "/v1/leases/a", "", "reader"),
-    ("GET /v1/leases/{id}", "/v1/leases/b", "", ""),
-    ("POST /v1/leases/{id}/keepalive", "/v1/leases/a/keepalive", "", SIGNED_IN),
-    ("DELETE /v1/leases/{id}", "/v1/leases/b", "", ""),
-    ("DELETE /v1/leases/{id}", "/v1/leases/99", "", SIGNED_IN),
-    ("GET /v1/leases", "/v1/leases", "", ""),
-    ("POST /v1/leases", "/v1/leases", r#"{"ttl":60}"#, SIGNED_IN),
-    ("GET /v1/locks/{name}", "/v1/locks/a", "", "reader"),
-    ("GET /v1/locks/{name}", "/v1/locks/b", "", ""),
-    ("POST /v1/locks/{name}", "/v1/locks/a", "{}", "writer"),
-    ("POST /v1/locks/{name}", "/v1/locks/b", "{}", ""),
-    ("DELETE /v1/locks/{name}", "/v1/locks/a?token=99", "", "writer"),
-    ("DELETE /v1/locks/{name}", "/v1/locks/b?token=99", "", ""),
-    ("GET /v1/elections/{name}", "/v1/elections/a/1", "", "reader"),
-    ("GET /v1/elections/{name}", "/v1/elections/b", "", ""),
-    ("POST /v1/elections/{name}", "/v1/elections/a/1", r#"{"value":"v"}"#, "writer"),
-    ("POST /v1/elections/{name}", "/v1/elections/b", r#"{"value":"v"}"#, ""),
-    ("PUT /v1/elections/{name}", "/v1/elections/a/1?token=99", r#"{"value":"v"}"#, "writer"),
-    ("PUT /v1/elections/{name}", "/v1/elections/b?token=99", r#"{"value":"v"}"#, ""),
-    ("DELETE /v1/elections/{name}", "/v1/elections/a/1?token=99", "", "writer"),
-    ("DELETE /v1/elections/{name}", "/v1/elections/b?token=99", "", ""),
-    ("GET /kv/{key}", "/kv/a/1", "", "reader"),
-    ("GET /kv/{key}", "/kv/b/1", "", ""),
-    ("PUT /kv/{key}", "/kv/a/1", r#"{"value":"v"}"#, "writer"),
-    ("PUT /kv/{key}", "/kv/b/1", r#"{"value":"v"}"#, ""),
-    ("DELETE /kv/{key}", "/kv/a/1", "", "writer"),
-    ("DELETE /kv/{key}", "/kv/b/1", "", ""),
-    ("GET /kv", "/kv", "", ""),
-    ("GET /v1/kv/{key}", "/v1/kv/a/1", "", "reader"),
-    ("GET /v1/kv/{key}", "/v1/kv/a", "", ""),
-    ("PUT /v1/kv/{key}", "/v1/kv/a/1", "v", "writer"),
-    ("PUT /v1/kv/{key}", "/v1/kv/b/1", "v", ""),
-    ("PUT /v1/kv/{key}", "/v1/kv/a/1?lease=a", "v", "writer"),
-    ("PUT /v1/kv/{key}", "/v1/kv/b/1?lease=a", "v", ""),
-    ("DELETE /v1/kv/{key}", "/v1/kv/a/1", "", "writer"),
-    ("DELETE /v1/kv/{key}", "/v1/kv/b/1", "", ""),
-    ("GET /v1/kv", "/v1/kv?prefix=a/", "", "reader"),
-    ("GET /v1/kv", "/v1/kv?prefix=a/&count_only=true", "", "reader"),
-    ("GET /v1/kv", "/v1/kv?start=a/1&end=a/2", "", "reader"),
-    ("GET /v1/kv", "/v1/kv?prefix=a", "", ""),
-    ("GET /v1/kv", "/v1/kv?start=a/1&end=b", "", ""),
-    ("GET /v1/kv", "/v1/kv", "", ""),
-    ("DELETE /v1/kv", "/v1/kv?prefix=a/", "", "writer"),
-    ("DELETE /v1/kv", "/v1/kv?confirm=all", "", ""),
-    ("GET /v1/history/{key}", "/v1/history/a/1", "", "reader"),
-    ("GET /v1/history/{key}", "/v1/history/b/1", "", ""),
-    ("POST /v1/txn", "/v1/txn", r#"{"success":[{"get":{"key":"a/1"}}]}"#, "reader"),
-    ("POST /v1/txn", "/v1/txn", r#"{"success":[{"put":{"key":"a/1","value":"v"}}]}"#, "writer"),
-    (
-        "POST /v1/txn",
-        "/v1/txn",
-        r#"{"success":[{"put":{"key":"b/1","value":"v","lease":"a"}}]}"#,
-        "",
-    ),
-    ("POST /v1/txn", "/v1/txn", r#"{"failure":[{"get":{"key":"b/1"}}]}"#, ""),
-    (
-        "POST /v1/txn",
-        "/v1/txn",
-        r#"{"failure":[{"txn":{"success":[{"delete_range":{"prefix":"b"}}]}}]}"#,
-        "",
-    ),
-    (
-        "POST /v1/txn",
-        "/v1/txn",
-        r#"{"compare":[{"key":"b/1","target":"version","op":"=","version":0}]}"#,
-        "",
-    ),
-    ("GET /v1/watch", "/v1/watch?prefix=a/", "", "reader"),
-    ("GET /v1/watch", "/v1/watch?key=b", "", ""),
-    ("GET /v1/watch", "/v1/watch", "", ""),
-    ("GET /v1/snapshot", "/v1/snapshot", "", "operator"),
-    ("GET /v1/status", "/v1/status", "", "operator"),
-    ("GET /v1/members", "/v1/members", "", "operator"),
-    ("DELETE /v1/members/{id}", "/v1/members/99", "", "operator"),
-    ("POST /v1/members/{id}/promote", "/v1/members/99/promote", "", "operator"),
-    ("POST /v1/leader/transfer", "/v1/leader/transfer", "", "operator"),
-    ("GET /v1/events", "/v1/events", "", "operator"),
-    ("GET /metrics", "/metrics", "", "operator"),
-    ("GET /v1/users", "/v1/users", "", "root"),
-    ("PUT /v1/users/{name}", "/v1/users/new", "{}", "root"),
-    ("DELETE /v1/users/{name}", "/v1/users/missing", "", "root"),
-    ("GET /v1/roles", "/v1/roles", "", "root"),
-    ("PUT /v1/roles/{name}", "/v1/roles/new", r#"{"permissions":[]}"#, "root"),
-    ("DELETE /v1/roles/{name}", "/v1/roles/missing", "", "root"),
-    ("GET /v1/tokens", "/v1/tokens", "", SIGNED_IN),
-    ("GET /v1/tokens", "/v1/tokens?user=reader", "", "reader root"),
-    ("GET /v1/tokens", "/v1/tokens?user=*", "", "root"),
-    ("POST /v1/tokens", "/v1/tokens", r#"{"name":"t"}"#, SIGNED_IN),
-    ("POST /v1/tokens", "/v1/tokens", r#"{"name":"t","user":"root"}"#, "root"),
-    ("DELETE /v1/tokens/{user}/{name}", "/v1/tokens/reader/missing", "", "reader root"),
-    ("GET /v1/me", "/v1/me", "", SIGNED_IN),
-    ("GET /health", "/health", "", SIGNED_IN),
-    ("GET /version", "/version", "", SIGNED_IN),
-    ("GET /openapi.json", "/openapi.json", "", SIGNED_IN),
-    ("GET /livez", "/livez", "", "nobody plain reader writer operator root"),
-    ("GET /readyz", "/readyz", "", "nobody plain reader writer operator root"),
-    (
-        "POST /v1/login",
-        "/v1/login",
-        r#"{"user":"plain","password":"correct horse battery staple"}"#,
-        "nobody plain reader writer operator root",
-    ),
-    ("POST /v1/join", "/v1/join", r#"{"code":""}"#, "nobody plain reader writer operator root"),
-    ("POST /v1/renew", "/v1/renew", "{}", "nobody plain reader writer operator root"),
-    ("POST /v1/invitations", "/v1/invitations", "", "root"),
-    ("DELETE /v1/invitations/{id}", "/v1/invitations/1", "", "root"),
-    // Last: it ends the session.
-    ("POST /v1/logout", "/v1/logout", "", SIGNED_IN),
-];
-
-/// A server with the users of [`CLIENTS`], and their tokens.
+/// A server with the users `root`, and `reader` and `writer` of `a/`, and their tokens.
 pub struct Guarded {
     pub server: Server,
     tokens: BTreeMap<&'static str, String>,
@@ -138,7 +21,6 @@ impl Guarded {
         let range = |allow: &str| json!([{"allow": allow, "prefix": "a/"}]);
         for (role, permissions) in [
             ("root", json!([{"allow": "admin"}])),
-            ("operator", json!([{"allow": "operator"}])),
             ("reader", range("read")),
             ("writer", range("write")),
         ] {
@@ -150,13 +32,8 @@ impl Guarded {
         assert_eq!(server.call("PUT", "/v1/users/root", &user).await.status, 200);
         let mut guarded = Self { server, tokens: BTreeMap::new() };
         guarded.log_in("root").await;
-        for name in CLIENTS {
-            let roles: &[&str] = match name {
-                "nobody" | "root" => continue,
-                "plain" => &[],
-                role => &[role],
-            };
-            let user = json!({"password": PASSWORD, "roles": roles}).to_string();
+        for name in ["reader", "writer"] {
+            let user = json!({"password": PASSWORD, "roles": [name]}).to_string();
             let answer = guarded.call("root", "PUT", &format!("/v1/users/{name}"), &user).await;
             assert_eq!(answer.status, 200, "{answer:?}");
             guarded.log_in(name).await;
@@ -180,44 +57,7 @@ impl Guarded {
     pub async fn call(&self, client: &str, method: &str, path: &str, body: &str) -> Answer {
         let headers = self.headers(client);
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let connection = self.server.client().await;
-        if path.starts_with("/v1/watch") {
-            return connection.open(path, &headers).await.0;
-        }
-        let mut connection = connection;
-        connection.call_with(method, path, &headers, body.as_bytes()).await
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_route_allows_exactly_what_the_roles_say() {
-    let guarded = Guarded::start().await;
-    let store = guarded.server.cluster.store();
-    for (lease, key) in [(LeaseId(0xa), "a/leased"), (LeaseId(0xb), "b/leased")] {
-        store.leases().grant(Some(lease), Duration::from_mins(10)).await.unwrap();
-        store.put(key, "v").lease(lease).await.unwrap();
-    }
-    let document = guarded.call("root", "GET", "/openapi.json", "").await.json();
-    let operations = document["paths"].as_object().unwrap().iter().flat_map(|(path, item)| {
-        let methods = item.as_object().unwrap().keys().filter(|method| *method != "head");
-        methods.map(move |method| format!("{} {path}", method.to_uppercase()))
-    });
-    let listed: BTreeSet<String> = TABLE.iter().map(|(name, ..)| (*name).to_owned()).collect();
-    assert_eq!(operations.collect::<BTreeSet<_>>(), listed, "each operation needs a line in TABLE");
-    for (name, path, body, allowed) in TABLE {
-        let method = name.split(' ').next().unwrap();
-        for client in CLIENTS {
-            let answer = guarded.call(client, method, path, body).await;
-            let refused = if client == "nobody" { 401 } else { 403 };
-            let is_allowed = allowed.split(' ').any(|name| name == client);
-            let place = format!("{client}: {method} {path} {body}: {answer:?}");
-            assert_eq!(answer.status != refused, is_allowed, "{place}");
-            assert!(answer.status < 500 || answer.status == 503, "{place}");
-        }
-    }
-    for client in &CLIENTS[1..] {
-        let answer = guarded.call(client, "GET", "/v1/me", "").await;
-        assert_eq!(answer.status, 401, "{client} has signed out");
+        self.server.client().await.call_with(method, path, &headers, body.as_bytes()).await
     }
 }
 
@@ -266,6 +106,24 @@ async fn a_stream_ends_with_its_permission_or_its_token() {
     assert_eq!(guarded.call("reader", "POST", "/v1/logout", "").await.status, 200);
     let (name, _, problem) = third.event().await.unwrap();
     assert_eq!((name.as_str(), &problem["code"]), ("error", &json!("unauthorized")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_outlasts_its_session() {
+    let guarded = Guarded::start().await;
+    let token = format!("Bearer {}", guarded.tokens["reader"]);
+    let client = guarded.server.client().await;
+    let (_, mut stream) = client.open("/v1/watch?prefix=a/", &[("authorization", &token)]).await;
+    let created = UNIX_EPOCH.elapsed().unwrap().as_secs() + 1;
+    let sign_ins = (0..1_000).map(|_| {
+        let (digest, user) = (TokenDigest(rand::random()), "reader".into());
+        let session = NewToken { digest, user, name: None, created, seconds: 12 * 3600 };
+        guarded.server.cluster.edit_access(Edit::AddToken(session))
+    });
+    try_join_all(sign_ins).await.unwrap();
+    assert_eq!(guarded.call("reader", "GET", "/v1/me", "").await.status, 401);
+    guarded.server.cluster.store().put("a/1", "v").await.unwrap();
+    assert_eq!(stream.event().await.unwrap().0, "change");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

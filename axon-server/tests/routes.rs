@@ -187,7 +187,7 @@ async fn rejects_invalid_keys_methods_and_bodies() {
         assert_eq!(rejected.header("allow"), Some(allow));
     }
     for (method, path, allow) in
-        [("POST", "/v1/status", "GET,HEAD"), ("GET", "/v1/leader/transfer", "POST")]
+        [("POST", "/v1/status", "GET, HEAD"), ("GET", "/v1/leader/transfer", "POST")]
     {
         let rejected = client.call(method, path, "").await;
         rejected.is_problem(405, "method_not_allowed");
@@ -366,11 +366,11 @@ async fn health_version_and_metrics_are_served() {
     assert!(value("process_resident_memory_bytes") > 1e6);
     assert!(value("process_open_fds") > 3.0);
     assert!((value("axon_ready") - 1.0).abs() < f64::EPSILON);
-    let labelled = r#"axon_http_requests_total{route="/kv/{key}",method="PUT",status="200"}"#;
+    let labelled = r#"axon_http_requests_total{method="PUT",route="/kv/{key}",status="200"}"#;
     assert!((value(labelled) - 1.0).abs() < f64::EPSILON);
-    let missed = r#"axon_http_requests_total{route="/kv/{key}",method="GET",status="404"}"#;
+    let missed = r#"axon_http_requests_total{method="GET",route="/kv/{key}",status="404"}"#;
     assert!((value(missed) - 1.0).abs() < f64::EPSILON);
-    let health = r#"axon_http_requests_total{route="/livez",method="GET",status="200"}"#;
+    let health = r#"axon_http_requests_total{method="GET",route="/livez",status="200"}"#;
     assert!((value(health) - 1.0).abs() < f64::EPSILON);
 }
 

@@ -46,7 +46,7 @@ async fn restore_creates_a_cluster_from_a_snapshot() {
     let name = format!("attachment; filename=\"{cluster_id}-2.axon\"");
     assert_eq!(answer.header("content-disposition"), Some(name.as_str()));
     let metrics = server.call("GET", "/metrics", "").await;
-    let counted = r#"axon_http_requests_total{route="/v1/snapshot",method="GET",status="200"} 1"#;
+    let counted = r#"axon_http_requests_total{method="GET",route="/v1/snapshot",status="200"} 1"#;
     assert!(metrics.text().contains(counted));
 
     let dir = tempfile::tempdir().unwrap();

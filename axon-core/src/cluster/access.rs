@@ -39,17 +39,30 @@ impl Cluster {
         }
     }
 
-    /// Reports whether this replica follows a leader and is at most 2 s behind it. Cheap enough for each request.
+    /// Reports whether [`access`](Self::access) is at most 2 s old: the replica follows a leader that closely, or its
+    /// cluster cannot have users. Cheap enough for each request.
     #[must_use]
-    pub fn is_current(&self) -> bool {
-        self.inner.running().is_ok_and(|running| running.replica.leader_client.lag.is_current())
+    pub fn is_access_current(&self) -> bool {
+        self.inner.config.admits_any_peer()
+            || self
+                .inner
+                .running()
+                .is_ok_and(|running| running.replica.leader_client.lag.is_current())
     }
 
     /// Waits until the users, roles and tokens are others than `known`, and returns them. Cancel safe.
-    pub async fn access_after(&self, known: &Arc<Access>) -> Result<Arc<Access>, Error> {
-        let mut updates = self.inner.running()?.replica.reader.access_updates();
-        let changed = updates.wait_for(|access| !Arc::ptr_eq(access, known)).await;
-        changed.map(|access| access.clone()).map_err(|_| Error::ShutDown)
+    pub fn access_after(
+        &self,
+        known: &Arc<Access>,
+    ) -> impl Future<Output = Result<Arc<Access>, Error>> + use<> {
+        let updates = self.inner.running().map(|running| running.replica.reader.access_updates());
+        // Whoever waits for long does not keep an old version in memory.
+        let known = Arc::downgrade(known);
+        async move {
+            let mut updates = updates?;
+            let changed = updates.wait_for(|access| Arc::as_ptr(access) != known.as_ptr()).await;
+            changed.map(|access| access.clone()).map_err(|_| Error::ShutDown)
+        }
     }
 
     /// Changes the users, roles and tokens. Returns once this replica has applied it.

@@ -18,8 +18,6 @@ use crate::launcher::Launcher;
 use crate::ui::{self, Ui};
 use axon_server::wire::problem::{Code, Problem};
 use axum::extract::DefaultBodyLimit;
-use axum::http::Uri;
-use axum::routing::any;
 use axum::{Router, middleware};
 use request::BODY_BYTES_MAX;
 use std::sync::Arc;
@@ -41,21 +39,10 @@ pub fn router(launcher: &Launcher, ui: Ui) -> Router {
         .merge(operations::routes(actions.clone()))
         .merge(proxy::routes(supervisor.clone()))
         .merge(stream::routes(live.clone()))
-        .route("/api", any(unknown))
-        .route("/api/{*rest}", any(unknown))
         .method_not_allowed_fallback(async || {
             Problem::new(Code::MethodNotAllowed, "this path does not have that method; see `Allow`")
         })
         .fallback_service(Router::new().fallback(ui::serve).with_state(Arc::new(ui)))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::from_fn_with_state(guard, guard::guard))
-}
-
-async fn unknown(uri: Uri) -> Problem {
-    let path = uri.path();
-    // Paths never name files; but an attempt to traverse directories is a bad request.
-    if path.split('/').skip(1).any(|segment| matches!(segment, "" | "." | "..")) {
-        return Problem::bad_request(format!("{path} has an empty segment, or one of dots"));
-    }
-    Problem::new(Code::NotFound, format!("there is nothing at {path}"))
 }

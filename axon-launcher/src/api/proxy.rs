@@ -16,7 +16,7 @@ use crate::probe::{Client, NoAnswer};
 use crate::report::is_leader;
 use crate::sign_in;
 use crate::supervisor::Supervisor;
-use crate::users::FORWARDED;
+use crate::users::is_forwarded;
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -44,10 +44,11 @@ const HEADERS: [HeaderName; 10] = [
 /// The answer headers that are only for the connection to the node.
 const NOT_RETURNED: [HeaderName; 2] = [header::CONNECTION, header::TRANSFER_ENCODING];
 
+/// Takes all paths below `/api` that have no route of their own.
 pub fn routes(supervisor: Supervisor) -> Router {
-    let routes = FORWARDED.into_iter().map(|pattern| (pattern, any(forward)));
-    routes
-        .fold(Router::new(), |router, (pattern, route)| router.route(pattern, route))
+    Router::new()
+        .route("/api", any(forward))
+        .route("/api/{*rest}", any(forward))
         .with_state(supervisor)
 }
 
@@ -56,6 +57,9 @@ async fn forward(
     Extension(client): Extension<Client>,
     request: Request,
 ) -> Result<Response, Problem> {
+    if !is_forwarded(request.uri().path()) {
+        return Err(unknown(request.uri().path()));
+    }
     let peer = sign_in::peer(&request);
     let (head, body) = request.into_parts();
     let (target, wanted) = target(&head.uri)?;
@@ -72,6 +76,14 @@ async fn forward(
         answer.headers_mut().remove(name);
     }
     Ok(answer)
+}
+
+fn unknown(path: &str) -> Problem {
+    // Paths never name files; but an attempt to traverse directories is a bad request.
+    if path.split('/').skip(1).any(|segment| matches!(segment, "" | "." | "..")) {
+        return Problem::bad_request(format!("{path} has an empty segment, or one of dots"));
+    }
+    Problem::new(Code::NotFound, format!("there is nothing at {path}"))
 }
 
 fn no_answer(node: &NodeName, error: NoAnswer, reads: bool) -> Problem {

@@ -4,7 +4,6 @@
 use super::*;
 use crate::directory::DataDir;
 use crate::launcher::Launcher;
-use axum::extract::ConnectInfo;
 use axum::routing::{MethodRouter, any};
 use axum::{Router, body::Body};
 use bytes::Bytes;
@@ -12,7 +11,6 @@ use clap::Parser;
 use futures_util::{FutureExt, stream};
 use http_body_util::BodyExt;
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::time::Duration;
 use tower::ServiceExt;
 
@@ -61,8 +59,7 @@ impl Guarded {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let peer: SocketAddr = "10.1.2.3:4567".parse().unwrap();
-        let request = request.extension(ConnectInfo(peer)).body(Body::from(body.to_owned()));
+        let request = request.body(Body::from(body.to_owned()));
         self.app.clone().oneshot(request.unwrap()).await.unwrap()
     }
 
@@ -296,7 +293,7 @@ async fn wrong_tokens_lock_nobody_out_and_are_reported_once() {
     let events = guarded.launcher.actions.supervisor.events.latest(0, 9);
     let event = &events[0];
     assert_eq!((events.len(), event.kind.as_str()), (1, "sign_in_refused"), "once a minute");
-    assert!(event.text.contains("10.1.2.3") && !event.text.contains("horse"), "{event:?}");
+    assert!(event.text.contains("wrong token") && !event.text.contains("horse"), "{event:?}");
 }
 
 #[tokio::test]

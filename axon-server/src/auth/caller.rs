@@ -1,38 +1,40 @@
 //! Who sends a request, and what they may do.
 //!
-//! [`Authenticator::identify`] turns the token of a request into a [`Caller`], before any route runs. Routes of
-//! keys ask it for the keys that they access; the table of routes in [`app`](crate::service) has the permission
-//! of all others. Guarantees:
+//! [`Authenticator::identify`] turns the credentials of a request into a [`Caller`]. Everything here decides at once, by
+//! what this replica has applied; [`service`](crate::service) knows when to catch up first. Guarantees:
 //!
 //! * Without users, the node's own token (`--token-file`) allows everything, and so does its absence. With
 //!   users, that token still does; everybody else needs a token of a user.
-//! * A refusal is up to date: the replica first catches up with what the cluster has acknowledged, if there is a
-//!   leader. So a new token or permission is valid on every node at once.
-//! * A permission can outlast its end by the replication lag of this node, but not in a linearizable read: it
-//!   is checked again after the read. Streams end with their permission or token ([`Caller::revoked`]).
+//! * A replica that does not know the users yet identifies nobody but the holder of that token.
+//! * A request keeps its right to go on until it loses a permission that it has used, its named token ends, or its
+//!   user signs out. A session that merely ages ends no request.
 
-use crate::api::etcd;
-use crate::auth::audit;
-use crate::auth::guard::{FORWARDED_FOR, Token, bearer, unauthorized};
-use crate::auth::passwords::network;
+use super::guard::{FORWARDED_FOR, Token, bearer, unauthorized};
+use crate::net::{Client, Encrypted};
 use crate::wire::problem::{Code, Problem};
-use axon_core::access::{Access, Edit, Permission, TokenDigest};
-use axon_core::types::KeyRange;
-use axon_core::{Cluster, Error, Store, runtime};
-use axum::http::HeaderMap;
-use bytes::Bytes;
-use std::borrow::Cow;
-use std::fmt;
+use axon_core::access::{Access, Author, Edit, Permission, TokenDigest};
+use axon_core::types::LogIndex;
+use axon_core::{Cluster, runtime};
+use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderMap, Request};
 use std::future::pending;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::sleep;
 
 /// How precisely the last use of a token is recorded, in seconds.
 const USE_SECONDS: u64 = 3600;
 /// How many used permissions of one request are recorded one by one.
 const USED_MAX: usize = 4096;
+/// How often an idle stream is checked, at most. Each sign-in is a change that would wake all streams.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a request without credentials is refused.
+pub(crate) const MISSING: &str = "a token is required: send `Authorization: Bearer TOKEN`";
+const WRONG: &str = "the token is wrong or expired";
+const UNKNOWN: &str = "there is no user with the name in the certificate";
 
 /// Returns the time in seconds since 1970.
 pub(crate) fn unix_seconds() -> u64 {
@@ -50,57 +52,39 @@ pub(crate) struct Authenticator {
     recording: Arc<Semaphore>,
 }
 
-/// What a route serves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
-    /// Keys: a request waits until the replica is a member.
-    Keys,
-    /// The replica and its cluster.
-    Replica,
-    /// The process, also without a replica.
-    Process,
-}
-
 /// The client that sent a request.
-#[derive(Clone)]
-pub(crate) struct Caller {
-    address: IpAddr,
-    identity: Identity,
-}
-
-#[derive(Clone)]
-enum Identity {
-    /// Is not a user: may do everything until permissions are enforced.
-    Anonymous(Option<Cluster>),
+pub(crate) enum Caller {
+    /// Has no valid credentials, and needs some.
+    Stranger,
+    /// Needs no credentials: may do everything until permissions are enforced.
+    Anonymous,
     /// Has the node's own token, and may do everything.
     Owner(Token, TokenDigest),
-    User(Arc<SignedIn>),
+    User(User),
 }
 
 /// A user who has shown a token or a certificate.
-struct SignedIn {
+pub(crate) struct User {
     name: Arc<str>,
     /// `None`: a certificate.
     token: Option<TokenDigest>,
-    cluster: Cluster,
-    /// The permissions that the request has used.
-    used: Mutex<Vec<Permission>>,
+    is_session: bool,
+    checked: Mutex<Checked>,
 }
 
-impl fmt::Debug for Caller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Caller").field(&self.address).field(&self.name()).finish()
-    }
+/// What a request has been allowed.
+struct Checked {
+    /// The permissions that it has used.
+    used: Vec<Permission>,
+    /// The last state in which it had them.
+    access: Weak<Access>,
+    /// When its user had last signed out, in the last state that had its session.
+    signed_out: LogIndex,
 }
 
 impl Authenticator {
     pub(crate) fn new(cluster: Cluster, owner: Option<Token>, launcher: Option<Token>) -> Self {
         Self { cluster, owner, launcher, recording: Arc::new(Semaphore::new(1)) }
-    }
-
-    /// Returns the caller of a request that needs no token.
-    pub(crate) fn anyone(address: IpAddr) -> Caller {
-        Caller { address, identity: Identity::Anonymous(None) }
     }
 
     /// Returns the address of a client that connects from `address`: the one that the launcher reports, if it
@@ -114,74 +98,42 @@ impl Authenticator {
         forwarded().unwrap_or(address)
     }
 
-    /// Identifies the sender of a request with `headers`. `certified`: the name in its certificate, if it has shown one.
-    pub(crate) async fn identify(
-        &self,
-        headers: &HeaderMap,
-        certified: Option<&str>,
-        address: IpAddr,
-        scope: Scope,
-    ) -> Result<Caller, Problem> {
-        let anonymous = Identity::Anonymous(Some(self.cluster.clone()));
-        let stranger = Caller { address, identity: anonymous };
-        let shown = bearer(headers).or_else(|| etcd::token(headers));
+    /// Identifies the sender of `request`.
+    pub(crate) fn identify<B>(&self, request: &Request<B>) -> Result<Caller, Problem> {
+        let shown = token(request.headers());
         let digest = shown.and_then(Token::digest);
+        let mut own = [&self.owner, &self.launcher].into_iter().flatten();
         if let Some(digest) = digest
-            && let Some(own) =
-                [&self.owner, &self.launcher].into_iter().flatten().find(|own| own.has(&digest))
+            && let Some(own) = own.find(|own| own.has(&digest))
         {
-            return Ok(Caller { address, identity: Identity::Owner(own.clone(), digest) });
+            return Ok(Caller::Owner(own.clone(), digest));
         }
-        let refuse = |reason: &'static str| {
-            audit::refused(&stranger, reason);
-            unauthorized(reason)
-        };
-        let known = match scope {
-            Scope::Keys if self.cluster.access().is_err() => current(&self.cluster).await,
-            _ => self.cluster.access(),
-        };
-        let mut access = match known {
-            Ok(access) => access,
-            Err(_) if self.owner.is_none() && scope == Scope::Process => return Ok(stranger),
-            Err(error) if self.owner.is_none() || shown.is_some() || certified.is_some() => {
-                return Err(error.into());
-            }
-            Err(_) => return Err(refuse(MISSING)),
-        };
+        let certified = request.extensions().get::<Encrypted>().and_then(|it| it.client.as_deref());
+        if self.owner.is_some() && shown.is_none() && certified.is_none() {
+            return Err(unauthorized(MISSING));
+        }
+        let access = self.cluster.access()?;
         if !access.is_enforced() {
-            return match (&self.owner, shown) {
-                (None, _) => Ok(stranger),
-                // Not the owner: its streams must end once permissions are enforced.
-                (Some(_), None) if certified.is_some() => Ok(stranger),
-                (Some(_), None) => Err(refuse(MISSING)),
-                (Some(_), Some(_)) => Err(refuse(WRONG)),
-            };
+            let is_wrong = self.owner.is_some() && shown.is_some();
+            return if is_wrong { Err(unauthorized(WRONG)) } else { Ok(Caller::Anonymous) };
         }
-        let cluster = self.cluster.clone();
-        let user = |name: &str, token| {
-            let user = SignedIn { name: name.into(), token, cluster, used: Mutex::default() };
-            Ok(Caller { address, identity: Identity::User(Arc::new(user)) })
-        };
-        if let (None, Some(name)) = (shown, certified) {
-            if !access.users.contains_key(name) {
-                access = current(&self.cluster).await?;
+        let (name, is_session) = match (shown, certified) {
+            (None, None) => return Err(unauthorized(MISSING)),
+            (None, Some(name)) => (name, false),
+            (Some(_), _) => {
+                let digest = digest.ok_or_else(|| unauthorized(WRONG))?;
+                let token = access.token(&digest, unix_seconds());
+                let token = token.ok_or_else(|| unauthorized(WRONG))?;
+                if token.name.is_some() {
+                    self.record_use(digest, token.used);
+                }
+                (&*token.user, token.name.is_none())
             }
-            let exists = access.users.contains_key(name);
-            return if exists { user(name, None) } else { Err(refuse(UNKNOWN)) };
-        }
-        let Some(digest) = digest else {
-            return Err(refuse(if shown.is_some() { WRONG } else { MISSING }));
         };
-        if access.token(&digest, unix_seconds()).is_none() {
-            access = current(&self.cluster).await?;
-        }
-        let Some(token) = access.token(&digest, unix_seconds()) else {
-            return Err(refuse(WRONG));
-        };
-        if token.name.is_some() {
-            self.record_use(digest, token.used);
-        }
-        user(&token.user, Some(digest))
+        let signed_out = access.users.get(name).ok_or_else(|| unauthorized(UNKNOWN))?.signed_out;
+        let checked = Checked { used: Vec::new(), access: Arc::downgrade(&access), signed_out };
+        let checked = Mutex::new(checked);
+        Ok(Caller::User(User { name: name.into(), token: digest, is_session, checked }))
     }
 
     /// Records in the background that a token is used, unless that is known for this hour.
@@ -200,176 +152,149 @@ impl Authenticator {
     }
 }
 
-const MISSING: &str = "a token is required: send `Authorization: Bearer TOKEN`";
-const WRONG: &str = "the token is wrong or expired";
-const UNKNOWN: &str = "there is no user with the name in the certificate";
-
-/// Returns the users, roles and tokens after everything that the cluster has acknowledged. Without a leader, those
-/// that this replica knows.
-async fn current(cluster: &Cluster) -> Result<Arc<Access>, Error> {
-    let _ = Box::pin(cluster.store().snapshot()).await;
-    cluster.access()
+/// Returns the token of a request. Clients of etcd send it as `token`, or over the JSON gateway without a scheme.
+fn token(headers: &HeaderMap) -> Option<&[u8]> {
+    bearer(headers).or_else(|| {
+        let value = headers.get("token").or_else(|| headers.get(AUTHORIZATION))?.as_bytes();
+        (!value.contains(&b' ')).then_some(value)
+    })
 }
 
 impl Caller {
-    /// Returns the name of the user, if there is one.
-    pub(crate) fn name(&self) -> Option<&str> {
-        match &self.identity {
-            Identity::User(user) => Some(&user.name),
-            Identity::Anonymous(_) | Identity::Owner(..) => None,
-        }
+    /// Returns the name of the user, if it is one.
+    pub(crate) fn name(&self) -> Option<&Arc<str>> {
+        if let Self::User(user) = self { Some(&user.name) } else { None }
     }
 
-    pub(crate) fn address(&self) -> IpAddr {
-        self.address
+    /// Reports whether it is the user `name`.
+    pub(crate) fn is(&self, name: &str) -> bool {
+        self.name().is_some_and(|own| **own == *name)
     }
 
-    /// Reports whether both are the same user, or without users come from the same address.
-    pub(crate) fn is_same_client(&self, other: &Self) -> bool {
-        match (self.name(), other.name()) {
-            (None, None) => network(self.address) == network(other.address),
-            names => names.0 == names.1,
-        }
+    pub(crate) fn is_stranger(&self) -> bool {
+        matches!(self, Self::Stranger)
     }
 
     /// Returns the token of a user.
     pub(crate) fn token(&self) -> Option<TokenDigest> {
-        match &self.identity {
-            Identity::User(user) => user.token,
-            Identity::Anonymous(_) | Identity::Owner(..) => None,
+        if let Self::User(user) = self { user.token } else { None }
+    }
+
+    /// Returns whose share of the budgets it uses.
+    pub(crate) fn client(&self, address: IpAddr) -> Client {
+        self.name().map_or_else(|| Client::at(address), |name| Client::User(name.clone()))
+    }
+
+    /// Returns who it is for a change of users, roles and tokens.
+    pub(crate) fn author(&self) -> Author {
+        match self {
+            Self::Stranger | Self::Anonymous => Author::Anonymous,
+            Self::Owner(..) => Author::Trusted,
+            Self::User(user) => Author::User { name: (*user.name).into(), token: user.token },
         }
     }
 
-    /// Returns a handle whose writes name the user.
-    pub(crate) fn sign<'a>(&self, store: Cow<'a, Store>) -> Cow<'a, Store> {
-        match &self.identity {
-            Identity::User(user) => Cow::Owned(store.as_user(user.name.clone())),
-            Identity::Anonymous(_) | Identity::Owner(..) => store,
+    /// Reports whether it has `permission`.
+    pub(crate) fn has(&self, access: &Access, permission: &Permission) -> bool {
+        match self {
+            Self::Stranger => false,
+            Self::Anonymous | Self::Owner(..) => true,
+            Self::User(user) => access.allows(&user.name, permission),
         }
     }
 
-    pub(crate) async fn may_read(&self, range: &KeyRange) -> Result<(), Problem> {
-        self.may(|| vec![Permission::Read(range.clone())]).await
-    }
-
-    /// Checks that the caller may read each of `keys`.
-    pub(crate) async fn may_read_keys(&self, keys: &[Bytes]) -> Result<(), Problem> {
-        self.may(|| keys.iter().map(|key| Permission::Read(KeyRange::key(key))).collect()).await
-    }
-
-    pub(crate) async fn may_write(&self, range: &KeyRange) -> Result<(), Problem> {
-        self.may(|| vec![Permission::Write(range.clone())]).await
-    }
-
-    pub(crate) async fn may_read_key(&self, key: &[u8]) -> Result<(), Problem> {
-        self.may(|| vec![Permission::Read(KeyRange::key(Bytes::copy_from_slice(key)))]).await
-    }
-
-    /// `compares`: whether the write depends on the key's revision, which is a read.
-    pub(crate) async fn may_write_key(&self, key: &[u8], compares: bool) -> Result<(), Problem> {
-        self.may(|| {
-            let range = KeyRange::key(Bytes::copy_from_slice(key));
-            let read = compares.then(|| Permission::Read(range.clone()));
-            read.into_iter().chain([Permission::Write(range)]).collect()
-        })
-        .await
-    }
-
-    /// Checks that the caller has the permissions that `needed` returns.
-    pub(crate) async fn may(
-        &self,
-        needed: impl FnOnce() -> Vec<Permission>,
-    ) -> Result<(), Problem> {
-        let Identity::User(user) = &self.identity else { return Ok(()) };
-        let needed = needed();
-        let missing = |access: &Access| {
-            needed.iter().position(|permission| !access.allows(&user.name, permission))
+    /// Checks that it has the permissions `needed`, and records that the request depends on them.
+    pub(crate) fn check(&self, cluster: &Cluster, needed: &[Permission]) -> Result<(), Problem> {
+        let user = match self {
+            Self::Stranger if !needed.is_empty() => return Err(unauthorized(MISSING)),
+            Self::User(user) => user,
+            _ => return Ok(()),
         };
-        let known = user.cluster.access()?;
-        if missing(&known).is_some()
-            && let Some(missing) = missing(&*current(&user.cluster).await?)
-        {
-            let reason = match needed[missing] {
+        let access = cluster.access()?;
+        if let Some(missing) = needed.iter().find(|needed| !access.allows(&user.name, needed)) {
+            let reason = match missing {
                 Permission::Read(_) => "may not read these keys",
                 Permission::Write(_) => "may not change these keys",
                 Permission::Monitor => "needs the permission `monitor`",
                 Permission::Operator => "needs the permission `operator`",
                 Permission::Admin => "needs the permission `admin`",
             };
-            audit::refused(self, reason);
             return Err(Problem::new(Code::Forbidden, format!("the user {} {reason}", user.name)));
         }
-        let mut recorded = runtime::lock(&user.used);
-        recorded.extend(needed);
-        if recorded.len() > USED_MAX {
+        let all = &mut runtime::lock(&user.checked).used;
+        all.extend_from_slice(needed);
+        if all.len() > USED_MAX {
             // One stream of etcd's API may create watches for ever. From now on it ends with any of the user's
             // permissions.
-            let access = user.cluster.access()?;
-            recorded.retain(|permission| !access.allows(&user.name, permission));
-            recorded.extend(access.permissions(&user.name).cloned());
+            all.retain(|permission| !access.allows(&user.name, permission));
+            all.extend(access.permissions(&user.name).cloned());
         }
         Ok(())
     }
 
-    /// Checks that the caller still has its token and the permissions that the request has used.
-    pub(crate) fn still_may(&self) -> Result<(), Problem> {
-        let cluster = match &self.identity {
-            Identity::Owner(token, digest) if !token.has(digest) => {
-                return Err(unauthorized(WRONG));
-            }
-            Identity::Owner(..) | Identity::Anonymous(None) => return Ok(()),
-            Identity::Anonymous(Some(cluster)) => cluster,
-            Identity::User(user) => &user.cluster,
-        };
-        // Without a replica there is nothing to protect.
-        cluster.access().map_or(Ok(()), |access| self.check(&access))
+    /// Checks that the request may go on. Cheap while users, roles and tokens stay the same.
+    pub(crate) fn recheck(&self, cluster: &Cluster) -> Result<(), Problem> {
+        match self {
+            Self::Owner(token, digest) if !token.has(digest) => Err(unauthorized(WRONG)),
+            Self::Anonymous if cluster.access()?.is_enforced() => Err(unauthorized(MISSING)),
+            Self::User(user) => user.recheck(&cluster.access()?),
+            _ => Ok(()),
+        }
     }
 
-    fn check(&self, access: &Access) -> Result<(), Problem> {
-        let Identity::User(user) = &self.identity else {
-            return if access.is_enforced() { Err(unauthorized(MISSING)) } else { Ok(()) };
-        };
-        match &user.token {
-            Some(token) if access.token(token, unix_seconds()).is_none() => {
-                return Err(unauthorized(WRONG));
-            }
-            None if !access.users.contains_key(&*user.name) => return Err(unauthorized(UNKNOWN)),
-            _ => {}
-        }
-        let permissions = runtime::lock(&user.used);
-        if permissions.iter().all(|permission| access.allows(&user.name, permission)) {
-            return Ok(());
-        }
-        Err(Problem::new(Code::Forbidden, "the user has lost the permission"))
-    }
-
-    /// Waits until the caller loses its token or a permission that the request has used. Cancel safe.
-    pub(crate) async fn revoked(&self) -> Problem {
-        let cluster = match &self.identity {
-            Identity::Owner(token, digest) => {
+    /// Waits until [`recheck`](Self::recheck) fails, or a named token expires. Cancel safe.
+    pub(crate) async fn revoked(&self, cluster: &Cluster) -> Problem {
+        match self {
+            Self::Stranger => return pending().await,
+            Self::Owner(token, digest) => {
                 token.replaced(digest).await;
                 return unauthorized(WRONG);
             }
-            Identity::Anonymous(None) => return pending().await,
-            Identity::Anonymous(Some(cluster)) => cluster,
-            Identity::User(user) => &user.cluster,
-        };
+            Self::Anonymous | Self::User(_) => {}
+        }
         loop {
-            // A replica that has stopped ends its streams by itself.
-            let Ok(access) = cluster.access() else { return pending().await };
-            if let Err(problem) = self.check(&access) {
+            let (changed, expires) = match cluster.access() {
+                Ok(access) => (cluster.access_after(&access), self.expires(&access)),
+                Err(error) => return error.into(),
+            };
+            if let Err(problem) = self.recheck(cluster) {
                 return problem;
             }
-            let token = self.token().and_then(|token| access.tokens.get(&token));
-            let expires = token.map_or(u64::MAX, |token| token.expires);
-            // Timers cannot represent every duration.
-            let left = expires.saturating_sub(unix_seconds()).clamp(1, 24 * 3600);
-            tokio::select! {
-                changed = cluster.access_after(&access) => if changed.is_err() {
-                    return pending().await;
-                },
-                () = tokio::time::sleep(Duration::from_secs(left)) => {}
+            let left = expires.saturating_sub(unix_seconds());
+            if left == 0 {
+                return unauthorized(WRONG);
             }
+            sleep(RECHECK_INTERVAL).await;
+            // Timers cannot represent every duration.
+            let left = Duration::from_secs(left.min(24 * 3600)).saturating_sub(RECHECK_INTERVAL);
+            let _ = tokio::time::timeout(left, changed).await;
         }
+    }
+
+    /// Returns when its named token expires, in seconds since 1970.
+    fn expires(&self, access: &Access) -> u64 {
+        let token = self.token().and_then(|digest| access.tokens.get(&digest));
+        token.filter(|token| token.name.is_some()).map_or(u64::MAX, |token| token.expires)
+    }
+}
+
+impl User {
+    fn recheck(&self, access: &Arc<Access>) -> Result<(), Problem> {
+        let mut checked = runtime::lock(&self.checked);
+        if checked.access.as_ptr() == Arc::as_ptr(access) {
+            return Ok(());
+        }
+        let gone = || unauthorized(if self.token.is_some() { WRONG } else { UNKNOWN });
+        let signed_out = access.users.get(&*self.name).ok_or_else(gone)?.signed_out;
+        let has_token = self.token.is_none_or(|token| access.tokens.contains_key(&token));
+        let has_aged = self.is_session && signed_out == checked.signed_out;
+        if !has_token && !has_aged {
+            return Err(gone());
+        }
+        if !checked.used.iter().all(|permission| access.allows(&self.name, permission)) {
+            return Err(Problem::new(Code::Forbidden, "the user has lost the permission"));
+        }
+        (checked.access, checked.signed_out) = (Arc::downgrade(access), signed_out);
+        Ok(())
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! The node makes one key, which never leaves it. A member that has the secret signs it twice: for the node's id between
 //! peers, and for its host with HTTPS. The node keeps asking such a member for current certificates. So it follows a
-//! replaced secret and a changed address, and its certificate for HTTPS does not expire.
+//! replaced secret, and its certificate for HTTPS does not expire.
 
+use super::read_private;
 use crate::auth::caller::unix_seconds;
-use crate::cli::args::{HostPort, access};
 use crate::net::tls::{Authority, MEMBER, PublicKey, trusting};
-use crate::wire::{self, Base64, NodeCertificates};
+use crate::wire::{self, Base64, HostPort, NodeCertificates};
 use axon_core::Cluster;
 use axon_core::config::{Certificate, Secret};
 use bytes::Bytes;
@@ -65,7 +65,7 @@ impl Credentials {
         if !file.exists() {
             return Ok(None);
         }
-        let bytes = access::read_private(&file, 1, BYTES_MAX)?;
+        let bytes = read_private(&file, 1, BYTES_MAX)?;
         let damaged = |_| {
             format!("{} is damaged: empty the directory, and invite the node again", file.display())
         };
@@ -106,7 +106,7 @@ impl Credentials {
 
     /// Asks the other members for current certificates, the oldest member first. `None` if these are as good.
     pub(crate) async fn renew(&self, cluster: &Cluster) -> Result<Option<Self>, String> {
-        let NodeCertificates { peer, host, authorities, .. } = &self.certificates;
+        let NodeCertificates { peer, authorities, .. } = &self.certificates;
         let client = Arc::new(trusting(authorities.iter().map(|key| &key.0[..])));
         let body = wire::encode(&wire::RenewRequest { certificate: peer.clone() });
         let own = Certificate::from_bytes(&peer.0).map(|own| own.node_id());
@@ -125,8 +125,7 @@ impl Credentials {
             return Err("there is no other member".into());
         }
         let (new, _) = select_ok(requests).await?;
-        let differs = new.peer != *peer || new.host != *host;
-        Ok((differs || self.is_due()).then(|| Self::new(self.private_key.clone(), new)))
+        Ok((new.peer != *peer || self.is_due()).then(|| Self::new(self.private_key.clone(), new)))
     }
 }
 
@@ -173,6 +172,11 @@ async fn post(
     }
 }
 
+/// Returns a name or an address as a certificate has it.
+pub(crate) fn canonical_host(host: &str) -> String {
+    host.trim_matches(['[', ']', '.']).to_ascii_lowercase()
+}
+
 /// A key and a host that may be signed for HTTPS.
 pub(crate) struct SigningRequest {
     key: PublicKey,
@@ -180,11 +184,10 @@ pub(crate) struct SigningRequest {
 }
 
 impl SigningRequest {
-    /// Checks a node's public key and the address of its API.
-    pub(crate) fn new(public_key: &[u8], address: &str) -> Result<Self, String> {
+    /// Checks a node's public key and the host that it advertises.
+    pub(crate) fn new(public_key: &[u8], host: &str) -> Result<Self, String> {
         let key = PublicKey::parse(public_key).ok_or("the public key is not on the curve P-256")?;
-        let address: HostPort = address.parse()?;
-        let host = address.host.trim_matches(['[', ']', '.']).to_ascii_lowercase();
+        let host = canonical_host(host);
         // With that name, or a wildcard, a node would pass for one that has the secret.
         if host == MEMBER || ServerName::try_from(host.as_str()).is_err() {
             return Err(format!("there are no certificates for the host {host:?}"));
@@ -197,8 +200,7 @@ impl SigningRequest {
         let authorities = Authority::all_of(secret);
         NodeCertificates {
             peer: Base64(peer.to_bytes().into()),
-            https: Base64(authorities[0].sign(vec![self.host.clone()], &self.key).to_vec()),
-            host: self.host,
+            https: Base64(authorities[0].sign(vec![self.host], &self.key).to_vec()),
             authorities: authorities.iter().map(|one| Base64(one.public_key().into())).collect(),
         }
     }
@@ -213,7 +215,7 @@ mod tests {
     #[test]
     fn no_node_gets_the_name_of_those_with_the_secret() {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap().subject_public_key_info();
-        let is_signed = |host: &str| SigningRequest::new(&key, &format!("{host}:9000")).is_ok();
+        let is_signed = |host: &str| SigningRequest::new(&key, host).is_ok();
         assert!(["node2.example", "10.0.0.2", "[::1]"].into_iter().all(is_signed));
         assert!(
             ![MEMBER, "Member.Axon.Internal.", "*.axon.internal", ""].into_iter().any(is_signed)

@@ -1,4 +1,4 @@
-//! Rejects requests of foreign web pages, before a route runs. [`caller`](crate::auth::caller) authenticates the
+//! Rejects requests of foreign web pages, before a route runs. [`caller`](super::caller) authenticates the
 //! others.
 //!
 //! The adversary is a page of another site in a browser that can reach the node, typically on a laptop:

@@ -6,14 +6,15 @@
 //!
 //! * A code is valid until it expires or is used. Nothing is stored when it is made: it carries its expiry, and a proof
 //!   that is made with the secret.
+//! * It is for one host: the one that it names, or else the address from which the new node connects. The node gets a
+//!   certificate for no other.
 //! * Using it writes an idempotency key, through the log. So of two nodes with one code, on any two members, one is
 //!   rejected. Revoking a code uses it.
 
 use crate::auth::caller::unix_seconds;
-use crate::auth::credentials::{self, Credentials};
-use crate::cli::args::HostPort;
+use crate::auth::credentials::{self, Credentials, canonical_host};
 use crate::net::tls::{Authority, trusting};
-use crate::wire::{self, Base64};
+use crate::wire::{self, Base64, HostPort};
 use axon_core::config::Secret;
 use axon_core::runtime::random_u128;
 use axon_core::{Error, Store};
@@ -22,6 +23,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use ring::hmac;
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,14 +53,24 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// Makes an invitation to the cluster with `secret`, through the member at these addresses.
+    /// Makes an invitation to the cluster with `secret`, through the member at these addresses, for a node that
+    /// advertises `host`.
     #[must_use]
-    pub fn new(secret: &Secret, api: HostPort, peer: HostPort, valid_for: Duration) -> Self {
+    pub fn new(
+        secret: &Secret,
+        api: HostPort,
+        peer: HostPort,
+        host: Option<&str>,
+        valid_for: Duration,
+    ) -> Self {
         let mut code = [0; CODE_BYTES];
         let expires = unix_seconds() + valid_for.min(VALID_FOR_MAX).as_secs();
         code[..16].copy_from_slice(&random_u128().to_be_bytes());
         code[16..24].copy_from_slice(&expires.to_be_bytes());
-        let proof = hmac::sign(&keys(secret)[0], &code[..24]);
+        let proof = hmac::sign(
+            &keys(secret)[0],
+            &signed(&code, &host.map(canonical_host).unwrap_or_default()),
+        );
         code[24..].copy_from_slice(proof.as_ref());
         let authority = Authority::all_of(secret).swap_remove(0);
         let authority = authority.public_key().try_into().expect("it is a point of the curve");
@@ -71,15 +83,15 @@ impl Invitation {
         id_and_expiry(&self.code)
     }
 
-    /// Makes a key, and has the member sign it for the node whose API is at `address`.
+    /// Makes a key, and has the member sign it for the node that advertises `host`.
     ///
     /// # Errors
     /// One line, if the member cannot be reached, is not of the cluster, or rejects the code.
-    pub async fn accept(&self, address: String) -> Result<Credentials, String> {
+    pub async fn accept(&self, host: String) -> Result<Credentials, String> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
             .map_err(|error| format!("cannot make a key: {error}"))?;
         let (code, public_key) = (Base64(self.code.into()), Base64(key.subject_public_key_info()));
-        let body = wire::encode(&wire::JoinRequest { code, public_key, address });
+        let body = wire::encode(&wire::JoinRequest { code, public_key, host });
         let client = Arc::new(trusting(std::iter::once(&self.authority[..])));
         let answer = credentials::request(client, &self.api, "/v1/join", body).await;
         let certificates =
@@ -123,12 +135,35 @@ fn id_and_expiry(code: &[u8; CODE_BYTES]) -> (String, u64) {
     (format!("{id:032x}"), code[16..24].try_into().map_or(0, u64::from_be_bytes))
 }
 
-/// Returns the id of a code that was made with `secret` and has not expired, or why it is rejected.
-pub(crate) fn verify(secret: &Secret, code: &[u8]) -> Result<String, &'static str> {
+/// Returns what the proof in a code is for. `host` is empty if the invitation names none.
+fn signed(code: &[u8; CODE_BYTES], host: &str) -> Vec<u8> {
+    [&code[..24], host.as_bytes()].concat()
+}
+
+/// Returns the id of a code that was made with `secret` and has not expired, or why it is rejected. A node at `address`
+/// shows it, and wants a certificate for `host`.
+pub(crate) fn verify(
+    secret: &Secret,
+    code: &[u8],
+    host: &str,
+    address: IpAddr,
+) -> Result<String, &'static str> {
     let code = <&[u8; CODE_BYTES]>::try_from(code).map_err(|_| "the invitation is damaged")?;
-    let (signed, proof) = code.split_at(24);
-    if !keys(secret).iter().any(|key| hmac::verify(key, signed, proof).is_ok()) {
-        return Err("the invitation is not of this cluster, or its secret was replaced");
+    let keys = keys(secret);
+    let is_for =
+        |host| keys.iter().any(|key| hmac::verify(key, &signed(code, host), &code[24..]).is_ok());
+    if !is_for(host) {
+        if !is_for("") {
+            return Err(
+                "the invitation is for another host or cluster, or the secret was replaced",
+            );
+        }
+        let is_local = address.is_loopback() && HostPort::new(host, 0).is_loopback();
+        if !is_local && host.parse() != Ok(address) {
+            return Err(
+                "the node advertises another host than it connects from: invite it with --host",
+            );
+        }
     }
     let (id, expires) = id_and_expiry(code);
     if unix_seconds() < expires { Ok(id) } else { Err("the invitation has expired") }
@@ -157,7 +192,7 @@ mod tests {
     fn an_invitation_is_one_word_of_text() {
         let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
         let address = |port| HostPort::new("10.0.0.1", port);
-        let invitation = Invitation::new(&secret, address(9000), address(9001), VALID_FOR);
+        let invitation = Invitation::new(&secret, address(9000), address(9001), None, VALID_FOR);
         let text = invitation.to_string();
         assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)), "{text}");
         assert!(text.parse() == Ok(invitation.clone()));

@@ -6,3 +6,6 @@ pub mod credentials;
 pub(crate) mod guard;
 pub mod invitation;
 pub(crate) mod passwords;
+mod private_file;
+
+pub use private_file::read_private;

@@ -3,12 +3,14 @@
 //! A hash is in the PHC string format: argon2id with the parameters of OWASP, which take 19 MiB and some
 //! 20 ms. Guarantees:
 //!
-//! * One hash is computed at a time, on a thread that may block.
-//! * One address can have [`ATTEMPTS_MAX`] attempts in progress, and a failed one lasts [`FAILURE_TIME`]. So
-//!   nobody guesses fast, and whoever tries does not keep others from signing in.
+//! * One hash is computed at a time, on a thread that may block. Attempts wait for that, and addresses take turns.
+//!   All addresses that have sent a wrong password lately share one turn.
+//! * After a wrong password, the next attempt of that address for that user waits [`FAILURE_PAUSE`]. So nobody guesses
+//!   fast, and whoever tries does not keep others from signing in.
 //! * An unknown user takes as long as a wrong password.
 
 use crate::auth::guard::equal;
+use crate::net::{Turns, network};
 use crate::wire::problem::Problem;
 use argon2::{Algorithm, Argon2, Params, Version};
 use axon_core::runtime;
@@ -16,22 +18,25 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use rand::RngExt;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The shortest password, in characters.
-pub(crate) const CHARACTERS_MIN: usize = 8;
+const CHARACTERS_MIN: usize = 8;
 /// The longest password, in bytes.
-pub(crate) const BYTES_MAX: usize = 1024;
+const BYTES_MAX: usize = 1024;
 
-/// Attempts in progress from all addresses.
-const ALL_ATTEMPTS_MAX: usize = 64;
-/// Attempts in progress from one address.
-const ATTEMPTS_MAX: usize = 4;
-/// The least time of an attempt that fails.
-const FAILURE_TIME: Duration = Duration::from_secs(1);
+/// How long an attempt waits for its turn. The budget of strangers bounds how many do.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+/// How long a wrong password is remembered. The speed of hashing bounds how many are.
+const FAILURE_MEMORY: Duration = Duration::from_mins(1);
+
+/// When each address has last sent a wrong password.
+type Failures = Arc<std::sync::Mutex<HashMap<IpAddr, Instant>>>;
 
 const PHC_PREFIX: &str = "$argon2id$v=19$";
 const HASH_BYTES: usize = 32;
@@ -40,50 +45,69 @@ const HASH_BYTES: usize = 32;
 static NOBODY: LazyLock<String> = LazyLock::new(|| hash(b"nobody"));
 
 /// Checks passwords for clients.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Passwords {
-    /// Its permit allows to compute a hash.
-    hashes: Arc<Semaphore>,
-    /// The attempts in progress of each address.
-    attempts: Arc<Mutex<HashMap<IpAddr, usize>>>,
+    /// Its holder may compute a hash.
+    hasher: Arc<Mutex<()>>,
+    addresses: Turns<IpAddr>,
+    failures: Failures,
+    /// The turn of the addresses in `failures`.
+    suspects: Arc<Mutex<()>>,
+    /// By address and user.
+    attempts: Turns<(IpAddr, String)>,
 }
 
-/// An attempt in progress; ends when dropped.
-struct Attempt {
+/// The right to check one password.
+pub(crate) struct Turn {
+    hashing: Vec<OwnedMutexGuard<()>>,
+    attempt: OwnedMutexGuard<()>,
     address: IpAddr,
-    attempts: Arc<Mutex<HashMap<IpAddr, usize>>>,
+    failures: Failures,
 }
 
-impl Default for Passwords {
-    fn default() -> Self {
-        Self { hashes: Arc::new(Semaphore::new(1)), attempts: Arc::default() }
+impl Turn {
+    /// Returns `hash` if `password` belongs to it. `None` is the hash of an unknown user, or one without a password.
+    pub(crate) async fn verify(self, password: String, hash: Option<String>) -> Option<String> {
+        let Self { hashing, attempt, address, failures } = self;
+        // A task of its own: a client that disconnects must not end its turn early.
+        let checking = tokio::spawn(async move {
+            let check = move || {
+                let matches = verify(password.as_bytes(), hash.as_deref().unwrap_or(&NOBODY));
+                hash.filter(|_| matches)
+            };
+            let matched = runtime::blocking(check).await;
+            if matched.is_none() {
+                let mut failures = runtime::lock(&failures);
+                failures.retain(|_, at| at.elapsed() < FAILURE_MEMORY);
+                failures.insert(address, Instant::now());
+            }
+            drop(hashing);
+            if matched.is_none() {
+                sleep(FAILURE_PAUSE).await;
+            }
+            drop(attempt);
+            matched
+        });
+        checking.await.ok()?
     }
 }
 
 impl Passwords {
-    /// Reports whether `password` belongs to `hash`; `None` is an unknown user, or one without a password.
-    pub(crate) async fn verify(
-        &self,
-        address: IpAddr,
-        password: Vec<u8>,
-        hash: Option<String>,
-    ) -> Result<bool, Problem> {
-        let attempt = self.begin(address)?;
-        let hashes = self.hashes.clone();
-        // A task of its own: a client that disconnects must not end its attempt early.
-        let checking = tokio::spawn(async move {
-            let begun = runtime::now();
-            let matches = compute(&hashes, move || {
-                verify(&password, hash.as_deref().unwrap_or(&NOBODY)) && hash.is_some()
-            });
-            let matches = matches.await;
-            if !matches {
-                tokio::time::sleep(FAILURE_TIME.saturating_sub(begun.elapsed())).await;
+    /// Waits until a password for `user` from `address` can be checked. Cancel safe.
+    pub(crate) async fn turn(&self, address: IpAddr, user: &str) -> Result<Turn, Problem> {
+        let address = network(address);
+        let waiting = async {
+            let attempt = self.attempts.take((address, user.into())).await;
+            let mut hashing = vec![self.addresses.take(address).await];
+            let failed = runtime::lock(&self.failures).get(&address).copied();
+            if failed.is_some_and(|at| at.elapsed() < FAILURE_MEMORY) {
+                hashing.push(self.suspects.clone().lock_owned().await);
             }
-            drop(attempt);
-            matches
-        });
-        Ok(checking.await.unwrap_or(false))
+            hashing.push(self.hasher.clone().lock_owned().await);
+            Turn { hashing, attempt, address, failures: self.failures.clone() }
+        };
+        let overloaded = |_| Problem::overloaded("too many attempts to sign in; retry shortly");
+        timeout(QUEUE_TIMEOUT, waiting).await.map_err(overloaded)
     }
 
     /// Returns the hash of a new password, or why it is rejected.
@@ -93,54 +117,12 @@ impl Passwords {
                 "a password has at least {CHARACTERS_MIN} characters and at most {BYTES_MAX} bytes"
             ));
         }
-        Ok(compute(&self.hashes, move || hash(password.as_bytes())).await)
-    }
-
-    fn begin(&self, address: IpAddr) -> Result<Attempt, Problem> {
-        let address = network(address);
-        let mut attempts = runtime::lock(&self.attempts);
-        let all: usize = attempts.values().sum();
-        let own = attempts.get(&address).copied().unwrap_or_default();
-        if own >= ATTEMPTS_MAX || all >= ALL_ATTEMPTS_MAX {
-            return Err(Problem::overloaded("too many attempts to sign in; retry shortly"));
-        }
-        attempts.insert(address, own + 1);
-        Ok(Attempt { address, attempts: self.attempts.clone() })
-    }
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        let mut attempts = runtime::lock(&self.attempts);
-        if let Some(own) = attempts.get_mut(&self.address) {
-            *own -= 1;
-            if *own == 0 {
-                attempts.remove(&self.address);
-            }
-        }
-    }
-}
-
-async fn compute<T: Send + 'static>(
-    hashes: &Arc<Semaphore>,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    let permit = hashes.clone().acquire_owned().await;
-    let work = move || {
-        let result = work();
-        drop(permit);
-        result
-    };
-    runtime::blocking(work).await
-}
-
-/// Returns the address that stands for all addresses of one client: IPv6 networks have 64 bits.
-pub(crate) fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => {
-            IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)))
-        }
-        address @ IpAddr::V4(_) => address,
+        let hashing = self.hasher.clone().lock_owned().await;
+        let compute = move || {
+            let _hashing = hashing;
+            hash(password.as_bytes())
+        };
+        Ok(runtime::blocking(compute).await)
     }
 }
 
@@ -198,25 +180,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn wrong_passwords_from_one_address_do_not_stop_others() {
-        let passwords = Passwords::default();
-        let [stranger, operator] = [1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
-        let _attempts: Vec<_> = (0..ATTEMPTS_MAX).map(|_| passwords.begin(stranger)).collect();
-        assert!(passwords.begin(stranger).is_err());
-        let stored = Some(hash(b"right"));
-        assert!(passwords.verify(operator, b"right".into(), stored.clone()).await.unwrap());
+    async fn wrong_passwords_delay_only_their_own_address_and_user() {
+        let (passwords, stored) = (Passwords::default(), hash(b"right"));
         let begun = runtime::now();
-        assert!(!passwords.verify(operator, b"wrong".into(), stored).await.unwrap());
-        assert!(!passwords.verify(operator, b"right".into(), None).await.unwrap());
-        assert!(begun.elapsed() >= FAILURE_TIME * 19 / 10);
-        assert_eq!(runtime::lock(&passwords.attempts).len(), 1, "ended attempts are forgotten");
-    }
-
-    #[test]
-    fn an_ipv6_network_counts_as_one_address() {
-        let network = |text: &str| network(text.parse().unwrap());
-        assert_eq!(network("2001:db8::1"), network("2001:db8::ffff:1"));
-        assert_ne!(network("2001:db8:0:1::1"), network("2001:db8::1"));
-        assert_eq!(network("::ffff:10.0.0.1"), network("10.0.0.1"));
+        let attempt = async |last: u8, user, password: &str| {
+            let turn = passwords.turn([10, 0, 0, last].into(), user).await.unwrap();
+            let hash = (user != "nobody").then(|| stored.clone());
+            (turn.verify(password.into(), hash).await.is_some(), begun.elapsed())
+        };
+        let attempts = tokio::join!(
+            biased;
+            attempt(1, "ada", "wrong"),
+            attempt(1, "ada", "wrong"),
+            attempt(1, "nobody", "nobody"),
+            attempt(1, "bob", "right"),
+            attempt(2, "ada", "right"),
+        );
+        let (wrong, right) = (|pauses| (false, FAILURE_PAUSE * pauses), (true, Duration::ZERO));
+        assert_eq!(attempts, (wrong(1), wrong(2), wrong(1), right, right));
     }
 }

@@ -4,10 +4,11 @@
 //! precedence over the environment, which takes precedence over the file. All three use the same parsers. An
 //! error is one line that names the option and a remedy. The token is the exception: it comes from a file or
 //! from `AXON_TOKEN`, never from a flag. This module accesses no files except those of `--config`,
-//! those with secrets and certificates.
+//! those with secrets and certificates, and those that tell the size of the memory.
 
 pub mod access;
 mod import;
+mod memory;
 mod offline;
 mod settings;
 mod values;
@@ -15,9 +16,10 @@ mod values;
 pub use import::Import;
 pub use offline::{Recover, Restore};
 pub use settings::Settings;
-pub use values::{Advertise, HostPort, LogFormat, Promotion, Span};
+pub use values::{LogFormat, Promotion, Span};
 
 use crate::auth::invitation::{Invitation, VALID_FOR};
+use crate::wire::{Advertise, HostPort};
 use axon_core::config::Secret;
 use axon_core::types::ClusterId;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -54,7 +56,7 @@ them has one. Then `init` is not needed, and all nodes use the same line:
 
 An invited node never gets the secret, so removing it revokes its key. With the
 options of a member, `invite` prints a token for one node and one hour:
-  axon-server invite --listen 10.0.0.1:9000 --secret-file secret
+  axon-server invite --listen 10.0.0.1:9000 --secret-file secret --host 10.0.0.4
   axon-server run --name node4 --data-dir ./data --listen 10.0.0.4:9000 \\
       --token-file token --join-token TOKEN
 
@@ -183,9 +185,15 @@ struct Layer {
     #[arg(long, value_name = "DURATION")]
     gossip_interval: Option<Span>,
 
-    /// Maximum number of open HTTP connections; further ones are answered 503 [default: 10000]
+    /// Maximum number of open HTTP connections; further ones are answered 503 [default: 10000, or fewer with
+    /// little --client-memory-bytes]
     #[arg(long, value_name = "N")]
     connections_max: Option<usize>,
+
+    /// Memory that clients can make the node hold, for connections, requests, responses and watches; at least
+    /// 67108864 [default: half of the machine's or the container's, at most 2147483648]
+    #[arg(long, value_name = "BYTES")]
+    client_memory_bytes: Option<usize>,
 
     /// Maximum size of a value; must be the same on every replica [default: 1048576]
     #[arg(long, value_name = "BYTES")]
@@ -238,7 +246,7 @@ struct Layer {
 
     /// The file with the cluster's secret, with which replicas authenticate each other and encrypt their traffic:
     /// 16 to 1024 random characters, the same for every member, readable only by this user. A second line is
-    /// accepted as well, to replace the secret of a running cluster. Required with a token, and if other machines
+    /// accepted as well, to replace the secret of a running cluster. Required with a token or users, and if other machines
     /// can connect to --peer-listen
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -291,6 +299,15 @@ struct Layer {
     /// [default: info]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
+
+    /// A request that takes longer is logged with its user, route and key prefix [default: 1s]
+    #[arg(long, value_name = "DURATION")]
+    slow_request: Option<Span>,
+
+    /// Log every request
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", hide_possible_values = true)]
+    access_log: Option<bool>,
 
     /// The format of the log: `text` or `json` [default: text]
     #[arg(long, value_name = "FORMAT", hide_possible_values = true)]
@@ -384,7 +401,7 @@ pub fn parse(
     }
     if verb == "invite" {
         let valid_for = flags.get_one::<Span>("valid_for").map_or(VALID_FOR, |span| span.0);
-        return Settings::invitation(&layer, valid_for).map(Command::Invite);
+        return Settings::invitation(&layer, flags.get_one("host"), valid_for).map(Command::Invite);
     }
     let token = environment(access::TOKEN_VARIABLE).filter(|text| !text.is_empty());
     let settings = Settings::from_layer(layer, token, init)?;
@@ -444,7 +461,11 @@ fn parser() -> Parser {
                         .value_name("DURATION")
                         .value_parser(clap::value_parser!(Span))
                         .help("How long the invitation is valid, at most 24h [default: 1h]"),
-                ),
+                )
+                .arg(clap::Arg::new("host").long("host").value_name("HOST").help(
+                    "The name or address that the new node advertises, and gets a certificate for [default: the \
+                     address from which it connects]",
+                )),
         )
         .subcommand(Restore::parser())
         .subcommand(Recover::parser())

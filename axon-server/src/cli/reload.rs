@@ -3,6 +3,7 @@
 //!
 //! A file that cannot be used is reported once and changes nothing.
 
+use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::Credentials;
 use crate::cli::args::{ArgsError, Settings, access};
 use axon_core::Cluster;
@@ -65,7 +66,11 @@ async fn check(
 ) -> Infallible {
     // Credentials that are not stored yet, and whether that was reported.
     let mut pending = None;
+    let mut warned: Option<Instant> = None;
     loop {
+        if warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) && warn_of_expiry(&settings) {
+            warned = Some(Instant::now());
+        }
         tokio::select! {
             () = sleep(INTERVAL) => {}
             Some(credentials) = renewed.recv() => pending = Some((credentials, false)),
@@ -84,6 +89,19 @@ async fn check(
             Err(_) => return std::future::pending().await,
         }
     }
+}
+
+/// Logs that the certificate of the API has expired, or will within a week. Returns whether it did.
+fn warn_of_expiry(settings: &Settings) -> bool {
+    let Some(expires) = settings.options.tls.as_ref().and_then(|tls| tls.expires()) else {
+        return false;
+    };
+    match expires.checked_sub(unix_seconds()).map(|seconds| seconds / 3600) {
+        None => tracing::error!("this node's certificate has expired: clients reject it"),
+        Some(hours @ ..168) => tracing::warn!(hours, "this node's certificate expires soon"),
+        Some(_) => return false,
+    }
+    true
 }
 
 /// Returns whether the credentials are stored and in use.

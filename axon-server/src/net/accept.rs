@@ -3,27 +3,32 @@
 //! A process without a free descriptor can neither open the next file of its log nor start another process.
 //! Guarantees:
 //!
-//! * At most as many connections are served as the caller allows and as there are descriptors for.
-//! * One client address holds at most half of them, unless it is this machine.
-//! * The latest [`SURPLUS_MAX`] beyond that are still accepted, so that the caller can answer health checks
-//!   and reject other requests with an explanation.
+//! * A new connection is a stranger's until it is [admitted](Connection::admit) for a client that is known. Strangers
+//!   have a small [`Budget`] of their own. So a new connection is always accepted, and health checks are answered.
+//! * At most as many connections are admitted as the caller allows and as there are descriptors for.
 //! * A failed accept is retried, after a pause if the process has run out of a resource.
 
+use super::budget::{Account, Budget, Client, Closer, Permit};
+use crate::wire::problem::Problem;
+use axon_core::runtime::lock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// Descriptors reserved for files, peers, surplus connections and child processes; half of all if the limit
-/// is low.
+/// Descriptors reserved for files, peers and child processes; half of all if the limit is low.
 const RESERVED: u64 = 512;
-/// Open connections beyond the maximum; a further one closes the oldest.
-const SURPLUS_MAX: usize = 64;
+/// Connections of strangers; a further one closes the oldest of the address that has most.
+const STRANGERS_MAX: usize = 512;
+/// How long a connection has, at least, to show whose it is. Meanwhile further ones wait in the kernel.
+const STRANGER_GRACE: Duration = Duration::from_millis(250);
+/// How often the grace of a stranger is checked.
+const GRACE_INTERVAL: Duration = Duration::from_millis(5);
 /// Pause before the next accept when the process has run out of a resource, such as descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Bytes that the kernel buffers for a client before it has sent them. With this limit a slow reader makes
@@ -42,62 +47,139 @@ pub fn raise_open_files_limit() {
     }
 }
 
-/// Returns how many of `wanted` connections this process can hold if each needs `descriptors`.
-#[must_use]
-pub fn connections_within_limit(wanted: usize, descriptors: u64) -> usize {
-    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let free = limit - RESERVED.min(limit / 2);
-    usize::try_from(free / descriptors).unwrap_or(usize::MAX).clamp(1, wanted)
+/// The budgets for the connections of a server.
+#[derive(Debug, Clone)]
+pub struct Connections {
+    pub(crate) strangers: Budget,
+    pub(crate) admitted: Budget,
 }
 
-/// Accepts connections forever and serves each in its own task.
-///
-/// The last argument of `serve` tells whether the connection is a surplus one, beyond `connections_max`: then
-/// it must reject requests and close the connection. `count` receives the number of open connections without
-/// the surplus ones. Dropping the future closes the surplus ones and leaves `connections` to the caller.
-pub async fn accept<F>(
-    listener: &TcpListener,
-    connections_max: usize,
-    connections: &mut JoinSet<()>,
-    serve: impl Fn(TcpStream, SocketAddr, bool) -> F,
-    count: impl Fn(usize),
-) where
-    F: Future<Output = ()> + Send + 'static,
-{
-    // One set per connection: dropping it aborts the task.
-    let mut surplus = VecDeque::new();
-    // Each connection holds a reference of its client's address.
-    let mut clients: HashMap<IpAddr, Arc<()>> = HashMap::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Err(error) => recover(&error).await,
-                Ok((stream, peer)) => {
-                    prepare(&stream);
-                    let address = peer.ip().to_canonical();
-                    let client = clients.entry(address).or_default().clone();
-                    // Without this one and the entry.
-                    let open = Arc::strong_count(&client) - 2;
-                    let crowded = !address.is_loopback() && open >= connections_max.div_ceil(2);
-                    if connections.len() < connections_max && !crowded {
-                        let serving = serve(stream, peer, false);
-                        connections.spawn(async move {
-                            serving.await;
-                            drop(client);
-                        });
-                    } else {
-                        surplus.truncate(SURPLUS_MAX - 1);
-                        surplus.push_front(JoinSet::from_iter([serve(stream, peer, true)]));
-                    }
+impl Connections {
+    /// Allows `wanted` connections, or as many as this process can hold if each needs `descriptors`.
+    #[must_use]
+    pub fn new(wanted: usize, descriptors: u64) -> Self {
+        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let free = (limit - RESERVED.min(limit / 2)) / descriptors;
+        let free = usize::try_from(free).unwrap_or(usize::MAX);
+        let strangers = (free / 4).clamp(1, STRANGERS_MAX);
+        let admitted = free.saturating_sub(strangers).clamp(1, wanted);
+        let whole = |capacity| Budget::with_share(capacity, capacity);
+        Self { strangers: whole(strangers), admitted: whole(admitted) }
+    }
+
+    /// Returns how many connections can be admitted.
+    #[must_use]
+    pub fn max(&self) -> usize {
+        self.admitted.capacity()
+    }
+
+    /// Accepts connections forever, and serves each in a task of `tasks`. A task ends early if a [`Budget`] closes its
+    /// connection.
+    pub async fn accept<F>(
+        &self,
+        listener: &TcpListener,
+        tasks: &mut JoinSet<()>,
+        serve: impl Fn(TcpStream, Connection) -> F,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                Some(_) = tasks.join_next() => continue,
+            };
+            let (stream, peer) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    recover(&error).await;
+                    continue;
                 }
-            },
-            Some(_) = connections.join_next() => {
-                if clients.len() > 2 * connections.len() {
-                    clients.retain(|_, client| Arc::strong_count(client) > 1);
-                }
+            };
+            while self.strangers.next_eviction().is_some_and(|at| at.elapsed() < STRANGER_GRACE) {
+                sleep(GRACE_INTERVAL).await;
             }
+            prepare(&stream);
+            let connection = Connection::new(self.clone(), peer.ip().to_canonical());
+            let closer = connection.0.closer.clone();
+            let serving = serve(stream, connection);
+            tasks.spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = closer.closed() => {}
+                    () = serving => {}
+                }
+            });
         }
-        count(connections.len());
+    }
+}
+
+/// An open connection, as budgets see it. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Connection(Arc<ConnectionState>);
+
+#[derive(Debug)]
+struct ConnectionState {
+    address: IpAddr,
+    budgets: Connections,
+    closer: Arc<Closer>,
+    is_admitted: AtomicBool,
+    /// Its place in one of the budgets.
+    place: Mutex<Option<Permit>>,
+}
+
+impl Connection {
+    fn new(budgets: Connections, address: IpAddr) -> Self {
+        let (closer, is_admitted, place) = Default::default();
+        let connection =
+            Self(Arc::new(ConnectionState { address, budgets, closer, is_admitted, place }));
+        connection.renew();
+        connection
+    }
+
+    /// Returns the address of the other end.
+    #[must_use]
+    pub fn address(&self) -> IpAddr {
+        self.0.address
+    }
+
+    /// Returns the account of `client` on this connection.
+    #[must_use]
+    pub fn account(&self, client: Client) -> Account {
+        Account { client, closer: self.0.closer.clone() }
+    }
+
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.0.is_admitted.load(Ordering::Relaxed)
+    }
+
+    /// Counts the connection as one of `client`, unless it was admitted before.
+    ///
+    /// # Errors
+    /// The maximum number of connections is open, and nobody has more of them than `client`.
+    pub fn admit(&self, client: &Client) -> Result<(), Problem> {
+        if self.is_admitted() {
+            return Ok(());
+        }
+        let budgets = &self.0.budgets;
+        let mut place = lock(&self.0.place);
+        let mut admitted = budgets.admitted.permit(self.account(client.clone()));
+        if !self.is_admitted() {
+            if !admitted.try_resize(1) {
+                return Err(Problem::too_many_connections(budgets.max()));
+            }
+            *place = Some(admitted);
+            self.0.is_admitted.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Makes a stranger's connection the newest one again.
+    pub(crate) fn renew(&self) {
+        let mut place = lock(&self.0.place);
+        if !self.is_admitted() {
+            let account = self.account(Client::at(self.0.address));
+            place.insert(self.0.budgets.strangers.permit(account)).force(1);
+        }
     }
 }
 

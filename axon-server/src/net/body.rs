@@ -1,22 +1,67 @@
-//! Bodies that notice when they are dropped, or that end when they are late.
+//! Bodies whose data is observed, or that end when they are late.
 
+use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 /// Returns `body`, which holds `guard` until it is dropped. A response body is dropped after its last byte was
 /// handed over.
-pub fn guarded<B: Body, G>(body: B, guard: G) -> impl Body<Data = B::Data, Error = B::Error> {
+pub(super) fn guarded<B: Body, G>(
+    body: B,
+    guard: G,
+) -> impl Body<Data = B::Data, Error = B::Error> {
     // The closure owns the guard; it does not change the error.
     body.map_err(move |error| {
         let _ = &guard;
         error
     })
+}
+
+/// Returns `body`, whose data passes through `map`. That must not change its length. An error ends the body.
+pub fn map_data<B, F>(body: B, map: F) -> impl Body<Data = Bytes, Error = B::Error> + Unpin
+where
+    B: Body<Data = Bytes> + Unpin,
+    F: FnMut(Bytes) -> Result<Bytes, B::Error> + Unpin,
+{
+    MapData { body, map }
+}
+
+/// Unlike [`BodyExt::map_frame`], it keeps the length.
+struct MapData<B, F> {
+    body: B,
+    map: F,
+}
+
+impl<B, F> Body for MapData<B, F>
+where
+    B: Body<Data = Bytes> + Unpin,
+    F: FnMut(Bytes) -> Result<Bytes, B::Error> + Unpin,
+{
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
+        let map = |data| (self.map)(data).map(Frame::data);
+        Poll::Ready(frame.map(|frame| frame.into_data().map_or_else(Ok, map)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 /// Reports whether a request body is still arriving.

@@ -11,10 +11,10 @@
 //! * A socket is closed only after the client's remaining bytes were drained (bounded). Otherwise the kernel
 //!   would reset the connection and discard our last response.
 
+use super::body::guarded;
 use super::drain::RequestBody;
 use super::open::{Socket, encryption};
-use super::unsent::{Account, Counted};
-use super::{HEAD_BYTES_MAX, guarded};
+use super::{HEAD_BYTES_MAX, drained};
 use crate::wire::problem::{Code, Problem};
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
@@ -98,8 +98,6 @@ struct Activity {
     accepted_request: AtomicBool,
     /// The problem with the input that hyper has rejected.
     rejection: OnceLock<Problem>,
-    /// The bytes of responses that the client has not accepted.
-    unsent: Arc<Account>,
 }
 
 /// Why a connection ended.
@@ -125,7 +123,6 @@ impl Activity {
             unflushed: AtomicBool::new(false),
             accepted_request: AtomicBool::new(false),
             rejection: OnceLock::new(),
-            unsent: Arc::new(Account::new()),
         }
     }
 
@@ -155,7 +152,6 @@ impl Activity {
         let stalled = self.stalled.load(Ordering::Relaxed);
         if let Poll::Ready(Ok(bytes)) = outcome {
             self.accepted.fetch_add(*bytes as u64, Ordering::Relaxed);
-            self.unsent.accept(*bytes);
         }
         if outcome.is_pending() && stalled == 0 {
             let now = self.now();
@@ -163,10 +159,8 @@ impl Activity {
             let read = self.read.load(Ordering::Relaxed).max(now) + reads;
             self.read.store(read.min(now + READ_AHEAD_MAX.as_millis() as u64), Ordering::Relaxed);
             self.stalled.store(now + 1, Ordering::Relaxed);
-            self.unsent.stalls();
         } else if outcome.is_ready() && stalled != 0 {
             self.stalled.store(0, Ordering::Relaxed);
-            self.unsent.resumes();
         }
     }
 
@@ -314,7 +308,7 @@ pub async fn drive<F, B>(
     stream: Socket,
     handle: impl Fn(Request<RequestBody>) -> F,
     timeouts: Timeouts,
-    mut draining: watch::Receiver<bool>,
+    draining: watch::Receiver<bool>,
 ) where
     F: Future<Output = Response<B>>,
     B: Body<Data = Bytes> + Unpin + 'static,
@@ -343,26 +337,24 @@ pub async fn drive<F, B>(
             if !rest.read(expects_continue).await {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            let unsent = end_of_request.0.unsent.clone();
-            Ok::<_, Infallible>(
-                response.map(|body| guarded(Counted { body, unsent }, end_of_request)),
-            )
+            Ok::<_, Infallible>(response.map(|body| guarded(body, end_of_request)))
         }
     });
     let mut connection = http1::Builder::new()
         .max_header_size(HEAD_BYTES_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
+        // Otherwise it may copy a response, which then is no longer charged to a budget.
+        .writev(true)
         .serve_connection(TokioIo::new(io), service);
 
     let end = {
-        let mut stop = pin!(async { drop(draining.wait_for(|draining| *draining).await) });
+        let mut stop = pin!(drained(draining));
         let mut stopping = false;
         let mut tick = pin!(sleep(timeouts.tick()));
         loop {
             tokio::select! {
                 biased;
                 outcome = Pin::new(&mut connection) => break activity.end(&outcome, stopping),
-                () = activity.unsent.closed() => break End::Abandoned,
                 () = &mut tick => match activity.expired(&timeouts) {
                     Some(end) => break end,
                     None => tick.as_mut().reset(Instant::now() + timeouts.tick()),

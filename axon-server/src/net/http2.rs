@@ -5,8 +5,10 @@
 //!
 //! * A client that does not send its preface in time is disconnected.
 //! * A client that does not answer a ping is disconnected after [`PING_TIMEOUT`].
-//! * A connection has at most [`STREAMS_MAX`] requests at once, and buffers a few hundred KiB for each that its client
-//!   does not read. A client that stops reading within a large message is disconnected.
+//! * A connection has at most [`STREAMS_MAX`] requests at once. Each is admitted or refused as it arrives, and a refused
+//!   one gets no task. Little is read at a time, so that few wait to be admitted.
+//! * A client that stops reading within a large message is disconnected, and so is one that sends more and more
+//!   requests without reading.
 //!
 //! An open connection may be idle: gRPC clients keep theirs for later calls.
 
@@ -15,7 +17,7 @@ mod stream;
 
 use super::drain::RequestBody;
 use super::open::{Socket, encryption};
-use super::{HEAD_BYTES_MAX, Timeouts};
+use super::{Connection, HEAD_BYTES_MAX, Timeouts, drained};
 use crate::net::tls::HTTP_2;
 use bytes::Bytes;
 use cork::Corked;
@@ -26,6 +28,7 @@ use h2::{Ping, PingPong};
 use hyper::body::Body;
 use hyper::header::CONNECTION;
 use hyper::{Method, Request, Response, Version};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 pub(super) use stream::RecvBody;
@@ -47,6 +50,12 @@ const STREAMS_MAX: u32 = 10_000;
 const WINDOW_BYTES: u32 = 1 << 20;
 /// The same for all requests of a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Bytes of a response that are queued for the socket. The rest waits in its body.
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+/// Requests that may arrive while the client reads nothing, on an admitted connection and on a stranger's. The heads of
+/// their responses are queued in the `h2` crate, where no budget counts them.
+const BACKLOG_MAX: usize = 1_024;
+const STRANGER_BACKLOG_MAX: usize = 32;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -88,10 +97,6 @@ async fn peek(stream: &TcpStream) -> Option<Version> {
     Some(Version::HTTP_11)
 }
 
-async fn drained(mut draining: watch::Receiver<bool>) {
-    drop(draining.wait_for(|draining| *draining).await);
-}
-
 /// How a connection ends.
 enum End {
     /// After the running requests.
@@ -107,11 +112,12 @@ struct Signals {
     stalled: Notify,
 }
 
-/// Serves one HTTP/2 connection to its end. `handle` answers requests, each in a task of its own. Once `draining` holds
-/// `true`, or after a response with `Connection: close`, the connection ends with the running requests.
+/// Serves one HTTP/2 connection to its end. `handle` admits a request and returns what answers it, in a task of its own;
+/// or else its refusal. Once `draining` holds `true`, or after a response with `Connection: close`, the connection ends with the running requests.
 pub(crate) async fn serve<F, B>(
     socket: Socket,
-    handle: impl Fn(Request<RequestBody>) -> F,
+    client: &Connection,
+    handle: impl Fn(Request<RequestBody>) -> Result<F, Box<Response<B>>>,
     timeouts: Timeouts,
     draining: watch::Receiver<bool>,
 ) where
@@ -129,6 +135,7 @@ pub(crate) async fn serve<F, B>(
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_send_buffer_size(SEND_BUFFER_BYTES)
             .handshake(&socket);
         let connection = tokio::select! {
             biased;
@@ -153,6 +160,11 @@ pub(crate) async fn serve<F, B>(
                 },
                 accepted = connection.accept() => {
                     let Some(Ok((request, reply))) = accepted else { return };
+                    let backlog_max =
+                        if client.is_admitted() { BACKLOG_MAX } else { STRANGER_BACKLOG_MAX };
+                    if socket.count_backlog() > backlog_max {
+                        return;
+                    }
                     let (mut head, body) = request.into_parts();
                     if let Some(encryption) = &encryption {
                         head.extensions.insert(encryption.clone());
@@ -165,8 +177,7 @@ pub(crate) async fn serve<F, B>(
                         unanswered: unanswered.clone(),
                     };
                     let body = RecvBody::new(&head.headers, body).into();
-                    // Boxed: the runtime would copy this large future several times.
-                    tokio::spawn(exchange.run(Box::pin(handle(Request::from_parts(head, body)))));
+                    exchange.start(handle(Request::from_parts(head, body)));
                 }
             }
         }
@@ -192,6 +203,19 @@ struct Exchange {
 }
 
 impl Exchange {
+    fn start<F, B>(self, handling: Result<F, Box<Response<B>>>)
+    where
+        F: Future<Output = Response<B>> + Send + 'static,
+        B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static,
+    {
+        match handling {
+            // Boxed: the runtime would copy this large future several times.
+            Ok(handling) => drop(tokio::spawn(self.run(Box::pin(handling)))),
+            // If the client does not accept it at once, the stream is reset.
+            Err(refusal) => drop(self.run(ready(*refusal)).now_or_never()),
+        }
+    }
+
     /// Sends the response that `handling` returns. Drops `handling` if the client resets the stream.
     async fn run<B: Body<Data = Bytes> + Unpin>(
         mut self,

@@ -1,13 +1,13 @@
 //! Connections of Axon's HTTP servers, the node's and the launcher's: hyper on a socket, with limits.
 //!
-//! A server calls [`accept`] with a function that serves one connection through [`open`] and [`drive`]. Everything
-//! that a slow or broken client can hold on to is bounded here:
+//! A server calls [`Connections::accept`] with a function that serves one connection through [`open`] and [`drive`].
+//! Everything that a slow or hostile client can hold on to is bounded here:
 //!
 //! * the number of connections, within the files that the process may open;
 //! * the time for a TLS handshake, for a request head, between requests, and for a response that is not read: [`Timeouts`];
 //! * the time for a request body, for handlers that do not bound it themselves: [`Arrival`];
 //! * the rest of a request that is answered early: [`RequestBody`] reads it;
-//! * the memory of responses that are not read, over all connections (`unsent`).
+//! * memory, over all connections and fairly between clients: [`Budget`].
 //!
 //! One port serves HTTP and HTTPS, told apart by the first byte of a connection. Without TLS only clients on this
 //! machine are served; others are told to use it.
@@ -17,20 +17,33 @@
 
 mod accept;
 mod body;
+mod budget;
 mod conn;
 mod drain;
 pub(crate) mod http2;
 mod open;
 pub(crate) mod receive;
 pub(crate) mod stream_permits;
+mod throttle;
 pub mod tls;
-mod unsent;
+mod turns;
 
-pub use accept::{accept, connections_within_limit, raise_open_files_limit};
-pub use body::{Arrival, guarded};
+pub use accept::{Connection, Connections, raise_open_files_limit};
+pub use body::{Arrival, map_data};
+pub(crate) use budget::network;
+pub use budget::{Account, Budget, Client, Permit};
 pub use conn::{Timeouts, drive};
 pub use drain::RequestBody;
 pub use open::{Encrypted, Socket, open};
+pub(crate) use throttle::Throttle;
+pub(crate) use turns::Turns;
+
+use tokio::sync::watch;
 
 /// The largest request head: a key of 4 KiB is 12 KiB when every byte is percent-encoded.
 pub const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// Waits until `draining` holds `true`: the server shuts down.
+pub(crate) async fn drained(mut draining: watch::Receiver<bool>) {
+    drop(draining.wait_for(|draining| *draining).await);
+}

@@ -1,6 +1,7 @@
 //! The start of a connection: with TLS or without.
 
 use super::conn::{Timeouts, linger};
+use super::drained;
 use crate::net::tls::{Tls, common_name};
 use crate::wire::problem::{Code, Problem};
 use tokio::net::TcpStream;
@@ -29,11 +30,11 @@ pub async fn open(
     stream: TcpStream,
     tls: Option<&Tls>,
     timeouts: Timeouts,
-    mut draining: watch::Receiver<bool>,
+    draining: watch::Receiver<bool>,
 ) -> Option<Socket> {
     tokio::select! {
         opened = timeout(timeouts.head, begin(stream, tls)) => opened.ok().flatten(),
-        () = async { drop(draining.wait_for(|draining| *draining).await) } => None,
+        () = drained(draining) => None,
     }
 }
 
@@ -43,10 +44,7 @@ async fn begin(stream: TcpStream, tls: Option<&Tls>) -> Option<Socket> {
         return None;
     }
     if let Some(tls) = tls.filter(|_| first[0] == HANDSHAKE) {
-        let accepted = tls.accept(stream).await;
-        let accepted =
-            accepted.inspect_err(|error| tracing::debug!("a TLS handshake failed: {error}"));
-        return accepted.ok().map(Either::Right);
+        return tls.accept(stream).await.map(Either::Right);
     }
     if stream.peer_addr().ok()?.ip().to_canonical().is_loopback() {
         return Some(Either::Left(stream));

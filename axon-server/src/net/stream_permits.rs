@@ -7,11 +7,10 @@
 //!   others from their first stream, however fast or slow it reads and however often it connects again.
 //! * Otherwise it takes the permit of the slowest one below [`BYTES_PER_SECOND_MIN`], except in its first
 //!   minute, and never from a client with fewer streams.
-//! * A stream ends with the token or the permission of its client.
 //!
-//! A client is a user, or without users an address. A response that loses its permit breaks off.
+//! A response that loses its permit breaks off.
 
-use crate::auth::caller::Caller;
+use super::Client;
 use crate::wire::problem::Problem;
 use axon_core::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,7 +29,7 @@ pub(crate) struct StreamPermits(Arc<Mutex<Vec<Arc<Progress>>>>);
 
 #[derive(Debug)]
 struct Progress {
-    caller: Caller,
+    client: Client,
     since: Instant,
     bytes: AtomicU64,
 }
@@ -54,17 +53,16 @@ pub(crate) struct StreamPermit {
 }
 
 impl StreamPermits {
-    pub(crate) fn acquire(&self, caller: &Caller) -> Result<StreamPermit, Problem> {
+    pub(crate) fn acquire(&self, client: &Client) -> Result<StreamPermit, Problem> {
         let (since, bytes) = (Instant::now(), AtomicU64::new(0));
-        let progress = Arc::new(Progress { caller: caller.clone(), since, bytes });
+        let progress = Arc::new(Progress { client: client.clone(), since, bytes });
         let mut streams = self.streams();
         if streams.len() >= STREAMS_MAX {
-            let count = |caller: &Caller| {
-                streams.iter().filter(|stream| stream.caller.is_same_client(caller)).count()
-            };
-            let own = count(caller);
+            let count =
+                |client: &Client| streams.iter().filter(|stream| stream.client == *client).count();
+            let own = count(client);
             let candidates = streams.iter().enumerate().filter_map(|(at, stream)| {
-                let others = count(&stream.caller);
+                let others = count(&stream.client);
                 let gives_way = others > own + 1 || (others >= own && stream.is_slow());
                 gives_way.then(|| (usize::MAX - others, stream.rate(), at))
             });
@@ -84,13 +82,9 @@ impl StreamPermits {
 }
 
 impl StreamPermit {
-    /// Counts bytes produced for the client; fails if it has lost its permission, or another stream has taken
-    /// the permit.
+    /// Counts bytes produced for the client; fails if another stream has taken the permit.
     pub(crate) fn record(&self, bytes: usize) -> Result<(), Error> {
         self.progress.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        if self.progress.caller.still_may().is_err() {
-            return Err(Error::Refused { reason: "the client has lost its permission".into() });
-        }
         if self.permits.streams().iter().any(|stream| Arc::ptr_eq(stream, &self.progress)) {
             return Ok(());
         }
@@ -109,10 +103,9 @@ impl Drop for StreamPermit {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::auth::caller::Authenticator;
 
-    fn client(number: usize) -> Caller {
-        Authenticator::anyone([10, 0, 0, number as u8].into())
+    fn client(number: usize) -> Client {
+        Client::at([10, 0, 0, number as u8].into())
     }
 
     #[tokio::test(start_paused = true)]

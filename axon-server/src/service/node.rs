@@ -1,65 +1,103 @@
-//! What all routes share: the replica, the options, the memory budgets and the counters.
+//! What all requests share: the replica, the options, the budgets and the counters.
 
-use crate::Options;
-use crate::api::etcd::Etcd;
+use super::metrics::Requests;
+use super::usage::Usage;
+use super::{Options, Router};
+use crate::auth::audit::Audit;
+use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
-use crate::net::receive::PageBudget;
 use crate::net::stream_permits::StreamPermits;
-use crate::service::metrics::Requests;
+use crate::net::{Budget, Connections, Throttle};
+use axon_core::runtime::lock;
 use axon_core::store::ReadConsistency;
+use axon_core::types::{ClusterId, NodeId};
 use axon_core::{Cluster, Error, Store};
-use tokio::sync::Semaphore;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::watch::Sender;
+use tokio::time::Instant;
 
-/// Bytes of pages that are built at once.
-const PAGES_BYTES_MAX: usize = 64 << 20;
-/// Bytes of values that transactions read at once: one with as many and as large values as possible.
-const TXNS_BYTES_MAX: usize = 256 << 20;
+/// The memory for everything that strangers send and get.
+const STRANGERS_BYTES: usize = 16 << 20;
+/// More memory for requests, or for responses, would only make queues longer.
+const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
+/// How old an [`Origin`] may be.
+const ORIGIN_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// The state of one server.
-pub(crate) struct Shared {
+pub(crate) struct Node {
     pub(crate) cluster: Cluster,
-    /// Reads are linearizable.
-    pub(crate) store: Store,
-    /// Reads return what this node has applied.
+    /// Reads return what this node has applied. For everything else a [`Call`](super::Call) has a store.
     pub(crate) local: Store,
     pub(crate) options: Options,
-    /// A permit for each byte of the request bodies that may be held at once.
-    pub(crate) bodies: Semaphore,
-    pub(crate) pages: PageBudget,
-    pub(crate) txns: PageBudget,
+    pub(crate) router: &'static Router,
     pub(crate) backups: StreamPermits,
     /// For listings that do not fit into one chunk.
     pub(crate) lists: StreamPermits,
     pub(crate) passwords: Passwords,
     pub(crate) requests: Requests,
-    pub(crate) etcd: Etcd,
+    pub(crate) usage: Usage,
+    pub(crate) connections: Connections,
     /// `true` from the start of a shutdown.
     pub(crate) draining: Sender<bool>,
+    pub(super) memory: Memory,
+    pub(super) authenticator: Authenticator,
+    pub(super) audit: Audit,
+    /// The lines about slow requests, by user.
+    pub(super) slow: Throttle<Option<Arc<str>>>,
+    /// Whether the replica has caught up with its cluster since this server began.
+    pub(super) was_current: AtomicBool,
+    origin: Mutex<(Option<Instant>, Origin)>,
 }
 
-impl Shared {
-    /// `paths`: the patterns of all routes.
-    pub(crate) fn new(
-        cluster: Cluster,
-        options: Options,
-        paths: impl Iterator<Item = String>,
-    ) -> Self {
-        let store = cluster.store();
+/// The budgets of memory, in bytes. They are separate, so that a client's watches do not hold up its writes.
+pub(super) struct Memory {
+    pub(super) strangers: Budget,
+    /// Heads and bodies of requests.
+    pub(super) requests: Budget,
+    /// Responses, from when they are built until the client has read them.
+    pub(super) responses: Budget,
+    /// Requests that [wait](super::Class::Wait).
+    pub(super) streams: Budget,
+}
+
+/// The replica that a response comes from.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Origin {
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) node_id: NodeId,
+    pub(crate) term: u64,
+}
+
+impl Node {
+    pub(crate) fn new(cluster: Cluster, options: Options, router: &'static Router) -> Self {
+        let quarter = options.client_memory_bytes / 4;
+        let memory = Memory {
+            strangers: Budget::new(STRANGERS_BYTES),
+            requests: Budget::new(quarter.min(IN_FLIGHT_BYTES_MAX)),
+            responses: Budget::new(quarter.min(IN_FLIGHT_BYTES_MAX)),
+            streams: Budget::new(quarter),
+        };
+        let (owner, launcher) = (options.token.clone(), options.launcher_token.clone());
         Self {
-            local: store.with_consistency(ReadConsistency::Local),
-            store,
+            local: cluster.store().with_consistency(ReadConsistency::Local),
+            authenticator: Authenticator::new(cluster.clone(), owner, launcher),
             cluster,
-            bodies: Semaphore::new(options.body_bytes_in_flight_max),
-            pages: PageBudget::new(PAGES_BYTES_MAX),
-            txns: PageBudget::new(TXNS_BYTES_MAX),
             backups: StreamPermits::default(),
             lists: StreamPermits::default(),
             passwords: Passwords::default(),
-            requests: Requests::new(paths),
-            etcd: Etcd::default(),
+            requests: Requests::new(),
+            usage: Usage::default(),
+            connections: Connections::new(options.connections_max, 1),
             draining: Sender::new(false),
+            memory,
+            audit: Audit::default(),
+            slow: Throttle::default(),
+            was_current: AtomicBool::new(false),
+            origin: Mutex::default(),
             options,
+            router,
         }
     }
 
@@ -70,9 +108,26 @@ impl Shared {
         }
         self.cluster.readiness()
     }
+
+    /// Returns the replica as it was a moment ago. Much cheaper than its status.
+    pub(crate) fn origin(&self) -> Origin {
+        let (read, origin) = &mut *lock(&self.origin);
+        // Without a status, the replica has stopped: the old values are the best.
+        if read.is_none_or(|read| read.elapsed() > ORIGIN_AGE_MAX)
+            && let Ok(status) = self.cluster.status()
+        {
+            *read = Some(Instant::now());
+            *origin = Origin {
+                cluster_id: status.cluster_id,
+                node_id: status.node_id,
+                term: status.term,
+            };
+        }
+        *origin
+    }
 }
 
 /// The error of a request that a shutdown interrupts: another node may serve it.
-pub(crate) fn shutting_down() -> Error {
+pub(super) fn shutting_down() -> Error {
     Error::NotReady { reason: "the server is shutting down".into() }
 }

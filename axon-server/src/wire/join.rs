@@ -33,6 +33,15 @@ impl fmt::Debug for Base64 {
     }
 }
 
+/// The body of `POST /v1/invitations`.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct InvitationRequest {
+    /// The name or address that the new node advertises, and gets a certificate for. Default: the address from which
+    /// it connects.
+    pub host: Option<String>,
+}
+
 /// The response to `POST /v1/invitations`.
 #[derive(Serialize, ToSchema)]
 pub struct NewInvitation {
@@ -52,8 +61,8 @@ pub struct JoinRequest {
     pub code: Base64,
     /// The node's key: a `SubjectPublicKeyInfo` in DER, on the curve P-256.
     pub public_key: Base64,
-    /// The address of its API (`HOST:PORT`).
-    pub address: String,
+    /// The name or address that it advertises.
+    pub host: String,
 }
 
 /// The body of `POST /v1/renew`.
@@ -71,8 +80,6 @@ pub struct NodeCertificates {
     pub peer: Base64,
     /// For its clients: X.509 in DER.
     pub https: Base64,
-    /// The name or address in `https`.
-    pub host: String,
     /// The public keys of the cluster's authorities for HTTPS.
     pub authorities: Vec<Base64>,
 }

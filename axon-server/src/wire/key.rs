@@ -54,6 +54,11 @@ pub fn text(path: &str) -> Result<Cow<'_, str>, Problem> {
     }
 }
 
+/// Returns the keys that are the places in the queue of the lock or the election `name`.
+pub(crate) fn places(name: &[u8]) -> KeyRange {
+    KeyRange::prefix([name, b"/"].concat())
+}
+
 /// Returns the range of keys that begin with `prefix`, or of those from `start` to before `end`. A missing or
 /// empty bound is no limit.
 ///

@@ -3,10 +3,12 @@
 //! The names and the order of the fields are part of the API; `tests/fixtures` has the documented form of
 //! each type. Types borrow their data, so that a response is encoded once, into the buffer that is sent.
 //! [`simple`] has the types of `/kv`; [`kv`], [`txn`] and [`watch`] those of keys under `/v1`; [`lease`]
-//! those of leases, locks and elections; [`access`], [`cluster`] and [`events`] the others. [`text`] represents
+//! those of leases, locks and elections; [`access`], [`cluster`], [`events`], [`usage`] and [`counters`] the others.
+//! [`problem`] has the errors. [`text`] represents
 //! bytes in JSON.
 
 pub mod access;
+mod address;
 pub mod cluster;
 pub mod counters;
 pub mod events;
@@ -18,13 +20,17 @@ pub mod problem;
 pub mod simple;
 pub mod text;
 pub mod txn;
+pub mod usage;
 pub mod watch;
 
+pub use address::{Advertise, HostPort};
 pub use cluster::{
     Check, EtcdHealth, Health, Members, Peer, Quorum, Status, TransferRequest, Version, cluster_id,
 };
 pub use events::Events;
-pub use join::{Base64, JoinRequest, NewInvitation, NodeCertificates, RenewRequest};
+pub use join::{
+    Base64, InvitationRequest, JoinRequest, NewInvitation, NodeCertificates, RenewRequest,
+};
 pub use simple::{Pair, PutRequest, Success};
 
 use bytes::Bytes;
@@ -34,6 +40,8 @@ use utoipa::ToSchema;
 
 /// The version that this server reports.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The version of etcd whose API is served. Clients use features according to it.
+pub const ETCD_VERSION: &str = "3.6.0";
 
 /// Encodes `value` as JSON.
 #[must_use]
@@ -60,6 +68,23 @@ pub(crate) fn parse_object<'a, T: Deserialize<'a>>(
         Err("not a JSON object".into())
     };
     parsed.map_err(|reason| format!("the body must be {expected}: {reason}"))
+}
+
+/// Rejects a JSON document with more values than any request has: parsed, each takes a hundred times its size.
+pub(crate) fn check_complexity(document: &[u8]) -> Result<(), problem::Problem> {
+    const VALUES_MAX: usize = 20_000;
+    let (mut values, mut is_text, mut is_escaped) = (0, false, false);
+    for byte in document {
+        match byte {
+            _ if std::mem::take(&mut is_escaped) => {}
+            b'\\' => is_escaped = true,
+            b'"' => is_text = !is_text,
+            b',' | b'[' | b'{' if !is_text => values += 1,
+            _ => {}
+        }
+    }
+    let (what, limit) = ("JSON values in a request", VALUES_MAX as u64);
+    if values > VALUES_MAX { Err(axon_core::Error::TooMany { what, limit }.into()) } else { Ok(()) }
 }
 
 /// The `outcome` of a request that changed nothing.

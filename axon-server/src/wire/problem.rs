@@ -9,7 +9,7 @@ use crate::wire::text::Text;
 use axon_core::Error;
 use axon_core::error::ErrorOutcome;
 use axum::body::Body;
-use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{ALLOW, CONNECTION, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use axum::response::IntoResponse;
 use bytes::Bytes;
@@ -161,9 +161,10 @@ impl Problem {
     }
 
     /// The path supports only the methods in `allow`.
-    pub fn method_not_allowed(allow: &'static str) -> Self {
+    pub fn method_not_allowed(allow: &str) -> Self {
         let sentence = format!("this path does not support the method; it supports {allow}");
-        Self::new(Code::MethodNotAllowed, sentence).header(ALLOW, HeaderValue::from_static(allow))
+        let allow = HeaderValue::from_str(allow).expect("names of methods are a valid header");
+        Self::new(Code::MethodNotAllowed, sentence).header(ALLOW, allow)
     }
 
     /// The body is larger than `limit` bytes.
@@ -184,6 +185,7 @@ impl Problem {
         Self::new(Code::TooManyConnections, "the maximum number of connections is open")
             .retryable()
             .detail("limit", limit)
+            .header(CONNECTION, HeaderValue::from_static("close"))
     }
 
     /// The handler panicked. The outcome is unknown.
@@ -224,6 +226,12 @@ impl Problem {
     #[must_use]
     pub fn code(&self) -> Code {
         self.0.code
+    }
+
+    /// Returns the description.
+    #[must_use]
+    pub fn message(&self) -> &str {
+        &self.0.error
     }
 
     /// Encodes the JSON document.

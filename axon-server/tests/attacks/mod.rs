@@ -1,6 +1,10 @@
 //! What strangers and users try against real nodes.
 
-mod joining;
+mod budgets;
+mod neighbours;
+mod records;
+mod table;
+mod unsure;
 
 use crate::access::private;
 use crate::common::child::{Running, run_to_end, within};
@@ -9,7 +13,7 @@ use crate::permissions::PASSWORD;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// A cluster with a secret and users. `root` may do everything, `reader` read `a/`, `writer` read and write `a/`, and
+/// A cluster with a secret and users. `root` may do everything, `reader` read `a/`, `writer` write `a/`, and
 /// `other` read and write `b/`.
 struct Site {
     /// The first node.
@@ -33,7 +37,7 @@ impl Site {
         for (user, allowed, prefix) in [
             ("root", "read write operator admin", None),
             ("reader", "read", Some("a/")),
-            ("writer", "read write", Some("a/")),
+            ("writer", "write", Some("a/")),
             ("other", "read write", Some("b/")),
         ] {
             let permissions = allowed.split(' ').map(|it| json!({"allow": it, "prefix": prefix}));
@@ -61,9 +65,14 @@ impl Site {
             let members: Value = serde_json::from_str(&body).ok()?;
             Some(members["members"][0]["peer_address"].as_str()?.to_owned())
         });
+        self.start_node(name, &[&["--join", &peer], flags].concat())
+    }
+
+    /// Starts another node with the cluster's secret.
+    fn start_node(&self, name: &str, flags: &[&str]) -> Running {
         let data = self.root.path().join(name).to_str().unwrap().to_owned();
         let node = ["--name", name, "--data-dir", &data, "--secret-file", &self.secret];
-        Running::start(&[&node[..], &["--listen", "127.0.0.1:0", "--join", &peer], flags].concat())
+        Running::start(&[&node[..], &["--listen", "127.0.0.1:0"], flags].concat())
     }
 
     /// Returns the headers of a request of `user`; an unknown user is a stranger.

@@ -81,7 +81,11 @@ pub struct Client {
 
 impl Client {
     pub async fn to(address: SocketAddr) -> Self {
-        Self { stream: TcpStream::connect(address).await.unwrap(), pending: Vec::new() }
+        Self::from(TcpStream::connect(address).await.unwrap())
+    }
+
+    pub fn from(stream: TcpStream) -> Self {
+        Self { stream, pending: Vec::new() }
     }
 
     pub async fn call(&mut self, method: &str, path: &str, body: &str) -> Answer {

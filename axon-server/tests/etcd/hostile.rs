@@ -89,12 +89,13 @@ async fn unread(server: &Server) -> Vec<(SendRequest<Full<Bytes>>, Response<Inco
 
 #[tokio::test]
 async fn responses_that_nobody_reads_are_limited() {
-    let server = Server::start().await;
+    let server =
+        Server::with(Options { client_memory_bytes: 352 << 20, ..Options::default() }).await;
     let responses = unread(&server).await;
     // An error has no body: its status is in the head.
     let is_rejected = |answer: &Response<Incoming>| answer.headers().contains_key("grpc-status");
     let rejected = responses.iter().filter(|(_, answer)| is_rejected(answer)).count();
-    assert!(rejected >= 4, "only 64 MiB are held, but {rejected} of 8 responses are rejected");
+    assert!(rejected >= 4, "its share is 66 MiB, but {rejected} of 8 responses are rejected");
     let (_client, answer) = responses.into_iter().next().unwrap();
     let (message, status, _) = outcome(answer).await;
     assert_eq!((status.as_str(), message.len() >> 20), ("0", 16), "a late reader gets all of it");

@@ -1,52 +1,54 @@
 //! The `Cluster` service. Nodes join by themselves, so that members are not added here.
 
-use super::access::Client;
 use super::convert::current_header;
 use super::messages::{Member, MemberListRequest, MemberRequest, MembersResponse};
 use super::status::{Code, Status};
-use crate::service::node::Shared;
+use crate::service::Call;
 use axon_core::status::{MemberStatus, Membership};
 use axon_core::types::NodeId;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// Lists the members.
-pub(super) async fn list(
-    shared: Client,
+pub(crate) async fn list(
+    call: Arc<Call>,
     request: MemberListRequest,
 ) -> Result<MembersResponse, Status> {
     if request.linearizable {
-        shared.store.snapshot().await?;
+        call.store.snapshot().await?;
     }
-    members(&shared).await
+    members(&call).await
 }
 
 /// Removes a member.
-pub(super) async fn remove(
-    shared: Client,
+pub(crate) async fn remove(
+    call: Arc<Call>,
     request: MemberRequest,
 ) -> Result<MembersResponse, Status> {
-    shared.cluster.remove(NodeId(request.id)).await?;
-    members(&shared).await
+    call.acts_on(request.id.to_string());
+    call.cluster.remove(NodeId(request.id)).await?;
+    members(&call).await
 }
 
 /// Promotes a learner to voter.
-pub(super) async fn promote(
-    shared: Client,
+pub(crate) async fn promote(
+    call: Arc<Call>,
     request: MemberRequest,
 ) -> Result<MembersResponse, Status> {
-    shared.cluster.promote(NodeId(request.id)).await?;
-    members(&shared).await
+    call.acts_on(request.id.to_string());
+    call.cluster.promote(NodeId(request.id)).await?;
+    members(&call).await
 }
 
 /// The error of calls that add or change members.
-pub(super) fn joins_by_itself() -> Status {
+pub(crate) fn joins_by_itself() -> Status {
     let error = "etcdserver: a node joins by itself: start it with `axon-server run --join`";
     Status::new(Code::Unimplemented, error)
 }
 
-async fn members(shared: &Shared) -> Result<MembersResponse, Status> {
-    let members = shared.cluster.members()?.into_iter().map(member).collect();
-    Ok(MembersResponse { header: current_header(shared).await?, members })
+async fn members(call: &Call) -> Result<MembersResponse, Status> {
+    let members = call.cluster.members()?.into_iter().map(member).collect();
+    Ok(MembersResponse { header: current_header(call).await?, members })
 }
 
 fn member(status: MemberStatus) -> Member {

@@ -5,16 +5,10 @@
 
 use super::messages::{self, ResponseHeader};
 use super::status::Status;
-use crate::service::node::Shared;
+use crate::service::Call;
 use axon_core::types::{KeyRange, KeyValue, LeaseId, Revision};
 use bytes::Bytes;
 use std::ops::Bound;
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// How old the Raft term in a header may be.
-const HEADER_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Returns etcd's number of `revision`.
 pub(super) const fn revision(revision: Revision) -> i64 {
@@ -26,34 +20,22 @@ pub(super) fn requested(revision: i64) -> Option<Revision> {
     u64::try_from(revision).ok()?.checked_sub(1).map(Revision)
 }
 
-/// The part of headers that seldom changes.
-#[derive(Default)]
-pub(super) struct HeaderCache(Mutex<Option<(Instant, ResponseHeader)>>);
-
 /// Returns the header of a response that shows `at`.
 #[allow(clippy::unnecessary_wraps, reason = "the fields of messages are optional")]
-pub(super) fn header(shared: &Shared, at: Revision) -> Option<ResponseHeader> {
-    let mut cache = shared.etcd.header.0.lock().unwrap_or_else(PoisonError::into_inner);
-    if cache.as_ref().is_none_or(|(read, _)| read.elapsed() > HEADER_AGE_MAX) {
-        // Without a status, the replica has stopped: the old values are the best.
-        if let Ok(status) = shared.cluster.status() {
-            let header = ResponseHeader {
-                cluster_id: status.cluster_id.0 as u64,
-                member_id: status.node_id.0,
-                revision: 0,
-                raft_term: status.term,
-            };
-            *cache = Some((Instant::now(), header));
-        }
-    }
-    let header = cache.as_ref().map(|(_, header)| header.clone()).unwrap_or_default();
-    Some(ResponseHeader { revision: revision(at), ..header })
+pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
+    let origin = call.origin();
+    Some(ResponseHeader {
+        cluster_id: origin.cluster_id.0 as u64,
+        member_id: origin.node_id.0,
+        revision: revision(at),
+        raft_term: origin.term,
+    })
 }
 
 /// Returns a header with the revision that this server has applied.
-pub(super) async fn current_header(shared: &Shared) -> Result<Option<ResponseHeader>, Status> {
-    let snapshot = shared.local.snapshot().await?;
-    Ok(header(shared, snapshot.revision()))
+pub(super) async fn current_header(call: &Call) -> Result<Option<ResponseHeader>, Status> {
+    let snapshot = call.local.snapshot().await?;
+    Ok(header(call, snapshot.revision()))
 }
 
 /// Returns the keys from `key` to before `end`: only `key` if `end` is empty, and all from `key` on if it is a zero byte.

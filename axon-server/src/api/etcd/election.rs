@@ -1,6 +1,6 @@
 //! The `Election` service. Its elections are those of core, and those of etcd's client libraries.
 
-use super::access::{Access, Client};
+use super::access::Needs;
 use super::convert::{self, current_header, header};
 use super::lock::{place_key, session};
 use super::messages::{
@@ -9,50 +9,51 @@ use super::messages::{
 };
 use super::rpc::Requests;
 use super::status::{Code, Status};
-use crate::service::node::Shared;
+use crate::service::Call;
 use axon_core::Error;
 use axon_core::types::{KeyValue, Revision};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
+use std::sync::Arc;
 
 /// Waits until the client leads. Its leadership ends with its lease.
-pub(super) async fn campaign(
-    shared: Client,
+pub(crate) async fn campaign(
+    call: Arc<Call>,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
-    let lease = session(&shared, lease).await?;
-    let leadership = shared.store.election(name.clone()).lease(&lease).campaign(value).await?;
+    let lease = session(&call, lease).await?;
+    let leadership = call.store.election(name.clone()).lease(&lease).campaign(value).await?;
     // It may have waited for long. Dropping the leadership resigns.
-    shared.caller.still_may()?;
+    call.recheck()?;
     let rev = convert::revision(leadership.token());
     let lease = leadership.detach();
     let leader =
         LeaderKey { key: place_key(&name, lease), name, rev, lease: lease.0.cast_signed() };
-    Ok(CampaignResponse { header: current_header(&shared).await?, leader: Some(leader) })
+    Ok(CampaignResponse { header: current_header(&call).await?, leader: Some(leader) })
 }
 
 /// Changes the value of the leader.
-pub(super) async fn proclaim(
-    shared: Client,
+pub(crate) async fn proclaim(
+    call: Arc<Call>,
     request: ProclaimRequest,
 ) -> Result<HeaderResponse, Status> {
     let (leader, token) = candidate(request.leader)?;
-    let changed = shared.store.election(leader.name).proclaim(token, request.value).await?;
-    Ok(HeaderResponse { header: header(&shared, changed) })
+    let changed = call.store.election(leader.name).proclaim(token, request.value).await?;
+    Ok(HeaderResponse { header: header(&call, changed) })
 }
 
 /// Ends a leadership, if it has not ended yet.
-pub(super) async fn resign(
-    shared: Client,
+pub(crate) async fn resign(
+    call: Arc<Call>,
     request: ResignRequest,
 ) -> Result<HeaderResponse, Status> {
     let (leader, token) = candidate(request.leader)?;
-    match shared.store.election(leader.name).withdraw(token).await {
+    match call.store.election(leader.name).withdraw(token).await {
         Ok(()) | Err(Error::NotHeld { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    Ok(HeaderResponse { header: current_header(&shared).await? })
+    Ok(HeaderResponse { header: current_header(&call).await? })
 }
 
 fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), Status> {
@@ -63,38 +64,39 @@ fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), Status>
 }
 
 /// Returns the leader.
-pub(super) async fn leader(
-    shared: Client,
+pub(crate) async fn leader(
+    call: Arc<Call>,
     request: LeaderRequest,
 ) -> Result<LeaderResponse, Status> {
-    let leader = shared.store.election(request.name).leader().await?;
+    call.reserve_page().await?;
+    let leader = call.store.election(request.name).leader().await?;
     let leader = leader.ok_or_else(|| Status::new(Code::Unknown, "election: no leader"))?;
-    respond(&shared, leader).await
+    respond(&call, leader).await
 }
 
-async fn respond(shared: &Shared, leader: KeyValue) -> Result<LeaderResponse, Status> {
-    Ok(LeaderResponse { header: current_header(shared).await?, kv: Some(convert::pair(leader)) })
+async fn respond(call: &Call, leader: KeyValue) -> Result<LeaderResponse, Status> {
+    Ok(LeaderResponse { header: current_header(call).await?, kv: Some(convert::pair(leader)) })
 }
 
 /// Returns the leader, then each new one, and each new value.
-pub(super) fn observe(
-    shared: Client,
+pub(crate) fn observe(
+    call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<LeaderResponse, Status>> + Send + 'static {
     type Leaders = BoxStream<'static, Result<Option<KeyValue>, Error>>;
     let leaders: Option<Leaders> = None;
-    stream::try_unfold((shared, requests, leaders), async |(shared, mut requests, leaders)| {
+    stream::try_unfold((call, requests, leaders), async |(call, mut requests, leaders)| {
         let mut leaders = if let Some(leaders) = leaders {
             leaders
         } else {
             let request: LeaderRequest = requests.only().await?;
-            shared.caller.may(|| request.needed()).await?;
-            shared.store.election(request.name).observe()
+            call.authorize(&request.needed()).await?;
+            call.store.election(request.name).observe()
         };
         while let Some(leader) = leaders.next().await {
             if let Some(leader) = leader? {
-                let response = respond(&shared, leader).await?;
-                return Ok(Some((response, (shared, requests, Some(leaders)))));
+                let response = respond(&call, leader).await?;
+                return Ok(Some((response, (call, requests, Some(leaders)))));
             }
         }
         Ok::<_, Status>(None)

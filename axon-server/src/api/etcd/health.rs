@@ -1,47 +1,47 @@
 //! The standard service for health checks of gRPC servers.
 
-use super::access::Client;
 use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use super::rpc::Requests;
 use super::status::{Code, Status};
-use crate::service::node::Shared;
+use crate::service::Call;
 use futures_util::{Stream, stream};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports whether the server can serve linearizable reads.
-pub(super) async fn check(
-    shared: Client,
+pub(crate) async fn check(
+    call: Arc<Call>,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
     if request.service.is_empty() {
-        return Ok(health(&shared));
+        return Ok(health(&call));
     }
     Err(Status::new(Code::NotFound, "unknown service"))
 }
 
 /// Reports the same now, and whenever it changes.
-pub(super) fn watch(
-    shared: Client,
+pub(crate) fn watch(
+    call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static {
-    stream::try_unfold((shared, requests, None), async |(shared, mut requests, last)| {
+    stream::try_unfold((call, requests, None), async |(call, mut requests, last)| {
         if last.is_none() {
             requests.only::<HealthCheckRequest>().await?;
         }
-        let mut current = health(&shared);
+        let mut current = health(&call);
         while last.as_ref() == Some(&current) {
             sleep(INTERVAL).await;
-            current = health(&shared);
+            current = health(&call);
         }
-        Ok::<_, Status>(Some((current.clone(), (shared, requests, Some(current)))))
+        Ok::<_, Status>(Some((current.clone(), (call, requests, Some(current)))))
     })
 }
 
-fn health(shared: &Shared) -> HealthCheckResponse {
-    let is_ready = shared.readiness().is_ok();
+fn health(call: &Call) -> HealthCheckResponse {
+    let is_ready = call.readiness().is_ok();
     let status = if is_ready { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING };
     HealthCheckResponse { status }
 }

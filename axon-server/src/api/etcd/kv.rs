@@ -1,6 +1,5 @@
 //! The `KV` service, except for transactions.
 
-use super::access::Client;
 use super::convert::{self, header};
 use super::messages::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, KeyValue,
@@ -8,29 +7,32 @@ use super::messages::{
 };
 use super::status::{Code, Status};
 use super::txn;
-use crate::service::node::Shared;
+use crate::service::Call;
+use axon_core::Error;
 use axon_core::store::{PAGE_BYTES_MAX, Snapshot};
 use axon_core::types::{self, KeyRange, Revision};
-use axon_core::{Error, runtime};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// The most bytes of pairs in a response.
 pub(super) const RESPONSE_BYTES_MAX: usize = 32 << 20;
+/// The memory of a pair besides its key and its value.
+const PAIR_BYTES: usize = 128;
 /// Pairs read from the store at once.
 const PAGE_ITEMS_MAX: usize = 1_000;
 /// Up to so many pairs are read without a switch to another thread, which would cost more.
 const IN_PLACE_ITEMS_MAX: usize = 16;
 
 /// Reads a key or a range.
-pub(super) async fn range(shared: Client, request: RangeRequest) -> Result<RangeResponse, Status> {
+pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<RangeResponse, Status> {
     request.check()?;
-    let store = if request.serializable { &shared.local } else { &shared.store };
+    let store = if request.serializable { &call.local } else { &call.store };
     let mut snapshot = store.snapshot().await?;
     let newest = snapshot.revision();
     if let Some(revision) = convert::requested(request.revision) {
-        snapshot = Box::pin(shared.local.snapshot_at(revision)).await?;
+        snapshot = Box::pin(call.local.snapshot_at(revision)).await?;
     }
     let (pairs, count) = if request.range_end.is_empty() && !request.count_only {
         let found: Vec<_> = snapshot.get(&request.key)?.into_iter().collect();
@@ -38,45 +40,44 @@ pub(super) async fn range(shared: Client, request: RangeRequest) -> Result<Range
         (found, count)
     } else {
         // Boxed: reads of one key stay small.
-        Box::pin(read_range(&shared, &request, snapshot)).await?
+        Box::pin(read_range(&call, &request, snapshot)).await?
     };
-    // This replica may have learned of the end of a permission only together with the data.
-    shared.caller.still_may()?;
-    Ok(request.respond(pairs, count, response_at(&shared, newest)))
+    Ok(request.respond(pairs, count, response_at(&call, newest)))
 }
 
 /// Reads the pairs that the response to `request` needs, and counts all keys of its range.
 async fn read_range(
-    shared: &Shared,
+    call: &Call,
     request: &RangeRequest,
     mut snapshot: Snapshot,
 ) -> Result<(Vec<types::KeyValue>, u64), Status> {
     let range = convert::range(&request.key, &request.range_end);
     let mut scan = request.scan(range.clone());
-    let mut memory = Vec::new();
     while !scan.is_done {
-        memory.push(shared.pages.acquire().await?);
-        let bytes_max = memory.len() * PAGE_BYTES_MAX;
+        let bytes_max = scan.memory() + PAGE_BYTES_MAX;
+        call.reserve(bytes_max).await?;
         if scan.items_max <= IN_PLACE_ITEMS_MAX {
             scan.read(&snapshot, bytes_max)?;
         } else {
-            (snapshot, scan) = runtime::blocking(move || {
-                scan.read(&snapshot, bytes_max)?;
-                Ok::<_, Status>((snapshot, scan))
-            })
-            .await?;
+            (snapshot, scan) = call
+                .store
+                .scan(move || {
+                    scan.read(&snapshot, bytes_max)?;
+                    Ok::<_, Status>((snapshot, scan))
+                })
+                .await?;
         }
     }
     let count = if scan.has_all() {
         scan.pairs.len() as u64
     } else {
-        runtime::blocking(move || snapshot.count(&range)).await?
+        call.store.scan(move || snapshot.count(&range)).await?
     };
     Ok((scan.pairs, count))
 }
 
-fn response_at(shared: &Shared, revision: Revision) -> RangeResponse {
-    RangeResponse { header: header(shared, revision), ..RangeResponse::default() }
+fn response_at(call: &Call, revision: Revision) -> RangeResponse {
+    RangeResponse { header: header(call, revision), ..RangeResponse::default() }
 }
 
 impl RangeRequest {
@@ -84,8 +85,8 @@ impl RangeRequest {
         if self.key.is_empty() {
             return Err(Status::EMPTY_KEY);
         }
-        let is_known = (0..=SortOrder::DESCEND.0).contains(&self.sort_order.0)
-            && (0..=SortTarget::VALUE.0).contains(&self.sort_target.0);
+        let is_known = (0..=SortOrder::DESCEND).contains(&self.sort_order)
+            && (0..=SortTarget::VALUE).contains(&self.sort_target);
         if is_known { Ok(()) } else { Err(Status::INVALID_SORT) }
     }
 
@@ -219,11 +220,16 @@ impl Scan {
         self.pairs.len() < self.items_max
     }
 
-    /// Reads until all is done, or it has `bytes_max` bytes. Blocks on the disk.
+    /// Returns the memory that its pairs take, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        self.bytes + self.pairs.len() * PAIR_BYTES
+    }
+
+    /// Reads until all is done, or it takes `bytes_max` of memory. Blocks on the disk.
     pub(super) fn read(&mut self, snapshot: &Snapshot, bytes_max: usize) -> Result<(), Status> {
-        while !self.is_done && self.bytes < bytes_max {
+        while !self.is_done && self.memory() < bytes_max {
             let items = (self.items_max - self.pairs.len()).min(PAGE_ITEMS_MAX);
-            let bytes = bytes_max - self.bytes;
+            let bytes = bytes_max - self.memory();
             let page = if self.reverse {
                 snapshot.page_back(&self.rest, items, bytes)?
             } else {
@@ -255,19 +261,22 @@ impl Scan {
 }
 
 /// Stores a value.
-pub(super) async fn put(shared: Client, request: PutRequest) -> Result<PutResponse, Status> {
+pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<PutResponse, Status> {
     request.check()?;
     if request.prev_kv || request.ignore_value || request.ignore_lease {
         let op = RequestOp { request_put: Some(request), ..RequestOp::default() };
-        let done = Box::pin(txn::single(shared, op)).await?;
+        let done = Box::pin(txn::single(call, op)).await?;
         return done.response_put.ok_or_else(mismatched);
     }
-    let put = shared.store.put(request.key, request.value);
+    let put = call.store.put(request.key, request.value);
     let written = match convert::lease(request.lease)? {
         None => put.await?,
-        Some(lease) => put.lease(lease).await?,
+        Some(lease) => {
+            call.authorize_lease(lease).await?;
+            put.lease(lease).await?
+        }
     };
-    Ok(PutResponse { header: header(&shared, written.revision), prev_kv: None })
+    Ok(PutResponse { header: header(&call, written.revision), prev_kv: None })
 }
 
 impl PutRequest {
@@ -286,17 +295,17 @@ impl PutRequest {
 }
 
 /// Removes a key or a range, under one revision unless it is larger than a transaction may remove.
-pub(super) async fn delete_range(
-    shared: Client,
+pub(crate) async fn delete_range(
+    call: Arc<Call>,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, Status> {
     let range = convert::range(&request.key, &request.range_end);
     let in_steps = !request.prev_kv;
     let op = RequestOp { request_delete_range: Some(request), ..RequestOp::default() };
-    match txn::single(shared.clone(), op).await {
+    match txn::single(call.clone(), op).await {
         Err(status) if in_steps && status == Status::TOO_MANY_OPERATIONS => {
-            let done = shared.store.delete_range(range).await?;
-            let header = header(&shared, done.revision);
+            let done = call.store.delete_range(range).await?;
+            let header = header(&call, done.revision);
             let deleted = done.deleted.cast_signed();
             Ok(DeleteRangeResponse { header, deleted, prev_kvs: Vec::new() })
         }
@@ -305,13 +314,14 @@ pub(super) async fn delete_range(
 }
 
 /// Compacts the history before a revision.
-pub(super) async fn compact(
-    shared: Client,
+pub(crate) async fn compact(
+    call: Arc<Call>,
     request: CompactionRequest,
 ) -> Result<HeaderResponse, Status> {
+    call.acts_on(request.revision.to_string());
     let revision = convert::requested(request.revision).ok_or(Status::COMPACTED)?;
-    shared.store.compact(revision).await?;
-    Ok(HeaderResponse { header: convert::current_header(&shared).await? })
+    call.store.compact(revision).await?;
+    Ok(HeaderResponse { header: convert::current_header(&call).await? })
 }
 
 /// The error for a response that does not match its request: a bug.

@@ -1,57 +1,58 @@
 //! The `Lease` service.
 
-use super::access::Client;
 use super::convert::{self, current_header, given_lease, header};
 use super::messages::{
-    HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
+    Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
     LeaseLeasesResponse, LeaseRequest, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
 use super::rpc::Requests;
 use super::status::Status;
-use crate::api::rest::leases::may_revoke;
-use crate::service::node::Shared;
+use crate::service::Call;
+use crate::wire::problem;
 use axon_core::Error;
-use axon_core::store::LEASE_LIMIT_MAX;
+use axon_core::access::Permission;
+use axon_core::store::{LEASE_LIMIT_MAX, PAGE_BYTES_MAX};
 use axon_core::types::LeaseId;
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, TryStreamExt, stream};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The shortest time to live: etcd's, with its default election timeout.
 const TTL_SECONDS_MIN: u64 = 2;
 
 /// Creates a lease.
-pub(super) async fn grant(
-    shared: Client,
+pub(crate) async fn grant(
+    call: Arc<Call>,
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
     let seconds = u64::try_from(request.ttl).unwrap_or(0).max(TTL_SECONDS_MIN);
     let id = convert::lease(request.id)?;
-    let id = shared.store.leases().grant(id, Duration::from_secs(seconds)).await?;
-    let header = current_header(&shared).await?;
+    let id = call.store.leases().grant(id, Duration::from_secs(seconds)).await?;
+    let header = current_header(&call).await?;
     Ok(LeaseGrantResponse { header, id: id.0.cast_signed(), ttl: seconds.cast_signed() })
 }
 
 /// Ends a lease, and removes its keys.
-pub(super) async fn revoke(
-    shared: Client,
+pub(crate) async fn revoke(
+    call: Arc<Call>,
     request: LeaseRequest,
 ) -> Result<HeaderResponse, Status> {
     let id = given_lease(request.id)?;
-    may_revoke(&shared, &shared.caller, id).await?;
-    let revoked = shared.store.leases().revoke(id).await?;
-    Ok(HeaderResponse { header: header(&shared, revoked.revision) })
+    call.authorize_lease(id).await?;
+    let revoked = call.store.leases().revoke(id).await?;
+    Ok(HeaderResponse { header: header(&call, revoked.revision) })
 }
 
 /// Keeps leases alive, one for each request. A client uses one stream for all its leases, so the requests that have
 /// arrived are answered together.
-pub(super) fn keep_alive(
-    shared: Client,
+pub(crate) fn keep_alive(
+    call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + 'static {
     const BATCH_MAX: usize = 256;
-    let batches = stream::try_unfold((shared, requests), async |(shared, mut requests)| {
+    let batches = stream::try_unfold((call, requests), async |(call, mut requests)| {
         let Some(LeaseRequest { id }) = requests.next().await? else { return Ok(None) };
         // No lease has a negative id, with or without its sign.
         let mut ids = vec![LeaseId(id.cast_unsigned())];
@@ -60,32 +61,39 @@ pub(super) fn keep_alive(
         {
             ids.push(LeaseId(id.cast_unsigned()));
         }
+        for id in &ids {
+            match call.authorize_lease(*id).await {
+                // Its response says so.
+                Err(problem) if problem.code() == problem::Code::LeaseNotFound => {}
+                checked => checked?,
+            }
+        }
         // Read before: a client that sees this revision knows that the lease existed then.
-        let header = current_header(&shared).await?;
-        let statuses = shared.store.leases().keep_all_alive(&ids).await?;
+        let header = current_header(&call).await?;
+        let statuses = call.store.leases().keep_all_alive(&ids).await?;
         let responses = ids.into_iter().zip(statuses).map(move |(id, status)| {
             let ttl = status.map_or(0, |status| status.ttl.as_secs().cast_signed());
             Ok(LeaseKeepAliveResponse { header: header.clone(), id: id.0.cast_signed(), ttl })
         });
-        Ok::<_, Status>(Some((stream::iter(responses), (shared, requests))))
+        Ok::<_, Status>(Some((stream::iter(responses), (call, requests))))
     });
     batches.try_flatten()
 }
 
 /// Returns the remaining time of a lease, and its keys if they are requested.
-pub(super) async fn time_to_live(
-    shared: Client,
+pub(crate) async fn time_to_live(
+    call: Arc<Call>,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
     let LeaseTimeToLiveRequest { id, keys } = request;
     let found = match given_lease(id) {
-        Ok(lease) => match shared.store.leases().get(lease).await {
+        Ok(lease) => match call.store.leases().get(lease).await {
             Err(Error::LeaseNotFound { .. }) => None,
             status => Some(status?),
         },
         Err(_) => None,
     };
-    let header = current_header(&shared).await?;
+    let header = current_header(&call).await?;
     let Some(status) = found else {
         return Ok(LeaseTimeToLiveResponse {
             header,
@@ -94,8 +102,7 @@ pub(super) async fn time_to_live(
             ..LeaseTimeToLiveResponse::default()
         });
     };
-    let keys = if keys { all_keys(&shared, status.id).await? } else { Vec::new() };
-    shared.caller.may_read_keys(&keys).await?;
+    let keys = if keys { all_keys(&call, status.id).await? } else { Vec::new() };
     Ok(LeaseTimeToLiveResponse {
         header,
         id,
@@ -105,11 +112,15 @@ pub(super) async fn time_to_live(
     })
 }
 
-async fn all_keys(shared: &Shared, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
-    let leases = shared.store.leases();
+async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
+    let leases = call.store.leases();
     let mut keys: Vec<Bytes> = Vec::new();
+    let mut bytes = 0;
     loop {
+        call.reserve(bytes + PAGE_BYTES_MAX).await?;
         let page = leases.keys(lease, keys.last().map(AsRef::as_ref), LEASE_LIMIT_MAX).await?;
+        call.authorize_keys(Permission::Read, &page).await?;
+        bytes += page.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
         let is_last = page.len() < LEASE_LIMIT_MAX;
         keys.extend(page);
         if is_last {
@@ -119,8 +130,9 @@ async fn all_keys(shared: &Shared, lease: LeaseId) -> Result<Vec<Bytes>, Status>
 }
 
 /// Lists the leases.
-pub(super) async fn leases(shared: Client, (): ()) -> Result<LeaseLeasesResponse, Status> {
-    let (all, mut after) = (shared.store.leases(), None);
+pub(crate) async fn leases(call: Arc<Call>, _: Empty) -> Result<LeaseLeasesResponse, Status> {
+    call.reserve_page().await?;
+    let (all, mut after) = (call.store.leases(), None);
     let mut leases = Vec::new();
     loop {
         let page = all.list(after, LEASE_LIMIT_MAX).await?;
@@ -129,5 +141,5 @@ pub(super) async fn leases(shared: Client, (): ()) -> Result<LeaseLeasesResponse
         let Some(last) = page.last() else { break };
         after = Some(last.id);
     }
-    Ok(LeaseLeasesResponse { header: current_header(&shared).await?, leases })
+    Ok(LeaseLeasesResponse { header: current_header(&call).await?, leases })
 }

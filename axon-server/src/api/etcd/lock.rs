@@ -1,44 +1,44 @@
 //! The `Lock` service. Its locks are those of core, and those of etcd's client libraries.
 
-use super::access::Client;
 use super::convert::{self, current_header, header};
 use super::messages::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
 use super::status::Status;
-use crate::service::node::Shared;
+use crate::service::Call;
 use axon_core::store::Lease;
 use axon_core::types::LeaseId;
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The time to live of a lease that the server creates because the client has none.
 const TTL: Duration = Duration::from_mins(1);
 
 /// Waits for a lock. It ends with the client's lease.
-pub(super) async fn lock(shared: Client, request: LockRequest) -> Result<LockResponse, Status> {
-    let lease = session(&shared, request.lease).await?;
-    let guard = shared.store.lock(request.name.clone()).lease(&lease).await?;
+pub(crate) async fn lock(call: Arc<Call>, request: LockRequest) -> Result<LockResponse, Status> {
+    let lease = session(&call, request.lease).await?;
+    let guard = call.store.lock(request.name.clone()).lease(&lease).await?;
     // It may have waited for long. Dropping the guard releases the lock.
-    shared.caller.still_may()?;
+    call.recheck()?;
     let key = place_key(&request.name, guard.detach());
-    Ok(LockResponse { header: current_header(&shared).await?, key })
+    Ok(LockResponse { header: current_header(&call).await?, key })
 }
 
 /// Releases a lock, or leaves its queue.
-pub(super) async fn unlock(
-    shared: Client,
+pub(crate) async fn unlock(
+    call: Arc<Call>,
     request: UnlockRequest,
 ) -> Result<HeaderResponse, Status> {
-    let deleted = shared.store.delete(request.key).await?;
-    Ok(HeaderResponse { header: header(&shared, deleted.revision) })
+    let deleted = call.store.delete(request.key).await?;
+    Ok(HeaderResponse { header: header(&call, deleted.revision) })
 }
 
 /// Returns the client's lease, or a new one.
-pub(super) async fn session(shared: &Shared, lease: i64) -> Result<Lease, Status> {
+pub(super) async fn session(call: &Call, lease: i64) -> Result<Lease, Status> {
     let id = match convert::lease(lease)? {
-        Some(id) => id,
-        None => shared.store.leases().grant(None, TTL).await?,
+        Some(id) => call.authorize_lease(id).await.map(|()| id)?,
+        None => call.store.leases().grant(None, TTL).await?,
     };
-    Ok(shared.store.foreign_lease(id).await?)
+    Ok(call.store.foreign_lease(id).await?)
 }
 
 /// Returns the key that stands for a place in the queue of a lock or an election.

@@ -1,26 +1,27 @@
 //! The `Maintenance` service.
 
-use super::VERSION;
-use super::access::Client;
 use super::convert::{self, current_header, header};
 use super::messages::{
-    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, HashKvRequest,
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Empty, HashKvRequest,
     HashKvResponse, HashResponse, HeaderResponse, MoveLeaderRequest, SnapshotResponse,
     StatusResponse,
 };
 use super::rpc::Requests;
 use super::status::{Code, Status};
 use crate::net::stream_permits::StreamPermit;
+use crate::service::Call;
+use crate::wire::ETCD_VERSION;
+use axon_core::Error;
 use axon_core::backup::{Backup, PADDING_ALIGNMENT};
 use axon_core::status::Membership;
 use axon_core::store::Snapshot;
 use axon_core::types::{KeyRange, NodeId};
-use axon_core::{Error, runtime};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use prost::Message;
 use sha2::{Digest, Sha256};
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// Pairs hashed at once.
 const PAGE_ITEMS: usize = 1_000;
@@ -28,14 +29,14 @@ const PAGE_ITEMS: usize = 1_000;
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Returns the status of this server.
-pub(super) async fn status(shared: Client, (): ()) -> Result<StatusResponse, Status> {
-    let (status, metrics) = (shared.cluster.status()?, shared.cluster.metrics());
+pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, Status> {
+    let (status, metrics) = (call.cluster.status()?, call.cluster.metrics());
     let mut errors = Vec::new();
     errors.extend(status.leader.is_none().then(|| "etcdserver: no leader".to_owned()));
     errors.extend(status.integrity.doubt);
     Ok(StatusResponse {
-        header: header(&shared, status.revision),
-        version: VERSION.to_owned(),
+        header: header(&call, status.revision),
+        version: ETCD_VERSION.to_owned(),
         db_size: metrics.state_disk_bytes.cast_signed(),
         leader: status.leader.map_or(0, |(leader, _)| leader.0),
         raft_index: status.committed_index.0,
@@ -44,50 +45,50 @@ pub(super) async fn status(shared: Client, (): ()) -> Result<StatusResponse, Sta
         errors,
         db_size_in_use: metrics.state_row_bytes.cast_signed(),
         is_learner: status.membership == Membership::Learner,
-        storage_version: VERSION.to_owned(),
+        storage_version: ETCD_VERSION.to_owned(),
     })
 }
 
 /// Lists the alarms of this server: there is one while its disk has too little space. It ends by itself.
-pub(super) async fn alarm(shared: Client, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+pub(crate) async fn alarm(call: Arc<Call>, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     if request.action == AlarmAction::ACTIVATE {
         return Err(Status::new(Code::Unimplemented, "etcdserver: alarms cannot be activated"));
     }
-    let status = shared.cluster.status()?;
+    let status = call.cluster.status()?;
     let is_low = status.disk.is_some_and(|disk| disk.low);
     let is_listed = request.action == AlarmAction::GET && is_low;
     let alarm = AlarmMember { member_id: status.node_id.0, alarm: AlarmType::NOSPACE };
     let alarms = is_listed.then_some(alarm).into_iter().collect();
-    Ok(AlarmResponse { header: header(&shared, status.revision), alarms })
+    Ok(AlarmResponse { header: header(&call, status.revision), alarms })
 }
 
 /// Does nothing: free space is returned in the background.
-pub(super) async fn defragment(shared: Client, (): ()) -> Result<HeaderResponse, Status> {
-    Ok(HeaderResponse { header: current_header(&shared).await? })
+pub(crate) async fn defragment(call: Arc<Call>, _: Empty) -> Result<HeaderResponse, Status> {
+    Ok(HeaderResponse { header: current_header(&call).await? })
 }
 
 /// Returns the hash of the whole state.
-pub(super) async fn hash(shared: Client, (): ()) -> Result<HashResponse, Status> {
-    let status = shared.cluster.status()?;
-    Ok(HashResponse { header: header(&shared, status.revision), hash: status.state_hash as u32 })
+pub(crate) async fn hash(call: Arc<Call>, _: Empty) -> Result<HashResponse, Status> {
+    let status = call.cluster.status()?;
+    Ok(HashResponse { header: header(&call, status.revision), hash: status.state_hash as u32 })
 }
 
 /// Returns a hash of all pairs at a revision, which is the same on every server.
-pub(super) async fn hash_kv(
-    shared: Client,
+pub(crate) async fn hash_kv(
+    call: Arc<Call>,
     request: HashKvRequest,
 ) -> Result<HashKvResponse, Status> {
-    let _permit = shared.backups.acquire(&shared.caller)?;
+    let _permit = call.backups.acquire(call.client())?;
     let snapshot = match convert::requested(request.revision) {
-        Some(revision) => shared.local.snapshot_at(revision).await?,
-        None => shared.local.snapshot().await?,
+        Some(revision) => call.local.snapshot_at(revision).await?,
+        None => call.local.snapshot().await?,
     };
     let revision = snapshot.revision();
-    let hash = runtime::blocking(move || hash_of(&snapshot)).await?;
+    let hash = call.store.scan(move || hash_of(&snapshot)).await?;
     Ok(HashKvResponse {
-        header: current_header(&shared).await?,
+        header: current_header(&call).await?,
         hash,
-        compact_revision: convert::revision(shared.cluster.status()?.compacted_revision),
+        compact_revision: convert::revision(call.cluster.status()?.compacted_revision),
         hash_revision: convert::revision(revision),
     })
 }
@@ -108,24 +109,25 @@ fn hash_of(snapshot: &Snapshot) -> Result<u32, Error> {
 }
 
 /// Transfers leadership to another member.
-pub(super) async fn move_leader(
-    shared: Client,
+pub(crate) async fn move_leader(
+    call: Arc<Call>,
     request: MoveLeaderRequest,
 ) -> Result<HeaderResponse, Status> {
-    match shared.cluster.transfer_leadership(Some(NodeId(request.target_id))).await {
+    call.acts_on(request.target_id.to_string());
+    match call.cluster.transfer_leadership(Some(NodeId(request.target_id))).await {
         Err(Error::UnknownMember { .. }) => Err(Status::BAD_TRANSFEREE),
         Err(error) => Err(error.into()),
-        Ok(_) => Ok(HeaderResponse { header: current_header(&shared).await? }),
+        Ok(_) => Ok(HeaderResponse { header: current_header(&call).await? }),
     }
 }
 
 /// Streams a backup for `axon-server restore`, padded and with a digest, as etcd's tools expect a snapshot.
-pub(super) fn snapshot(
-    shared: Client,
+pub(crate) fn snapshot(
+    call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static {
     let saving =
-        Saving { shared, requests, backup: None, digest: Sha256::new(), bytes: 0, is_done: false };
+        Saving { call, requests, backup: None, digest: Sha256::new(), bytes: 0, is_done: false };
     stream::try_unfold(saving, async |mut saving| {
         let response = saving.next().await?;
         Ok::<_, Status>(response.map(|response| (response, saving)))
@@ -133,7 +135,7 @@ pub(super) fn snapshot(
 }
 
 struct Saving {
-    shared: Client,
+    call: Arc<Call>,
     requests: Requests,
     /// `None` before the first part.
     backup: Option<(Backup, StreamPermit)>,
@@ -151,12 +153,12 @@ impl Saving {
         let (backup, permit) = match &mut self.backup {
             Some(backup) => backup,
             none => {
-                self.requests.only::<()>().await?;
-                let permit = self.shared.backups.acquire(&self.shared.caller)?;
-                none.insert((self.shared.cluster.backup().await?, permit))
+                self.requests.only::<Empty>().await?;
+                let permit = self.call.backups.acquire(self.call.client())?;
+                none.insert((self.call.cluster.backup().await?, permit))
             }
         };
-        let header = header(&self.shared, backup.revision());
+        let header = header(&self.call, backup.revision());
         let (remaining_bytes, blob) = if let Some(part) = backup.next().await? {
             permit.record(part.len())?;
             self.digest.update(&part);
@@ -170,7 +172,7 @@ impl Saving {
             end.extend(std::mem::take(&mut self.digest).finalize());
             (0, Bytes::from(end))
         };
-        let version = VERSION.to_owned();
+        let version = ETCD_VERSION.to_owned();
         Ok(Some(SnapshotResponse { header, remaining_bytes, blob, version }))
     }
 }

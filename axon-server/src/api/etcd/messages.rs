@@ -1,7 +1,13 @@
-//! The messages of etcd's API, with its names and numbers.
+//! The messages of etcd's API, with the names and numbers of its `rpc.proto`, which documents them.
+//!
+//! They implement `prost::Message`, and with serde the JSON of etcd's gateway. The variants of a union are optional
+//! fields: on the wire they look the same. An enum is an `i32`, so that a number without a name is kept.
 
-use super::proto::{enums, json_name, messages};
+#![allow(missing_docs, reason = "they mean what they mean in etcd")]
+
+use super::proto::{self, enums, message, messages};
 use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 enums! {
     SortOrder { NONE = 0, ASCEND = 1, DESCEND = 2, }
@@ -16,6 +22,8 @@ enums! {
 }
 
 messages! {
+    /// A message without fields.
+    Empty {}
     /// The state of the server that answered.
     ResponseHeader {
         1 cluster_id: u64,
@@ -41,8 +49,8 @@ messages! {
         2 range_end: Bytes,
         3 limit: i64,
         4 revision: i64,
-        5 sort_order: SortOrder,
-        6 sort_target: SortTarget,
+        5 sort_order: enum "SortOrder",
+        6 sort_target: enum "SortTarget",
         7 serializable: bool,
         8 keys_only: bool,
         9 count_only: bool,
@@ -94,8 +102,8 @@ messages! {
         4 response_txn: Option<TxnResponse>,
     }
     Compare {
-        1 result: CompareResult,
-        2 target: CompareTarget,
+        1 result: enum "CompareResult",
+        2 target: enum "CompareTarget",
         3 key: Bytes,
         4 version: i64,
         5 create_revision: i64,
@@ -123,7 +131,7 @@ messages! {
     WatchRequest {
         1 create_request: Option<WatchCreateRequest>,
         2 cancel_request: Option<WatchCancelRequest>,
-        3 progress_request: Option<()>,
+        3 progress_request: Option<Empty>,
     }
     WatchCreateRequest {
         1 key: Bytes,
@@ -149,7 +157,7 @@ messages! {
         11 events: Vec<Event>,
     }
     Event {
-        1 kind ["type"]: EventType,
+        1 kind ["type"]: enum "EventType",
         2 kv: Option<KeyValue>,
         3 prev_kv: Option<KeyValue>,
     }
@@ -246,13 +254,13 @@ messages! {
         1 target_id ["targetID"]: u64,
     }
     AlarmRequest {
-        1 action: AlarmAction,
+        1 action: enum "AlarmAction",
         2 member_id ["memberID"]: u64,
-        3 alarm: AlarmType,
+        3 alarm: enum "AlarmType",
     }
     AlarmMember {
         1 member_id ["memberID"]: u64,
-        2 alarm: AlarmType,
+        2 alarm: enum "AlarmType",
     }
     AlarmResponse {
         1 header: Option<ResponseHeader>,
@@ -308,7 +316,7 @@ messages! {
         1 role: String,
     }
     KeyPermission {
-        1 kind ["permType"]: PermissionType,
+        1 perm_type ["permType"]: enum "PermissionType",
         2 key: Bytes,
         3 range_end: Bytes,
     }
@@ -377,6 +385,6 @@ messages! {
         1 service: String,
     }
     HealthCheckResponse {
-        1 status: ServingStatus,
+        1 status: enum "ServingStatus",
     }
 }

@@ -1,395 +1,186 @@
-//! The two encodings of messages: protocol buffers, and the JSON of etcd's gateway.
+//! Derives the two encodings of a message from one table of its fields: protocol buffers with prost, and the JSON of
+//! etcd's gateway with serde.
 //!
-//! `messages!` declares a message once, as a table of its fields, and derives both encodings from it:
-//!
-//! * Fields with default values are omitted. Unknown fields are skipped in protocol buffers, and rejected in JSON.
-//! * In JSON, 64-bit numbers are strings, bytes are base64, and enums are names. Requests may also use numbers.
-//! * The variants of a union are optional fields. On the wire they look the same.
+//! In JSON, 64-bit numbers are strings, bytes are base64, enums are names, and fields with default values are omitted.
+//! Requests may also use numbers. Unknown fields are rejected.
 
-use crate::wire::append;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bytes::{Buf, BufMut, Bytes};
-use prost::encoding::{self, DecodeContext, WireType};
-use prost::{DecodeError, Message};
-use serde_json::{Map, Value};
-use std::str::FromStr;
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 
 /// A message.
-pub(crate) trait Record: Message + Json + Default {}
+pub(crate) trait Record: prost::Message + Serialize + DeserializeOwned + Default {}
 
-/// A value in JSON.
-pub(crate) trait Json: Sized {
-    fn write(&self, out: &mut Vec<u8>);
-
-    /// Converts a parsed value.
-    ///
-    /// # Errors
-    /// What is wrong with it.
-    fn read(value: Value) -> Result<Self, String>;
-}
-
-/// A field in protocol buffers.
-pub(crate) trait Field: Json + Default {
-    fn is_default(&self) -> bool;
-    fn encode(&self, tag: u32, out: &mut impl BufMut);
-    fn encoded_len(&self, tag: u32) -> usize;
-    fn merge(
-        &mut self,
-        wire_type: WireType,
-        from: &mut impl Buf,
-        context: DecodeContext,
-    ) -> Result<(), DecodeError>;
-}
-
-/// Writes a member of a JSON object that begins with `{`, unless it has its default value.
-pub(crate) fn write_member(name: &str, value: &impl Field, out: &mut Vec<u8>) {
-    if value.is_default() {
-        return;
-    }
-    if out.last() != Some(&b'{') {
-        out.push(b',');
-    }
-    append(out, &name);
-    out.push(b':');
-    value.write(out);
-}
-
-/// Returns the members of a JSON object. `null` means the default value.
-pub(crate) fn members(value: Value) -> Result<Map<String, Value>, String> {
-    match value {
-        Value::Object(mut members) => {
-            members.retain(|_, value| !value.is_null());
-            Ok(members)
-        }
-        other => Err(format!("expected an object, found {other}")),
-    }
-}
-
-/// Reports whether `name` means `field`: clients may also write `rangeEnd` for `range_end`.
-pub(crate) fn is_called(name: &str, field: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = u8> {
-        let letters = name.bytes().filter(|byte| *byte != b'_');
-        letters.map(|byte| byte.to_ascii_lowercase())
-    }
-    letters(name).eq(letters(field))
-}
+impl<T: prost::Message + Serialize + DeserializeOwned + Default> Record for T {}
 
 /// Declares messages: the tag, the name and the type of each field, and its name in JSON if that differs.
 macro_rules! messages {
-    ($($(#[$doc:meta])* $name:ident { $($tag:literal $field:ident $([$json:literal])?: $kind:ty,)* })*) => {$(
+    ($($(#[$doc:meta])* $name:ident { $($fields:tt)* })*) => {
+        $(message!([$(#[$doc])* $name] [] $($fields)*);)*
+    };
+}
+
+/// Declares one message, field by field. `$done` has the fields so far.
+macro_rules! message {
+    ([$(#[$doc:meta])* $name:ident] [$($done:tt)*]) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, Default, PartialEq)]
+        #[derive(Clone, PartialEq, Eq, prost::Message, Serialize, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
         #[allow(clippy::struct_field_names, reason = "etcd's names")]
-        pub(crate) struct $name {
-            $(pub(crate) $field: $kind,)*
-        }
-
-        impl $crate::api::etcd::proto::Record for $name {}
-
-        impl $crate::api::etcd::proto::Json for $name {
-            fn write(&self, out: &mut Vec<u8>) {
-                out.push(b'{');
-                $($crate::api::etcd::proto::write_member(json_name!($field $($json)?), &self.$field, out);)*
-                out.push(b'}');
-            }
-
-            fn read(value: serde_json::Value) -> Result<Self, String> {
-                let mut message = Self::default();
-                for (name, value) in $crate::api::etcd::proto::members(value)? {
-                    $(if $crate::api::etcd::proto::is_called(&name, json_name!($field $($json)?)) {
-                        let read = $crate::api::etcd::proto::Json::read(value);
-                        message.$field = read.map_err(|error| format!("{name}: {error}"))?;
-                        continue;
-                    })*
-                    return Err(format!("unknown field {name:?}: {value}"));
-                }
-                Ok(message)
-            }
-        }
-
-        impl prost::Message for $name {
-            fn encode_raw(&self, out: &mut impl bytes::BufMut) {
-                $(if !$crate::api::etcd::proto::Field::is_default(&self.$field) {
-                    $crate::api::etcd::proto::Field::encode(&self.$field, $tag, out);
-                })*
-            }
-
-            fn merge_field(
-                &mut self,
-                tag: u32,
-                wire_type: prost::encoding::WireType,
-                from: &mut impl bytes::Buf,
-                context: prost::encoding::DecodeContext,
-            ) -> Result<(), prost::DecodeError> {
-                match tag {
-                    $($tag => $crate::api::etcd::proto::Field::merge(&mut self.$field, wire_type, from, context),)*
-                    _ => prost::encoding::skip_field(wire_type, tag, from, context),
-                }
-            }
-
-            fn encoded_len(&self) -> usize {
-                let mut bytes = 0;
-                $(if !$crate::api::etcd::proto::Field::is_default(&self.$field) {
-                    bytes += $crate::api::etcd::proto::Field::encoded_len(&self.$field, $tag);
-                })*
-                bytes
-            }
-
-            fn clear(&mut self) {
-                *self = Self::default();
-            }
-        }
-    )*};
-}
-
-/// Returns the name of a field in JSON.
-macro_rules! json_name {
-    ($field:ident) => {
-        stringify!($field)
+        pub struct $name { $($done)* }
     };
-    ($field:ident $json:literal) => {
-        $json
+    (@add $head:tt [$($done:tt)*] [$tag:tt $field:ident $($json:tt)?] $type:ty,
+        [$($prost:tt)*] [$($with:tt)?] $($rest:tt)*) => {
+        message!($head [
+            $($done)*
+            #[prost($($prost)*, tag = $tag)]
+            #[serde(skip_serializing_if = "proto::is_default" $(, with = $with)? $(, rename(serialize = $json))?)]
+            pub $field: $type,
+        ] $($rest)*);
+    };
+    (@type $h:tt $d:tt $f:tt bool, $($r:tt)*) => { message!(@add $h $d $f bool, [bool] [] $($r)*); };
+    (@type $h:tt $d:tt $f:tt u32, $($r:tt)*) => { message!(@add $h $d $f u32, [uint32] [] $($r)*); };
+    (@type $h:tt $d:tt $f:tt String, $($r:tt)*) => { message!(@add $h $d $f String, [string] [] $($r)*); };
+    (@type $h:tt $d:tt $f:tt i64, $($r:tt)*) => { message!(@add $h $d $f i64, [int64] ["proto::quoted"] $($r)*); };
+    (@type $h:tt $d:tt $f:tt u64, $($r:tt)*) => { message!(@add $h $d $f u64, [uint64] ["proto::quoted"] $($r)*); };
+    (@type $h:tt $d:tt $f:tt Bytes, $($r:tt)*) => {
+        message!(@add $h $d $f Bytes, [bytes = "bytes"] ["proto::base64"] $($r)*);
+    };
+    (@type $h:tt $d:tt $f:tt enum $names:tt, $($r:tt)*) => { message!(@add $h $d $f i32, [int32] [$names] $($r)*); };
+    (@type $h:tt $d:tt $f:tt Vec<i32>, $($r:tt)*) => { message!(@add $h $d $f Vec<i32>, [int32, repeated] [] $($r)*); };
+    (@type $h:tt $d:tt $f:tt Vec<String>, $($r:tt)*) => {
+        message!(@add $h $d $f Vec<String>, [string, repeated] [] $($r)*);
+    };
+    (@type $h:tt $d:tt $f:tt Vec<Bytes>, $($r:tt)*) => {
+        message!(@add $h $d $f Vec<Bytes>, [bytes = "bytes", repeated] ["proto::base64_list"] $($r)*);
+    };
+    (@type $h:tt $d:tt $f:tt Vec<$m:ident>, $($r:tt)*) => {
+        message!(@add $h $d $f Vec<$m>, [message, repeated] [] $($r)*);
+    };
+    (@type $h:tt $d:tt $f:tt Option<$m:ident>, $($r:tt)*) => {
+        message!(@add $h $d $f Option<$m>, [message, optional] [] $($r)*);
+    };
+    ($head:tt $done:tt $tag:tt $field:ident $([$json:tt])?: $($rest:tt)*) => {
+        message!(@type $head $done [$tag $field $($json)?] $($rest)*);
     };
 }
 
-/// Declares enums. A number without a name is kept.
+/// Declares the values of enums, and how serde writes and reads them.
 macro_rules! enums {
-    ($($(#[$doc:meta])* $name:ident { $($value:ident = $number:literal,)* })*) => {$(
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-        pub(crate) struct $name(pub(crate) i32);
+    ($($name:ident { $($value:ident = $number:literal,)* })*) => {$(
+        #[derive(Debug)]
+        pub enum $name {}
 
         impl $name {
-            $(pub(crate) const $value: Self = Self($number);)*
-            const NAMES: &'static [(Self, &'static str)] = &[$((Self::$value, stringify!($value)),)*];
-        }
+            $(pub const $value: i32 = $number;)*
+            const NAMES: &[(i32, &str)] = &[$((Self::$value, stringify!($value))),*];
 
-        impl $crate::api::etcd::proto::Json for $name {
-            fn write(&self, out: &mut Vec<u8>) {
-                match Self::NAMES.iter().find(|(known, _)| known == self) {
-                    Some((_, name)) => $crate::wire::append(out, name),
-                    None => $crate::wire::append(out, &self.0),
+            #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+            fn serialize<S: Serializer>(value: &i32, to: S) -> Result<S::Ok, S::Error> {
+                match Self::NAMES.iter().find(|(known, _)| known == value) {
+                    Some((_, name)) => name.serialize(to),
+                    None => value.serialize(to),
                 }
             }
 
-            fn read(value: serde_json::Value) -> Result<Self, String> {
-                let named = Self::NAMES.iter().find(|(_, name)| value == *name);
-                named.map_or_else(|| $crate::api::etcd::proto::Json::read(value).map(Self), |(known, _)| Ok(*known))
-            }
-        }
-
-        impl $crate::api::etcd::proto::Field for $name {
-            fn is_default(&self) -> bool {
-                self.0 == 0
-            }
-
-            fn encode(&self, tag: u32, out: &mut impl bytes::BufMut) {
-                $crate::api::etcd::proto::Field::encode(&self.0, tag, out);
-            }
-
-            fn encoded_len(&self, tag: u32) -> usize {
-                $crate::api::etcd::proto::Field::encoded_len(&self.0, tag)
-            }
-
-            fn merge(
-                &mut self,
-                wire_type: prost::encoding::WireType,
-                from: &mut impl bytes::Buf,
-                context: prost::encoding::DecodeContext,
-            ) -> Result<(), prost::DecodeError> {
-                $crate::api::etcd::proto::Field::merge(&mut self.0, wire_type, from, context)
+            fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
+                proto::number(from, Self::NAMES)
             }
         }
     )*};
 }
 
-pub(crate) use {enums, json_name, messages};
+pub(super) use {enums, message, messages};
 
-fn parse<T: FromStr>(value: &Value) -> Option<T> {
+/// Parses a message in JSON. The error says what is wrong, and where.
+pub(super) fn from_json<T: Record>(text: &[u8]) -> Result<T, String> {
+    let parsed = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+    let value @ Value::Object(_) = normalize(parsed) else {
+        return Err("expected an object".into());
+    };
+    serde_path_to_error::deserialize(value).map_err(|error| error.to_string())
+}
+
+/// Removes the members that are `null`, and writes names as the fields are called: `range_end` for `rangeEnd`.
+fn normalize(value: Value) -> Value {
+    let snake_case = |name: String| {
+        let mut field = String::new();
+        for (before, letter) in "_".chars().chain(name.chars()).zip(name.chars()) {
+            field.extend((before.is_lowercase() && letter.is_uppercase()).then_some('_'));
+            field.push(letter.to_ascii_lowercase());
+        }
+        field
+    };
     match value {
-        Value::String(text) => text.parse().ok(),
-        Value::Number(number) => number.to_string().parse().ok(),
-        _ => None,
-    }
-}
-
-/// Implements a scalar type: its module in `prost::encoding`, and how JSON is written and read.
-macro_rules! scalars {
-    ($($kind:ty: $module:ident, $write:expr, $read:expr;)*) => {$(
-        impl Json for $kind {
-            fn write(&self, out: &mut Vec<u8>) {
-                let write: fn(&Self, &mut Vec<u8>) = $write;
-                write(self, out);
-            }
-
-            fn read(value: Value) -> Result<Self, String> {
-                let read: fn(&Value) -> Option<Self> = $read;
-                read(&value).ok_or_else(|| format!("unexpected {value}"))
-            }
+        Value::Array(items) => items.into_iter().map(normalize).collect(),
+        Value::Object(members) => {
+            let given = members.into_iter().filter(|(_, value)| !value.is_null());
+            given.map(|(name, value)| (snake_case(name), normalize(value))).collect()
         }
-
-        impl Field for $kind {
-            fn is_default(&self) -> bool {
-                *self == Self::default()
-            }
-
-            fn encode(&self, tag: u32, out: &mut impl BufMut) {
-                encoding::$module::encode(tag, self, out);
-            }
-
-            fn encoded_len(&self, tag: u32) -> usize {
-                encoding::$module::encoded_len(tag, self)
-            }
-
-            fn merge(
-                &mut self,
-                wire_type: WireType,
-                from: &mut impl Buf,
-                context: DecodeContext,
-            ) -> Result<(), DecodeError> {
-                encoding::$module::merge(wire_type, self, from, context)
-            }
-        }
-    )*};
-}
-
-scalars! {
-    bool: bool, |value, out| append(out, value), Value::as_bool;
-    i32: int32, |value, out| append(out, value), parse;
-    u32: uint32, |value, out| append(out, value), parse;
-    i64: int64, |value, out| append(out, &value.to_string()), parse;
-    u64: uint64, |value, out| append(out, &value.to_string()), parse;
-    String: string, |value, out| append(out, value), |value| value.as_str().map(str::to_owned);
-    Bytes: bytes, |value, out| append(out, &STANDARD.encode(value)),
-        |value| STANDARD.decode(value.as_str()?).ok().map(Self::from);
-}
-
-/// The message without fields.
-impl Record for () {}
-
-impl Json for () {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(b"{}");
-    }
-
-    fn read(value: Value) -> Result<Self, String> {
-        members(value).map(drop)
+        other => other,
     }
 }
 
-impl<T: Json> Json for Vec<T> {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.push(b'[');
-        for (at, item) in self.iter().enumerate() {
-            if at > 0 {
-                out.push(b',');
-            }
-            item.write(out);
-        }
-        out.push(b']');
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Reads a number, its digits in a string, or one of its `names`.
+pub(super) fn number<'de, T: std::str::FromStr + Copy, D: Deserializer<'de>>(
+    from: D,
+    names: &[(T, &str)],
+) -> Result<T, D::Error> {
+    let value = Value::deserialize(from)?;
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let known = names.iter().find(|(_, name)| *name == text).map(|(number, _)| *number);
+    known
+        .or_else(|| text.parse().ok())
+        .ok_or_else(|| D::Error::custom(format!("unexpected {value}")))
+}
+
+pub(super) mod quoted {
+    use super::{Deserializer, Serializer};
+    use std::fmt::Display;
+    use std::str::FromStr;
+
+    pub(crate) fn serialize<S: Serializer>(value: &impl Display, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(value)
     }
 
-    fn read(value: Value) -> Result<Self, String> {
-        match value {
-            Value::Array(items) => items.into_iter().map(T::read).collect(),
-            other => Err(format!("expected a list, found {other}")),
-        }
+    pub(crate) fn deserialize<'de, T: FromStr + Copy, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        super::number(from, &[])
     }
 }
 
-impl<T: Record> Field for Vec<T> {
-    fn is_default(&self) -> bool {
-        self.is_empty()
+pub(super) mod base64 {
+    use super::{Deserialize, Deserializer, Serializer};
+    use crate::wire::Base64;
+    use base64::display::Base64Display;
+    use base64::engine::general_purpose::STANDARD;
+    use bytes::Bytes;
+
+    pub(crate) fn serialize<S: Serializer>(value: &Bytes, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&Base64Display::new(value, &STANDARD))
     }
 
-    fn encode(&self, tag: u32, out: &mut impl BufMut) {
-        encoding::message::encode_repeated(tag, self, out);
-    }
-
-    fn encoded_len(&self, tag: u32) -> usize {
-        encoding::message::encoded_len_repeated(tag, self)
-    }
-
-    fn merge(
-        &mut self,
-        wire_type: WireType,
-        from: &mut impl Buf,
-        context: DecodeContext,
-    ) -> Result<(), DecodeError> {
-        encoding::message::merge_repeated(wire_type, self, from, context)
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
+        Ok(Base64::deserialize(from)?.0.into())
     }
 }
 
-/// Implements lists of scalars.
-macro_rules! lists {
-    ($($kind:ty: $module:ident, $encode:ident, $len:ident;)*) => {$(
-        impl Field for Vec<$kind> {
-            fn is_default(&self) -> bool {
-                self.is_empty()
-            }
+pub(super) mod base64_list {
+    use super::{Deserialize, Deserializer, Serializer};
+    use crate::wire::Base64;
+    use bytes::Bytes;
 
-            fn encode(&self, tag: u32, out: &mut impl BufMut) {
-                encoding::$module::$encode(tag, self, out);
-            }
-
-            fn encoded_len(&self, tag: u32) -> usize {
-                encoding::$module::$len(tag, self)
-            }
-
-            fn merge(
-                &mut self,
-                wire_type: WireType,
-                from: &mut impl Buf,
-                context: DecodeContext,
-            ) -> Result<(), DecodeError> {
-                encoding::$module::merge_repeated(wire_type, self, from, context)
-            }
-        }
-    )*};
-}
-
-lists! {
-    i32: int32, encode_packed, encoded_len_packed;
-    Bytes: bytes, encode_repeated, encoded_len_repeated;
-    String: string, encode_repeated, encoded_len_repeated;
-}
-
-impl<T: Json> Json for Option<T> {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Some(value) => value.write(out),
-            None => out.extend_from_slice(b"null"),
-        }
+    pub(crate) fn serialize<S: Serializer>(values: &[Bytes], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(values.iter().map(|value| Base64(value.to_vec())))
     }
 
-    fn read(value: Value) -> Result<Self, String> {
-        T::read(value).map(Some)
-    }
-}
-
-impl<T: Record> Field for Option<T> {
-    fn is_default(&self) -> bool {
-        self.is_none()
-    }
-
-    fn encode(&self, tag: u32, out: &mut impl BufMut) {
-        if let Some(message) = self {
-            encoding::message::encode(tag, message, out);
-        }
-    }
-
-    fn encoded_len(&self, tag: u32) -> usize {
-        self.as_ref().map_or(0, |message| encoding::message::encoded_len(tag, message))
-    }
-
-    fn merge(
-        &mut self,
-        wire_type: WireType,
-        from: &mut impl Buf,
-        context: DecodeContext,
-    ) -> Result<(), DecodeError> {
-        encoding::message::merge(wire_type, self.get_or_insert_default(), from, context)
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Bytes>, D::Error> {
+        Ok(Vec::<Base64>::deserialize(from)?.into_iter().map(|value| value.0.into()).collect())
     }
 }
 
@@ -398,14 +189,14 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::api::etcd::messages::{
-        KeyValue, RangeRequest, RangeResponse, RequestOp, SortOrder, TxnRequest, WatchRequest,
+        Empty, KeyValue, RangeRequest, RangeResponse, RequestOp, SortOrder, TxnRequest,
+        WatchRequest,
     };
+    use prost::Message;
     use serde_json::json;
 
-    fn written(message: &impl Json) -> Value {
-        let mut out = Vec::new();
-        message.write(&mut out);
-        serde_json::from_slice(&out).unwrap()
+    fn read(value: &Value) -> Result<RangeRequest, String> {
+        from_json(value.to_string().as_bytes())
     }
 
     #[test]
@@ -414,7 +205,7 @@ mod tests {
             "key": "Zm9v", "rangeEnd": "AA==", "limit": "9", "min_mod_revision": 7,
             "sort_order": "DESCEND", "sort_target": 1, "serializable": true, "revision": null,
         });
-        let request = RangeRequest::read(text).unwrap();
+        let request = read(&text).unwrap();
         assert_eq!((&request.key[..], &request.range_end[..]), (&b"foo"[..], &[0][..]));
         assert_eq!((request.limit, request.min_mod_revision), (9, 7));
         assert_eq!(request.sort_order, SortOrder::DESCEND);
@@ -422,7 +213,7 @@ mod tests {
         assert_eq!(encoded.len(), request.encoded_len());
         assert_eq!(RangeRequest::decode(&encoded[..]).unwrap(), request);
         assert_eq!(
-            written(&request),
+            json!(request),
             json!({
                 "key": "Zm9v", "range_end": "AA==", "limit": "9", "sort_order": "DESCEND",
                 "sort_target": "VERSION", "serializable": true, "min_mod_revision": "7",
@@ -438,7 +229,10 @@ mod tests {
         assert_eq!(response.encode_to_vec(), known);
         // Skips field 99, and keeps an empty variant of a union.
         let request = WatchRequest::decode(&[0x98, 6, 1, 0x1a, 0][..]).unwrap();
-        assert_eq!(request, WatchRequest { progress_request: Some(()), ..WatchRequest::default() });
+        assert_eq!(
+            request,
+            WatchRequest { progress_request: Some(Empty {}), ..WatchRequest::default() }
+        );
         assert_eq!(request.encode_to_vec(), [0x1a, 0]);
     }
 
@@ -446,12 +240,12 @@ mod tests {
     fn rejects_malformed_json_and_endless_nesting() {
         for (text, reason) in [
             (json!([]), "expected an object"),
-            (json!({"kee": "a"}), "unknown field \"kee\""),
-            (json!({"key": "?"}), "key: unexpected"),
+            (json!({"kee": "a"}), "unknown field `kee`"),
+            (json!({"key": "?"}), "key: expected base64"),
             (json!({"limit": 1.5}), "limit: unexpected"),
             (json!({"sort_order": "UP"}), "sort_order: unexpected"),
         ] {
-            let error = RangeRequest::read(text).unwrap_err();
+            let error = read(&text).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
         let mut nested = TxnRequest::default();

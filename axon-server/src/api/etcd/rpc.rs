@@ -1,32 +1,30 @@
 //! Calls: over gRPC, and over the JSON gateway, which carries the same messages.
 //!
-//! Everything is bounded: the size of a message, the bytes of all requests and of all large responses in memory, the
-//! time for a request to arrive, and the number of streams. A stream produces its next message when the client has read
-//! the previous ones, and ends when the server stops.
+//! A stream produces its next message when the client has read the previous ones.
 
-use super::access::{Access, Client};
-use super::proto::Record;
+use super::access::Needs;
+use super::proto::{Record, from_json};
 use super::status::{Code, Status};
-use crate::net::receive::PagePermit;
-use crate::net::{RequestBody, guarded};
-use crate::service::node::Shared;
+use crate::net::{Permit, RequestBody, receive};
+use crate::service::{Call, Failed};
 use crate::wire;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures_util::{FutureExt, Stream, StreamExt, poll, stream};
-use http_body_util::{BodyExt, StreamBody};
+use futures_util::future::pending;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::json;
 use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::io;
-use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 const GRPC: &str = "application/grpc";
 const JSON: &str = "application/json";
@@ -45,8 +43,6 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// The largest body in JSON: base64 takes a third more.
 const JSON_BYTES_MAX: usize = 3 << 20;
-/// Responses up to this size need no share of the memory for pages.
-const SMALL_BYTES: usize = 64 << 10;
 /// The size after which no further message of a stream is added to a frame.
 const FRAME_BYTES: usize = 16 << 10;
 /// The bytes before a message: whether it is compressed, and its length.
@@ -59,139 +55,103 @@ pub(super) enum Format {
     Json,
 }
 
-/// Reports whether these are the headers of a gRPC call.
-pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
-    let media_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-    media_type.is_some_and(|media_type| media_type.starts_with(GRPC.as_bytes()))
+fn requires_leader(request: &Request<RequestBody>) -> bool {
+    request.headers().get(REQUIRE_LEADER).is_some_and(|value| value == "true")
 }
 
-/// A call that is not answered yet.
-pub(super) struct Call {
-    client: Client,
-    format: Format,
-    require_leader: bool,
-    body: RequestBody,
-}
-
-impl Call {
-    pub(super) fn new(client: Client, headers: &HeaderMap, body: RequestBody) -> Self {
-        let format = Format::of(headers);
-        let require_leader = headers.get(REQUIRE_LEADER).is_some_and(|value| value == "true");
-        Self { client, format, require_leader, body }
+/// Answers one message with one message.
+pub(crate) async fn unary<Q: Needs, A: Record, F: Future<Output = Result<A, Status>>>(
+    call: Arc<Call>,
+    request: Request<RequestBody>,
+    handle: impl FnOnce(Arc<Call>, Q) -> F,
+) -> Response<Body> {
+    let format = Format::of(&call);
+    if requires_leader(&request) && !has_leader(&call) {
+        return format.fail(&Status::NO_LEADER);
     }
+    // Holds the request's share of the memory until it is answered.
+    let mut requests = Requests::new(call.clone(), request.into_body());
+    let answering = async {
+        let request: Q = requests.only().await?;
+        call.authorize(&request.needed()).await?;
+        handle(call, request).await
+    };
+    match answering.await {
+        Ok(message) => format.respond(&message),
+        Err(status) => format.fail(&status),
+    }
+}
 
-    /// Answers one message with one message.
-    pub(super) async fn unary<Q, A, F>(self, handle: impl FnOnce(Client, Q) -> F) -> Response<Body>
-    where
-        Q: Access,
-        A: Record,
-        F: Future<Output = Result<A, Status>>,
+/// Answers a stream of messages with another one. A body in JSON has one message, and must arrive first.
+pub(crate) async fn stream<A, S>(
+    call: Arc<Call>,
+    request: Request<RequestBody>,
+    open: impl FnOnce(Arc<Call>, Requests) -> S,
+) -> Response<Body>
+where
+    A: Record + 'static,
+    S: Stream<Item = Result<A, Status>> + Send + 'static,
+{
+    let (format, requires_leader) = (Format::of(&call), requires_leader(&request));
+    let mut requests = Requests::new(call.clone(), request.into_body());
+    if format == Format::Json
+        && let Err(status) = requests.receive_all().await
     {
-        let Self { client, format, require_leader, body } = self;
-        // Holds the request's share of the memory until it is answered.
-        let mut requests = Requests::new(client.clone(), format, body);
-        let answering = async {
-            if require_leader && !has_leader(&client) {
-                return Err(Status::NO_LEADER);
-            }
-            let request: Q = requests.only().await?;
-            client.caller.may(|| request.needed()).await?;
-            let mut encoded = Vec::new();
-            format.write(&handle(client.clone(), request).await?, &mut encoded);
-            let permit = match encoded.len() {
-                0..SMALL_BYTES => None,
-                bytes => Some(Box::pin(client.pages.reserve(bytes)).await?),
-            };
-            Ok((encoded.into(), permit))
-        };
-        match answering.await {
-            Ok((encoded, permit)) => format.respond(encoded, permit),
-            Err(status) => format.fail(&status),
-        }
+        return format.fail(&status);
     }
-
-    /// Answers a stream of messages with another one. A body in JSON has one message, and must arrive first.
-    pub(super) async fn stream<A, S>(
-        self,
-        open: impl FnOnce(Client, Requests) -> S,
-    ) -> Response<Body>
-    where
-        A: Record + Send + 'static,
-        S: Stream<Item = Result<A, Status>> + Send + 'static,
-    {
-        let Self { client, format, require_leader, body } = self;
-        let Ok(permit) = client.etcd.streams.clone().try_acquire_owned() else {
-            return format.fail(&Status::TOO_MANY_REQUESTS);
-        };
-        let mut requests = Requests::new(client.clone(), format, body);
-        if format == Format::Json
-            && let Err(status) = requests.receive_all().await
-        {
-            return format.fail(&status);
-        }
-        let running = Running {
-            messages: Box::pin(open(client.clone(), requests).peekable()),
-            interrupted: Box::pin(interrupted(client, require_leader)),
-            _permit: permit,
-        };
-        let frames = stream::unfold(Some(running), move |running| async move {
-            let mut running = running?;
-            match running.next_frame(format).await {
-                Some(Ok(messages)) => Some((Frame::data(messages), Some(running))),
-                Some(Err(status)) => Some((format.last_frame(Some(&status))?, None)),
-                None => Some((format.last_frame(None)?, None)),
-            }
-        });
-        let body = Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>)));
-        format.response(body)
-    }
-
-    pub(super) fn fail(self, status: &Status) -> Response<Body> {
-        self.format.fail(status)
-    }
-}
-
-/// A stream of responses.
-struct Running<S: Stream> {
-    messages: Pin<Box<stream::Peekable<S>>>,
-    interrupted: Pin<Box<dyn Future<Output = Status> + Send>>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl<A: Record, S: Stream<Item = Result<A, Status>>> Running<S> {
-    /// Waits for a message, and encodes it together with those that are ready after it: each frame costs more than a
-    /// small message.
-    async fn next_frame(&mut self, format: Format) -> Option<Result<Bytes, Status>> {
-        let first = tokio::select! {
+    let messages = Box::pin(open(call.clone(), requests).peekable());
+    let data = stream::unfold(messages, move |mut messages| async move {
+        Some((next_data(messages.as_mut(), format).await?, messages))
+    });
+    let node = call.clone();
+    let no_leader = async move {
+        if requires_leader { leaderless(|| has_leader(&node)).await } else { pending().await }
+    };
+    let running = (call.guard(data), Box::pin(no_leader));
+    let frames = stream::unfold(Some(running), move |running| async move {
+        let (mut data, mut no_leader) = running?;
+        let next = tokio::select! {
             biased;
-            status = &mut self.interrupted => Err(status),
-            message = self.messages.next() => message?,
+            () = &mut no_leader => Some(Err(Status::NO_LEADER)),
+            next = data.next() => next,
         };
-        Some(first.and_then(|first| {
-            let mut frame = Vec::new();
-            format.write_item(&first, &mut frame);
-            // Some clients of the JSON gateway expect one message in each chunk.
-            while format == Format::Grpc
-                && frame.len() < FRAME_BYTES
-                && let Some(Some(Ok(next))) =
-                    self.messages.as_mut().next_if(Result::is_ok).now_or_never()
-            {
-                format.write_item(&next, &mut frame);
-            }
-            // The caller may have lost its permission while the messages were read.
-            self.interrupted.as_mut().now_or_never().map_or(Ok(frame.into()), Err)
-        }))
-    }
+        match next {
+            Some(Ok(next)) => Some((Frame::data(next), Some((data, no_leader)))),
+            Some(Err(status)) => Some((format.last_frame(Some(&status))?, None)),
+            None => Some((format.last_frame(None)?, None)),
+        }
+    });
+    format.response(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
 }
 
-/// Waits until a stream must end early.
-async fn interrupted(client: Client, require_leader: bool) -> Status {
-    let mut draining = client.draining.subscribe();
-    tokio::select! {
-        () = async { drop(draining.wait_for(|draining| *draining).await) } => Status::STOPPED,
-        problem = client.caller.revoked() => problem.into(),
-        () = leaderless(|| has_leader(&client)), if require_leader => Status::NO_LEADER,
-    }
+/// Answers every call of a method with the same error.
+#[allow(clippy::needless_pass_by_value, reason = "the signature of all kinds of calls")]
+pub(crate) fn refuse(
+    call: Arc<Call>,
+    _: Request<RequestBody>,
+    status: fn() -> Status,
+) -> Ready<Response<Body>> {
+    ready(Format::of(&call).fail(&status()))
+}
+
+/// Waits for a message, and encodes it together with those that are ready after it: each frame costs more than a small
+/// message.
+async fn next_data<A: Record>(
+    mut messages: Pin<&mut stream::Peekable<impl Stream<Item = Result<A, Status>>>>,
+    format: Format,
+) -> Option<Result<Bytes, Status>> {
+    Some(messages.next().await?.map(|first| {
+        let mut data = Vec::new();
+        format.write_item(&first, &mut data);
+        // Some clients of the JSON gateway expect one message in each chunk.
+        while format == Format::Grpc
+            && data.len() < FRAME_BYTES
+            && let Some(Some(Ok(next))) = messages.as_mut().next_if(Result::is_ok).now_or_never()
+        {
+            format.write_item(&next, &mut data);
+        }
+        data.into()
+    }))
 }
 
 /// Waits until there has been no leader for longer than an election takes.
@@ -203,14 +163,13 @@ async fn leaderless(has_leader: impl Fn() -> bool) {
     }
 }
 
-fn has_leader(shared: &Shared) -> bool {
-    shared.cluster.status().is_ok_and(|status| status.leader.is_some())
+fn has_leader(call: &Call) -> bool {
+    call.cluster.status().is_ok_and(|status| status.leader.is_some())
 }
 
 impl Format {
-    /// Returns the format of a call with these headers.
-    pub(super) fn of(headers: &HeaderMap) -> Self {
-        if is_grpc(headers) { Self::Grpc } else { Self::Json }
+    pub(super) fn of(call: &Call) -> Self {
+        if call.is_grpc { Self::Grpc } else { Self::Json }
     }
 
     /// Encodes a message of a response, with what separates it from the next one.
@@ -221,9 +180,9 @@ impl Format {
                 out.reserve(PREFIX_BYTES + bytes);
                 out.put_u8(0);
                 out.put_u32(bytes as u32);
-                message.encode_raw(out);
+                message.encode(out).expect("a vector grows");
             }
-            Self::Json => message.write(out),
+            Self::Json => wire::append(out, message),
         }
     }
 
@@ -242,18 +201,14 @@ impl Format {
         response
     }
 
-    /// Responds with one message. Holds `permit` until it is sent.
-    fn respond(self, message: Bytes, permit: Option<PagePermit>) -> Response<Body> {
-        let body = match self.last_frame(None) {
-            None => Body::from(message),
-            Some(last) => {
-                let frames = [Frame::data(message), last].map(Ok::<_, Infallible>);
-                Body::new(StreamBody::new(stream::iter(frames)))
-            }
-        };
-        self.response(match permit {
-            None => body,
-            Some(permit) => Body::new(guarded(body, permit)),
+    /// Responds with one message.
+    fn respond(self, message: &impl Record) -> Response<Body> {
+        let mut encoded = Vec::new();
+        self.write(message, &mut encoded);
+        let body = Full::new(Bytes::from(encoded));
+        self.response(match self {
+            Self::Grpc => Body::new(body.with_trailers(ready(Some(Ok(trailers(None)))))),
+            Self::Json => Body::new(body),
         })
     }
 
@@ -278,6 +233,7 @@ impl Format {
             Self::Grpc => {
                 let mut response = self.response(Body::empty());
                 response.headers_mut().extend(trailers(Some(status)));
+                response.extensions_mut().insert(Failed(status.code.http_status()));
                 response
             }
             Self::Json => {
@@ -305,31 +261,30 @@ fn trailers(status: Option<&Status>) -> HeaderMap {
 }
 
 /// The messages of a request.
-pub(super) struct Requests {
+pub(crate) struct Requests {
+    call: Arc<Call>,
     format: Format,
     body: RequestBody,
     buffer: BytesMut,
-    reserved: Reserved,
+    /// For the buffer, and the message that was last taken from it.
+    permit: Permit,
 }
 
 impl Requests {
-    fn new(client: Client, format: Format, body: RequestBody) -> Self {
-        Self { format, body, buffer: BytesMut::new(), reserved: Reserved { client, bytes: 0 } }
+    fn new(call: Arc<Call>, body: RequestBody) -> Self {
+        let (format, permit) = (Format::of(&call), call.body_permit());
+        Self { call, format, body, buffer: BytesMut::new(), permit }
     }
 
     /// Waits for the next message; `None` at the end. Cancel safe.
-    pub(super) async fn next<Q: Record>(&mut self) -> Result<Option<Q>, Status> {
+    pub(super) async fn next<Q: Needs>(&mut self) -> Result<Option<Q>, Status> {
         loop {
-            self.reserved.resize(self.buffer.len())?;
             if let Some(message) = self.take_message()? {
+                Q::check_encoded(&message)?;
                 // Copies the fields: a small value must not keep the whole buffer.
-                let decoded = Q::decode(&message[..]);
-                let malformed = |error| {
-                    let error = format!("grpc: error unmarshalling request: {error}");
-                    Status::new(Code::Internal, error)
-                };
-                return decoded.map(Some).map_err(malformed);
+                return Q::decode(&message[..]).map(Some).map_err(Status::malformed);
             }
+            receive::charge(&mut self.permit, self.buffer.len())?;
             match self.body.frame().await {
                 Some(frame) => self.add(frame)?,
                 None if self.buffer.is_empty() => return Ok(None),
@@ -339,8 +294,8 @@ impl Requests {
     }
 
     /// Reads the message of a request that has only one.
-    pub(super) async fn only<Q: Record>(&mut self) -> Result<Q, Status> {
-        let limit = self.reserved.client.options.body_timeout;
+    pub(super) async fn only<Q: Needs>(&mut self) -> Result<Q, Status> {
+        let call = self.call.clone();
         let reading = async {
             let message = self.next().await?;
             while let Some(frame) = self.body.frame().await {
@@ -348,29 +303,29 @@ impl Requests {
             }
             Ok(message.unwrap_or_default())
         };
-        in_time(limit, reading).await
+        call.await_body(reading).await?
     }
 
     /// Waits for the end of the request.
     async fn receive_all(&mut self) -> Result<(), Status> {
-        let limit = self.reserved.client.options.body_timeout;
+        let call = self.call.clone();
         let reading = async {
             while let Some(frame) = self.body.frame().await {
                 self.add(frame)?;
-                self.reserved.resize(self.buffer.len())?;
                 self.take_message()?;
             }
+            // Otherwise the connection would close after the response.
+            self.body = RequestBody::default();
             Ok(())
         };
-        in_time(limit, reading).await?;
-        // Otherwise the connection would close after the response.
-        self.body = RequestBody::default();
-        Ok(())
+        call.await_body(reading).await?
     }
 
     fn add(&mut self, frame: io::Result<Frame<Bytes>>) -> Result<(), Status> {
         let frame = frame.map_err(|_| Status::CANCELED)?;
         if let Some(data) = frame.data_ref() {
+            receive::charge(&mut self.permit, self.buffer.len() + data.len())?;
+            self.call.count_received(data.len());
             self.buffer.extend_from_slice(data);
         }
         Ok(())
@@ -384,12 +339,8 @@ impl Requests {
         };
         if self.format == Format::Json {
             // It ends with the body.
-            let bytes = self.buffer.len();
-            return if bytes > JSON_BYTES_MAX {
-                too_large(bytes, JSON_BYTES_MAX)
-            } else {
-                Ok(None)
-            };
+            let (bytes, limit) = (self.buffer.len(), self.call.body_limit(JSON_BYTES_MAX));
+            return if bytes > limit { too_large(bytes, limit) } else { Ok(None) };
         }
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let [compressed, bytes @ ..] = *prefix;
@@ -398,65 +349,30 @@ impl Requests {
             let error = "grpc: compressed messages are not supported";
             return Err(Status::new(Code::Unimplemented, error));
         }
-        if bytes > MESSAGE_BYTES_MAX {
-            return too_large(bytes, MESSAGE_BYTES_MAX);
+        let limit = self.call.body_limit(MESSAGE_BYTES_MAX);
+        if bytes > limit {
+            return too_large(bytes, limit);
         }
         if self.buffer.len() < PREFIX_BYTES + bytes {
             return Ok(None);
         }
         self.buffer.advance(PREFIX_BYTES);
-        Ok(Some(self.buffer.split_to(bytes).freeze()))
+        let message = self.buffer.split_to(bytes).freeze();
+        if bytes > FRAME_BYTES {
+            // A stream must not keep the capacity for its largest message.
+            self.buffer = self.buffer[..].into();
+        }
+        Ok(Some(message))
     }
 
     /// Takes the message of a body that has ended.
     fn take_json<Q: Record>(&mut self) -> Result<Q, Status> {
-        let text = self.buffer.split();
+        let text = std::mem::take(&mut self.buffer);
         if self.format == Format::Grpc {
             return Err(Status::new(Code::Internal, "grpc: the request ends within a message"));
         }
-        let value = serde_json::from_slice(&text).map_err(|error| error.to_string());
-        value.and_then(Q::read).map_err(|error| Status::new(Code::InvalidArgument, error))
-    }
-}
-
-/// Waits at most `limit` for a request.
-async fn in_time<T>(
-    limit: Duration,
-    reading: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    let mut reading = pin!(reading);
-    // Most requests arrive with the head and need no timer.
-    if let Poll::Ready(read) = poll!(reading.as_mut()) {
-        return read;
-    }
-    Box::pin(timeout(limit, reading)).await.unwrap_or_else(|_| {
-        let error = "etcdserver: the request did not arrive in time";
-        Err(Status::new(Code::DeadlineExceeded, error))
-    })
-}
-
-/// A share of the memory for requests.
-struct Reserved {
-    client: Client,
-    bytes: usize,
-}
-
-impl Reserved {
-    fn resize(&mut self, bytes: usize) -> Result<(), Status> {
-        if let Some(more) = bytes.checked_sub(self.bytes) {
-            let permit = self.client.bodies.try_acquire_many(more as u32);
-            permit.map_err(|_| Status::TOO_MANY_REQUESTS)?.forget();
-        } else {
-            self.client.bodies.add_permits(self.bytes - bytes);
-        }
-        self.bytes = bytes;
-        Ok(())
-    }
-}
-
-impl Drop for Reserved {
-    fn drop(&mut self) {
-        self.client.bodies.add_permits(self.bytes);
+        wire::check_complexity(&text)?;
+        from_json(&text).map_err(|error| Status::new(Code::InvalidArgument, error))
     }
 }
 

@@ -1,9 +1,11 @@
 //! Errors, with the codes and texts of etcd. Its clients recognise both.
 
-use crate::wire::problem::Problem;
+use crate::auth::caller::MISSING;
+use crate::wire::problem::{self, Problem};
 use axon_core::Error;
 use axum::http::StatusCode;
 use std::borrow::Cow;
+use std::fmt::Display;
 
 /// A status code of gRPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +46,7 @@ impl Code {
 
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Status {
+pub(crate) struct Status {
     pub(super) code: Code,
     pub(super) message: Cow<'static, str>,
 }
@@ -80,7 +82,7 @@ impl Status {
         Code::InvalidArgument,
         "etcdserver: authentication failed, invalid user ID or password",
     );
-    /// The call has no token.
+    /// The call has no token. Clients without a user would repeat a call after `BAD_TOKEN`, 100 times.
     pub(super) const NO_USER: Self =
         Self::known(Code::InvalidArgument, "etcdserver: user name is empty");
     /// A client library then authenticates again.
@@ -89,10 +91,17 @@ impl Status {
         Self::known(Code::PermissionDenied, "etcdserver: permission denied");
     pub(super) const CANCELED: Self = Self::known(Code::Cancelled, "etcdserver: request canceled");
     pub(super) const NO_LEADER: Self = Self::known(Code::Unavailable, "etcdserver: no leader");
-    pub(super) const STOPPED: Self = Self::known(Code::Unavailable, "etcdserver: server stopped");
+    const TIMED_OUT: Self = Self::known(Code::Unavailable, "etcdserver: request timed out");
+    const NO_SPACE: Self =
+        Self::known(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
+    const STOPPED: Self = Self::known(Code::Unavailable, "etcdserver: server stopped");
 
     const fn known(code: Code, message: &'static str) -> Self {
         Self { code, message: Cow::Borrowed(message) }
+    }
+
+    pub(super) fn malformed(error: impl Display) -> Self {
+        Self::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
     }
 
     pub(super) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
@@ -102,7 +111,6 @@ impl Status {
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
-        const TIMED_OUT: &str = "etcdserver: request timed out";
         match error {
             Error::EmptyKey => Self::EMPTY_KEY,
             Error::TooLarge { .. } => Self::TOO_LARGE,
@@ -130,13 +138,9 @@ impl From<Error> for Status {
                 "etcdserver: re-configuration failed due to not enough started members",
             ),
             Error::NoLeader { .. } => Self::NO_LEADER,
-            Error::NoQuorum { .. } | Error::Timeout { .. } => {
-                Self::new(Code::Unavailable, TIMED_OUT)
-            }
+            Error::NoQuorum { .. } | Error::Timeout { .. } => Self::TIMED_OUT,
             Error::Overloaded { .. } => Self::TOO_MANY_REQUESTS,
-            Error::DiskFull => {
-                Self::new(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
-            }
+            Error::DiskFull => Self::NO_SPACE,
             Error::ShutDown | Error::Halted { .. } | Error::Removed { .. } => Self::STOPPED,
             Error::Conflict { .. } | Error::NotReady { .. } | Error::UpgradeNeeded { .. } => {
                 Self::new(Code::Unavailable, format!("etcdserver: {error}"))
@@ -147,15 +151,23 @@ impl From<Error> for Status {
 }
 
 impl From<Problem> for Status {
-    /// Converts a rejection that precedes every call.
     fn from(problem: Problem) -> Self {
-        let code = match problem.code().status() {
-            StatusCode::UNAUTHORIZED => return Self::BAD_TOKEN,
-            StatusCode::FORBIDDEN => return Self::PERMISSION_DENIED,
-            StatusCode::TOO_MANY_REQUESTS => return Self::TOO_MANY_REQUESTS,
-            StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
+        let code = match problem.code() {
+            problem::Code::Unauthorized if problem.message() == MISSING => return Self::NO_USER,
+            problem::Code::Unauthorized => return Self::BAD_TOKEN,
+            problem::Code::Forbidden => return Self::PERMISSION_DENIED,
+            problem::Code::Overloaded => return Self::TOO_MANY_REQUESTS,
+            problem::Code::TooLarge => return Self::TOO_LARGE,
+            problem::Code::LeaseNotFound => return Self::LEASE_NOT_FOUND,
+            problem::Code::NoLeader => return Self::NO_LEADER,
+            problem::Code::NoQuorum | problem::Code::Timeout => return Self::TIMED_OUT,
+            problem::Code::DiskFull => return Self::NO_SPACE,
+            problem::Code::Halted | problem::Code::Removed => return Self::STOPPED,
+            problem::Code::RequestTimeout => Code::DeadlineExceeded,
+            problem::Code::Internal => Code::Internal,
+            code if code.status().is_server_error() => Code::Unavailable,
             _ => Code::InvalidArgument,
         };
-        Self::new(code, format!("etcdserver: {}", problem.code().title()))
+        Self::new(code, format!("etcdserver: {}", problem.message()))
     }
 }

@@ -4,7 +4,7 @@
 //! after the transaction was applied. For each key that is its state after the transaction if an operation before the
 //! read has changed it, and its state before the transaction otherwise.
 
-use super::access::Client;
+use super::access::ENTRIES_MAX;
 use super::convert::{self, header};
 use super::kv::{Scan, mismatched};
 use super::messages::{
@@ -13,54 +13,68 @@ use super::messages::{
     TxnResponse,
 };
 use super::status::{Code, Status};
-use crate::service::node::Shared;
+use crate::net::receive;
+use crate::service::Call;
+use axon_core::Error;
 use axon_core::store::{OpResult, PAGE_BYTES_MAX, Snapshot};
 use axon_core::txn::{self, KeyLease, Op, Relation, Target, Txn};
 use axon_core::types::{KeyRange, KeyValue, Revision};
-use axon_core::{Error, runtime};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::vec;
 
 /// The most compares, and operations of a branch.
 const OPERATIONS_MAX: usize = 128;
-/// The most bytes of a range that a transaction reads.
-const RANGE_BYTES_MAX: usize = 2 * PAGE_BYTES_MAX;
+/// The most memory for all ranges that a transaction reads.
+const RANGE_BYTES_MAX: usize = 4 * PAGE_BYTES_MAX;
+/// The memory of a compare or an operation, in all its forms.
+const ENTRY_BYTES: usize = 1 << 10;
 
 type Snapshots = BTreeMap<Revision, Snapshot>;
 
 /// Applies a transaction.
-pub(super) async fn txn(shared: Client, request: TxnRequest) -> Result<TxnResponse, Status> {
+pub(crate) async fn txn(call: Arc<Call>, request: TxnRequest) -> Result<TxnResponse, Status> {
     request.check(OPERATIONS_MAX)?;
     let mut plan = Plan::default();
-    let Txn { when, then, or_else } = plan.txn(&request)?;
+    let txn = plan.txn(&request)?;
+    if plan.entries > ENTRIES_MAX {
+        return Err(Status::TOO_MANY_OPERATIONS);
+    }
+    let mut memory = call.body_permit();
+    receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;
+    call.prepare_txn(&txn, if plan.reads_ranges { RANGE_BYTES_MAX } else { 0 }).await?;
     let mut snapshots = Snapshots::new();
     for revision in plan.revisions {
         // Fails before anything is applied.
-        snapshots.insert(revision, shared.local.snapshot_at(revision).await?);
-    }
-    let mut memory = None;
-    if plan.reads_ranges {
-        memory = Some(shared.pages.reserve(RANGE_BYTES_MAX).await?);
+        snapshots.insert(revision, call.local.snapshot_at(revision).await?);
     }
 
-    let done = shared.store.txn().when(when).then(then).or_else(or_else).commit().await?;
+    let Txn { when, then, or_else } = txn;
+    let done = call.store.txn().when(when).then(then).or_else(or_else).commit().await?;
     let (after, succeeded) = (done.revision, done.succeeded);
     let changes_left = count_changes(&done.results);
     let before = Revision(after.0 - u64::from(changes_left > 0));
-    if memory.is_some() {
-        add_snapshots(&shared, &mut snapshots, [before, after]).await?;
+    if plan.reads_ranges {
+        add_snapshots(&call, &mut snapshots, [before, after]).await?;
     }
-    let mut reader = Reader { snapshots, before, after, changes_left, changed: Vec::new() };
+    let mut reader = Reader {
+        snapshots,
+        before,
+        after,
+        changes_left,
+        changed: Vec::new(),
+        bytes_left: RANGE_BYTES_MAX,
+    };
     let responding = move || reader.branch(&request, succeeded, done.results);
     let responses =
-        if memory.is_some() { runtime::blocking(responding).await? } else { responding()? };
-    Ok(TxnResponse { header: header(&shared, after), succeeded, responses })
+        if plan.reads_ranges { call.store.scan(responding).await? } else { responding()? };
+    Ok(TxnResponse { header: header(&call, after), succeeded, responses })
 }
 
 /// Applies one operation.
-pub(super) async fn single(shared: Client, op: RequestOp) -> Result<ResponseOp, Status> {
+pub(super) async fn single(call: Arc<Call>, op: RequestOp) -> Result<ResponseOp, Status> {
     let request = TxnRequest { success: vec![op], ..TxnRequest::default() };
-    let TxnResponse { header, mut responses, .. } = txn(shared, request).await?;
+    let TxnResponse { header, mut responses, .. } = txn(call, request).await?;
     let mut response = responses.pop().ok_or_else(mismatched)?;
     if let Some(put) = &mut response.response_put {
         put.header.clone_from(&header);
@@ -72,12 +86,12 @@ pub(super) async fn single(shared: Client, op: RequestOp) -> Result<ResponseOp, 
 }
 
 async fn add_snapshots(
-    shared: &Shared,
+    call: &Call,
     snapshots: &mut Snapshots,
     revisions: [Revision; 2],
 ) -> Result<(), Status> {
     for revision in revisions {
-        match shared.local.snapshot_at(revision).await {
+        match call.local.snapshot_at(revision).await {
             Ok(snapshot) => drop(snapshots.insert(revision, snapshot)),
             // It may not be needed.
             Err(Error::Compacted { .. }) => {}
@@ -132,10 +146,13 @@ struct Plan {
     /// The revisions of ranges that have one.
     revisions: BTreeSet<Revision>,
     reads_ranges: bool,
+    /// The compares and operations at all levels.
+    entries: usize,
 }
 
 impl Plan {
     fn txn(&mut self, request: &TxnRequest) -> Result<Txn, Status> {
+        self.entries += request.compare.len() + request.success.len() + request.failure.len();
         let when = request.compare.iter().map(convert_compare).collect::<Result<_, _>>()?;
         let (mut then, mut or_else) = (Vec::new(), Vec::new());
         request.success.iter().try_for_each(|op| self.op(op, &mut then))?;
@@ -262,6 +279,8 @@ struct Reader {
     changed: Vec<KeyRange>,
     /// How many of the operations that follow change something.
     changes_left: usize,
+    /// The memory that further ranges may take.
+    bytes_left: usize,
 }
 
 impl Reader {
@@ -342,7 +361,7 @@ impl Reader {
         Some(ResponseHeader { revision: convert::revision(at), ..ResponseHeader::default() })
     }
 
-    fn range(&self, request: &RangeRequest) -> Result<Vec<KeyValue>, Status> {
+    fn range(&mut self, request: &RangeRequest) -> Result<Vec<KeyValue>, Status> {
         let range = convert::range(&request.key, &request.range_end);
         match convert::requested(request.revision) {
             Some(revision) => self.read(revision, &range),
@@ -351,30 +370,32 @@ impl Reader {
     }
 
     /// Reads `range` as the operations so far have left it.
-    fn current(&self, range: &KeyRange) -> Result<Vec<KeyValue>, Status> {
+    fn current(&mut self, range: &KeyRange) -> Result<Vec<KeyValue>, Status> {
         if self.changes_left == 0 {
             return self.read(self.after, range);
         }
         let mut pairs = self.read(self.before, range)?;
         if !self.changed.is_empty() {
+            let after = self.read(self.after, range)?;
             let is_changed =
                 |pair: &KeyValue| self.changed.iter().any(|range| range.contains(&pair.key));
             pairs.retain(|pair| !is_changed(pair));
-            pairs.extend(self.read(self.after, range)?.into_iter().filter(is_changed));
+            pairs.extend(after.into_iter().filter(is_changed));
             pairs.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         }
         Ok(pairs)
     }
 
-    fn read(&self, revision: Revision, range: &KeyRange) -> Result<Vec<KeyValue>, Status> {
+    fn read(&mut self, revision: Revision, range: &KeyRange) -> Result<Vec<KeyValue>, Status> {
         let snapshot = self.snapshots.get(&revision).ok_or(Status::COMPACTED)?;
         let mut scan = Scan::new(range.clone(), usize::MAX);
-        scan.read(snapshot, RANGE_BYTES_MAX)?;
+        scan.read(snapshot, self.bytes_left)?;
+        self.bytes_left = self.bytes_left.saturating_sub(scan.memory());
         if scan.is_done {
             return Ok(scan.pairs);
         }
         let error =
-            format!("etcdserver: a transaction reads at most {RANGE_BYTES_MAX} bytes of a range");
+            format!("etcdserver: a transaction reads at most {RANGE_BYTES_MAX} bytes of ranges");
         Err(Status::new(Code::ResourceExhausted, error))
     }
 }

@@ -3,22 +3,24 @@
 //! The stream pulls from core's watchers, which have no queue. So a client that does not read costs one batch of events.
 //! If the history is compacted before it has read a change, its watch is cancelled and never skips it.
 
-use super::access::Client;
 use super::convert::{self, header, revision};
 use super::messages::{
     Event, EventType, KeyValue, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use super::rpc::Requests;
 use super::status::Status;
+use crate::net::Permit;
+use crate::service::Call;
 use axon_core::Error;
 use axon_core::store::{ProgressRequester, WatchChange, WatchEvent};
-use axon_core::types::Revision;
+use axon_core::types::{KeyRange, Revision};
 use bytes::Bytes;
 use futures_util::stream::{self, AbortHandle, BoxStream, SelectAll};
 use futures_util::{Stream, StreamExt};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a watch with `progress_notify` reports its progress while nothing changes.
@@ -27,20 +29,18 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const NEVER: Duration = Duration::from_hours(24);
 /// The largest response to a watch that accepts fragments.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
+/// The memory of a watch, besides its range.
+const WATCH_BYTES: usize = 8 << 10;
 /// The id in responses that belong to no watch.
 const NO_WATCH: i64 = -1;
 
-/// The filters of a request.
-const NO_PUT: i32 = 0;
-const NO_DELETE: i32 = 1;
-
 /// Serves a stream of watches.
-pub(super) fn watch(
-    shared: Client,
+pub(crate) fn watch(
+    call: Arc<Call>,
     requests: Requests,
 ) -> impl Stream<Item = Result<WatchResponse, Status>> + Send + 'static {
     let session = Session {
-        shared,
+        call,
         requests: Some(requests),
         events: SelectAll::new(),
         watches: BTreeMap::new(),
@@ -56,7 +56,7 @@ pub(super) fn watch(
 
 /// A stream of watches.
 struct Session {
-    shared: Client,
+    call: Arc<Call>,
     /// `None` when the client has sent its last request.
     requests: Option<Requests>,
     events: SelectAll<BoxStream<'static, (i64, Result<WatchEvent, Error>)>>,
@@ -71,10 +71,12 @@ struct Watch {
     /// Earlier changes are not sent.
     start: Revision,
     progress_notify: bool,
-    filters: Vec<i32>,
+    /// The types of events that are not sent.
+    skipped: Vec<i32>,
     fragment: bool,
     progress: ProgressRequester,
     events: AbortHandle,
+    _memory: Permit,
 }
 
 /// The client wants to know up to which revision all its watches have sent their events.
@@ -128,18 +130,18 @@ impl Session {
             self.create(request).await?;
         } else if let Some(WatchCancelRequest { watch_id }) = request.cancel_request {
             if self.watches.contains_key(&watch_id) {
-                let at = self.shared.local.snapshot().await?.revision();
+                let at = self.call.local.snapshot().await?.revision();
                 self.cancel(watch_id, at, 0);
             }
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
-            let target = self.shared.local.snapshot().await?.revision();
+            let target = self.call.local.snapshot().await?.revision();
             self.request_progress(target);
         }
         Ok(())
     }
 
     fn respond(&mut self, at: Revision, response: WatchResponse) {
-        let header = header(&self.shared, at);
+        let header = header(&self.call, at);
         self.responses.push_back(WatchResponse { header, ..response });
     }
 
@@ -155,35 +157,44 @@ impl Session {
         self.respond(at, response);
     }
 
-    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
-        let newest = self.shared.local.snapshot().await?.revision();
+    /// Returns the range of a new watch and its memory, or why it is rejected.
+    async fn admit(&mut self, request: &WatchCreateRequest) -> Result<(KeyRange, Permit), String> {
         if request.start_revision < 0 {
-            self.reject(newest, Status::COMPACTED.message);
-            return Ok(());
+            return Err(Status::COMPACTED.message.into());
         }
-        let key = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key };
-        let end = request.range_end;
+        let key = if request.key.is_empty() { &Bytes::from_static(&[0]) } else { &request.key };
+        let end = &request.range_end;
         if !end.is_empty() && end[..] != [0] && end <= key {
-            self.reject(newest, "mvcc: watcher range is empty");
-            return Ok(());
+            return Err("mvcc: watcher range is empty".into());
         }
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
-            self.reject(newest, "mvcc: duplicate watch ID provided on the WatchStream");
-            return Ok(());
+            return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
         }
-
-        let range = convert::range(&key, &end);
-        if let Err(problem) = self.shared.caller.may_read(&range).await {
-            let Status { code, message } = problem.into();
-            self.reject(newest, format!("rpc error: code = {code:?} desc = {message}"));
-            return Ok(());
+        let reason =
+            |Status { code, message }| format!("rpc error: code = {code:?} desc = {message}");
+        let range = convert::range(key, end);
+        self.call.authorize_read(range.clone()).await.map_err(|problem| reason(problem.into()))?;
+        let mut memory = self.call.stream_permit();
+        if !memory.try_resize(WATCH_BYTES + 2 * (key.len() + end.len())) {
+            return Err(reason(Status::TOO_MANY_REQUESTS));
         }
+        Ok((range, memory))
+    }
 
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
+        let newest = self.call.local.snapshot().await?.revision();
+        let (range, memory) = match self.admit(&request).await {
+            Ok(admitted) => admitted,
+            Err(reason) => {
+                self.reject(newest, reason);
+                return Ok(());
+            }
+        };
         let next = newest.next();
         let start =
             convert::requested(request.start_revision).map_or(next, |start| start.max(Revision(1)));
         let interval = if request.progress_notify { PROGRESS_INTERVAL } else { NEVER };
-        let watch = self.shared.local.range(range).watch();
+        let watch = self.call.local.range(range).watch();
         // A watch of the future starts now, and skips what comes before.
         let mut watch = watch.from(start.min(next)).progress_interval(interval);
         if request.prev_kv {
@@ -214,10 +225,15 @@ impl Session {
         let watch = Watch {
             start,
             progress_notify: request.progress_notify,
-            filters: request.filters,
+            // A filter has the number of the type that it removes.
+            skipped: [EventType::PUT, EventType::DELETE]
+                .into_iter()
+                .filter(|kind| request.filters.contains(kind))
+                .collect(),
             fragment: request.fragment,
             progress,
             events: handle,
+            _memory: memory,
         };
         self.watches.insert(watch_id, watch);
         Ok(())
@@ -290,10 +306,7 @@ impl Session {
             WatchEvent::Batch { revision, changes, .. } if revision >= watch.start => {
                 let fragment_bytes = if watch.fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
                 let changes = changes.into_iter().map(convert_change);
-                let events = changes.filter(|event| {
-                    let filter = if event.kind == EventType::PUT { NO_PUT } else { NO_DELETE };
-                    !watch.filters.contains(&filter)
-                });
+                let events = changes.filter(|event| !watch.skipped.contains(&event.kind));
                 for response in fragments(watch_id, events.collect(), fragment_bytes) {
                     self.respond(revision, response);
                 }

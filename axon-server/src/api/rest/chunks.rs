@@ -8,13 +8,11 @@
 //! * After an error the chunked body ends without its terminating chunk, so the client notices that it is
 //!   incomplete.
 
-use crate::auth::caller::Caller;
-use crate::net::receive::PagePermit;
-use crate::service::node::Shared;
-use crate::wire::problem::Problem;
+use super::Answer;
+use crate::service::Call;
 use axon_core::store::Snapshot;
 use axon_core::types::{KeyRange, KeyValue};
-use axon_core::{Error, runtime};
+use axon_core::{Error, Store};
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use bytes::Bytes;
@@ -64,15 +62,16 @@ impl<E: Encoder> Chunks<E> {
     }
 
     /// Builds the next chunk on a blocking thread.
-    pub(super) async fn next(mut self) -> Result<(Vec<u8>, Self), Error> {
-        runtime::blocking(move || {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES + (CHUNK_BYTES >> 2));
-            self.fill(&mut chunk)?;
-            // Many small responses may be waiting for slow clients.
-            chunk.shrink_to_fit();
-            Ok((chunk, self))
-        })
-        .await
+    pub(super) async fn next(mut self, store: &Store) -> Result<(Vec<u8>, Self), Error> {
+        store
+            .scan(move || {
+                let mut chunk = Vec::with_capacity(CHUNK_BYTES + (CHUNK_BYTES >> 2));
+                self.fill(&mut chunk)?;
+                // Many small responses may be waiting for slow clients.
+                chunk.shrink_to_fit();
+                Ok((chunk, self))
+            })
+            .await
     }
 
     fn fill(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
@@ -99,21 +98,15 @@ impl<E: Encoder> Chunks<E> {
         Ok(())
     }
 
-    /// Responds with the chunk `first` and all that follow. `page` is the memory that `first` was built in.
-    pub(super) fn into_response(
-        self,
-        first: Vec<u8>,
-        page: PagePermit,
-        shared: &Shared,
-        caller: &Caller,
-    ) -> Result<Response<Body>, Problem> {
+    /// Responds with the chunk `first` and all that follow.
+    pub(super) fn into_response(self, first: Vec<u8>, call: &Call) -> Answer {
         if self.finished {
-            return Ok(page.hold(Response::new(Body::from(first))));
+            return Ok(Response::new(Body::from(first)));
         }
-        let permit = shared.lists.acquire(caller)?;
-        let begin = Some((Some(first), Box::new(self), permit));
+        let permit = call.lists.acquire(call.client())?;
+        let begin = Some((Some(first), Box::new(self), permit, call.local.clone()));
         let frames = stream::try_unfold(begin, async |state| {
-            let Some((first, chunks, permit)) = state else { return Ok(None) };
+            let Some((first, chunks, permit, store)) = state else { return Ok(None) };
             let (chunk, chunks) = match first {
                 Some(first) => (first, chunks),
                 None if chunks.finished => {
@@ -121,12 +114,12 @@ impl<E: Encoder> Chunks<E> {
                     return Ok::<_, Error>(trailers.map(|trailers| (trailers, None)));
                 }
                 None => {
-                    let (chunk, chunks) = chunks.next().await?;
+                    let (chunk, chunks) = chunks.next(&store).await?;
                     (chunk, Box::new(chunks))
                 }
             };
             permit.record(chunk.len())?;
-            Ok(Some((Frame::data(Bytes::from(chunk)), Some((None, chunks, permit)))))
+            Ok(Some((Frame::data(Bytes::from(chunk)), Some((None, chunks, permit, store)))))
         });
         Ok(Response::new(Body::new(StreamBody::new(frames))))
     }

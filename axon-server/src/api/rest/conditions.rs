@@ -5,7 +5,7 @@
 //! compares one revision of one key, so it supports `If-Match` with one tag or `*`, and `If-None-Match: *`.
 //! Any other condition is rejected: ignoring it would do a write that the client wanted to prevent.
 
-use crate::api::rest::params::parse_digits;
+use super::params::parse_digits;
 use crate::wire::problem::Problem;
 use axon_core::Store;
 use axon_core::store::IDEMPOTENCY_KEY_BYTES_MAX;

@@ -1,33 +1,24 @@
 //! Elections.
 
-use super::freshness::ELECTIONS;
-use super::lock::{places, token};
-use crate::api::rest::conditions;
-use crate::api::rest::openapi::responses::{BODY, QUORUM, WRITE, problems};
-use crate::api::rest::params::Params;
-use crate::api::rest::watch::{EVENT_STREAM, KEEP_ALIVE};
-use crate::api::rest::{json, receive_json, with_revision};
-use crate::auth::caller::Caller;
-use crate::net::RequestBody;
-use crate::service::node::Shared;
-use crate::wire::key;
+use super::conditions;
+use super::lock::token;
+use super::openapi::responses::{BODY, QUORUM, WRITE, problems};
+use super::params::Params;
+use super::watch::{EVENT_STREAM, KEEP_ALIVE};
+use super::{Answer, Request};
+use super::{json, parameter, receive_json, with_revision};
+use crate::service::Call;
+use crate::wire::key::{self, places};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, lease};
-use axon_core::Error;
 use axon_core::types::KeyValue;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, Request, Response};
-use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
-use std::borrow::Cow;
+use axum::http::{HeaderValue, Response};
+use futures_util::{StreamExt, future, stream};
 use std::convert::Infallible;
 use std::sync::Arc;
-use tokio::sync::watch::Receiver;
-use tokio::time::sleep;
-use utoipa::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
+use tokio::time::timeout;
 
 problems! {
     GetProblems = QUORUM;
@@ -39,36 +30,10 @@ problems! {
 /// The largest body of a request with a value, besides the value.
 const ENVELOPE_BYTES_MAX: usize = 1 << 10;
 
-/// `GET, HEAD, POST, PUT, DELETE /v1/elections/{name}`
-pub(super) async fn answer(
-    shared: &Shared,
-    caller: &Caller,
-    request: Request<RequestBody>,
-) -> Result<Response<Body>, Problem> {
-    let (head, body) = request.into_parts();
-    let name = key::bytes(&head.uri.path()[ELECTIONS.len()..])?;
-    match head.method {
-        Method::GET | Method::HEAD => get(shared, caller, &name, &head).await,
-        Method::POST => campaign(shared, caller, &name, &head, body).await,
-        Method::PUT => proclaim(shared, caller, &name, &head, body).await,
-        Method::DELETE => resign(shared, caller, &name, &head).await,
-        _ => Err(Problem::method_not_allowed("GET, HEAD, PUT, POST, DELETE")),
-    }
-}
-
-#[derive(OpenApi)]
-#[openapi(paths(get, campaign, proclaim, resign))]
-struct Operations;
-
-/// The routes of elections. Only described here: they are dispatched before the router.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::with_openapi(Operations::openapi())
-}
-
 /// Returns the leader and the other candidates; with `Accept: text/event-stream` the leader, and then each next
 /// one, as `leader` events.
 #[utoipa::path(
-    get, path = "/v1/elections/{name}", tag = "coordination", operation_id = "get_election",
+    get, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "get_election",
     params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
     responses(
         (status = 200, description = "The leader, if there is one.",
@@ -76,57 +41,41 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
         GetProblems,
     ),
 )]
-async fn get(
-    shared: &Shared,
-    caller: &Caller,
-    name: &[u8],
-    head: &Parts,
-) -> Result<Response<Body>, Problem> {
-    Params::parse(head.uri.query())?.finish()?;
-    caller.may_read(&places(name)).await?;
-    let election = shared.store.election(name);
-    if conditions::accepts(&head.headers, EVENT_STREAM, "application/json") {
-        let (leaders, draining) = (election.observe(), shared.draining.subscribe());
-        let events = Events { leaders, draining, caller: caller.clone() };
-        let events = stream::unfold(events, async |mut events| {
-            events.next_chunk().await.map(|chunk| (Ok::<_, Infallible>(chunk), events))
+pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
+    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    Params::parse(request.uri().query())?.finish()?;
+    call.authorize_read(places(&name)).await?;
+    let election = call.store.election(name);
+    if conditions::accepts(request.headers(), EVENT_STREAM, "application/json") {
+        let events = stream::unfold(election.observe(), async |mut leaders| {
+            let event = match timeout(KEEP_ALIVE, leaders.next()).await {
+                Ok(leader) => leader?.map(|leader| event(leader.as_ref())).map_err(Problem::from),
+                Err(_) => Ok(b":\n\n".to_vec()),
+            };
+            Some((event, leaders))
         });
+        // It ends at the first error, so that the client connects to another node.
+        let events = call.guard(events).scan((), |(), event| future::ready(event.ok()));
+        let events = events.map(Ok::<_, Infallible>);
         let mut response = Response::new(Body::from_stream(events));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
         return Ok(response);
     }
+    call.reserve_page().await?;
     let candidates = election.candidates().await?;
+    call.recheck()?;
     let mut places = candidates.iter().map(lease::Place::of_election);
     let leader = places.next();
     Ok(json(&lease::Election { leader, candidates: Some(places.collect()) }))
 }
 
-/// The leaders of an election as server-sent events.
-struct Events {
-    leaders: BoxStream<'static, Result<Option<KeyValue>, Error>>,
-    draining: Receiver<bool>,
-    caller: Caller,
-}
-
-impl Events {
-    /// Returns the next event, or a comment that keeps the connection alive. The stream ends with the replica, so that
-    /// the client connects to another node, and with the permission of the client.
-    async fn next_chunk(&mut self) -> Option<Vec<u8>> {
-        let Self { leaders, draining, caller } = self;
-        let drained = async { drop(draining.wait_for(|draining| *draining).await) };
-        let leader = tokio::select! {
-            biased;
-            () = drained => return None,
-            _ = caller.revoked() => return None,
-            leader = leaders.next() => leader?.ok()?,
-            () = sleep(KEEP_ALIVE) => return Some(b":\n\n".to_vec()),
-        };
-        let mut chunk = b"event: leader\ndata: ".to_vec();
-        let leader = leader.as_ref().map(lease::Place::of_election);
-        wire::append(&mut chunk, &lease::Election { leader, candidates: None });
-        chunk.extend_from_slice(b"\n\n");
-        Some(chunk)
-    }
+/// Encodes a leader as a server-sent event.
+fn event(leader: Option<&KeyValue>) -> Vec<u8> {
+    let mut event = b"event: leader\ndata: ".to_vec();
+    let leader = leader.map(lease::Place::of_election);
+    wire::append(&mut event, &lease::Election { leader, candidates: None });
+    event.extend_from_slice(b"\n\n");
+    event
 }
 
 /// Campaigns for the leadership, or waits for it in a fair queue.
@@ -134,35 +83,29 @@ impl Events {
 /// The leader's `token` fences its writes: it is higher for each next leader. Keep `lease` alive for as long as you
 /// lead.
 #[utoipa::path(
-    post, path = "/v1/elections/{name}", tag = "coordination", operation_id = "campaign",
+    post, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "campaign",
     params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
     request_body(content = lease::CampaignRequest, example = json!({"value": "10.0.0.7:80", "ttl": 10, "wait": 5})),
     responses((status = 200, description = "The client leads.", body = lease::Acquired), CampaignProblems),
 )]
-async fn campaign(
-    shared: &Shared,
-    caller: &Caller,
-    name: &[u8],
-    head: &Parts,
-    body: RequestBody,
-) -> Result<Response<Body>, Problem> {
-    Params::parse(head.uri.query())?.finish()?;
-    caller.may_write(&places(name)).await?;
-    let (value, times) = receive(shared, head, body, lease::CampaignRequest::parse).await?;
-    let store = caller.sign(Cow::Borrowed(&shared.store));
-    let election = store.election(name).ttl(times.ttl);
+pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
+    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    Params::parse(request.uri().query())?.finish()?;
+    call.authorize_write(places(&name)).await?;
+    let (value, times) = receive(&call, request, lease::CampaignRequest::parse).await?;
+    let election = call.store.election(name).ttl(times.ttl);
     let leadership = election.campaign_within(value, times.wait).await?;
     // It may have waited for long. Dropping the leadership resigns.
-    caller.still_may()?;
+    call.recheck()?;
     // From here on the client keeps the lease alive: it gets the full time.
-    shared.store.leases().keep_alive(leadership.lease().id()).await?;
+    call.store.leases().keep_alive(leadership.lease().id()).await?;
     let token = leadership.token();
     Ok(json(&lease::Acquired { token, lease: leadership.detach().to_string() }))
 }
 
 /// Changes the value of the leader, or of another candidate.
 #[utoipa::path(
-    put, path = "/v1/elections/{name}", tag = "coordination", operation_id = "proclaim",
+    put, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "proclaim",
     params(
         ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("token" = u64, Query, minimum = 1, description = "The token of the candidate."),
@@ -174,50 +117,39 @@ async fn campaign(
         ProclaimProblems,
     ),
 )]
-async fn proclaim(
-    shared: &Shared,
-    caller: &Caller,
-    name: &[u8],
-    head: &Parts,
-    body: RequestBody,
-) -> Result<Response<Body>, Problem> {
-    let token = token(head)?;
-    caller.may_write(&places(name)).await?;
-    let value = receive(shared, head, body, lease::ProclaimRequest::parse).await?;
-    let store = caller.sign(Cow::Borrowed(&shared.store));
-    let revision = store.election(name).proclaim(token, value).await?;
+pub(crate) async fn proclaim(call: Arc<Call>, request: Request) -> Answer {
+    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let token = token(&request)?;
+    call.authorize_write(places(&name)).await?;
+    let value = receive(&call, request, lease::ProclaimRequest::parse).await?;
+    let revision = call.store.election(name).proclaim(token, value).await?;
     Ok(with_revision(revision, json(&wire::Success::PLAIN)))
 }
 
 /// Resigns from the leadership, or withdraws from the election.
 #[utoipa::path(
-    delete, path = "/v1/elections/{name}", tag = "coordination", operation_id = "resign",
+    delete, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "resign",
     params(
         ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("token" = u64, Query, minimum = 1, description = "The token of the candidate."),
     ),
     responses((status = 200, description = "The next candidate leads.", body = wire::Success), ResignProblems),
 )]
-async fn resign(
-    shared: &Shared,
-    caller: &Caller,
-    name: &[u8],
-    head: &Parts,
-) -> Result<Response<Body>, Problem> {
-    let token = token(head)?;
-    caller.may_write(&places(name)).await?;
-    caller.sign(Cow::Borrowed(&shared.store)).election(name).withdraw(token).await?;
+pub(crate) async fn resign(call: Arc<Call>, request: Request) -> Answer {
+    let name = key::bytes(parameter(&call, &request))?.into_owned();
+    let token = token(&request)?;
+    call.authorize_write(places(&name)).await?;
+    call.store.election(name).withdraw(token).await?;
     Ok(json(&wire::Success::PLAIN))
 }
 
 /// Receives a body with a value, and parses it.
 async fn receive<T>(
-    shared: &Shared,
-    head: &Parts,
-    body: RequestBody,
+    call: &Call,
+    request: Request,
     parse: fn(&[u8]) -> Result<T, String>,
 ) -> Result<T, Problem> {
     // JSON may write each byte as `\u0001`.
-    let limit = shared.options.limits.value_bytes_max * 6 + ENVELOPE_BYTES_MAX;
-    receive_json(shared, &head.headers, body, limit, parse).await
+    let limit = call.options.limits.value_bytes_max * 6 + ENVELOPE_BYTES_MAX;
+    receive_json(call, request, limit, parse).await
 }

@@ -1,25 +1,15 @@
 //! The event log of this node.
 
-use crate::api::rest::json;
-use crate::api::rest::openapi::responses::{REPLICA, problems};
-use crate::api::rest::params::Params;
-use crate::service::node::Shared;
+use super::json;
+use super::openapi::responses::{REPLICA, problems};
+use super::params::Params;
+use super::{Answer, Request};
+use crate::service::Call;
 use crate::wire;
-use crate::wire::problem::Problem;
-use axum::body::Body;
-use axum::extract::{RawQuery, State};
-use axum::http::Response;
 use std::sync::Arc;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 problems! {
     EventsProblems = REPLICA;
-}
-
-/// The route of events.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::new().routes(routes!(events))
 }
 
 /// Returns the events of this node since its start, such as elections, membership changes and disk errors.
@@ -31,13 +21,10 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
     params(("after" = Option<u64>, Query, description = "Returns events after this `seq`. Default 0: all stored events.")),
     responses((status = 200, description = "The events, oldest first.", body = wire::Events<'_>), EventsProblems),
 )]
-async fn events(
-    State(shared): State<Arc<Shared>>,
-    RawQuery(query): RawQuery,
-) -> Result<Response<Body>, Problem> {
-    let mut params = Params::parse(query.as_deref())?;
+pub(crate) async fn events(call: Arc<Call>, request: Request) -> Answer {
+    let mut params = Params::parse(request.uri().query())?;
     let after = params.number("after")?.unwrap_or(0);
     params.finish()?;
-    let (events, boot) = shared.cluster.events(after)?;
+    let (events, boot) = call.cluster.events(after)?;
     Ok(json(&wire::Events::new(boot, &events)))
 }

@@ -1,66 +1,16 @@
-//! The routes of keys under `/v1`: keys are any bytes, values are raw bodies.
-//!
-//! * `X-Axon-Revision` is the revision that a write created, or the one that a read saw, even if the key does
-//!   not exist.
-//! * Caches must revalidate every response.
-//! * Unknown parameters and unsupported headers are rejected, not ignored.
+//! The parameters that choose how current a read is.
 
-use super::{election, history, lock, range, txn, value};
-use crate::api::rest::params::{Params, invalid};
-use crate::api::rest::{APPLIED_INDEX, with_revision};
-use crate::auth::caller::Caller;
-use crate::net::RequestBody;
-use crate::service::metrics::Route;
-use crate::service::node::Shared;
+use super::params::{Params, invalid};
+use super::{APPLIED_INDEX, with_revision};
+use crate::service::Call;
 use crate::wire::problem::Problem;
 use axon_core::store::{ReadConsistency, Snapshot};
 use axon_core::types::{LogIndex, Revision};
 use axon_core::{Error, Store};
 use axum::body::Body;
-use axum::http::header::CACHE_CONTROL;
-use axum::http::{HeaderValue, Request, Response};
-use axum::response::IntoResponse;
+use axum::http::{HeaderValue, Response};
 use std::borrow::Cow;
 use utoipa::{IntoParams, ToSchema};
-
-pub(super) const PAIRS: &str = "/v1/kv/";
-pub(super) const HISTORIES: &str = "/v1/history/";
-pub(super) const LOCKS: &str = "/v1/locks/";
-pub(super) const ELECTIONS: &str = "/v1/elections/";
-
-/// Returns the route of `path` if it is one of this module.
-pub(crate) fn route(path: &str) -> Option<Route> {
-    match path {
-        "/v1/kv" => Some(Route::V1_RANGE),
-        "/v1/txn" => Some(Route::V1_TXN),
-        _ if path.starts_with(PAIRS) => Some(Route::V1_PAIR),
-        _ if path.starts_with(HISTORIES) => Some(Route::V1_HISTORY),
-        _ if path.starts_with(LOCKS) => Some(Route::V1_LOCK),
-        _ if path.starts_with(ELECTIONS) => Some(Route::V1_ELECTION),
-        _ => None,
-    }
-}
-
-/// Answers a request. `route` comes from [`route`].
-pub(crate) async fn answer(
-    shared: &Shared,
-    caller: &Caller,
-    route: Route,
-    request: Request<RequestBody>,
-) -> Response<Body> {
-    let result = match route {
-        Route::V1_PAIR => value::answer(shared, caller, request).await,
-        Route::V1_RANGE => Box::pin(range::answer(shared, caller, request)).await,
-        Route::V1_HISTORY => Box::pin(history::answer(shared, caller, request)).await,
-        Route::V1_LOCK => Box::pin(lock::answer(shared, caller, request)).await,
-        Route::V1_ELECTION => Box::pin(election::answer(shared, caller, request)).await,
-        _ => Box::pin(txn::answer(shared, caller, request)).await,
-    };
-    let mut response = result.unwrap_or_else(Problem::into_response);
-    let no_store = HeaderValue::from_static("no-store");
-    response.headers_mut().entry(CACHE_CONTROL).or_insert(no_store);
-    response
-}
 
 /// The consistency and the revision of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, IntoParams)]
@@ -110,19 +60,19 @@ impl Freshness {
     }
 
     /// Returns a store with this consistency; `revision` is not considered.
-    pub(super) fn store<'a>(&self, shared: &'a Shared) -> Cow<'a, Store> {
+    pub(super) fn store<'a>(&self, call: &'a Call) -> Cow<'a, Store> {
         match (self.min_revision, self.consistency) {
             (Some(revision), _) => {
                 let at_least = ReadConsistency::AtLeast(revision);
-                Cow::Owned(shared.store.with_consistency(at_least))
+                Cow::Owned(call.store.with_consistency(at_least))
             }
-            (None, Some(Consistency::Local)) => Cow::Borrowed(&shared.local),
-            (None, _) => Cow::Borrowed(&shared.store),
+            (None, Some(Consistency::Local)) => Cow::Borrowed(&call.local),
+            (None, _) => Cow::Borrowed(&call.store),
         }
     }
 
-    pub(super) async fn snapshot(&self, shared: &Shared) -> Result<Snapshot, Error> {
-        let store = self.store(shared);
+    pub(super) async fn snapshot(&self, call: &Call) -> Result<Snapshot, Error> {
+        let store = self.store(call);
         match self.revision {
             Some(revision) => store.snapshot_at(revision).await,
             None => store.snapshot().await,
@@ -148,26 +98,6 @@ impl Freshness {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-
-    #[test]
-    fn finds_routes_by_path() {
-        for (path, route) in [
-            ("/v1/kv", Some(Route::V1_RANGE)),
-            ("/v1/kv/", Some(Route::V1_PAIR)),
-            ("/v1/kv/a/b", Some(Route::V1_PAIR)),
-            ("/v1/history/a", Some(Route::V1_HISTORY)),
-            ("/v1/txn", Some(Route::V1_TXN)),
-            ("/v1/txn/", None),
-            ("/v1/locks/a/b", Some(Route::V1_LOCK)),
-            ("/v1/elections/a", Some(Route::V1_ELECTION)),
-            ("/v1/locks", None),
-            ("/v1/history", None),
-            ("/v1/kvs", None),
-            ("/kv/a", None),
-        ] {
-            assert_eq!(super::route(path), route, "{path}");
-        }
-    }
 
     #[test]
     fn rejects_contradictory_consistency_parameters() {

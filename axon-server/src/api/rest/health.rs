@@ -1,32 +1,24 @@
 //! Health, metrics and version, for supervisors, load balancers and monitoring.
 
-use crate::api::etcd;
-use crate::api::rest::json;
-use crate::api::rest::openapi::responses::{Problems, QUORUM, problems};
+use super::json;
+use super::openapi::responses::{Problems, QUORUM, REPLICA, problems};
+use super::{Answer, Request};
+use crate::service::Call;
 use crate::service::metrics;
-use crate::service::node::Shared;
+use crate::wire::counters::Counters;
 use crate::wire::problem::Problem;
+use crate::wire::usage::Usage;
 use crate::wire::{self, Check, EtcdHealth, Health, Version};
+use axon_core::access::Permission;
+use axon_core::types::KeyRange;
 use axum::body::Body;
-use axum::extract::{RawQuery, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Response};
 use std::sync::Arc;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 problems! {
     ReadyProblems = QUORUM;
-}
-
-/// The routes of the process.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::new()
-        .routes(routes!(livez))
-        .routes(routes!(readyz))
-        .routes(routes!(health))
-        .routes(routes!(metrics))
-        .routes(routes!(version))
+    UsageProblems = REPLICA;
 }
 
 /// Reports whether the process responds.
@@ -36,8 +28,8 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
     get, path = "/livez", tag = "process",
     responses((status = 200, description = "The process is alive.", body = wire::Health), Problems),
 )]
-async fn livez() -> Response<Body> {
-    json(&Health { status: "ok", checks: Vec::new() })
+pub(crate) async fn livez(_: Arc<Call>, _: Request) -> Answer {
+    Ok(json(&Health { status: "ok", checks: Vec::new() }))
 }
 
 /// Reports whether this node can serve linearizable reads.
@@ -46,14 +38,11 @@ async fn livez() -> Response<Body> {
     params(("verbose" = Option<String>, Query, description = "If present, the response lists all checks.")),
     responses((status = 200, description = "The node is ready.", body = wire::Health), ReadyProblems),
 )]
-async fn readyz(
-    State(shared): State<Arc<Shared>>,
-    RawQuery(query): RawQuery,
-) -> Result<Response<Body>, Problem> {
-    let readiness = shared.readiness();
+pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
+    let readiness = call.readiness();
     let named = |pair: &str| pair.split('=').next() == Some("verbose");
-    let verbose = query.is_some_and(|query| query.split('&').any(named));
-    let checks = if verbose { checks(&shared) } else { Vec::new() };
+    let verbose = request.uri().query().is_some_and(|query| query.split('&').any(named));
+    let checks = if verbose { checks(&call) } else { Vec::new() };
     match readiness {
         Ok(()) => Ok(json(&Health { status: "ok", checks })),
         Err(error) if checks.is_empty() => Err(error.into()),
@@ -66,23 +55,23 @@ async fn readyz(
     get, path = "/health", tag = "process",
     responses((status = 200, description = "The node is ready.", body = wire::EtcdHealth), ReadyProblems),
 )]
-async fn health(State(shared): State<Arc<Shared>>) -> Result<Response<Body>, Problem> {
-    shared.readiness()?;
+pub(crate) async fn health(call: Arc<Call>, _: Request) -> Answer {
+    call.readiness()?;
     Ok(json(&EtcdHealth { health: "true" }))
 }
 
-fn checks(shared: &Shared) -> Vec<Check> {
+fn checks(call: &Call) -> Vec<Check> {
     let check = |name, result: Result<String, String>| Check {
         name,
         ok: result.is_ok(),
         message: result.unwrap_or_else(|reason| reason),
     };
-    let draining = *shared.draining.borrow();
+    let draining = *call.draining.borrow();
     let serving = if draining { Err("shutting down".into()) } else { Ok("accepting".into()) };
-    let replica = shared.cluster.readiness();
+    let replica = call.cluster.readiness();
     let replica = replica.map(|()| "caught up".into()).map_err(|error| error.to_string());
     let mut checks = vec![check("server", serving), check("replica", replica)];
-    match shared.cluster.status() {
+    match call.cluster.status() {
         Err(error) => checks.push(check("membership", Err(error.to_string()))),
         Ok(status) => {
             let leader = match &status.leader {
@@ -107,13 +96,33 @@ fn checks(shared: &Shared) -> Vec<Check> {
         Problems,
     ),
 )]
-async fn metrics(State(shared): State<Arc<Shared>>) -> Response<Body> {
-    let ready = shared.readiness().is_ok();
-    let page = metrics::page(&shared.cluster, ready, &shared.requests);
-    let mut response = Response::new(Body::from(page));
+pub(crate) async fn metrics(call: Arc<Call>, _: Request) -> Answer {
+    let mut response = Response::new(Body::from(metrics::page(&call)));
     let media_type = HeaderValue::from_static(metrics::MEDIA_TYPE);
     response.headers_mut().insert(CONTENT_TYPE, media_type);
-    response
+    Ok(response)
+}
+
+/// Returns the totals of this node that a dashboard needs, since its start.
+#[utoipa::path(
+    get, path = "/v1/counters", tag = "process",
+    responses((status = 200, description = "The counters.", body = Counters), Problems),
+)]
+pub(crate) async fn counters(call: Arc<Call>, _: Request) -> Answer {
+    Ok(json(&metrics::counters(&call)))
+}
+
+/// Returns who has caused the load of this node in the last minute: by user, address and key prefix.
+#[utoipa::path(
+    get, path = "/v1/usage", tag = "process",
+    responses((status = 200, description = "The heaviest 100 of each kind.", body = Usage), UsageProblems),
+)]
+pub(crate) async fn usage(call: Arc<Call>, _: Request) -> Answer {
+    let access = call.cluster.access()?;
+    // A prefix is a part of a key, or all of it.
+    let may_read =
+        |prefix: &[u8]| call.caller.has(&access, &Permission::Read(KeyRange::key(prefix)));
+    Ok(json(&call.usage.report(may_read)))
 }
 
 /// Returns the version of the server.
@@ -121,8 +130,8 @@ async fn metrics(State(shared): State<Arc<Shared>>) -> Response<Body> {
     get, path = "/version", tag = "process",
     responses((status = 200, description = "The version.", body = wire::Version), Problems),
 )]
-async fn version() -> Response<Body> {
+pub(crate) async fn version(_: Arc<Call>, _: Request) -> Answer {
     let vocabulary = axon_core::VOCABULARY;
-    let (etcdserver, etcdcluster) = (etcd::VERSION, etcd::VERSION);
-    json(&Version { version: wire::VERSION, vocabulary, etcdserver, etcdcluster })
+    let (etcdserver, etcdcluster) = (wire::ETCD_VERSION, wire::ETCD_VERSION);
+    Ok(json(&Version { version: wire::VERSION, vocabulary, etcdserver, etcdcluster }))
 }

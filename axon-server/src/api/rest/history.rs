@@ -1,24 +1,18 @@
 //! The versions of one key in the stored history.
 
-use super::freshness::{Consistency, Freshness, HISTORIES};
-use crate::api::rest::openapi::responses::{QUORUM, problems};
-use crate::api::rest::params::Params;
-use crate::api::rest::{check_key, json_document};
-use crate::auth::caller::Caller;
-use crate::net::RequestBody;
-use crate::service::node::Shared;
-use crate::wire::key;
-use crate::wire::problem::{Code, Problem};
+use super::freshness::{Consistency, Freshness};
+use super::openapi::responses::{QUORUM, problems};
+use super::params::Params;
+use super::{Answer, Request};
+use super::{json_document, path_key};
+use crate::service::Call;
+use crate::wire::problem::Code;
 use crate::wire::{self, kv};
+use axon_core::Error;
 use axon_core::store::{KeyVersion, PAGE_BYTES_MAX, Snapshot};
-use axon_core::types::Revision;
-use axon_core::{Error, runtime};
-use axum::body::Body;
-use axum::http::{Method, Request, Response};
+use axon_core::types::{KeyRange, Revision};
 use bytes::Bytes;
 use std::sync::Arc;
-use utoipa::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
@@ -27,18 +21,9 @@ problems! {
     HistoryProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge], QUORUM;
 }
 
-#[derive(OpenApi)]
-#[openapi(paths(answer))]
-struct Operations;
-
-/// The route of a key's history. Only described here: they are dispatched before the router.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::with_openapi(Operations::openapi())
-}
-
 /// Lists the versions of a key in the stored history, newest first.
 #[utoipa::path(
-    get, path = "/v1/history/{key}", tag = "data", operation_id = "history",
+    get, path = "/v1/history/{*key}", tag = "data", operation_id = "history",
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000,
@@ -56,31 +41,23 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
         HistoryProblems,
     ),
 )]
-pub(super) async fn answer(
-    shared: &Shared,
-    caller: &Caller,
-    request: Request<RequestBody>,
-) -> Result<Response<Body>, Problem> {
-    let key = Bytes::from(key::bytes(&request.uri().path()[HISTORIES.len()..])?.into_owned());
-    check_key(shared, &key)?;
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        return Err(Problem::method_not_allowed("GET, HEAD"));
-    }
+pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
+    let key = Bytes::from(path_key(&call, &request)?.into_owned());
     let mut params = Params::parse(request.uri().query())?;
     let limit = params.count("limit", LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT);
     let before = params.revision("before")?;
     let freshness = Freshness::take_current(&mut params)?;
     params.finish()?;
-    caller.may_read_key(&key).await?;
-    let page = shared.pages.acquire().await?;
-    let snapshot = freshness.snapshot(shared).await?;
+    call.authorize_read(KeyRange::key(&key)).await?;
+    call.reserve_page().await?;
+    let snapshot = freshness.snapshot(&call).await?;
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
     // A response exceeds the size of a page by at most one step, which is another page if the values are as
     // large as possible.
-    let step = (PAGE_BYTES_MAX / shared.options.limits.value_bytes_max.max(1)).clamp(1, limit);
+    let step = (PAGE_BYTES_MAX / call.options.limits.value_bytes_max.max(1)).clamp(1, limit);
     let read = move || read(&snapshot, &key, before, limit, step);
-    let document = runtime::blocking(read);
-    let response = page.hold(json_document(document.await?));
+    let document = call.store.scan(read);
+    let response = json_document(document.await?);
     Ok(freshness.add_headers(revision, applied_index, response))
 }
 

@@ -4,29 +4,23 @@
 //! serves them. The query is ignored. `Idempotency-Key` works as under `/v1`. `X-Axon-Revision` is the
 //! revision that a write created, or the one that a read saw, even if the key does not exist.
 
-use crate::api::rest::chunks::{Chunks, Encoder};
-use crate::api::rest::conditions;
-use crate::api::rest::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
-use crate::api::rest::{APPLIED_INDEX, check_key, json, require_json, with_revision};
-use crate::auth::caller::Caller;
-use crate::net::RequestBody;
-use crate::net::receive;
-use crate::service::node::Shared;
+use super::chunks::{Chunks, Encoder};
+use super::conditions;
+use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
+use super::{APPLIED_INDEX, json, parameter, path_key, require_json, with_revision};
+use super::{Answer, Request};
+use crate::service::Call;
 use crate::wire;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_core::types::{KeyRange, KeyValue};
-use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, TRAILER};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::sync::Arc;
-use utoipa::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
 
-pub(crate) const PAIRS: &str = "/kv/";
 const SKIPPED: HeaderName = HeaderName::from_static("x-axon-skipped");
 
 problems! {
@@ -36,41 +30,11 @@ problems! {
     AllProblems = [Code::Overloaded], REPLICA;
 }
 
-/// `GET, HEAD, PUT, DELETE /kv/{key}`
-pub(crate) async fn pair(
-    shared: &Shared,
-    caller: &Caller,
-    request: Request<RequestBody>,
-) -> Result<Response<Body>, Problem> {
-    let encoded = &request.uri().path()[PAIRS.len()..];
-    match *request.method() {
-        Method::GET | Method::HEAD => get_pair(shared, caller, &key::text(encoded)?).await,
-        Method::PUT => {
-            // Not borrowed from the path: it would keep the connection's read buffer alive.
-            let key = Bytes::from(key::text(encoded)?.into_owned());
-            put_pair(shared, caller, key, request).await
-        }
-        Method::DELETE => {
-            delete_pair(shared, caller, &key::text(encoded)?, request.headers()).await
-        }
-        _ => Err(Problem::method_not_allowed("GET, HEAD, PUT, DELETE")),
-    }
-}
-
-#[derive(OpenApi)]
-#[openapi(paths(get_pair, put_pair, delete_pair, all_pairs))]
-struct Operations;
-
-/// The simple routes of keys. Only described here: they are dispatched before the router.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::with_openapi(Operations::openapi())
-}
-
 /// Reads a pair.
 ///
 /// Linearizable. A value that is not text is answered 406; `/v1/kv/{key}` returns its bytes.
 #[utoipa::path(
-    get, path = "/kv/{key}", tag = "simple",
+    get, path = "/kv/{*key}", tag = "simple",
     params(("key" = String, Path, min_length = 1, description = "Text; may contain slashes.")),
     responses(
         (status = 200, description = "The pair.", body = wire::Pair<'_>,
@@ -78,10 +42,11 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
         GetProblems,
     ),
 )]
-async fn get_pair(shared: &Shared, caller: &Caller, key: &str) -> Result<Response<Body>, Problem> {
-    check_key(shared, key.as_bytes())?;
-    caller.may_read_key(key.as_bytes()).await?;
-    let snapshot = shared.store.snapshot().await?;
+pub(crate) async fn get_pair(call: Arc<Call>, request: Request) -> Answer {
+    path_key(&call, &request)?;
+    let key = &*key::text(parameter(&call, &request))?;
+    call.authorize_read(KeyRange::key(key)).await?;
+    let snapshot = call.store.snapshot().await?;
     let found = snapshot.get(key.as_bytes())?;
     let response = match found.as_ref().map(|pair| std::str::from_utf8(&pair.value)) {
         Some(Ok(value)) => json(&wire::Pair { key, value }),
@@ -99,7 +64,7 @@ async fn get_pair(shared: &Shared, caller: &Caller, key: &str) -> Result<Respons
 ///
 /// Acknowledged once a majority has it on disk. The value may be empty.
 #[utoipa::path(
-    put, path = "/kv/{key}", tag = "simple",
+    put, path = "/kv/{*key}", tag = "simple",
     params(("key" = String, Path, min_length = 1, description = "Text; may contain slashes.")),
     request_body(content = wire::PutRequest<'_>, example = json!({"value": "hello"})),
     responses(
@@ -108,19 +73,15 @@ async fn get_pair(shared: &Shared, caller: &Caller, key: &str) -> Result<Respons
         PutProblems,
     ),
 )]
-async fn put_pair(
-    shared: &Shared,
-    caller: &Caller,
-    key: Bytes,
-    request: Request<RequestBody>,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn put_pair(call: Arc<Call>, request: Request) -> Answer {
+    // Not borrowed from the path: it would keep the connection's read buffer alive.
+    let key = Bytes::from(key::text(parameter(&call, &request))?.into_owned());
     require_json(request.headers())?;
-    caller.may_write_key(&key, false).await?;
-    let store = caller.sign(conditions::idempotent(&shared.store, request.headers())?);
+    call.authorize_write(KeyRange::key(&key)).await?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
     // JSON may write each byte of a value as `\u0001`.
-    let limit = shared.options.limits.value_bytes_max * 6 + 1024;
-    let timeout = shared.options.body_timeout;
-    let received = receive::receive(request.into_body(), limit, timeout, &shared.bodies).await?;
+    let limit = call.options.limits.value_bytes_max * 6 + 1024;
+    let received = call.receive(request.into_body(), limit).await?;
     let parsed = wire::PutRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
     let value = match parsed.value {
         Cow::Borrowed(text) => received.keep(text.as_bytes()),
@@ -133,7 +94,7 @@ async fn put_pair(
 
 /// Deletes a key, if it exists.
 #[utoipa::path(
-    delete, path = "/kv/{key}", tag = "simple",
+    delete, path = "/kv/{*key}", tag = "simple",
     params(("key" = String, Path, min_length = 1, description = "Text; may contain slashes.")),
     responses(
         (status = 200, description = "The key does not exist any more.", body = wire::Success,
@@ -141,15 +102,10 @@ async fn put_pair(
         DeleteProblems,
     ),
 )]
-async fn delete_pair(
-    shared: &Shared,
-    caller: &Caller,
-    key: &str,
-    headers: &HeaderMap,
-) -> Result<Response<Body>, Problem> {
-    let key = Bytes::copy_from_slice(key.as_bytes());
-    caller.may_write_key(&key, false).await?;
-    let store = caller.sign(conditions::idempotent(&shared.store, headers)?);
+pub(crate) async fn delete_pair(call: Arc<Call>, request: Request) -> Answer {
+    let key = Bytes::from(key::text(parameter(&call, &request))?.into_owned());
+    call.authorize_write(KeyRange::key(&key)).await?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
     let deleted = store.delete(key).await?;
     Ok(with_revision(deleted.revision, json(&wire::Success::PLAIN)))
 }
@@ -171,20 +127,13 @@ async fn delete_pair(
         AllProblems,
     ),
 )]
-pub(crate) async fn all_pairs(
-    shared: &Shared,
-    caller: &Caller,
-    request: &Request<RequestBody>,
-) -> Result<Response<Body>, Problem> {
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        return Err(Problem::method_not_allowed("GET, HEAD"));
-    }
-    caller.may_read(&KeyRange::all()).await?;
-    let page = shared.pages.acquire().await?;
-    let snapshot = shared.local.snapshot().await?;
+pub(crate) async fn all_pairs(call: Arc<Call>, _: Request) -> Answer {
+    call.reserve_page().await?;
+    let snapshot = call.local.snapshot().await?;
     let (applied_index, revision) = (snapshot.applied_index(), snapshot.revision());
     let object = FlatObject { empty: true, skipped: 0 };
-    let (first, chunks) = Chunks::new(snapshot, KeyRange::all(), false, object).next().await?;
+    let (first, chunks) =
+        Chunks::new(snapshot, KeyRange::all(), false, object).next(&call.store).await?;
     // Of a response with several chunks, the number of omitted pairs is known only at the end. Then it is a
     // trailer, for clients that send `TE: trailers`.
     let (name, value) = if chunks.finished {
@@ -192,7 +141,7 @@ pub(crate) async fn all_pairs(
     } else {
         (TRAILER, HeaderValue::from_static("x-axon-skipped"))
     };
-    let mut response = chunks.into_response(first, page, shared, caller)?;
+    let mut response = chunks.into_response(first, &call)?;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(name, value);

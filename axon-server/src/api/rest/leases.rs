@@ -1,30 +1,20 @@
 //! Leases: grant, keep alive, revoke, list.
 //!
-//! Every user may create a lease, and keep one alive whose id it knows. To attach a key is a write of the key, to revoke
-//! a lease is one of all its keys, and to list leases is a read of their keys.
+//! Every user may create a lease, and then owns it. See [`Call::authorize_lease`] for who else may use it.
 
-use crate::api::rest::conditions;
-use crate::api::rest::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
-use crate::api::rest::params::{Params, invalid};
-use crate::api::rest::{json, require_json, with_revision};
-use crate::auth::caller::Caller;
-use crate::net::receive;
-use crate::service::node::Shared;
+use super::conditions;
+use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
+use super::params::Params;
+use super::{Answer, Request};
+use super::{json, parameter, receive_json, with_revision};
+use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{kv, lease};
 use axon_core::access::Permission;
-use axon_core::store::LEASE_LIMIT_MAX;
-use axon_core::types::{KeyRange, LeaseId};
-use axum::Extension;
-use axum::body::Body;
-use axum::extract::{FromRequestParts, Path, RawQuery, State};
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, Response, StatusCode};
+use axon_core::types::LeaseId;
+use axum::http::StatusCode;
 use futures_util::future::try_join_all;
-use std::borrow::Cow;
 use std::sync::Arc;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// The largest body of a request.
 pub(super) const BODY_BYTES_MAX: usize = 4 << 10;
@@ -42,14 +32,6 @@ problems! {
     RevokeProblems = [Code::LeaseNotFound], WRITE, QUORUM;
 }
 
-/// The routes of leases.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::new()
-        .routes(routes!(list, grant))
-        .routes(routes!(lease, revoke))
-        .routes(routes!(keep_alive))
-}
-
 /// Creates a lease.
 ///
 /// It ends, and its keys are deleted, when it was not kept alive for its time to live. It never ends earlier,
@@ -62,16 +44,10 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
     request_body(content = lease::GrantRequest, example = json!({"ttl": 10})),
     responses((status = 201, description = "The lease is created.", body = lease::Granted), GrantProblems),
 )]
-async fn grant(
-    State(shared): State<Arc<Shared>>,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Response<Body>, Problem> {
-    require_json(&headers)?;
-    let store = conditions::idempotent(&shared.store, &headers)?;
-    let timeout = shared.options.body_timeout;
-    let received = receive::receive(body, BODY_BYTES_MAX, timeout, &shared.bodies).await?;
-    let (id, ttl) = lease::GrantRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
+pub(crate) async fn grant(call: Arc<Call>, request: Request) -> Answer {
+    let store = conditions::idempotent(&call.store, request.headers())?;
+    let (id, ttl) =
+        receive_json(&call, request, BODY_BYTES_MAX, lease::GrantRequest::parse).await?;
     let id = store.leases().grant(id, ttl).await?;
     let mut response = json(&lease::Granted { id: id.to_string(), ttl: ttl.as_secs() });
     *response.status_mut() = StatusCode::CREATED;
@@ -87,19 +63,15 @@ async fn grant(
     ),
     responses((status = 200, description = "A page of leases, each with up to 10 keys.", body = lease::Leases<'_>), ListProblems),
 )]
-async fn list(
-    State(shared): State<Arc<Shared>>,
-    Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
-) -> Result<Response<Body>, Problem> {
-    let mut params = Params::parse(query.as_deref())?;
+pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
+    let mut params = Params::parse(request.uri().query())?;
     let limit = params.count("limit", LIMIT_MAX)?.unwrap_or(LIMIT_MAX);
     let after = params.lease("after")?;
     params.finish()?;
-    caller.may_read(&KeyRange::all()).await?;
-    let leases = shared.store.leases();
+    call.reserve_page().await?;
+    let leases = call.store.leases();
     let found = leases.list(after, limit).await?;
-    let local = shared.local.leases();
+    let local = call.local.leases();
     let keys = found.iter().map(|status| local.keys(status.id, None, LISTED_KEYS_MAX + 1));
     let keys = try_join_all(keys).await?;
     let next = found.last().filter(|_| found.len() == limit).map(|last| last.id.to_string());
@@ -114,15 +86,13 @@ async fn list(
     params(("id" = String, Path, description = "The id of a lease, in hexadecimal digits.")),
     responses((status = 200, description = "The lease, with up to 500 keys.", body = lease::Lease<'_>), LeaseProblems),
 )]
-async fn lease(
-    State(shared): State<Arc<Shared>>,
-    Extension(caller): Extension<Caller>,
-    PathLease(id): PathLease,
-) -> Result<Response<Body>, Problem> {
-    let leases = shared.store.leases();
+pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
+    let id = lease_id(&call, &request)?;
+    call.reserve_page().await?;
+    let leases = call.store.leases();
     let status = leases.get(id).await?;
     let keys = leases.keys(id, None, KEYS_MAX + 1).await?;
-    caller.may_read_keys(&keys).await?;
+    call.authorize_keys(Permission::Read, &keys).await?;
     Ok(json(&lease::Lease::new(&status, &keys, KEYS_MAX)))
 }
 
@@ -132,11 +102,10 @@ async fn lease(
     params(("id" = String, Path, description = "The id of a lease, in hexadecimal digits.")),
     responses((status = 200, description = "The lease has its full time again.", body = lease::KeptAlive), LeaseProblems),
 )]
-async fn keep_alive(
-    State(shared): State<Arc<Shared>>,
-    PathLease(id): PathLease,
-) -> Result<Response<Body>, Problem> {
-    let status = shared.store.leases().keep_alive(id).await?;
+pub(crate) async fn keep_alive(call: Arc<Call>, request: Request) -> Answer {
+    let id = lease_id(&call, &request)?;
+    call.authorize_lease(id).await?;
+    let status = call.store.leases().keep_alive(id).await?;
     Ok(json(&lease::KeptAlive { ttl: status.ttl.as_secs() }))
 }
 
@@ -150,54 +119,16 @@ async fn keep_alive(
         RevokeProblems,
     ),
 )]
-async fn revoke(
-    State(shared): State<Arc<Shared>>,
-    Extension(caller): Extension<Caller>,
-    PathLease(id): PathLease,
-) -> Result<Response<Body>, Problem> {
-    may_revoke(&shared, &caller, id).await?;
-    let revoked = caller.sign(Cow::Borrowed(&shared.store)).leases().revoke(id).await?;
+pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
+    let id = lease_id(&call, &request)?;
+    call.authorize_lease(id).await?;
+    let revoked = call.store.leases().revoke(id).await?;
     let document = kv::Delete { deleted: revoked.deleted, revision: revoked.revision };
     Ok(with_revision(revoked.revision, json(&document)))
 }
 
-/// Checks that the caller may change all keys of a lease, which are deleted with it.
-pub(crate) async fn may_revoke(
-    shared: &Shared,
-    caller: &Caller,
-    id: LeaseId,
-) -> Result<(), Problem> {
-    let (leases, mut after) = (shared.store.leases(), None);
-    while caller.name().is_some() {
-        let keys = leases.keys(id, after.as_deref(), LEASE_LIMIT_MAX).await?;
-        let Some(last) = keys.last().cloned() else { break };
-        let needed = keys.into_iter().map(|key| Permission::Write(KeyRange::key(key)));
-        caller.may(|| needed.collect()).await?;
-        after = Some(last);
-    }
-    Ok(())
-}
-
-/// The id of a lease in a path.
-pub(crate) struct PathLease(LeaseId);
-
-impl<S: Send + Sync> FromRequestParts<S> for PathLease {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
-        let id: Result<Path<String>, _> = Path::from_request_parts(parts, state).await;
-        let id = id.ok().and_then(|Path(id)| id.parse().ok());
-        id.map(Self).ok_or_else(|| {
-            Problem::bad_request("the id of a lease has up to 16 hexadecimal digits, and is not 0")
-        })
-    }
-}
-
-impl Params<'_> {
-    /// Takes the parameter `name` as the id of a lease.
-    pub(crate) fn lease(&mut self, name: &str) -> Result<Option<LeaseId>, Problem> {
-        let Some(text) = self.bytes(name)? else { return Ok(None) };
-        let id = std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
-        id.map(Some).ok_or_else(|| invalid(name, "must be the id of a lease: hexadecimal digits"))
-    }
+/// Returns the id of the lease in the path.
+fn lease_id(call: &Call, request: &Request) -> Result<LeaseId, Problem> {
+    let error = "the id of a lease has up to 16 hexadecimal digits, and is not 0";
+    parameter(call, request).parse().map_err(|_| Problem::bad_request(error))
 }

@@ -1,12 +1,17 @@
-//! The routes. Each translates a request into a call of core, and the result into a response.
+//! Axon's own API. Each handler translates a request into a call of core, and the result into a response.
+//!
+//! * Under `/v1`, keys are any bytes and values are raw bodies. Unknown parameters and unsupported headers are rejected,
+//!   not ignored.
+//! * `X-Axon-Revision` is the revision that a write created, or the one that a read saw, even if the key does not exist.
+//! * Caches must not store a response, or must revalidate it.
 
 pub(crate) mod access;
-pub(crate) mod chunks;
+mod chunks;
 pub(crate) mod cluster;
-pub(crate) mod conditions;
+mod conditions;
 pub(crate) mod election;
 pub(crate) mod events;
-pub(crate) mod freshness;
+mod freshness;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod join;
@@ -22,29 +27,48 @@ pub(crate) mod value;
 pub(crate) mod watch;
 
 use crate::net::RequestBody;
-use crate::net::receive;
-use crate::service::node::Shared;
+use crate::service::{Api, Call};
 use crate::wire;
+use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_core::Error;
 use axon_core::types::Revision;
 use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use serde::Serialize;
+use std::borrow::Cow;
 
 const NDJSON: &str = "application/x-ndjson";
 const APPLIED_INDEX: HeaderName = HeaderName::from_static("x-axon-applied-index");
 const REVISION: HeaderName = HeaderName::from_static("x-axon-revision");
 
+pub(super) const API: Api = Api { has_grpc: false, refuse: |_, problem| respond(Err(problem)) };
+
+type Request = axum::http::Request<RequestBody>;
+type Answer = Result<Response<Body>, Problem>;
+
+/// Completes the result of a handler.
+pub(super) fn respond(answer: Answer) -> Response<Body> {
+    let mut response = answer.unwrap_or_else(Problem::into_response);
+    response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response
+}
+
+/// Returns the first parameter in the path of `request`, still percent-encoded.
+fn parameter<'a>(call: &Call, request: &'a Request) -> &'a str {
+    call.route.parameters(request.uri().path()).next().expect("the path of the route has one")
+}
+
 /// Responds with `value` as JSON.
-pub(crate) fn json(value: &impl Serialize) -> Response<Body> {
+fn json(value: &impl Serialize) -> Response<Body> {
     json_document(wire::encode(value))
 }
 
 /// Responds with an encoded JSON document.
-pub(crate) fn json_document(document: Bytes) -> Response<Body> {
+fn json_document(document: Bytes) -> Response<Body> {
     let mut response = Response::new(Body::from(document));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
@@ -56,10 +80,11 @@ fn with_revision(revision: Revision, mut response: Response<Body>) -> Response<B
     response
 }
 
-/// Rejects a key over the limit before waiting for anything.
-fn check_key(shared: &Shared, key: &[u8]) -> Result<(), Error> {
-    let (limit, got) = (shared.options.limits.key_bytes_max, key.len());
-    if got > limit { Err(Error::TooLarge { what: "key", limit, got }) } else { Ok(()) }
+/// Returns the key in the path of `request`. One over the limit is rejected before waiting for anything.
+fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Problem> {
+    let key = key::bytes(parameter(call, request))?;
+    let (limit, got) = (call.options.limits.key_bytes_max, key.len());
+    if got > limit { Err(Error::TooLarge { what: "key", limit, got }.into()) } else { Ok(key) }
 }
 
 /// Rejects a body with another media type than JSON. A missing `Content-Type` is accepted.
@@ -80,15 +105,13 @@ fn require_json(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// Receives a JSON body of at most `limit` bytes and parses it. Its memory is free again afterwards.
 async fn receive_json<T>(
-    shared: &Shared,
-    headers: &HeaderMap,
-    body: RequestBody,
+    call: &Call,
+    request: Request,
     limit: usize,
-    parse: fn(&[u8]) -> Result<T, String>,
+    parse: impl FnOnce(&[u8]) -> Result<T, String>,
 ) -> Result<T, Problem> {
-    require_json(headers)?;
-    let received =
-        receive::receive(body, limit, shared.options.body_timeout, &shared.bodies).await?;
+    require_json(request.headers())?;
+    let received = call.receive(request.into_body(), limit).await?;
     parse(received.bytes()).map_err(Problem::bad_request)
 }
 

@@ -9,7 +9,7 @@
 
 use crate::wire::key;
 use crate::wire::problem::Problem;
-use axon_core::types::Revision;
+use axon_core::types::{LeaseId, Revision};
 use bytes::Bytes;
 use std::borrow::Cow;
 
@@ -75,6 +75,13 @@ impl<'a> Params<'a> {
     /// Takes the parameter `name` as a revision.
     pub(crate) fn revision(&mut self, name: &str) -> Result<Option<Revision>, Problem> {
         Ok(self.number(name)?.map(Revision))
+    }
+
+    /// Takes the parameter `name` as the id of a lease.
+    pub(crate) fn lease(&mut self, name: &str) -> Result<Option<LeaseId>, Problem> {
+        let Some(text) = self.bytes(name)? else { return Ok(None) };
+        let id = std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
+        id.map(Some).ok_or_else(|| invalid(name, "must be the id of a lease: hexadecimal digits"))
     }
 
     /// Takes the parameter `name` as a number in `1..=max`.

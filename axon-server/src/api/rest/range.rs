@@ -1,56 +1,27 @@
 //! Ranges of keys: pages, counts, folders, NDJSON streams and deletes.
 
+use super::chunks::{Chunks, Encoder};
+use super::conditions;
 use super::freshness::Freshness;
-use crate::api::rest::chunks::{Chunks, Encoder};
-use crate::api::rest::conditions;
-use crate::api::rest::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
-use crate::api::rest::params::{Params, invalid};
-use crate::api::rest::{NDJSON, json, json_document, with_revision};
-use crate::auth::caller::Caller;
-use crate::net::RequestBody;
-use crate::service::node::Shared;
+use super::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
+use super::params::{Params, invalid};
+use super::{Answer, Request};
+use super::{NDJSON, json, json_document, with_revision};
+use crate::service::Call;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, kv};
-use axon_core::runtime;
 use axon_core::store::{Counted, Cursor, LIMIT_DEFAULT, LIMIT_MAX, Query};
 use axon_core::types::{KeyRange, KeyValue};
-use axum::body::Body;
+use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_TYPE, VARY};
-use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, Request, Response};
 use bytes::Bytes;
 use std::sync::Arc;
-use utoipa::OpenApi;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
 
 problems! {
     ListProblems = [Code::FutureRevision, Code::BadCursor, Code::Compacted, Code::TooLarge], QUORUM;
     DeleteProblems = [Code::TooLarge], IDEMPOTENT, WRITE, QUORUM;
-}
-
-/// `GET, HEAD, DELETE /v1/kv`
-pub(super) async fn answer(
-    shared: &Shared,
-    caller: &Caller,
-    request: Request<RequestBody>,
-) -> Result<Response<Body>, Problem> {
-    let (head, _) = request.into_parts();
-    match head.method {
-        Method::GET | Method::HEAD => list(shared, caller, &head).await,
-        Method::DELETE => delete(shared, caller, &head).await,
-        _ => Err(Problem::method_not_allowed("GET, HEAD, DELETE")),
-    }
-}
-
-#[derive(OpenApi)]
-#[openapi(paths(list, delete))]
-struct Operations;
-
-/// The routes of ranges. Only described here: they are dispatched before the router.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::with_openapi(Operations::openapi())
 }
 
 /// Lists the keys of a range.
@@ -71,15 +42,15 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
         ListProblems,
     ),
 )]
-async fn list(shared: &Shared, caller: &Caller, head: &Parts) -> Result<Response<Body>, Problem> {
-    let params = ListParams::parse(head.uri.query())?;
-    caller.may_read(&params.keys.range()?).await?;
-    let mut response = if conditions::accepts(&head.headers, NDJSON, "application/json") {
-        ndjson(shared, caller, params).await?
+pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
+    let params = ListParams::parse(request.uri().query())?;
+    call.authorize_read(params.keys.range()?).await?;
+    let mut response = if conditions::accepts(request.headers(), NDJSON, "application/json") {
+        ndjson(&call, params).await?
     } else if params.count_only {
-        count(shared, params).await?
+        count(&call, params).await?
     } else {
-        page(shared, params).await?
+        page(&call, params).await?
     };
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
     Ok(response)
@@ -215,8 +186,8 @@ impl ListParams {
         }
     }
 
-    fn query(&self, shared: &Shared) -> Result<Query, Problem> {
-        let mut query = self.freshness.store(shared).range(self.keys.range()?);
+    fn query(&self, call: &Call) -> Result<Query, Problem> {
+        let mut query = self.freshness.store(call).range(self.keys.range()?);
         query = query.limit(self.limit.unwrap_or(LIMIT_DEFAULT));
         if let Some(cursor) = &self.cursor {
             query = query.cursor(cursor.clone());
@@ -244,10 +215,10 @@ fn reject_given(given: &[(&str, bool)], reason: &str) -> Result<(), Problem> {
     }
 }
 
-async fn page(shared: &Shared, params: ListParams) -> Result<Response<Body>, Problem> {
+async fn page(call: &Call, params: ListParams) -> Answer {
     let values = params.values();
-    let query = params.query(shared)?;
-    let memory = shared.pages.acquire().await?;
+    let query = params.query(call)?;
+    call.reserve_page().await?;
     let (items, children, next, revision, applied_index) = match params.delimiter {
         None => {
             let page = query.page().await?;
@@ -259,7 +230,7 @@ async fn page(shared: &Shared, params: ListParams) -> Result<Response<Body>, Pro
         }
     };
     // Encoding megabytes would block the runtime like a slow disk.
-    let document = runtime::blocking(move || {
+    let document = call.store.scan(move || {
         wire::encode(&kv::Page {
             items: items.iter().map(|pair| kv::Envelope::with(pair, values)).collect(),
             prefixes: children.as_ref().map(|all| all.iter().map(kv::Folder::from).collect()),
@@ -268,35 +239,31 @@ async fn page(shared: &Shared, params: ListParams) -> Result<Response<Body>, Pro
             count: None,
         })
     });
-    let response = memory.hold(json_document(document.await));
+    let response = json_document(document.await);
     Ok(params.freshness.add_headers(revision, applied_index, response))
 }
 
-async fn count(shared: &Shared, params: ListParams) -> Result<Response<Body>, Problem> {
-    let query = params.query(shared)?;
+async fn count(call: &Call, params: ListParams) -> Answer {
+    let query = params.query(call)?;
     // A count needs little memory but reads as much as many pages, so it is limited like a page.
-    let _memory = shared.pages.acquire().await?;
+    call.reserve_page().await?;
     let Counted { count, revision, applied_index } = query.count().await?;
     let page = kv::Page { items: vec![], prefixes: None, next: None, revision, count: Some(count) };
     Ok(params.freshness.add_headers(revision, applied_index, json(&page)))
 }
 
 /// Streams all pairs, one envelope per line.
-async fn ndjson(
-    shared: &Shared,
-    caller: &Caller,
-    params: ListParams,
-) -> Result<Response<Body>, Problem> {
+async fn ndjson(call: &Call, params: ListParams) -> Answer {
     let reason = "is not supported for NDJSON, which streams all items";
     params.reject_paging(reason)?;
     reject_given(&[("count_only", params.count_only)], reason)?;
     let range = params.keys.range()?;
-    let memory = shared.pages.acquire().await?;
-    let snapshot = params.freshness.snapshot(shared).await?;
+    call.reserve_page().await?;
+    let snapshot = params.freshness.snapshot(call).await?;
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
     let chunks = Chunks::new(snapshot, range, params.reverse, NdJson(params.values()));
-    let (first, chunks) = chunks.next().await?;
-    let mut response = chunks.into_response(first, memory, shared, caller)?;
+    let (first, chunks) = chunks.next(&call.store).await?;
+    let mut response = chunks.into_response(first, call)?;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
     Ok(params.freshness.add_headers(revision, applied_index, response))
 }
@@ -334,13 +301,13 @@ enum Confirm {
         DeleteProblems,
     ),
 )]
-async fn delete(shared: &Shared, caller: &Caller, head: &Parts) -> Result<Response<Body>, Problem> {
-    let mut params = Params::parse(head.uri.query())?;
+pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
+    let mut params = Params::parse(request.uri().query())?;
     let keys = RangeParams::take(&mut params)?;
     let confirm = params.choice("confirm", &[("all", Confirm::All)])?;
     params.finish()?;
-    conditions::reject_conditions(&head.headers)?;
-    let store = caller.sign(conditions::idempotent(&shared.store, &head.headers)?);
+    conditions::reject_conditions(request.headers())?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
     let range = keys.range()?;
     let all = range == KeyRange::all();
     // Somebody may have forgotten a `prefix`.
@@ -351,7 +318,7 @@ async fn delete(shared: &Shared, caller: &Caller, head: &Parts) -> Result<Respon
     if !all && confirm.is_some() {
         return Err(invalid("confirm", "is only allowed without `prefix`, `start` and `end`"));
     }
-    caller.may_write(&range).await?;
+    call.authorize_write(range.clone()).await?;
     let deleted = store.range(range).delete().await?;
     let document = kv::Delete { deleted: deleted.deleted, revision: deleted.revision };
     Ok(with_revision(deleted.revision, json(&document)))

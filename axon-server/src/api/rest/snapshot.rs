@@ -7,29 +7,18 @@
 //! * The stall timeout of the connection ends a client that reads nothing. The number of concurrent backups
 //!   is limited, and slow ones give way to new ones ([`stream_permits`](crate::net::stream_permits)).
 
-use crate::api::rest::openapi::responses::{QUORUM, problems};
-use crate::api::rest::with_revision;
-use crate::auth::audit;
-use crate::auth::caller::Caller;
-use crate::service::node::Shared;
-use crate::wire::problem::Problem;
-use axum::Extension;
+use super::openapi::responses::{QUORUM, problems};
+use super::with_revision;
+use super::{Answer, Request};
+use crate::service::Call;
 use axum::body::Body;
-use axum::extract::State;
-use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{HeaderValue, Response};
 use futures_util::stream;
 use std::sync::Arc;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 problems! {
     SnapshotProblems = QUORUM;
-}
-
-/// The route of backups.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::new().routes(routes!(snapshot))
 }
 
 /// Returns a backup of the whole store, for `axon-server restore`.
@@ -47,13 +36,9 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
         SnapshotProblems,
     ),
 )]
-async fn snapshot(
-    State(shared): State<Arc<Shared>>,
-    Extension(caller): Extension<Caller>,
-) -> Result<Response<Body>, Problem> {
-    let permit = shared.backups.acquire(&caller)?;
-    audit::record(&caller, "backup", "");
-    let backup = shared.cluster.backup().await?;
+pub(crate) async fn snapshot(call: Arc<Call>, _: Request) -> Answer {
+    let permit = call.backups.acquire(call.client())?;
+    let backup = call.cluster.backup().await?;
     let revision = backup.revision();
     let name = format!("attachment; filename=\"{}-{revision}.axon\"", backup.cluster_id());
     let parts = stream::try_unfold((backup, permit), async |(mut backup, permit)| {
@@ -64,7 +49,6 @@ async fn snapshot(
     let mut response = Response::new(Body::from_stream(parts));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     let name = HeaderValue::from_maybe_shared(name).expect("hexadecimal digits are a valid header");
     headers.insert(CONTENT_DISPOSITION, name);
     Ok(with_revision(revision, response))

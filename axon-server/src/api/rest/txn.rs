@@ -1,36 +1,21 @@
 //! Transactions: compare and change several keys atomically.
 
-use crate::api::rest::conditions;
-use crate::api::rest::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
-use crate::api::rest::params::Params;
-use crate::api::rest::{json, require_json, with_revision};
-use crate::auth::caller::Caller;
-use crate::net::RequestBody;
-use crate::net::receive;
-use crate::service::node::Shared;
+use super::conditions;
+use super::openapi::responses::{BODY, IDEMPOTENT, QUORUM, WRITE, problems};
+use super::params::Params;
+use super::{Answer, Request};
+use super::{json, require_json, with_revision};
+use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
-use crate::wire::txn;
+use crate::wire::{self, txn};
 use axon_core::access::Permission;
 use axon_core::txn::{Op, Txn};
 use axon_core::types::{KeyRange, Limits};
-use axum::body::Body;
-use axum::http::{Method, Request, Response};
 use bytes::Bytes;
 use std::sync::Arc;
-use utoipa::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
 
 problems! {
     TxnProblems = [Code::BadCompare, Code::DuplicateKey, Code::LeaseNotFound], BODY, IDEMPOTENT, WRITE, QUORUM;
-}
-
-#[derive(OpenApi)]
-#[openapi(paths(answer))]
-struct Operations;
-
-/// The route of transactions. Only described here: they are dispatched before the router.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::with_openapi(Operations::openapi())
 }
 
 /// Compares keys and applies one of two lists of operations, atomically and under one revision.
@@ -54,44 +39,21 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
         TxnProblems,
     ),
 )]
-pub(super) async fn answer(
-    shared: &Shared,
-    caller: &Caller,
-    request: Request<RequestBody>,
-) -> Result<Response<Body>, Problem> {
-    let (head, body) = request.into_parts();
-    if head.method != Method::POST {
-        return Err(Problem::method_not_allowed("POST"));
-    }
-    Params::parse(head.uri.query())?.finish()?;
-    require_json(&head.headers)?;
-    conditions::reject_conditions(&head.headers)?;
-    let store = caller.sign(conditions::idempotent(&shared.store, &head.headers)?);
-    // A complete command, of which JSON may write each byte as `\u0001`. One transaction must not use up the
-    // budget of all bodies, though: half of the default budget holds the largest command in base64.
-    let limit = (Limits::COMMAND_BYTES_MAX * 6).min(shared.options.body_bytes_in_flight_max / 2);
-    let received =
-        receive::receive(body, limit, shared.options.body_timeout, &shared.bodies).await?;
+pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
+    Params::parse(request.uri().query())?.finish()?;
+    require_json(request.headers())?;
+    conditions::reject_conditions(request.headers())?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
+    // A complete command in base64, unless that is too much of a small budget.
+    let limit = (2 * Limits::COMMAND_BYTES_MAX).min(call.options.client_memory_bytes / 16);
+    let received = call.receive(request.into_body(), limit).await?;
+    wire::check_complexity(received.bytes())?;
     let txn = txn::parse(received.bytes()).map_err(malformed)?;
-    caller.may(|| needed(&txn)).await?;
-    let memory =
-        shared.txns.acquire_values(reads(&txn), shared.options.limits.value_bytes_max).await?;
+    call.authorize(&needed(&txn)).await?;
+    call.prepare_txn(&txn, 0).await?;
     let transaction = store.txn().when(txn.when).then(txn.then).or_else(txn.or_else);
     let result = transaction.commit().await?;
-    Ok(memory.hold(with_revision(result.revision, json(&txn::TxnAnswer::from(&result)))))
-}
-
-/// Counts the values that a transaction may return.
-fn reads(txn: &Txn) -> usize {
-    let of = |ops: &[Op]| -> usize {
-        let reads = ops.iter().map(|op| match op {
-            Op::Get { .. } => 1,
-            Op::Txn(inner) => reads(inner),
-            _ => 0,
-        });
-        reads.sum()
-    };
-    of(&txn.then).max(of(&txn.or_else))
+    Ok(with_revision(result.revision, json(&txn::TxnAnswer::from(&result))))
 }
 
 /// Returns what a transaction needs, whichever branches are chosen: a compare reads its key.

@@ -1,34 +1,29 @@
 //! One key. The value is the raw body; the entity tag is the revision of its last change.
 
-use super::freshness::{Freshness, PAIRS};
-use crate::api::rest::conditions::{self, Precondition};
-use crate::api::rest::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
-use crate::api::rest::params::{Params, invalid};
-use crate::api::rest::{REVISION, check_key, json, with_revision};
-use crate::auth::caller::Caller;
-use crate::net::RequestBody;
-use crate::net::receive;
-use crate::service::node::Shared;
-use crate::wire::key;
+use super::conditions::{self, Precondition};
+use super::freshness::Freshness;
+use super::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
+use super::params::{Params, invalid};
+use super::{Answer, Request};
+use super::{REVISION, json, path_key, with_revision};
+use crate::service::Call;
 use crate::wire::kv;
 use crate::wire::lease::TTL_SECONDS_MAX;
 use crate::wire::problem::{Code, Problem};
+use axon_core::access::Permission::{Read, Write};
 use axon_core::store::{Deleted, OpResult, Written};
 use axon_core::txn::KeyLease;
-use axon_core::types::{KeyValue, Revision};
-use axon_core::{Compare, Op, Store, runtime};
+use axon_core::types::{KeyRange, KeyValue, Revision};
+use axon_core::{Compare, Op, Store};
 use axum::body::Body;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG, VARY,
     X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use std::sync::Arc;
-use utoipa::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
 
 const RAW: &str = "application/octet-stream";
 
@@ -42,35 +37,9 @@ problems! {
     DeleteProblems = [Code::PreconditionFailed, Code::TooLarge], IDEMPOTENT, WRITE, QUORUM;
 }
 
-/// `GET, HEAD, PUT, DELETE /v1/kv/{key}`
-pub(super) async fn answer(
-    shared: &Shared,
-    caller: &Caller,
-    request: Request<RequestBody>,
-) -> Result<Response<Body>, Problem> {
-    let (head, body) = request.into_parts();
-    let key = key::bytes(&head.uri.path()[PAIRS.len()..])?;
-    check_key(shared, &key)?;
-    match head.method {
-        Method::GET | Method::HEAD => get(shared, caller, &key, &head).await,
-        Method::PUT => put(shared, caller, &key, &head, body).await,
-        Method::DELETE => Box::pin(delete(shared, caller, &key, &head)).await,
-        _ => Err(Problem::method_not_allowed("GET, HEAD, PUT, DELETE")),
-    }
-}
-
-#[derive(OpenApi)]
-#[openapi(paths(get, put, delete))]
-struct Operations;
-
-/// The routes of one key. Only described here: they are dispatched before the router.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::with_openapi(Operations::openapi())
-}
-
 /// Reads a value: its bytes, or with `Accept: application/json` its envelope.
 #[utoipa::path(
-    get, path = "/v1/kv/{key}", tag = "data", operation_id = "get_value",
+    get, path = "/v1/kv/{*key}", tag = "data", operation_id = "get_value",
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         Freshness,
@@ -90,17 +59,13 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
         GetProblems,
     ),
 )]
-async fn get(
-    shared: &Shared,
-    caller: &Caller,
-    key: &[u8],
-    head: &Parts,
-) -> Result<Response<Body>, Problem> {
-    let mut params = Params::parse(head.uri.query())?;
+pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
+    let key = &*path_key(&call, &request)?;
+    let mut params = Params::parse(request.uri().query())?;
     let freshness = Freshness::take(&mut params)?;
     params.finish()?;
-    caller.may_read_key(key).await?;
-    let snapshot = freshness.snapshot(shared).await?;
+    call.authorize_read(KeyRange::key(key)).await?;
+    let snapshot = freshness.snapshot(&call).await?;
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
     // The current value is in memory or in one page on disk. Reading history may take longer and must not
     // block.
@@ -108,17 +73,17 @@ async fn get(
         snapshot.get(key)?
     } else {
         let key = Bytes::copy_from_slice(key);
-        runtime::blocking(move || snapshot.get(&key)).await?
+        call.store.scan(move || snapshot.get(&key)).await?
     };
     let current = found.as_ref().map(|pair| pair.mod_revision);
-    let mut response = match (conditions::evaluate(&head.headers, current)?, &found) {
+    let mut response = match (conditions::evaluate(request.headers(), current)?, &found) {
         (Precondition::Failed, _) => precondition_failed(current).into_response(),
         (Precondition::NotModified, _) => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        (Precondition::Met, Some(pair)) => encode(pair, &head.headers),
+        (Precondition::Met, Some(pair)) => encode(pair, request.headers()),
         (Precondition::Met, None) => {
             Problem::new(Code::NotFound, "the key does not exist").into_response()
         }
@@ -149,7 +114,7 @@ fn encode(pair: &KeyValue, headers: &HeaderMap) -> Response<Body> {
 ///
 /// Acknowledged once a majority has it on disk.
 #[utoipa::path(
-    put, path = "/v1/kv/{key}", tag = "data", operation_id = "put_value",
+    put, path = "/v1/kv/{*key}", tag = "data", operation_id = "put_value",
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("ttl" = Option<u64>, Query, minimum = 1, maximum = 31_536_000, description = "Deletes the key after this many seconds, unless it is stored again before."),
@@ -173,14 +138,9 @@ fn encode(pair: &KeyValue, headers: &HeaderMap) -> Response<Body> {
         PutProblems,
     ),
 )]
-async fn put(
-    shared: &Shared,
-    caller: &Caller,
-    key: &[u8],
-    head: &Parts,
-    body: RequestBody,
-) -> Result<Response<Body>, Problem> {
-    let mut params = Params::parse(head.uri.query())?;
+pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
+    let key = Bytes::from(path_key(&call, &request)?.into_owned());
+    let mut params = Params::parse(request.uri().query())?;
     let ttl = params.count("ttl", TTL_SECONDS_MAX as usize)?;
     let lease = match (params.lease("lease")?, ttl) {
         (Some(_), Some(_)) => return Err(invalid("ttl", "cannot be combined with `lease`")),
@@ -189,14 +149,15 @@ async fn put(
         (None, None) => KeyLease::None,
     };
     params.finish()?;
-    let key = Bytes::copy_from_slice(key);
-    let condition = conditions::compare_of_write(&head.headers, &key)?;
-    caller.may_write_key(&key, condition.is_some()).await?;
-    let store = caller.sign(conditions::idempotent(&shared.store, &head.headers)?);
-    require_complete_value(&head.headers)?;
-    let limit = shared.options.limits.value_bytes_max;
-    let received =
-        receive::receive(body, limit, shared.options.body_timeout, &shared.bodies).await?;
+    let condition = conditions::compare_of_write(request.headers(), &key)?;
+    authorize(&call, &key, condition.is_some()).await?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
+    require_complete_value(request.headers())?;
+    let limit = call.options.limits.value_bytes_max;
+    let received = call.receive(request.into_body(), limit).await?;
+    if let KeyLease::Attached(lease) = lease {
+        call.authorize_lease(lease).await?;
+    }
     let value = received.keep(received.bytes());
     let written = match condition {
         None => store.put(key, value).key_lease(lease).await?,
@@ -222,7 +183,7 @@ async fn put(
 
 /// Deletes a key, if it exists.
 #[utoipa::path(
-    delete, path = "/v1/kv/{key}", tag = "data", operation_id = "delete_value",
+    delete, path = "/v1/kv/{*key}", tag = "data", operation_id = "delete_value",
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("If-Match" = Option<String>, Header, description = "The entity tag that the key must have, or `*` if it must exist."),
@@ -235,17 +196,12 @@ async fn put(
         DeleteProblems,
     ),
 )]
-async fn delete(
-    shared: &Shared,
-    caller: &Caller,
-    key: &[u8],
-    head: &Parts,
-) -> Result<Response<Body>, Problem> {
-    Params::parse(head.uri.query())?.finish()?;
-    let key = Bytes::copy_from_slice(key);
-    let condition = conditions::compare_of_write(&head.headers, &key)?;
-    caller.may_write_key(&key, condition.is_some()).await?;
-    let store = caller.sign(conditions::idempotent(&shared.store, &head.headers)?);
+pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
+    let key = Bytes::from(path_key(&call, &request)?.into_owned());
+    Params::parse(request.uri().query())?.finish()?;
+    let condition = conditions::compare_of_write(request.headers(), &key)?;
+    authorize(&call, &key, condition.is_some()).await?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
     let deleted = match condition {
         None => store.delete(key).await?,
         Some(compare) => match conditional(&store, compare, Op::delete(key)).await? {
@@ -255,6 +211,13 @@ async fn delete(
     };
     let document = kv::Delete { deleted: deleted.existed.into(), revision: deleted.revision };
     Ok(with_revision(deleted.revision, json(&document)))
+}
+
+/// Checks that the caller may change `key`. A condition also reads it.
+async fn authorize(call: &Call, key: &[u8], is_conditional: bool) -> Result<(), Problem> {
+    let read = is_conditional.then(|| Read(KeyRange::key(key)));
+    call.authorize(&[Write(KeyRange::key(key))]).await?;
+    call.authorize(read.as_slice()).await
 }
 
 /// Applies `op` if `compare` holds. It is a transaction, which also returns the current revision if it does

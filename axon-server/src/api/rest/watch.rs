@@ -13,40 +13,32 @@
 //!   interval, which is bounded too. So a disconnected client is noticed.
 //! * A shutdown ends it immediately, with a retryable `error`, and so does the end of the client's token or
 //!   permission.
-//!
-//! The number of watches is limited only by `connections_max`.
 
-use crate::api::rest::conditions;
-use crate::api::rest::openapi::responses::{QUORUM, problems};
-use crate::api::rest::params::{Params, invalid, parse_digits};
-use crate::api::rest::range::RangeParams;
-use crate::api::rest::{NDJSON, with_revision};
-use crate::auth::caller::Caller;
-use crate::service::node::{Shared, shutting_down};
+use super::conditions;
+use super::openapi::responses::{QUORUM, problems};
+use super::params::{Params, invalid, parse_digits};
+use super::range::RangeParams;
+use super::{Answer, Request};
+use super::{NDJSON, with_revision};
+use crate::net::Permit;
+use crate::service::Call;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::watch::{Change, EventLine, ServerSentEvent};
 use axon_core::Error;
 use axon_core::store::{WatchChange, WatchEvent};
 use axon_core::types::{KeyRange, Revision};
-use axum::Extension;
 use axum::body::Body;
-use axum::extract::{RawQuery, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, VARY};
+use axum::http::header::{CONTENT_TYPE, VARY};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
-use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use std::convert::Infallible;
-use std::future::pending;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use std::vec;
-use tokio::sync::watch::Receiver;
 use tokio::time::sleep;
 use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// The target size of a chunk: large enough to send a long history efficiently.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -61,11 +53,6 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 problems! {
     WatchProblems = [Code::Compacted, Code::FutureRevision], QUORUM;
-}
-
-/// The route of watches.
-pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::new().routes(routes!(watch))
 }
 
 /// Streams changes, in order and without gaps, until the client disconnects.
@@ -97,20 +84,15 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<Shared>> {
         WatchProblems,
     ),
 )]
-async fn watch(
-    State(shared): State<Arc<Shared>>,
-    Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Result<Response<Body>, Problem> {
-    let (format, media_type) = if conditions::accepts(&headers, NDJSON, EVENT_STREAM) {
+pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
+    let (format, media_type) = if conditions::accepts(request.headers(), NDJSON, EVENT_STREAM) {
         (Format::NdJson, NDJSON)
     } else {
         (Format::ServerSentEvents, EVENT_STREAM)
     };
-    let params = WatchParams::parse(query.as_deref(), last_event_id(&headers)?)?;
-    caller.may_read(&params.range).await?;
-    let mut watch = shared.store.range(params.range).watch();
+    let params = WatchParams::parse(request.uri().query(), last_event_id(request.headers())?)?;
+    call.authorize_read(params.range.clone()).await?;
+    let mut watch = call.store.range(params.range).watch();
     if let Some(from) = params.from {
         watch = watch.from(from);
     }
@@ -123,15 +105,14 @@ async fn watch(
     if let Some(interval) = params.progress {
         watch = watch.progress_interval(interval);
     }
-    let watcher = Box::pin(watch.start().await?);
-    let revision = shared.local.snapshot().await?.revision();
-    let mut feed = Feed::new(watcher, format, params.initial, shared.draining.subscribe());
+    let watcher = watch.start().await?.map_err(Problem::from);
+    let revision = call.local.snapshot().await?.revision();
+    let mut feed = Feed::new(call.clone().guard(watcher), format, params.initial);
     feed.names_users = params.user;
-    feed.revoked = Box::pin(async move { caller.revoked().await });
+    feed.memory = Some(call.response_permit());
     let mut response = Response::new(Body::from_stream(feed.into_chunks()));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(VARY, HeaderValue::from_static("accept"));
     Ok(with_revision(revision, response))
 }
@@ -216,13 +197,12 @@ impl WatchParams {
 struct Feed<S> {
     events: S,
     format: Format,
-    draining: Receiver<bool>,
     /// Whether the events still belong to the initial state, which has no ids.
     initial: bool,
     /// Whether events name the user who made the changes.
     names_users: bool,
-    /// Returns when the client has lost its permission.
-    revoked: BoxFuture<'static, Problem>,
+    /// Charges the changes that wait for a later chunk.
+    memory: Option<Permit>,
     /// The remaining changes of the current revision, and whether the first of them comes next.
     changes: Option<(vec::IntoIter<WatchChange>, bool)>,
     over: bool,
@@ -230,16 +210,15 @@ struct Feed<S> {
 
 impl<S> Feed<S>
 where
-    S: Stream<Item = Result<WatchEvent, Error>> + Unpin,
+    S: Stream<Item = Result<WatchEvent, Problem>> + Unpin,
 {
-    fn new(events: S, format: Format, initial: bool, draining: Receiver<bool>) -> Self {
+    fn new(events: S, format: Format, initial: bool) -> Self {
         Self {
             events,
             format,
-            draining,
             initial,
             names_users: false,
-            revoked: Box::pin(pending()),
+            memory: None,
             changes: None,
             over: false,
         }
@@ -262,12 +241,9 @@ where
                 continue;
             }
             let event = if chunk.is_empty() {
-                let drained = async { drop(self.draining.wait_for(|draining| *draining).await) };
                 tokio::select! {
                     biased;
-                    () = drained => Some(Err(shutting_down().into())),
-                    problem = &mut self.revoked => Some(Err(problem)),
-                    event = self.events.next() => event.map(|event| event.map_err(Problem::from)),
+                    event = self.events.next() => event,
                     // NDJSON has no comments: its progress events keep it alive.
                     () = sleep(KEEP_ALIVE), if self.format == Format::ServerSentEvents => {
                         return b":\n\n".to_vec();
@@ -275,10 +251,14 @@ where
                 }
             } else {
                 let Some(event) = self.events.next().now_or_never() else { break };
-                event.map(|event| event.map_err(Problem::from))
+                event
             };
             // A watch ends only when the replica does.
             self.begin(event.unwrap_or_else(|| Err(Error::ShutDown.into())), &mut chunk);
+        }
+        if let Some(memory) = &mut self.memory {
+            let waiting = self.changes.iter().flat_map(|(changes, _)| changes.as_slice());
+            memory.force(waiting.map(size).sum());
         }
         chunk
     }
@@ -363,6 +343,16 @@ where
             Format::NdJson => b"}\n",
         });
     }
+}
+
+/// Returns about how much memory `change` takes.
+fn size(change: &WatchChange) -> usize {
+    let pairs = match change {
+        WatchChange::Put { pair, previous } => [Some(pair), previous.as_ref()],
+        WatchChange::Delete { previous, .. } => [None, previous.as_ref()],
+    };
+    let bytes = pairs.into_iter().flatten().map(|pair| pair.key.len() + pair.value.len());
+    size_of::<WatchChange>() + bytes.sum::<usize>()
 }
 
 fn append(chunk: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {

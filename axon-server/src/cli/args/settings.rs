@@ -1,12 +1,13 @@
 //! The validated settings: those of the program, and those for core and for the API.
 
-use super::values::{Advertise, HostPort, LogFormat, Promotion};
-use super::{ArgsError, Layer, access, missing};
-use crate::Options;
-use crate::auth::credentials::Credentials;
+use super::values::{LogFormat, Promotion};
+use super::{ArgsError, Layer, access, memory, missing};
+use crate::auth::credentials::{Credentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
 use crate::cli::watched_file::WatchedFile;
 use crate::net::tls::{Certificates, Tls};
+use crate::service::Options;
+use crate::wire::{Advertise, HostPort};
 use axon_core::Config;
 use axon_core::config::{self, History, Origin, RuntimeChoice, Secret};
 use axon_core::types::Limits;
@@ -14,6 +15,9 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// With less, a page of a listing does not fit.
+const CLIENT_MEMORY_BYTES_MIN: usize = 64 << 20;
 
 /// The settings of the program.
 #[derive(Debug, Clone)]
@@ -174,6 +178,27 @@ fn replica_config(
     })
 }
 
+/// Returns the options of the server, without its tokens and certificates.
+fn server_options(layer: &Layer, config: &Config) -> Options {
+    /// The memory of an idle connection with TLS.
+    const CONNECTION_BYTES: usize = 48 << 10;
+    let defaults = Options::default();
+    let half = || memory::limit().map_or(usize::MAX, |bytes| bytes / 2);
+    let fitting = || half().clamp(CLIENT_MEMORY_BYTES_MIN, defaults.client_memory_bytes);
+    let client_memory_bytes = layer.client_memory_bytes.unwrap_or_else(fitting);
+    let connections = defaults.connections_max.min(client_memory_bytes / 4 / CONNECTION_BYTES);
+    Options {
+        name: config.name.clone(),
+        limits: config.limits,
+        connections_max: layer.connections_max.unwrap_or(connections),
+        client_memory_bytes,
+        advertised_host: layer.advertise.as_ref().map(|advertise| advertise.host.clone()),
+        slow_request: layer.slow_request.map_or(defaults.slow_request, |span| span.0),
+        access_log: layer.access_log.unwrap_or(defaults.access_log),
+        ..defaults
+    }
+}
+
 impl Settings {
     pub(super) fn from_layer(
         layer: Layer,
@@ -194,15 +219,10 @@ impl Settings {
             Some(file) if !init => access::token(Some(file), access::TOKEN_VARIABLE, None)?,
             _ => None,
         };
-        let defaults = Options::default();
         let options = Options {
-            name: config.name.clone(),
-            limits: config.limits,
-            connections_max: layer.connections_max.unwrap_or(defaults.connections_max),
             token: token.map(|(token, _)| token),
             launcher_token: launcher_token.map(|(token, _)| token),
-            advertised_host: layer.advertise.as_ref().map(|advertise| advertise.host.clone()),
-            ..defaults
+            ..server_options(&layer, &config)
         };
         let mut settings = Self {
             invitation: layer.join_token.filter(|_| config.secret.is_none()),
@@ -237,7 +257,10 @@ impl Settings {
                 let advertised_host = self.options.advertised_host.clone();
                 Some(Certificates::Cluster { secret, advertised_host })
             }
-            _ => self.credentials.clone().map(Certificates::Invited),
+            _ => self.credentials.clone().map(|credentials| Certificates::Invited {
+                certificate: credentials.certificates.https.0,
+                key: credentials.private_key,
+            }),
         }
     }
 
@@ -253,7 +276,11 @@ impl Settings {
     }
 
     /// Makes an invitation through the member with these options.
-    pub(super) fn invitation(layer: &Layer, valid_for: Duration) -> Result<Invitation, ArgsError> {
+    pub(super) fn invitation(
+        layer: &Layer,
+        host: Option<&String>,
+        valid_for: Duration,
+    ) -> Result<Invitation, ArgsError> {
         let (listen, peer_listen) = listen_addresses(layer)?;
         let secret = access::given_secret(
             layer.secret_file.as_ref().ok_or_else(|| missing("secret-file"))?,
@@ -272,18 +299,20 @@ impl Settings {
         if valid_for > VALID_FOR_MAX {
             return Err(ArgsError::Usage("--valid-for: at most 24h".into()));
         }
-        Ok(Invitation::new(&secret, api, peer, valid_for))
+        let host = host.map(|host| canonical_host(host));
+        Ok(Invitation::new(&secret, api, peer, host.as_deref(), valid_for))
     }
 
-    /// Gets credentials with the invitation, if there is one. The API listens on `api_port`.
+    /// Gets credentials with the invitation, if there is one.
     ///
     /// # Errors
     /// One line. The invitation may be used up then.
-    pub async fn accept_invitation(&mut self, api_port: u16) -> Result<(), String> {
+    pub async fn accept_invitation(&mut self) -> Result<(), String> {
         let Some(invitation) = self.invitation.take() else { return Ok(()) };
         // Before the invitation is used up.
         self.in_data_dir(Credentials::create_file)?;
-        self.set_credentials(invitation.accept(self.config(api_port).api_address).await?)?;
+        let host = self.advertise.as_ref().map_or(&self.listen.host, |advertise| &advertise.host);
+        self.set_credentials(invitation.accept(host.clone()).await?)?;
         self.load_certificates()
     }
 
@@ -325,6 +354,11 @@ impl Settings {
             .map_err(|error| format!("--{}: {}", error.setting.replace('_', "-"), error.reason))?;
         if options.connections_max == 0 {
             return Err("--connections-max: must be at least 1".into());
+        }
+        if options.client_memory_bytes < CLIENT_MEMORY_BYTES_MIN {
+            return Err(format!(
+                "--client-memory-bytes: must be at least {CLIENT_MEMORY_BYTES_MIN}"
+            ));
         }
         if init {
             return Ok(());

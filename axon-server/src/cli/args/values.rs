@@ -1,104 +1,11 @@
 //! The types of option values. Flags, variables and files use the same parser.
 
 use crate::auth::invitation::Invitation;
+use crate::wire::{Advertise, HostPort};
 use serde::{Deserialize, Deserializer};
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 use std::time::Duration;
-
-/// A host and a port. The host is a name, an IPv4 address, or an IPv6 address in brackets.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HostPort {
-    /// The host.
-    pub host: String,
-    /// The port; 0 lets the system choose.
-    pub port: u16,
-}
-
-impl HostPort {
-    /// Creates an address.
-    pub fn new(host: &str, port: u16) -> Self {
-        Self { host: host.to_owned(), port }
-    }
-
-    /// Returns the same host with the next port. Port 0 stays 0. `None` after the highest port.
-    #[must_use]
-    pub fn next_port(&self) -> Option<Self> {
-        let port = if self.port == 0 { 0 } else { self.port.checked_add(1)? };
-        Some(Self::new(&self.host, port))
-    }
-
-    /// Reports whether only this machine can connect to the address.
-    #[must_use]
-    pub fn is_loopback(&self) -> bool {
-        self.host.eq_ignore_ascii_case("localhost")
-            || self.ip().is_some_and(|address| address.is_loopback())
-    }
-
-    /// Reports whether the host is a wildcard such as 0.0.0.0, to which nobody can connect.
-    #[must_use]
-    pub fn is_wildcard(&self) -> bool {
-        self.ip().is_some_and(|address| address.is_unspecified())
-    }
-
-    fn ip(&self) -> Option<IpAddr> {
-        self.host.trim_start_matches('[').trim_end_matches(']').parse().ok()
-    }
-}
-
-impl fmt::Display for HostPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.port)
-    }
-}
-
-impl FromStr for HostPort {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let Advertise { host, port } = Advertise::from_str(text)?;
-        let missing = || format!("expected HOST:PORT, but there is no port in {text:?}");
-        Ok(Self { host, port: port.ok_or_else(missing)? })
-    }
-}
-
-/// A host, and a port if it differs from the listening port.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Advertise {
-    /// The host.
-    pub host: String,
-    /// The port.
-    pub port: Option<u16>,
-}
-
-impl FromStr for Advertise {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (host, port) = match text.rsplit_once(':') {
-            // A colon inside brackets belongs to the address.
-            Some((host, port)) if !port.ends_with(']') => {
-                let port =
-                    port.parse().map_err(|_| format!("{port:?} is not a port (0 to 65535)"))?;
-                (host, Some(port))
-            }
-            _ => (text, None),
-        };
-        let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-        let named = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-        let valid = in_brackets.map_or_else(
-            || !host.is_empty() && host.chars().all(named),
-            |address| address.parse::<Ipv6Addr>().is_ok(),
-        );
-        if !valid {
-            return Err(format!(
-                "{host:?} is not a host: use a name, an IPv4 address, or an IPv6 address in brackets"
-            ));
-        }
-        Ok(Self { host: host.to_owned(), port })
-    }
-}
 
 /// A duration: a whole number with the unit `ms`, `s`, `m` or `h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,12 +4,12 @@
 //! twice.
 
 use crate::api::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::api::etcd::proto::Record;
 use axum::http::header::AUTHORIZATION;
 use axum::http::uri::PathAndQuery;
 use axum::http::{Extensions, HeaderMap, HeaderValue, Uri};
 use futures_util::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
+use prost::Message;
 use rustls::pki_types::ServerName;
 use std::error::Error;
 use std::io;
@@ -91,8 +91,8 @@ impl Client {
         message: Q,
     ) -> Result<A, Failure>
     where
-        Q: Record + Clone + 'static,
-        A: Record + 'static,
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
     {
         loop {
             let request = self.request(message.clone());

@@ -3,6 +3,8 @@
 //! The `h2` crate writes and flushes after each data frame of 256 bytes or more. So most gRPC responses would take two
 //! system calls and two packets, one for the message and one for the trailers. Here everything that the connection
 //! writes in one poll is sent together.
+//!
+//! The crate also decodes everything that it can read before it returns the first request. Here a poll reads little.
 
 use axon_core::runtime::lock;
 use std::future::poll_fn;
@@ -14,13 +16,40 @@ use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
 /// Larger writes are not copied. It is the size of a TLS record.
 const BUFFER_BYTES: usize = 16 << 10;
+/// The bytes after which a poll of the connection reads no more.
+const READ_BYTES_MAX: usize = 64 << 10;
 
 /// A socket that ignores flushes. [`drive`](Self::drive) flushes it.
-pub(super) struct Corked<S>(Mutex<BufWriter<S>>);
+pub(super) struct Corked<S>(Mutex<State<S>>);
+
+struct State<S> {
+    socket: BufWriter<S>,
+    /// The bytes that were read in this poll.
+    read: usize,
+    /// The requests since the socket stopped accepting bytes; `None` while it accepts them.
+    backlog: Option<usize>,
+}
+
+impl<S> State<S> {
+    /// Records the outcome of a write.
+    fn wrote<T>(&mut self, outcome: Poll<T>) -> Poll<T> {
+        self.backlog = outcome.is_pending().then(|| self.backlog.unwrap_or(0));
+        outcome
+    }
+}
 
 impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn new(socket: S) -> Self {
-        Self(Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, socket)))
+        let socket = BufWriter::with_capacity(BUFFER_BYTES, socket);
+        Self(Mutex::new(State { socket, read: 0, backlog: None }))
+    }
+
+    /// Counts a request. Returns how many have arrived since the client last read anything, if it lets writes wait.
+    pub(super) fn count_backlog(&self) -> usize {
+        lock(&self.0).backlog.as_mut().map_or(0, |backlog| {
+            *backlog += 1;
+            *backlog
+        })
     }
 
     /// Runs `connection`, which uses this socket, and flushes whenever it waits. Ends with it, or when a flush fails.
@@ -33,14 +62,20 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
             if connection.as_mut().poll(context).is_ready() {
                 return Poll::Ready(());
             }
-            let mut socket = lock(&self.0);
-            has_yielded = !has_yielded && !socket.buffer().is_empty() && expects_more();
+            let mut state = lock(&self.0);
+            if std::mem::take(&mut state.read) >= READ_BYTES_MAX {
+                context.waker().wake_by_ref();
+            }
+            has_yielded = !has_yielded && !state.socket.buffer().is_empty() && expects_more();
             if has_yielded {
                 // Not `yield_now`: the first response would wake this task ahead of the others.
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            match Pin::new(&mut *socket).poll_flush(context) {
+            // An empty buffer does not mean that the socket accepts bytes: large writes bypass it.
+            let is_empty = state.socket.buffer().is_empty();
+            let flushed = Pin::new(&mut state.socket).poll_flush(context);
+            match if is_empty { flushed } else { state.wrote(flushed) } {
                 Poll::Ready(Err(_)) => Poll::Ready(()),
                 Poll::Ready(Ok(())) | Poll::Pending => Poll::Pending,
             }
@@ -55,7 +90,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for &Corked<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.0)).poll_read(context, buffer)
+        let mut state = lock(&self.0);
+        if state.read >= READ_BYTES_MAX {
+            // `drive` wakes the task.
+            return Poll::Pending;
+        }
+        let before = buffer.filled().len();
+        let outcome = Pin::new(&mut state.socket).poll_read(context, buffer);
+        state.read += buffer.filled().len() - before;
+        outcome
     }
 }
 
@@ -65,7 +108,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *lock(&self.0)).poll_write(context, bytes)
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -73,7 +116,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *lock(&self.0)).poll_write_vectored(context, slices)
+        let mut state = lock(&self.0);
+        let outcome = Pin::new(&mut state.socket).poll_write_vectored(context, slices);
+        state.wrote(outcome)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -85,7 +130,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.0)).poll_shutdown(context)
+        Pin::new(&mut lock(&self.0).socket).poll_shutdown(context)
     }
 }
 

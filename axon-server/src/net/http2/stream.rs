@@ -5,7 +5,7 @@ use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
-use hyper::header::CONTENT_LENGTH;
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{HeaderMap, Response};
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -13,8 +13,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The `h2` crate queues a frame of any size. In parts, most of a large one stays in its body, with its share of the
-/// memory budget, until the client reads it.
+/// The `h2` crate queues a frame of any size. In parts, a client that stops reading within a large one is
+/// noticed.
 const PART_BYTES: usize = 64 << 10;
 
 /// The body of a request. It fails if the client resets the stream, whatever the reason: the rest is missing.
@@ -89,7 +89,9 @@ pub(super) fn send_head<B: Body>(
 ) -> Result<Option<(SendStream<Bytes>, B)>, SendError> {
     let (mut head, body) = response.into_parts();
     let is_empty = body.is_end_stream();
-    if let Some(bytes) = body.size_hint().exact().filter(|_| !is_empty) {
+    // Proxies drop the trailers of a response with a length.
+    let has_trailers = head.headers.get(CONTENT_TYPE).is_some_and(|it| it == "application/grpc");
+    if let Some(bytes) = body.size_hint().exact().filter(|_| !is_empty && !has_trailers) {
         head.headers.insert(CONTENT_LENGTH, bytes.into());
     }
     let is_last = is_empty || is_head_only;

@@ -17,19 +17,21 @@ pub(crate) use authority::PublicKey;
 pub(crate) use client::grpc_config;
 pub use client::{client_config, trusting};
 
-use crate::auth::credentials::Credentials;
+use super::Throttle;
+use crate::wire::Base64;
 use axon_core::config::Secret;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
-use rustls::{RootCertStore, ServerConfig, version};
+use rustls::{AlertDescription, CertificateError, RootCertStore, ServerConfig, version};
 use std::fmt;
-use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -51,7 +53,12 @@ pub enum Certificates {
         advertised_host: Option<String>,
     },
     /// From another member, for the key of an invited node.
-    Invited(Credentials),
+    Invited {
+        /// The certificate, in DER.
+        certificate: Vec<u8>,
+        /// Its private key, in PKCS #8.
+        key: Base64,
+    },
     /// From files in PEM.
     Files {
         /// The certificate, and those between it and its authority.
@@ -64,7 +71,15 @@ pub enum Certificates {
 }
 
 /// Encrypts the connections of a server.
-pub struct Tls(RwLock<Current>);
+pub struct Tls {
+    current: RwLock<Current>,
+    /// Failed handshakes, by [`FAILURES`].
+    failures: [AtomicU64; FAILURES.len()],
+    logged: Throttle<usize>,
+}
+
+/// Why a handshake fails. The certificate may be that of either end.
+const FAILURES: [&str; 3] = ["certificate_expired", "certificate_rejected", "other"];
 
 #[derive(Clone)]
 struct Current {
@@ -80,7 +95,8 @@ impl Tls {
     /// # Errors
     /// One line, if a file cannot be used.
     pub fn new(certificates: &Certificates, client_ca: Option<&Path>) -> Result<Self, String> {
-        Current::load(certificates, client_ca).map(|current| Self(RwLock::new(current)))
+        let current = RwLock::new(Current::load(certificates, client_ca)?);
+        Ok(Self { current, failures: Default::default(), logged: Throttle::default() })
     }
 
     /// Uses other certificates from the next connection on, or the same files again.
@@ -89,22 +105,67 @@ impl Tls {
     /// One line, if a file cannot be used. Nothing changes then.
     pub fn set(&self, certificates: &Certificates, client_ca: Option<&Path>) -> Result<(), String> {
         let current = Current::load(certificates, client_ca)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = current;
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = current;
         Ok(())
     }
 
     /// Returns the cluster's secret, if it has one.
     pub(crate) fn secret(&self) -> Option<Secret> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).secret.clone()
+        self.current.read().unwrap_or_else(PoisonError::into_inner).secret.clone()
     }
 
-    /// Completes the handshake with a client.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let address = stream.local_addr()?.ip().to_canonical();
+    /// Returns when the server's certificate expires, in seconds since 1970; `None` if it issues its own.
+    pub(crate) fn expires(&self) -> Option<u64> {
+        let given =
+            self.current.read().unwrap_or_else(PoisonError::into_inner).chooser.given.clone()?;
+        let certificate = webpki::EndEntityCert::try_from(given.cert.first()?).ok()?;
+        // webpki tells the date only as the reason for a rejection.
+        let never = UnixTime::since_unix_epoch(Duration::MAX);
+        let usage = webpki::KeyUsage::server_auth();
+        match certificate.verify_for_usage(&[], &[], &[], never, usage, None, None) {
+            Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+            _ => None,
+        }
+    }
+
+    /// Returns how many handshakes have failed for each reason.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        FAILURES.into_iter().zip(self.failures.each_ref().map(|it| it.load(Ordering::Relaxed)))
+    }
+
+    /// Completes the handshake with a client. A failure is logged and counted.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
+        let address = stream.local_addr().ok()?.ip().to_canonical();
+        let client = stream.peer_addr().ok()?.ip().to_canonical();
         let Current { mut config, chooser, .. } =
-            self.0.read().unwrap_or_else(PoisonError::into_inner).clone();
+            self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
         config.cert_resolver = Arc::new(Chooser { address: Some(address), ..chooser });
-        TlsAcceptor::from(Arc::new(config)).accept(stream).await
+        let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
+        let report = |error: &std::io::Error| {
+            let failure = failure(error.get_ref().and_then(|error| error.downcast_ref()));
+            self.failures[failure].fetch_add(1, Ordering::Relaxed);
+            if let Some(omitted) = self.logged.admit(failure) {
+                let reason = FAILURES[failure];
+                tracing::warn!(address = %client, reason, %error, omitted, "TLS handshake failed");
+            }
+        };
+        accepted.inspect_err(report).ok()
+    }
+}
+
+/// Returns the reason for a failed handshake, as an index into [`FAILURES`].
+fn failure(error: Option<&rustls::Error>) -> usize {
+    use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA};
+    use rustls::Error::{AlertReceived, InvalidCertificate};
+    match error {
+        Some(
+            InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. })
+            | AlertReceived(CertificateExpired),
+        ) => 0,
+        Some(
+            InvalidCertificate(_) | AlertReceived(BadCertificate | CertificateUnknown | UnknownCA),
+        ) => 1,
+        _ => 2,
     }
 }
 
@@ -145,13 +206,10 @@ impl Current {
                     ..Chooser::default()
                 },
             ),
-            Certificates::Invited(Credentials { private_key, certificates, .. }) => {
-                let key = PrivateKeyDer::Pkcs8(private_key.0.clone().into());
-                let given = CertifiedKey::from_der(
-                    vec![certificates.https.0.clone().into()],
-                    key,
-                    &provider,
-                );
+            Certificates::Invited { certificate, key } => {
+                let key = PrivateKeyDer::Pkcs8(key.0.clone().into());
+                let given =
+                    CertifiedKey::from_der(vec![certificate.clone().into()], key, &provider);
                 let given = given
                     .map_err(|error| format!("this node's certificate is damaged: {error}"))?;
                 (None, Chooser { given: Some(Arc::new(given)), ..Chooser::default() })

@@ -31,7 +31,7 @@ async fn connect(tls: &Tls, client: ClientConfig, name: &str) -> Result<Option<S
     };
     let accept = async {
         let (stream, _) = listener.accept().await.unwrap();
-        let mut stream = tls.accept(stream).await.ok()?;
+        let mut stream = tls.accept(stream).await?;
         stream.write_u8(7).await.ok()?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         shown.and_then(common_name)

@@ -2,13 +2,13 @@
 
 use crate::Check;
 use crate::client::Client;
-use crate::etcd::WatchResponse;
 use crate::grpc::Responses;
 use crate::report::Figures;
 use crate::system::System;
 use axon_benches::ensure;
 use axon_benches::harness::PATIENCE;
 use axon_benches::harness::load::Latencies;
+use axon_server::etcd::WatchResponse;
 use futures_util::future::try_join_all;
 use std::time::{Duration, Instant};
 

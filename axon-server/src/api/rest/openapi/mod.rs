@@ -11,23 +11,17 @@
 
 pub(crate) mod responses;
 
-use crate::api::rest::json_document;
-use crate::api::rest::{access, cluster, events, health, join, kv, leases, snapshot, watch};
-use crate::api::rest::{election, history, lock, range, txn, value};
-use crate::service::node::Shared;
+use super::{Answer, Request, json_document};
+use crate::service::{Access, Call, Route};
 use crate::wire;
-use axum::body::Body;
-use axum::http::Response;
 use bytes::Bytes;
 use responses::Problems;
-use std::sync::{Arc, LazyLock};
-use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn};
+use std::sync::{Arc, OnceLock};
+use utoipa::openapi::path::{Operation, Parameter, ParameterBuilder, ParameterIn, PathItem};
 use utoipa::openapi::schema::{Object, Type};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{self, RefOr, Required};
 use utoipa::{Modify, OpenApi};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 #[derive(OpenApi)]
 #[openapi(
@@ -36,8 +30,8 @@ use utoipa_axum::routes;
         description = "A strongly consistent replicated key-value store. Every node serves all requests. \
             Every error is a problem document: `code` identifies the error, `retryable` tells whether the \
             same request may succeed later, and `outcome` whether a write may have happened. If there are users, \
-            or a node has a token of its own, every request except `/livez`, `/readyz`, `/v1/login`, `/v1/join` \
-            and `/v1/renew` must carry one.",
+            or a node has a token of its own, a request must carry one, unless its operation has an \
+            empty `security`.",
     ),
     tags(
         (name = "simple", description = "Text keys and values, in JSON."),
@@ -50,40 +44,36 @@ use utoipa_axum::routes;
 )]
 struct Api;
 
-/// Returns the routes with their descriptions.
-pub(crate) fn router() -> OpenApiRouter<Arc<Shared>> {
-    OpenApiRouter::with_openapi(Api::openapi())
-        .merge(kv::routes())
-        .merge(value::routes())
-        .merge(range::routes())
-        .merge(history::routes())
-        .merge(txn::routes())
-        .merge(lock::routes())
-        .merge(election::routes())
-        .merge(leases::routes())
-        .merge(watch::routes())
-        .merge(snapshot::routes())
-        .merge(cluster::routes())
-        .merge(events::routes())
-        .merge(access::routes())
-        .merge(join::routes())
-        .merge(health::routes())
-        .routes(routes!(document))
+/// Returns the document that describes `routes`.
+fn describe(routes: &[Route]) -> openapi::OpenApi {
+    let mut api = Api::openapi();
+    for route in routes {
+        let Some(mut part) = route.description.clone() else { continue };
+        let (_, mut item) = part.paths.paths.pop_first().expect("it describes one operation");
+        for operation in operations(&mut item) {
+            operation.security = (route.access == Access::Public).then(Vec::new);
+            let text = operation.description.get_or_insert_default();
+            *text = format!("{text}\n\nAllowed for {}.", route.access.who()).trim_start().into();
+        }
+        part.paths.paths.insert(route.label.clone(), item);
+        api.merge(part);
+    }
+    CommonParts.modify(&mut api);
+    api
 }
 
-static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| {
-    let mut api = router().into_openapi();
-    CommonParts.modify(&mut api);
-    wire::encode(&api)
-});
+fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
+    [&mut item.get, &mut item.put, &mut item.post, &mut item.delete].into_iter().flatten()
+}
 
 /// Returns this document.
 #[utoipa::path(
     get, path = "/openapi.json", tag = "process", operation_id = "openapi",
     responses((status = 200, description = "OpenAPI 3.1.", body = Object), Problems),
 )]
-async fn document() -> Response<Body> {
-    json_document(DOCUMENT.clone())
+pub(crate) async fn document(call: Arc<Call>, _: Request) -> Answer {
+    static DOCUMENT: OnceLock<Bytes> = OnceLock::new();
+    Ok(json_document(DOCUMENT.get_or_init(|| wire::encode(&describe(call.router.routes))).clone()))
 }
 
 /// Adds what all operations have in common, and the responses that they refer to.
@@ -98,8 +88,7 @@ impl Modify for CommonParts {
         let token = SecurityRequirement::new("token", [""; 0]);
         api.security = Some(vec![token, SecurityRequirement::default()]);
         for item in api.paths.paths.values_mut() {
-            let operations = [&mut item.get, &mut item.put, &mut item.post, &mut item.delete];
-            for operation in operations.into_iter().flatten() {
+            for operation in operations(item) {
                 operation.parameters.get_or_insert_default().push(request_id());
                 for response in operation.responses.responses.values_mut() {
                     match response {

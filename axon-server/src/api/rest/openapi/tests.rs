@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 fn document() -> Value {
-    serde_json::from_slice(&DOCUMENT).unwrap()
+    serde_json::to_value(describe(crate::routes())).unwrap()
 }
 
 /// All operations, with method and path.

@@ -7,7 +7,6 @@ use axon_core::types::KeyValue;
 use bytes::Bytes;
 use futures_util::stream;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::sync::watch::Sender;
 
 fn pair(key: &'static str, value: impl Into<Bytes>, revision: u64) -> KeyValue {
     KeyValue {
@@ -25,19 +24,18 @@ fn put(key: &'static str, value: impl Into<Bytes>, revision: u64) -> WatchChange
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "the item type of a watch")]
-fn batch(revision: u64, changes: Vec<WatchChange>) -> Result<WatchEvent, Error> {
+fn batch(revision: u64, changes: Vec<WatchChange>) -> Result<WatchEvent, Problem> {
     Ok(WatchEvent::Batch { revision: Revision(revision), changes, user: Some("ada".into()) })
 }
 
 /// Returns the response body for `events`, after which the replica stops.
-async fn body(format: Format, initial: bool, events: Vec<Result<WatchEvent, Error>>) -> String {
-    let draining = Sender::new(false);
-    let feed = Feed::new(stream::iter(events), format, initial, draining.subscribe());
+async fn body(format: Format, initial: bool, events: Vec<Result<WatchEvent, Problem>>) -> String {
+    let feed = Feed::new(stream::iter(events), format, initial);
     let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
     String::from_utf8(chunks.concat()).unwrap()
 }
 
-fn example() -> Vec<Result<WatchEvent, Error>> {
+fn example() -> Vec<Result<WatchEvent, Problem>> {
     let previous = Some(pair("b", "old", 3));
     let deleted = WatchChange::Delete { key: Bytes::from("b"), revision: Revision(18), previous };
     vec![
@@ -45,7 +43,7 @@ fn example() -> Vec<Result<WatchEvent, Error>> {
         batch(19, vec![put("c", &b"\xff"[..], 19)]),
         Ok(WatchEvent::Progress(Revision(21))),
         Ok(WatchEvent::Resync { from: Revision(22), to: Revision(30) }),
-        Err(Error::Halted { cause: "x".into() }),
+        Err(Error::Halted { cause: "x".into() }.into()),
     ]
 }
 
@@ -86,10 +84,10 @@ async fn a_large_revision_is_sent_in_bounded_chunks() {
     for format in [Format::ServerSentEvents, Format::NdJson] {
         // Small events before it shift the boundaries of the chunks.
         for before in 0..3 {
-            let mut events = vec![batch(4, vec![put("a", vec![b'x'; before], 4)]); before];
+            let small = |_| batch(4, vec![put("a", vec![b'x'; before], 4)]);
+            let mut events: Vec<_> = (0..before).map(small).collect();
             events.push(batch(5, changes.clone()));
-            let draining = Sender::new(false);
-            let feed = Feed::new(stream::iter(events), format, false, draining.subscribe());
+            let feed = Feed::new(stream::iter(events), format, false);
             let chunks: Vec<_> = feed.into_chunks().map(Result::unwrap).collect().await;
             let change_bytes_max = VALUE_BYTES + 200;
             assert!(chunks.iter().all(|chunk| chunk.len() < CHUNK_BYTES + change_bytes_max));
@@ -123,10 +121,7 @@ async fn events_are_pulled_only_as_the_client_reads() {
         pulled.fetch_add(1, Ordering::Relaxed);
         batch(revision, vec![put("k", value.clone(), revision)])
     });
-    let draining = Sender::new(false);
-    let mut chunks = Box::pin(
-        Feed::new(events, Format::ServerSentEvents, false, draining.subscribe()).into_chunks(),
-    );
+    let mut chunks = Box::pin(Feed::new(events, Format::ServerSentEvents, false).into_chunks());
     assert_eq!(pulled.load(Ordering::Relaxed), 0, "nothing was read yet");
     chunks.next().await;
     let first = pulled.load(Ordering::Relaxed);
@@ -137,28 +132,13 @@ async fn events_are_pulled_only_as_the_client_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_stream_sends_keep_alive_comments() {
-    let draining = Sender::new(false);
-    let feed = Feed::new(stream::pending(), Format::ServerSentEvents, false, draining.subscribe());
+    let feed = Feed::new(stream::pending(), Format::ServerSentEvents, false);
     let mut chunks = Box::pin(feed.into_chunks());
     let started = tokio::time::Instant::now();
     for beat in 1..4 {
         assert_eq!(chunks.next().await.unwrap().unwrap(), b":\n\n");
         assert_eq!(started.elapsed(), KEEP_ALIVE * beat);
     }
-}
-
-#[tokio::test]
-async fn a_shutdown_ends_a_stream_with_a_retryable_error() {
-    let draining = Sender::new(false);
-    let feed = Feed::new(stream::pending(), Format::NdJson, false, draining.subscribe());
-    let mut chunks = Box::pin(feed.into_chunks());
-    assert!(chunks.next().now_or_never().is_none());
-    draining.send_replace(true);
-    let line: serde_json::Value =
-        serde_json::from_slice(&chunks.next().await.unwrap().unwrap()).unwrap();
-    assert_eq!((&line["type"], &line["problem"]["code"]), (&"error".into(), &"not_ready".into()));
-    assert_eq!(line["problem"]["retryable"], true);
-    assert!(chunks.next().await.is_none());
 }
 
 #[test]
@@ -214,9 +194,8 @@ fn last_event_id_takes_precedence_over_the_query() {
 
 #[tokio::test]
 async fn a_change_names_its_user_on_request() {
-    let draining = Sender::new(false);
     let events = stream::iter(vec![batch(18, vec![put("a", "1", 18)])]);
-    let mut feed = Feed::new(events, Format::NdJson, false, draining.subscribe());
+    let mut feed = Feed::new(events, Format::NdJson, false);
     feed.names_users = true;
     let line = String::from_utf8(feed.next_chunk().await).unwrap();
     assert!(

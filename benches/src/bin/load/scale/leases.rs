@@ -6,7 +6,7 @@
 
 use super::{Args, KEYS, VALUE_BYTES, measure_all};
 use crate::Check;
-use crate::etcd::{Etcd, KeepAliveRequest, KeepAliveResponse};
+use crate::etcd::Etcd;
 use crate::grpc::Channel;
 use crate::report::{Figures, Results};
 use crate::system::{Api, System};
@@ -15,6 +15,7 @@ use axon_benches::ensure;
 use axon_benches::harness::binary;
 use axon_benches::harness::cluster::{Cluster, NODES, Setup};
 use axon_benches::harness::proc::memory_mib;
+use axon_server::etcd::{LeaseKeepAliveResponse, LeaseRequest};
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::cell::Cell;
@@ -111,12 +112,12 @@ async fn restart(cluster: &mut Cluster) -> Check<Figures> {
 /// Keeps the share of one node alive, and counts the answers. Ends only with an error.
 async fn keep_alive(client: Etcd, node: i64, answered: &Cell<u32>) -> Check {
     let (mut requests, mut responses) = client.keep_alive(1).await?;
-    let mut ids = (1 + node..=LEASES).step_by(NODES).cycle().map(|id| KeepAliveRequest { id });
+    let mut ids = (1 + node..=LEASES).step_by(NODES).cycle().map(|id| LeaseRequest { id });
     let mut ticks = tokio::time::interval(TICK);
     loop {
         tokio::select! {
             _ = ticks.tick() => requests.send(ids.by_ref().take(KEEPALIVES_PER_TICK))?,
-            response = responses.next::<KeepAliveResponse>() => {
+            response = responses.next::<LeaseKeepAliveResponse>() => {
                 ensure!(response?.ttl > 0, "a lease has ended");
                 answered.set(answered.get() + 1);
             }

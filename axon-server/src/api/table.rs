@@ -1,0 +1,191 @@
+//! Every HTTP route and every method of etcd's API, with its rules.
+//!
+//! A line names the handler, its [`Access`], its [`Class`], and its action in the audit log if it has one. Dispatch,
+//! authorization, budgets, audit, metrics, `OpenAPI` and the launcher's proxy all come from here.
+
+use super::{etcd, rest};
+use crate::service::{Access, Class, Handler, Route, Rules};
+use axum::http::Method;
+use futures_util::FutureExt;
+use utoipa::{OpenApi, openapi};
+
+macro_rules! rules {
+    ($access:ident, $class:ident $(, $audit:literal)?) => {
+        (Access::$access, Class::$class, None$(.or(Some($audit)))?)
+    };
+}
+
+/// The method and the path are those in the handler's `#[utoipa::path]`.
+macro_rules! rest {
+    ($($module:ident :: $handler:ident: $($rule:tt),+;)*) => {
+        vec![$({
+            #[derive(OpenApi)]
+            #[openapi(paths(rest::$module::$handler))]
+            struct Description;
+            described(Description::openapi(), rules!($($rule),+), |call, request| {
+                rest::$module::$handler(call, request).map(rest::respond).boxed()
+            })
+        }),*]
+    };
+}
+
+fn described(description: openapi::OpenApi, rules: Rules, handler: Handler) -> Route {
+    let (path, item) = description.paths.paths.first_key_value().expect("it has one operation");
+    let methods = [
+        (Method::GET, &item.get),
+        (Method::PUT, &item.put),
+        (Method::POST, &item.post),
+        (Method::DELETE, &item.delete),
+    ];
+    let (method, _) = methods.into_iter().find(|(_, it)| it.is_some()).expect("it is one of these");
+    let mut route = Route::new(&rest::API, method, vec![path.clone()], rules, handler);
+    route.description = Some(description);
+    route
+}
+
+/// The method in gRPC, its paths below `/v3/` in the JSON gateway, and the kind of call.
+macro_rules! etcd {
+    ($($method:literal $($path:literal)* => $kind:ident $module:ident :: $handler:ident: $($rule:tt),+;)*) => {
+        vec![$({
+            let paths = vec![concat!("/", $method).into(), $(concat!("/v3/", $path).into()),*];
+            Route::new(&etcd::API, Method::POST, paths, rules!($($rule),+), |call, request| {
+                etcd::rpc::$kind(call, request, etcd::$module::$handler).boxed()
+            })
+        }),*]
+    };
+}
+
+pub(super) fn rest() -> Vec<Route> {
+    rest! {
+        kv::get_pair: Keys, Read;
+        kv::put_pair: Keys, Write;
+        kv::delete_pair: Keys, Write;
+        kv::all_pairs: ReadAll, Read;
+
+        value::get: Keys, Read;
+        value::put: Keys, Write;
+        value::delete: Keys, Write;
+        range::list: Keys, Read;
+        range::delete: Keys, Write;
+        history::history: Keys, Read;
+        txn::transact: Keys, Write;
+        watch::watch: Keys, Wait;
+
+        leases::list: ReadAll, Read;
+        leases::grant: User, Write;
+        leases::lease: Keys, Read;
+        leases::keep_alive: Keys, Write;
+        leases::revoke: Keys, Write;
+        lock::get: Keys, Read;
+        lock::acquire: Keys, Wait;
+        lock::release: Keys, Write;
+        election::get: Keys, Wait;
+        election::proclaim: Keys, Write;
+        election::campaign: Keys, Wait;
+        election::resign: Keys, Write;
+
+        cluster::status: Monitor, Read;
+        cluster::members: Monitor, Read;
+        events::events: Monitor, Read;
+        cluster::remove: Operator, Admin, "remove_member";
+        cluster::promote: Operator, Admin, "promote_member";
+        cluster::transfer: Operator, Admin, "transfer_leadership";
+        snapshot::snapshot: Backup, Admin, "backup";
+        join::invite: Admin, Admin, "create_invitation";
+        join::revoke: Admin, Admin, "revoke_invitation";
+        join::join: Public, Admin, "use_invitation";
+        join::renew: Public, Admin;
+
+        access::users: Admin, Read;
+        access::put_user: Admin, Admin, "put_user";
+        access::delete_user: Admin, Admin, "delete_user";
+        access::roles: Admin, Read;
+        access::put_role: Admin, Admin, "put_role";
+        access::delete_role: Admin, Admin, "delete_role";
+        access::tokens: User, Read;
+        access::create_token: User, Admin, "create_token";
+        access::delete_token: User, Admin, "delete_token";
+        access::login: Public, Admin, "login";
+        access::logout: User, Admin, "logout";
+        access::me: User, Read;
+
+        health::livez: Public, Read;
+        health::readyz: Public, Read;
+        health::health: User, Read;
+        health::version: User, Read;
+        health::metrics: Monitor, Read;
+        health::counters: Monitor, Read;
+        health::usage: Monitor, Read;
+        openapi::document: User, Read;
+    }
+}
+
+#[allow(clippy::too_many_lines, reason = "a table")]
+pub(super) fn etcd() -> Vec<Route> {
+    etcd! {
+        "etcdserverpb.KV/Range" "kv/range" => unary kv::range: Keys, Read;
+        "etcdserverpb.KV/Put" "kv/put" => unary kv::put: Keys, Write;
+        "etcdserverpb.KV/DeleteRange" "kv/deleterange" => unary kv::delete_range: Keys, Write;
+        "etcdserverpb.KV/Txn" "kv/txn" => unary txn::txn: Keys, Write;
+        "etcdserverpb.KV/Compact" "kv/compaction" => unary kv::compact: Operator, Admin, "compact";
+        "etcdserverpb.Watch/Watch" "watch" => stream watch::watch: Keys, Wait;
+
+        "etcdserverpb.Lease/LeaseGrant" "lease/grant" => unary lease::grant: User, Write;
+        "etcdserverpb.Lease/LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary lease::revoke: Keys, Write;
+        "etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" => stream lease::keep_alive: Keys, Wait;
+        "etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive"
+            => unary lease::time_to_live: Keys, Read;
+        "etcdserverpb.Lease/LeaseLeases" "lease/leases" "kv/lease/leases" => unary lease::leases: ReadAll, Read;
+
+        "v3lockpb.Lock/Lock" "lock/lock" => unary lock::lock: Keys, Wait;
+        "v3lockpb.Lock/Unlock" "lock/unlock" => unary lock::unlock: Keys, Write;
+        "v3electionpb.Election/Campaign" "election/campaign" => unary election::campaign: Keys, Wait;
+        "v3electionpb.Election/Proclaim" "election/proclaim" => unary election::proclaim: Keys, Write;
+        "v3electionpb.Election/Leader" "election/leader" => unary election::leader: Keys, Read;
+        "v3electionpb.Election/Observe" "election/observe" => stream election::observe: Keys, Wait;
+        "v3electionpb.Election/Resign" "election/resign" => unary election::resign: Keys, Write;
+
+        // Clients find the nodes by the list of members.
+        "etcdserverpb.Cluster/MemberList" "cluster/member/list" => unary cluster::list: User, Read;
+        "etcdserverpb.Cluster/MemberRemove" "cluster/member/remove"
+            => unary cluster::remove: Operator, Admin, "remove_member";
+        "etcdserverpb.Cluster/MemberPromote" "cluster/member/promote"
+            => unary cluster::promote: Operator, Admin, "promote_member";
+        "etcdserverpb.Cluster/MemberAdd" "cluster/member/add" => refuse cluster::joins_by_itself: Operator, Admin;
+        "etcdserverpb.Cluster/MemberUpdate" "cluster/member/update" => refuse cluster::joins_by_itself: Operator, Admin;
+
+        "etcdserverpb.Maintenance/Status" "maintenance/status" => unary maintenance::status: Monitor, Read;
+        "etcdserverpb.Maintenance/Alarm" "maintenance/alarm" => unary maintenance::alarm: Monitor, Read;
+        "etcdserverpb.Maintenance/Defragment" "maintenance/defragment" => unary maintenance::defragment: Operator, Read;
+        "etcdserverpb.Maintenance/Hash" "maintenance/hash" => unary maintenance::hash: Operator, Read;
+        "etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" => unary maintenance::hash_kv: Operator, Read;
+        "etcdserverpb.Maintenance/Snapshot" "maintenance/snapshot"
+            => stream maintenance::snapshot: Backup, Admin, "backup";
+        "etcdserverpb.Maintenance/MoveLeader" "maintenance/transfer-leadership"
+            => unary maintenance::move_leader: Operator, Admin, "transfer_leadership";
+
+        "etcdserverpb.Auth/Authenticate" "auth/authenticate" => unary auth::authenticate: Public, Admin, "login";
+        "etcdserverpb.Auth/AuthStatus" "auth/status" => unary auth::status: User, Read;
+        "etcdserverpb.Auth/AuthEnable" "auth/enable" => unary auth::enable: Admin, Admin, "enable_permissions";
+        "etcdserverpb.Auth/AuthDisable" "auth/disable" => unary auth::disable: Admin, Admin, "disable_permissions";
+        "etcdserverpb.Auth/UserGet" "auth/user/get" => unary auth::user: User, Read;
+        "etcdserverpb.Auth/UserList" "auth/user/list" => unary auth::users: Admin, Read;
+        "etcdserverpb.Auth/UserAdd" "auth/user/add" => unary auth::add_user: Admin, Admin, "put_user";
+        "etcdserverpb.Auth/UserDelete" "auth/user/delete" => unary auth::delete_user: Admin, Admin, "delete_user";
+        "etcdserverpb.Auth/UserChangePassword" "auth/user/changepw"
+            => unary auth::change_password: Admin, Admin, "put_user";
+        "etcdserverpb.Auth/UserGrantRole" "auth/user/grant" => unary auth::grant_role: Admin, Admin, "put_user";
+        "etcdserverpb.Auth/UserRevokeRole" "auth/user/revoke" => unary auth::revoke_role: Admin, Admin, "put_user";
+        "etcdserverpb.Auth/RoleGet" "auth/role/get" => unary auth::role: User, Read;
+        "etcdserverpb.Auth/RoleList" "auth/role/list" => unary auth::roles: Admin, Read;
+        "etcdserverpb.Auth/RoleAdd" "auth/role/add" => unary auth::add_role: Admin, Admin, "put_role";
+        "etcdserverpb.Auth/RoleDelete" "auth/role/delete" => unary auth::delete_role: Admin, Admin, "delete_role";
+        "etcdserverpb.Auth/RoleGrantPermission" "auth/role/grant"
+            => unary auth::grant_permission: Admin, Admin, "put_role";
+        "etcdserverpb.Auth/RoleRevokePermission" "auth/role/revoke"
+            => unary auth::revoke_permission: Admin, Admin, "put_role";
+
+        "grpc.health.v1.Health/Check" => unary health::check: Public, Read;
+        "grpc.health.v1.Health/Watch" => stream health::watch: Public, Wait;
+    }
+}

@@ -1,0 +1,50 @@
+//! Finds out how much memory the process may use.
+
+use std::fs::read_to_string;
+use std::path::Path;
+
+/// Returns the memory of the machine or the limit of a control group, whichever is less, in bytes. `None` where Linux's
+/// files do not exist.
+pub(super) fn limit() -> Option<usize> {
+    limit_below(Path::new("/"))
+}
+
+fn limit_below(root: &Path) -> Option<usize> {
+    let machine = read_to_string(root.join("proc/meminfo")).ok().and_then(|text| {
+        let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+        total.trim_end_matches("kB").trim().parse::<usize>().ok().map(|kib| kib << 10)
+    });
+    let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+    // The limit of each enclosing group applies. A group without one has the word `max`.
+    let files = Path::new(own).ancestors().map(|group| group.join("memory.max"));
+    let files = files.chain(["memory/memory.limit_in_bytes".into()]);
+    let limits = files.filter_map(|file| {
+        read_to_string(root.join("sys/fs/cgroup").join(file)).ok()?.trim().parse().ok()
+    });
+    limits.chain(machine).min()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_applies() {
+        let root = tempfile::tempdir().unwrap();
+        assert_eq!(limit_below(root.path()), None);
+        for (file, text, limit) in [
+            ("proc/meminfo", "MemTotal:    4096 kB\nMemFree: 1 kB\n", 4 << 20),
+            ("proc/self/cgroup", "0::/slice/axon\n", 4 << 20),
+            ("sys/fs/cgroup/slice/axon/memory.max", "max\n", 4 << 20),
+            ("sys/fs/cgroup/slice/memory.max", "2000\n", 2000),
+            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "1000\n", 1000),
+        ] {
+            let file = root.path().join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, text).unwrap();
+            assert_eq!(limit_below(root.path()), Some(limit));
+        }
+    }
+}

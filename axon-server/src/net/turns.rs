@@ -1,0 +1,36 @@
+//! A fair mutex for each key.
+
+use axon_core::runtime::lock;
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::{Arc, Mutex, Weak};
+use tokio::sync::{self, OwnedMutexGuard};
+
+/// Lets the tasks with the same key go one at a time, in the order of their arrival. In front of a shared queue, that
+/// serves the keys in turns.
+#[derive(Debug)]
+pub(crate) struct Turns<K>(Mutex<HashMap<K, Weak<sync::Mutex<()>>>>);
+
+impl<K> Default for Turns<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Eq + Hash> Turns<K> {
+    /// Waits for the turn, which ends when the result is dropped. Cancel safe.
+    pub(crate) async fn take(&self, key: K) -> OwnedMutexGuard<()> {
+        self.queue(key).lock_owned().await
+    }
+
+    fn queue(&self, key: K) -> Arc<sync::Mutex<()>> {
+        let mut queues = lock(&self.0);
+        if queues.len() == queues.capacity() {
+            queues.retain(|_, queue| queue.strong_count() > 0);
+        }
+        let known = queues.entry(key).or_default();
+        let queue = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&queue);
+        queue
+    }
+}

@@ -1,0 +1,150 @@
+//! What several APIs do under the same rules: use a lease, sign in, and change users.
+
+use super::Call;
+use crate::auth::caller::unix_seconds;
+use crate::auth::guard::{Token, random_digits, unauthorized};
+use crate::net::Client;
+use crate::wire;
+use crate::wire::problem::{Code, Problem};
+use axon_core::Error;
+use axon_core::access::{Author, Edit, NewToken, Permission, reason};
+use axon_core::store::{LEASE_LIMIT_MAX, Snapshot};
+use axon_core::txn::{KeyLease, Op, Txn};
+use axon_core::types::{KeyRange, LeaseId};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+
+/// How long a user stays signed in.
+const SESSION_SECONDS: u64 = 12 * 3600;
+
+impl Call {
+    /// Checks that the caller may keep `lease` alive, revoke it and attach keys to it. Its id is no secret.
+    ///
+    /// Its owner may. Another user must be able to change all its keys; if it has none, all keys of the store.
+    pub(crate) async fn authorize_lease(&self, lease: LeaseId) -> Result<(), Problem> {
+        if self.caller.name().is_none() {
+            return Ok(());
+        }
+        let owns = |snapshot: Snapshot| {
+            snapshot.lease_owner(lease).map(|owner| owner.is_some_and(|it| self.caller.is(&it)))
+        };
+        if owns(self.local.snapshot().await?) == Ok(true) {
+            return Ok(());
+        }
+        Box::pin(async {
+            if owns(self.store.snapshot().await?)? {
+                return Ok(());
+            }
+            let leases = self.store.leases();
+            let mut keys = leases.keys(lease, None, LEASE_LIMIT_MAX).await?;
+            if keys.is_empty() {
+                return self.authorize_write(KeyRange::all()).await;
+            }
+            while let Some(last) = keys.last().cloned() {
+                self.authorize_keys(Permission::Write, &keys).await?;
+                keys = leases.keys(lease, Some(&last), LEASE_LIMIT_MAX).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Checks that the caller has `permission` for each of `keys`.
+    pub(crate) async fn authorize_keys(
+        &self,
+        permission: fn(KeyRange) -> Permission,
+        keys: &[Bytes],
+    ) -> Result<(), Problem> {
+        let needed: Vec<_> = keys.iter().map(|key| permission(KeyRange::key(key))).collect();
+        self.authorize(&needed).await
+    }
+
+    /// Checks the leases of a transaction, whichever branches are chosen, and reserves memory for the values that it
+    /// may return and `more_bytes`.
+    pub(crate) async fn prepare_txn(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
+        let mut leases = BTreeSet::new();
+        let values = survey(txn, &mut leases);
+        for lease in leases {
+            self.authorize_lease(lease).await?;
+        }
+        match values.saturating_mul(self.options.limits.value_bytes_max) + more_bytes {
+            0 => Ok(()),
+            bytes => self.reserve(bytes).await,
+        }
+    }
+
+    /// Changes users, roles or tokens in the name of the caller.
+    pub(crate) async fn edit_access(&self, edit: Edit) -> Result<(), Problem> {
+        self.edit_access_as(self.caller.author(), edit).await
+    }
+
+    /// The message of a rejected edit is its [`reason`].
+    async fn edit_access_as(&self, author: Author, edit: Edit) -> Result<(), Problem> {
+        self.cluster.edit_access_as(author, edit).await.map_err(|error| {
+            let Error::Refused { reason } = error else { return error.into() };
+            let code = match &*reason {
+                reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN => Code::NotFound,
+                reason::NOT_AUTHORIZED => Code::Forbidden,
+                _ => Code::BadRequest,
+            };
+            self.refuse(Problem::new(code, reason))
+        })
+    }
+
+    /// Creates a token of `user` that is valid for `seconds`, and returns its text.
+    pub(crate) async fn create_token(
+        &self,
+        author: Author,
+        user: String,
+        name: Option<String>,
+        seconds: u64,
+    ) -> Result<wire::access::NewToken, Problem> {
+        let token = format!("axon_{}", random_digits());
+        let digest = Token::digest(token.as_bytes()).expect("it is short enough");
+        let created = unix_seconds();
+        let edit = Edit::AddToken(NewToken { digest, user, name, created, seconds });
+        self.edit_access_as(author, edit).await?;
+        Ok(wire::access::NewToken { token, expires: (created + seconds) * 1000 })
+    }
+
+    /// Begins a session for a user who has a password.
+    pub(crate) async fn sign_in(
+        &self,
+        user: String,
+        password: String,
+    ) -> Result<wire::access::NewToken, Problem> {
+        // A user who was just created on another node can sign in here.
+        self.store.snapshot().await?;
+        let known = self.cluster.access()?.users.get(&user).map(|user| user.password.clone());
+        // An unknown name is not logged: it may be a password.
+        let name = known.is_some().then_some(&*user);
+        let turn = self.passwords.turn(self.address, &user).await?;
+        // After its wait it is the oldest stranger, and would be the next one to lose its connection.
+        self.connection.renew();
+        let Some(hash) = turn.verify(password, known.flatten()).await else {
+            return Err(self.refuse_as(name, unauthorized("the user or the password is wrong")));
+        };
+        self.acts_on(&user);
+        // If there are too many connections, the next request is told.
+        let _ = self.connection.admit(&Client::User((*user).into()));
+        let author = Author::Password { name: user.clone(), hash };
+        self.create_token(author, user, None, SESSION_SECONDS).await
+    }
+}
+
+/// Adds the leases to which `txn` may attach keys to `leases`. Returns how many values it may return.
+fn survey(txn: &Txn, leases: &mut BTreeSet<LeaseId>) -> usize {
+    let values = [&txn.then, &txn.or_else].map(|ops| {
+        let values = ops.iter().map(|op| match op {
+            Op::Get { .. } => 1,
+            Op::Txn(inner) => survey(inner, leases),
+            Op::PutLeased { lease: KeyLease::Attached(lease), .. } => {
+                leases.insert(*lease);
+                0
+            }
+            _ => 0,
+        });
+        values.sum::<usize>()
+    });
+    values[0].max(values[1])
+}

@@ -1,0 +1,323 @@
+//! What a handler has of its request: the caller, a store that writes in its name, and its share of the budgets.
+
+use super::node::{Node, shutting_down};
+use super::{Access, Class, Route};
+use crate::auth::audit::Entry;
+use crate::auth::caller::Caller;
+use crate::net::receive::{self, Received, in_time};
+use crate::net::{Account, Budget, Client, Connection, Permit, RequestBody, drained};
+use crate::wire::problem::{Code, Problem};
+use axon_core::Store;
+use axon_core::access::Permission;
+use axon_core::runtime::lock;
+use axon_core::store::PAGE_BYTES_MAX;
+use axon_core::types::KeyRange;
+use bytes::Bytes;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use std::net::IpAddr;
+use std::ops::{Bound, Deref};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Poll, ready};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The largest body of a stranger: a password, or a request to join.
+const STRANGER_BODY_BYTES_MAX: usize = 8 << 10;
+/// How long the body of a stranger may take to arrive.
+const STRANGER_BODY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the stream of a stranger lasts.
+const STRANGER_STREAM_TIME: Duration = Duration::from_secs(30);
+/// How long a request waits for memory to build its response in.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest prefix in the usage and in logs.
+const PREFIX_BYTES_MAX: usize = 64;
+
+/// A request on its way through the server. Lives until its response has ended.
+pub(crate) struct Call {
+    pub(super) node: Arc<Node>,
+    pub(crate) route: &'static Route,
+    pub(crate) caller: Caller,
+    /// The address of the client, also behind the launcher.
+    pub(crate) address: IpAddr,
+    /// Whether its messages are those of gRPC.
+    pub(crate) is_grpc: bool,
+    /// Reads are linearizable, and writes name the caller.
+    pub(crate) store: Store,
+    pub(super) connection: Connection,
+    pub(super) client: Client,
+    notes: Mutex<Notes>,
+}
+
+/// What is learned about a request while it runs.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// The memory of the request itself.
+    pub(super) head: Option<Permit>,
+    /// The memory for its response.
+    pub(super) reserved: Option<Permit>,
+    /// The first segment of its first key.
+    pub(super) prefix: Option<Box<[u8]>>,
+    /// What it acts on, for the audit log.
+    pub(super) object: Option<String>,
+    /// Whether it is in the audit log as refused.
+    pub(super) is_refused: bool,
+    pub(super) received_bytes: u64,
+}
+
+impl Deref for Call {
+    type Target = Node;
+
+    fn deref(&self) -> &Node {
+        &self.node
+    }
+}
+
+/// Permissions.
+impl Call {
+    pub(super) fn new(
+        node: Arc<Node>,
+        route: &'static Route,
+        caller: Caller,
+        address: IpAddr,
+        is_grpc: bool,
+        connection: Connection,
+    ) -> Self {
+        let mut store = node.cluster.store();
+        if let Some(name) = caller.name() {
+            store = store.as_user(name.clone());
+        }
+        let (client, notes) = (caller.client(address), Mutex::default());
+        Self { node, route, caller, address, is_grpc, store, connection, client, notes }
+    }
+
+    pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {
+        lock(&self.notes)
+    }
+
+    /// Checks that the caller has the permissions `needed`.
+    ///
+    /// A refusal is up to date: the replica first catches up, if there is a leader. So a new permission is valid on
+    /// every node at once.
+    pub(crate) async fn authorize(&self, needed: &[Permission]) -> Result<(), Problem> {
+        if let Some(Permission::Read(keys) | Permission::Write(keys)) = needed.first() {
+            self.notes().prefix.get_or_insert_with(|| first_segment(keys).into());
+        }
+        if self.caller.check(&self.cluster, needed).is_ok() {
+            return Ok(());
+        }
+        let _ = Box::pin(self.store.snapshot()).await;
+        self.caller.check(&self.cluster, needed).map_err(|problem| self.refuse(problem))
+    }
+
+    pub(crate) async fn authorize_read(&self, keys: KeyRange) -> Result<(), Problem> {
+        self.authorize(&[Permission::Read(keys)]).await
+    }
+
+    pub(crate) async fn authorize_write(&self, keys: KeyRange) -> Result<(), Problem> {
+        self.authorize(&[Permission::Write(keys)]).await
+    }
+
+    /// Checks that the caller still has its credentials, and the permissions that the request has used.
+    pub(crate) fn recheck(&self) -> Result<(), Problem> {
+        self.caller.recheck(&self.cluster).map_err(|problem| self.refuse(problem))
+    }
+
+    /// Returns `problem`, after recording it in the audit log if it is one of credentials or permissions.
+    pub(crate) fn refuse(&self, problem: Problem) -> Problem {
+        self.refuse_as(self.caller.name().map(|name| &**name), problem)
+    }
+
+    /// Like [`refuse`](Self::refuse), for a caller who claims to be `user`.
+    pub(super) fn refuse_as(&self, user: Option<&str>, problem: Problem) -> Problem {
+        if matches!(problem.code(), Code::Unauthorized | Code::Forbidden) {
+            self.notes().is_refused = true;
+            self.audit.refused(Entry { user, ..self.entry() }, problem.message());
+        }
+        problem
+    }
+
+    pub(super) fn entry(&self) -> Entry<'_> {
+        let user = self.caller.name().map(|name| &**name);
+        Entry { user, address: self.address, route: &self.route.name }
+    }
+
+    /// Names what the request acts on, for the audit log. By default, that is the parameters in its path.
+    pub(crate) fn acts_on(&self, object: impl Into<String>) {
+        self.notes().object = Some(object.into());
+    }
+
+    /// Returns `items`, which end with an error when the server stops or the caller loses its right to them.
+    pub(crate) fn guard<T, E: From<Problem>, S: Stream<Item = Result<T, E>>>(
+        self: Arc<Self>,
+        items: S,
+    ) -> impl Stream<Item = Result<T, E>> + Unpin + use<T, E, S> {
+        let mut items = Box::pin(items);
+        let mut interrupted = Some(self.clone().interrupted().boxed());
+        stream::poll_fn(move |context| {
+            let Some(waiting) = &mut interrupted else { return Poll::Ready(None) };
+            let problem = match waiting.poll_unpin(context) {
+                Poll::Ready(problem) => problem,
+                // This replica may have learned of the end of a permission only together with the item.
+                Poll::Pending => match (ready!(items.poll_next_unpin(context)), self.recheck()) {
+                    (Some(Ok(_)), Err(problem)) => problem,
+                    (item, _) => return Poll::Ready(item),
+                },
+            };
+            interrupted = None;
+            Poll::Ready(Some(Err(problem.into())))
+        })
+    }
+
+    /// Waits until a request that [waits](Class::Wait) must end.
+    pub(crate) async fn interrupted(self: Arc<Self>) -> Problem {
+        tokio::select! {
+            biased;
+            () = drained(self.draining.subscribe()) => shutting_down().into(),
+            problem = self.caller.revoked(&self.cluster) => self.refuse(problem),
+            () = sleep(STRANGER_STREAM_TIME), if self.caller.is_stranger() => {
+                let error = "without a token, a stream lasts 30 s";
+                Problem::new(Code::RequestTimeout, error).retryable()
+            }
+        }
+    }
+}
+
+/// Budgets.
+impl Call {
+    /// Returns whose share of the budgets the request uses.
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn account(&self) -> Account {
+        self.connection.account(self.client.clone())
+    }
+
+    fn permit(&self, budget: &Budget) -> Permit {
+        let budget = if self.caller.is_stranger() { &self.memory.strangers } else { budget };
+        budget.permit(self.account())
+    }
+
+    /// Charges the request itself, whose head has `bytes`.
+    pub(super) fn admit(&self, bytes: usize) -> Result<(), Problem> {
+        /// What a running request takes besides its head and its body.
+        const REQUEST_BYTES: usize = 16 << 10;
+        let Route { access, class, .. } = *self.route;
+        // Operators must see a node that has too many connections.
+        let is_watched = matches!(access, Access::Public | Access::Monitor) && class == Class::Read;
+        if !self.caller.is_stranger()
+            && let Err(problem) = self.connection.admit(&self.client)
+            && !is_watched
+        {
+            self.requests.connections_refused.inc();
+            return Err(problem);
+        }
+        let usual = if class == Class::Wait { &self.memory.streams } else { &self.memory.requests };
+        let mut head = self.permit(usual);
+        let mut is_charged = head.try_resize(REQUEST_BYTES + bytes);
+        if !is_charged && is_watched {
+            head = self.memory.strangers.permit(self.account());
+            is_charged = head.try_resize(REQUEST_BYTES + bytes);
+        }
+        self.notes().head = Some(head);
+        let overloaded = || Problem::overloaded("this client has too many requests in flight");
+        is_charged.then_some(()).ok_or_else(overloaded)
+    }
+
+    /// Returns an empty permit for what a stream keeps while it lasts.
+    pub(crate) fn stream_permit(&self) -> Permit {
+        self.permit(&self.memory.streams)
+    }
+
+    /// Returns an empty permit for the body of the request.
+    pub(crate) fn body_permit(&self) -> Permit {
+        self.permit(&self.memory.requests)
+    }
+
+    /// Returns an empty permit for parts of the response.
+    pub(crate) fn response_permit(&self) -> Permit {
+        self.permit(&self.memory.responses)
+    }
+
+    /// Returns the largest body that the caller may send to a route that accepts `limit` bytes.
+    pub(crate) fn body_limit(&self, limit: usize) -> usize {
+        if self.caller.is_stranger() { limit.min(STRANGER_BODY_BYTES_MAX) } else { limit }
+    }
+
+    /// Waits for `reading`, which reads the body of the request, and checks that the caller has kept its rights
+    /// meanwhile.
+    pub(crate) async fn await_body<T>(
+        &self,
+        reading: impl Future<Output = T>,
+    ) -> Result<T, Problem> {
+        let mut limit = self.options.body_timeout;
+        if self.caller.is_stranger() {
+            limit = limit.min(STRANGER_BODY_TIMEOUT);
+        }
+        let read = in_time(limit, reading).await?;
+        self.recheck().map(|()| read)
+    }
+
+    /// Counts bytes of the body of the request.
+    pub(crate) fn count_received(&self, bytes: usize) {
+        self.notes().received_bytes += bytes as u64;
+    }
+
+    /// Reads `body`, which may have `limit` bytes.
+    pub(crate) async fn receive(
+        &self,
+        body: RequestBody,
+        limit: usize,
+    ) -> Result<Received, Problem> {
+        let receiving = receive::receive(body, self.body_limit(limit), self.body_permit());
+        let received = self.await_body(receiving).await??;
+        self.count_received(received.bytes().len());
+        Ok(received)
+    }
+
+    /// Reserves `bytes` in all to build the response in; waits for them while the client's other requests have its
+    /// share. What the response does not need is released when the handler returns.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Result<(), Problem> {
+        let reserved = self.notes().reserved.take();
+        let mut permit = reserved.unwrap_or_else(|| self.response_permit());
+        let waited = Box::pin(timeout(MEMORY_TIMEOUT, permit.resize(bytes))).await;
+        self.notes().reserved = Some(permit);
+        waited.map_err(|_| too_many_responses())
+    }
+
+    /// Reserves memory for a page, or for a scan that takes as long.
+    pub(crate) async fn reserve_page(&self) -> Result<(), Problem> {
+        self.reserve(PAGE_BYTES_MAX).await
+    }
+
+    /// Charges `data` of the response until the client has read it.
+    pub(super) fn charge(&self, data: Bytes) -> Bytes {
+        let reserved = self.notes().reserved.take();
+        reserved.unwrap_or_else(|| self.response_permit()).attach(data)
+    }
+}
+
+pub(super) fn too_many_responses() -> Problem {
+    Problem::overloaded("this client has too many large responses in flight; retry shortly")
+}
+
+/// Returns the first key of `keys` up to its first `/`, which is not its first byte.
+fn first_segment(keys: &KeyRange) -> &[u8] {
+    let (Bound::Included(key) | Bound::Excluded(key)) = &keys.start else { return &[] };
+    let key = &key[..key.len().min(PREFIX_BYTES_MAX)];
+    key.iter().skip(1).position(|byte| *byte == b'/').map_or(key, |at| &key[..at + 2])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_is_the_first_segment_of_a_key() {
+        for (key, prefix) in [("a/b/c", "a/"), ("/registry/pods", "/registry/"), ("flag", "flag")] {
+            assert_eq!(first_segment(&KeyRange::key(key)), prefix.as_bytes());
+        }
+        assert_eq!(first_segment(&KeyRange::all()), b"");
+        assert_eq!(first_segment(&KeyRange::key([b'x'; 100])).len(), PREFIX_BYTES_MAX);
+    }
+}

@@ -1,0 +1,320 @@
+//! A request from its arrival to the head of its response.
+
+use super::call::too_many_responses;
+use super::request_id::{REQUEST_ID, RequestIds, chosen_id};
+use super::{Access, Call, Class, Node};
+use crate::auth::caller::{Caller, MISSING};
+use crate::auth::guard::{Hosts, add_security_headers};
+use crate::net::{Connection, RequestBody, map_data};
+use crate::wire::problem::{Code, Problem};
+use crate::wire::usage::Load;
+use axon_core::Trace;
+use axum::body::{Body, HttpBody};
+use axum::http::header::{CONNECTION, CONTENT_TYPE};
+use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
+use futures_util::FutureExt;
+use futures_util::future::{Either, select};
+use std::any::Any;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+const SERVED_BY: HeaderName = HeaderName::from_static("x-axon-served-by");
+/// The most headers of a request: hyper's limit for HTTP/1.1.
+const HEADERS_MAX: usize = 100;
+/// What a header takes besides its name and its value.
+const HEADER_BYTES: usize = 128;
+/// A response up to this size is never refused.
+const SMALL_BYTES: usize = 16 << 10;
+/// The status of a request whose client has gone before it was answered, as nginx writes it.
+const CANCELLED: u16 = 499;
+
+/// An extension of a response that reports an error with the status 200, as gRPC does: the status that it stands for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Failed(pub(crate) StatusCode);
+
+/// Answers the requests of one server.
+pub(crate) struct Service {
+    pub(crate) node: Arc<Node>,
+    hosts: Hosts,
+    served_by: HeaderValue,
+    ids: RequestIds,
+}
+
+impl Service {
+    /// `local`: whether only this machine can connect.
+    pub(crate) fn new(node: Node, local: bool) -> Self {
+        let options = &node.options;
+        let hosts = Hosts::of_node(options.token.is_some(), local, options.advertised_host.clone());
+        let served_by = HeaderValue::from_str(&options.name)
+            .unwrap_or_else(|_| HeaderValue::from_static("unnamed"));
+        Self { node: Arc::new(node), hosts, served_by, ids: RequestIds::new() }
+    }
+
+    /// Admits `request` and returns what answers it, or refuses it. Does not wait, so that requests beyond the budgets
+    /// never pile up.
+    pub(crate) fn begin(
+        &self,
+        request: Request<RequestBody>,
+        connection: &Connection,
+    ) -> Result<impl Future<Output = Response<Body>> + use<>, Box<Response<Body>>> {
+        tracing::trace!(target: "axon_steps", "request received");
+        let (node, headers) = (&self.node, request.headers());
+        let route = node.router.find(request.method(), request.uri().path());
+        let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+        let is_grpc = route.api.has_grpc && media_type.starts_with(b"application/grpc");
+        // Browsers speak HTTP/1.1 here: see `tls`. And gRPC clients name hosts that only they know.
+        let is_browser = !is_grpc || request.version() != Version::HTTP_2;
+        let checked = if is_browser { self.hosts.check(&request) } else { Ok(()) };
+        let caller = node.authenticator.identify(&request).unwrap_or(Caller::Stranger);
+        let address = node.authenticator.address(headers, connection.address());
+        let call = Call::new(node.clone(), route, caller, address, is_grpc, connection.clone());
+        let trace = chosen_id(headers);
+        let id = match trace {
+            Some(_) => headers.get(REQUEST_ID).cloned(),
+            None => is_browser.then(|| self.ids.generate()),
+        };
+        node.requests.running.inc();
+        let exchange = Exchange {
+            call: Arc::new(call),
+            method: request.method().clone(),
+            begun: Instant::now(),
+            id,
+            served_by: is_browser.then(|| self.served_by.clone()),
+            answered: None,
+        };
+        let call = &exchange.call;
+        let checked = checked.map_err(|problem| call.refuse(problem));
+        match checked.and_then(|()| call.admit(head_bytes(&request)?)) {
+            Ok(()) => Ok(exchange.run(request, trace)),
+            Err(problem) => {
+                let refusal = (route.api.refuse)(call, problem);
+                Err(Box::new(exchange.finish(refusal)))
+            }
+        }
+    }
+}
+
+/// Returns the memory that the head of `request` takes.
+fn head_bytes<B>(request: &Request<B>) -> Result<usize, Problem> {
+    let headers = request.headers();
+    if headers.len() > HEADERS_MAX {
+        let problem = Problem::new(Code::HeadersTooLarge, "the request has too many headers");
+        return Err(problem.detail("limit", HEADERS_MAX));
+    }
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    let host = request.uri().authority().map_or(0, |host| host.as_str().len());
+    let sizes =
+        headers.iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_BYTES);
+    Ok(target + host + sizes.sum::<usize>())
+}
+
+/// A request that is not answered yet. It is recorded when this is dropped, so also if its client has gone.
+struct Exchange {
+    call: Arc<Call>,
+    method: Method,
+    begun: Instant,
+    /// A response to gRPC only returns the id that its client chose.
+    id: Option<HeaderValue>,
+    /// `None` for gRPC: no browser reads its response, which names its member.
+    served_by: Option<HeaderValue>,
+    /// The status of the response, and its size as far as it is known.
+    answered: Option<(StatusCode, u64)>,
+}
+
+impl Exchange {
+    async fn run(mut self, request: Request<RequestBody>, trace: Option<Trace>) -> Response<Body> {
+        let served = {
+            let serving = pin!(self.serve(request));
+            let serving = AssertUnwindSafe(serving).catch_unwind();
+            // Only an id that the client chose is sent to other nodes: nobody searches their logs for a generated
+            // one.
+            match trace {
+                Some(trace) => trace.scope(serving).await,
+                None => serving.await,
+            }
+        };
+        let served = served.unwrap_or_else(|panic| {
+            let message = panic_message(panic.as_ref());
+            tracing::error!(request_id = self.id(), message, "a request panicked");
+            Err(Problem::panicked())
+        });
+        let response =
+            served.unwrap_or_else(|problem| (self.call.route.api.refuse)(&self.call, problem));
+        self.finish(response)
+    }
+
+    async fn serve(&mut self, request: Request<RequestBody>) -> Result<Response<Body>, Problem> {
+        let route = self.call.route;
+        if route.audit.is_some() {
+            self.call.acts_on(route.parameters(request.uri().path()).collect::<Vec<_>>().join("/"));
+        }
+        if route.access != Access::Public {
+            if self.call.caller.is_stranger() {
+                self.call = Box::pin(identify_again(&self.call, &request)).await?;
+            } else if must_catch_up(&self.call) {
+                Box::pin(catch_up(&self.call)).await?;
+            }
+            self.call.authorize(&route.access.needed()).await?;
+        }
+        let call = &self.call;
+        let handling = (route.handler)(call.clone(), request);
+        let response = match route.class {
+            Class::Wait => match select(handling, call.clone().interrupted().boxed()).await {
+                Either::Left((response, _)) => response,
+                Either::Right((problem, _)) => return Err(problem),
+            },
+            _ => handling.await,
+        };
+        let bytes = response.body().size_hint().lower() as usize;
+        if route.class == Class::Read && route.access != Access::Public {
+            // This replica may have learned of the end of a permission only together with the data.
+            call.recheck()?;
+        }
+        let mut notes = call.notes();
+        if route.class == Class::Read && bytes > SMALL_BYTES && notes.reserved.is_none() {
+            let permit = notes.reserved.insert(call.response_permit());
+            permit.try_resize(bytes).then_some(()).ok_or_else(too_many_responses)?;
+        } else if let Some(reserved) = &mut notes.reserved {
+            reserved.force(bytes);
+        }
+        Ok(response)
+    }
+
+    /// Adds the common headers, and makes the body subject to the budgets.
+    fn finish(mut self, mut response: Response<Body>) -> Response<Body> {
+        let call = self.call.clone();
+        let failed = response.extensions().get::<Failed>();
+        let bytes = response.body().size_hint().lower();
+        self.answered = Some((failed.map_or(response.status(), |failed| failed.0), bytes));
+        let headers = response.headers_mut();
+        headers.extend(self.id.clone().map(|id| (REQUEST_ID, id)));
+        if let Some(name) = self.served_by.take() {
+            headers.insert(SERVED_BY, name);
+            add_security_headers(headers);
+        }
+        if !call.caller.is_stranger() && !call.connection.is_admitted() {
+            // Otherwise its client would keep it, and be rejected even when there is room again.
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        tracing::trace!(target: "axon_steps", "response ready");
+        let is_stream = bytes == 0;
+        let charge = move |data: bytes::Bytes| {
+            if is_stream {
+                // A download ends with its permission. Other streams say why: see `Call::guard`.
+                if call.route.class != Class::Wait && call.recheck().is_err() {
+                    return Err(axum::Error::new("the client has lost its permission"));
+                }
+                let load = Load { sent_bytes: data.len() as u64, ..Load::default() };
+                call.usage.add(&call, call.notes().prefix.as_deref(), load);
+            }
+            Ok(call.charge(data))
+        };
+        response.map(|body| Body::new(map_data(body, charge)))
+    }
+
+    fn id(&self) -> Option<&str> {
+        self.id.as_ref().and_then(|id| id.to_str().ok())
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        let (call, elapsed) = (&self.call, self.begun.elapsed());
+        let cancelled = || (StatusCode::from_u16(CANCELLED).expect("it has three digits"), 0);
+        let (status, sent_bytes) = self.answered.unwrap_or_else(cancelled);
+        call.requests.running.dec();
+        call.requests.observe(call.route, &self.method, status, elapsed);
+
+        let (notes, status) = (call.notes(), status.as_u16());
+        let errors = u64::from(status >= 400 && status != 404);
+        let received_bytes = notes.received_bytes;
+        let load = Load { requests: 1, errors, received_bytes, sent_bytes };
+        call.usage.add(call, notes.prefix.as_deref(), load);
+
+        // What a stranger did not achieve is a refusal, or nothing.
+        let counts = !notes.is_refused && (status < 400 || !call.caller.is_stranger());
+        if let Some((action, object)) =
+            call.route.audit.zip(notes.object.as_ref()).filter(|_| counts)
+        {
+            call.entry().record(action, object, status);
+        }
+        let is_slow = elapsed >= call.options.slow_request && call.route.class != Class::Wait;
+        let omitted = is_slow.then(|| call.slow.admit(call.caller.name().cloned())).flatten();
+        macro_rules! log {
+            ($level:ident, $target:literal, $($more:tt)*) => {
+                tracing::$level!(
+                    target: $target,
+                    user = call.entry().user,
+                    address = %call.address,
+                    route = call.route.name,
+                    prefix = notes.prefix.as_ref().map(|it| it.escape_ascii().to_string()),
+                    status,
+                    millis = elapsed.as_millis() as u64,
+                    received_bytes,
+                    sent_bytes,
+                    request_id = self.id(),
+                    $($more)*
+                )
+            };
+        }
+        if let Some(omitted) = omitted {
+            log!(warn, "axon_slow", omitted, "slow request");
+        }
+        if call.options.access_log {
+            log!(info, "axon_access", "request");
+        }
+    }
+}
+
+/// Identifies a stranger once more, after the replica has caught up: its token may be new, or the replica may be.
+async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<Arc<Call>, Problem> {
+    let caller = match call.authenticator.identify(request) {
+        Err(problem) if problem.message() == MISSING => Err(problem),
+        _ => {
+            let caught_up = call.store.snapshot().await;
+            let caller = call.authenticator.identify(request);
+            caller.and_then(|caller| Ok(caught_up.map(|_| caller)?))
+        }
+    };
+    let caller = caller.map_err(|problem| call.refuse(problem))?;
+    let Call { node, route, address, is_grpc, connection, .. } = call;
+    let known = Call::new(node.clone(), route, caller, *address, *is_grpc, connection.clone());
+    known.notes().object = call.notes().object.take();
+    known.admit(head_bytes(request)?)?;
+    Ok(Arc::new(known))
+}
+
+/// Reports whether the replica is too far behind to decide about `call`. A replica that is cut off still serves local
+/// reads with the permissions that it knew, unless it has just started and may simply not have heard the news yet.
+fn must_catch_up(call: &Call) -> bool {
+    let was_current = call.was_current.load(Ordering::Relaxed);
+    let is_exempt = was_current && matches!(call.route.class, Class::Read | Class::Wait);
+    if call.route.class == Class::Admin && call.caller.name().is_some() {
+        return true;
+    }
+    if is_exempt || matches!(call.caller, Caller::Owner(..)) {
+        return false;
+    }
+    let is_current = call.cluster.is_access_current();
+    if is_current && !was_current {
+        call.was_current.store(true, Ordering::Relaxed);
+    }
+    !is_current
+}
+
+async fn catch_up(call: &Call) -> Result<(), Problem> {
+    let caught_up = call.store.snapshot().await;
+    call.recheck()?;
+    match (caught_up, call.route.class) {
+        (Err(error), Class::Write | Class::Admin) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
+}

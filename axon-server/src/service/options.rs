@@ -1,0 +1,64 @@
+//! The settings of a server.
+
+use crate::auth::guard::Token;
+use crate::net::Timeouts;
+use crate::net::tls::Tls;
+use axon_core::types::Limits;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How requests are served.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The replica's name, returned in `X-Axon-Served-By`.
+    pub name: String,
+    /// The replica's limits for keys and values. They bound the size of request bodies.
+    pub limits: Limits,
+    /// Maximum number of open connections. On further ones only health checks and monitoring are answered, the rest
+    /// gets 503. Default 10,000, or fewer if the process may not open that many files; some are reserved for the
+    /// replica.
+    pub connections_max: usize,
+    /// The memory that clients can make the node hold, in bytes: a quarter each for requests, responses and streams,
+    /// and one that is meant for connections. Default 2 GiB.
+    pub client_memory_bytes: usize,
+    /// The node's own token, which allows everything. Without it and without users, everybody may do everything.
+    /// Default none.
+    pub token: Option<Token>,
+    /// The token of the launcher that manages the node, which allows everything as well. Clients need no token
+    /// because of it. Default none.
+    pub launcher_token: Option<Token>,
+    /// Encrypts connections. Without it, only clients on this machine are served. Default none.
+    pub tls: Option<Arc<Tls>>,
+    /// The host that the node advertises. `Host` may name it as well as this machine.
+    pub advertised_host: Option<String>,
+    /// How long a client may take to send a request head, between two requests, and to read a response.
+    pub timeouts: Timeouts,
+    /// How long the body of a request may take to arrive. Default 30 s.
+    pub body_timeout: Duration,
+    /// A request that takes longer is logged, unless it waits on purpose. Default 1 s.
+    pub slow_request: Duration,
+    /// Whether every request is logged. Default no.
+    pub access_log: bool,
+    /// How long a shutdown waits for requests in flight. Default 10 s.
+    pub shutdown_grace: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            name: "node1".into(),
+            limits: Limits::default(),
+            connections_max: 10_000,
+            client_memory_bytes: 2 << 30,
+            token: None,
+            launcher_token: None,
+            tls: None,
+            advertised_host: None,
+            timeouts: Timeouts::default(),
+            body_timeout: Duration::from_secs(30),
+            slow_request: Duration::from_secs(1),
+            access_log: false,
+            shutdown_grace: Duration::from_secs(10),
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! What a line of the table of routes says, and how a request finds its line.
+
+use super::Call;
+use crate::net::RequestBody;
+use crate::wire::problem::Problem;
+use axon_core::access::Permission;
+use axon_core::types::KeyRange;
+use axum::body::Body;
+use axum::http::{Method, Request, Response};
+use futures_util::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use utoipa::openapi::OpenApi;
+
+/// Who may send a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Everybody, also without credentials.
+    Public,
+    /// Every user. The handler refuses what belongs to another one.
+    User,
+    /// Users with `read` or `write` for the keys in the request, which the handler checks.
+    Keys,
+    /// Users with `read` for all keys.
+    ReadAll,
+    /// Users with `monitor` or `operator`.
+    Monitor,
+    /// Users with `operator`.
+    Operator,
+    /// Users with `operator`, and `read` for all keys.
+    Backup,
+    /// Users with `admin`.
+    Admin,
+}
+
+impl Access {
+    /// Returns who that is, in words.
+    pub(crate) const fn who(self) -> &'static str {
+        match self {
+            Self::Public => "everybody",
+            Self::User => "every user",
+            Self::Keys => "users with `read` or `write` for the keys",
+            Self::ReadAll => "users with `read` for all keys",
+            Self::Monitor => "users with `monitor` or `operator`",
+            Self::Operator => "users with `operator`",
+            Self::Backup => "users with `operator`, and `read` for all keys",
+            Self::Admin => "users with `admin`",
+        }
+    }
+
+    /// Returns the permissions that are checked before the handler runs.
+    pub(super) fn needed(self) -> Vec<Permission> {
+        let read_all = || Permission::Read(KeyRange::all());
+        match self {
+            Self::Public | Self::User | Self::Keys => Vec::new(),
+            Self::ReadAll => vec![read_all()],
+            Self::Monitor => vec![Permission::Monitor],
+            Self::Operator => vec![Permission::Operator],
+            Self::Backup => vec![Permission::Operator, read_all()],
+            Self::Admin => vec![Permission::Admin],
+        }
+    }
+}
+
+/// What a request does. That decides when it is authorized, and which budget it uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    /// Changes nothing. So it is authorized again afterwards, and may be refused for the size of its response.
+    Read,
+    /// Changes keys or leases. A node that is behind catches up before it authorizes it.
+    Write,
+    /// Lasts as long as the client wants: a stream, or a place in a queue. It uses a budget of its own.
+    Wait,
+    /// Changes the cluster or its users, or copies all of it. A node always catches up before it authorizes it.
+    Admin,
+}
+
+pub(crate) type Handler = fn(Arc<Call>, Request<RequestBody>) -> BoxFuture<'static, Response<Body>>;
+
+/// An HTTP route, or a method of etcd's API.
+#[non_exhaustive]
+pub struct Route {
+    /// The method. `GET` includes `HEAD`.
+    pub method: Method,
+    /// Its path, then any others that mean the same. `{name}` is one segment, and `{*name}` the rest of the path.
+    pub paths: Vec<String>,
+    /// Who may send it.
+    pub access: Access,
+    /// What it does.
+    pub class: Class,
+    /// The action in the audit log, if it is recorded there.
+    pub audit: Option<&'static str>,
+    /// Its first path, as metrics and `OpenAPI` write it.
+    pub(crate) label: String,
+    /// The method and the label, for logs.
+    pub(crate) name: String,
+    pub(crate) api: &'static Api,
+    pub(crate) handler: Handler,
+    /// Its part of the `OpenAPI` document.
+    pub(crate) description: Option<OpenApi>,
+}
+
+/// What differs between the APIs outside their handlers.
+pub(crate) struct Api {
+    /// Whether its requests may be gRPC.
+    pub(crate) has_grpc: bool,
+    /// Encodes the refusal of a request that does not reach its handler.
+    pub(crate) refuse: fn(&Call, Problem) -> Response<Body>,
+}
+
+/// The rules of a route: who may send it, what it does, and its action in the audit log.
+pub(crate) type Rules = (Access, Class, Option<&'static str>);
+
+impl Route {
+    pub(crate) fn new(
+        api: &'static Api,
+        method: Method,
+        paths: Vec<String>,
+        (access, class, audit): Rules,
+        handler: Handler,
+    ) -> Self {
+        let label = paths[0].replace('*', "");
+        let name = format!("{method} {label}");
+        Self { method, paths, access, class, audit, label, name, api, handler, description: None }
+    }
+
+    /// Returns the parameters in `path`, which must be this route's, still percent-encoded.
+    pub(crate) fn parameters<'a>(&'static self, path: &'a str) -> impl Iterator<Item = &'a str> {
+        let mut rest = path;
+        self.paths[0].split('/').filter_map(move |pattern| {
+            if pattern.starts_with("{*") {
+                return Some(rest);
+            }
+            let segment;
+            (segment, rest) = rest.split_once('/').unwrap_or((rest, ""));
+            pattern.starts_with('{').then_some(segment)
+        })
+    }
+}
+
+impl fmt::Debug for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+/// Finds routes by their paths.
+pub(crate) struct Router {
+    pub(crate) routes: &'static [Route],
+    paths: matchit::Router<Vec<&'static Route>>,
+    /// Answers all other requests.
+    fallback: Route,
+}
+
+impl Router {
+    pub(crate) fn new(routes: &'static [Route], fallback: Route) -> Self {
+        let mut by_path: BTreeMap<&str, Vec<&Route>> = BTreeMap::new();
+        for route in routes {
+            for path in &route.paths {
+                // The rest of a path may be empty. The handler has the better error for that.
+                let empty = path.split_once("{*").map(|(before, _)| before);
+                for path in empty.into_iter().chain([&**path]) {
+                    let known = by_path.entry(path).or_default();
+                    assert!(known.iter().all(|it| it.method != route.method), "{path} is repeated");
+                    known.push(route);
+                }
+            }
+        }
+        let mut paths = matchit::Router::new();
+        for (path, routes) in by_path {
+            paths.insert(path, routes).expect("no two paths of the table match the same request");
+        }
+        Self { routes, paths, fallback }
+    }
+
+    /// Returns the routes of `path`, one for each method.
+    pub(crate) fn at(&self, path: &str) -> &[&'static Route] {
+        self.paths.at(path).map_or(&[], |found| found.value)
+    }
+
+    pub(super) fn find(&'static self, method: &Method, path: &str) -> &'static Route {
+        let method = if method == Method::HEAD { &Method::GET } else { method };
+        self.at(path).iter().find(|route| route.method == method).map_or(&self.fallback, |it| *it)
+    }
+}

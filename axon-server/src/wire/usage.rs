@@ -1,0 +1,57 @@
+//! Who causes the load of a node.
+
+use serde::Serialize;
+use std::ops::AddAssign;
+use utoipa::ToSchema;
+
+/// The response to `GET /v1/usage`. Each list has the heaviest 100, heaviest first.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Usage {
+    /// The time that it covers, in seconds.
+    pub seconds: u64,
+    /// By user. Requests without one are not listed.
+    pub users: Vec<Consumer>,
+    /// By the address of the client.
+    pub addresses: Vec<Consumer>,
+    /// By the first segment of the first key, up to its first `/`. Only those that the caller may read are listed.
+    pub prefixes: Vec<Consumer>,
+}
+
+/// A user, an address or a prefix with its requests.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Consumer {
+    /// Its name. Bytes of a prefix that are not printable ASCII are escaped.
+    pub name: String,
+    /// What it has caused.
+    #[serde(flatten)]
+    pub load: Load,
+}
+
+/// Requests and their bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub struct Load {
+    /// Requests that were answered or cancelled.
+    pub requests: u64,
+    /// Those with a status of 400 or more, except 404.
+    pub errors: u64,
+    /// Bytes of request bodies.
+    pub received_bytes: u64,
+    /// Bytes of response bodies.
+    pub sent_bytes: u64,
+}
+
+impl Load {
+    /// Returns how heavy it is: a request weighs as much as 1 KiB.
+    pub(crate) fn weight(&self) -> u64 {
+        (self.requests << 10) + self.received_bytes + self.sent_bytes
+    }
+}
+
+impl AddAssign for Load {
+    fn add_assign(&mut self, other: Self) {
+        self.requests += other.requests;
+        self.errors += other.errors;
+        self.received_bytes += other.received_bytes;
+        self.sent_bytes += other.sent_bytes;
+    }
+}

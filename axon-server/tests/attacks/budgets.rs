@@ -1,0 +1,287 @@
+//! Strangers and a reader take all that they can get of a small node. Another user does not notice.
+
+use super::Site;
+use crate::common::{Client, PATIENCE};
+use crate::permissions::PASSWORD;
+use bytes::Bytes;
+use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::{FutureExt, StreamExt, stream};
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
+use hyper::Request;
+use serde_json::{Value, json};
+use std::any::Any;
+use std::time::{Duration, Instant};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{sleep, timeout};
+
+/// What a node chooses on a machine with 512 MiB.
+const SMALL: [&str; 2] = ["--client-memory-bytes", "268435456"];
+
+/// Returns what must be kept for it to go on.
+type Attack = for<'a> fn(&'a Site) -> LocalBoxFuture<'a, Box<dyn Any>>;
+
+macro_rules! attacks {
+    ($($name:ident),*) => {
+        const ATTACKS: &[Attack] = &[$(|site| $name(site).map(|held| Box::new(held) as _).boxed_local()),*];
+
+        mod alone {
+            $(#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+            async fn $name() {
+                let site = super::site().await;
+                let _held = super::$name(&site).await;
+                super::assert_unharmed(&site, 300).await;
+            })*
+        }
+    };
+}
+
+attacks!(
+    unfinished_sign_ins,
+    large_heads,
+    health_watches,
+    watches,
+    lock_queues,
+    unread_responses,
+    nested_ranges,
+    empty_operations
+);
+
+/// An HTTP/2 connection that never reads more than `window` bytes of a response.
+struct Http2<'a> {
+    requests: SendRequest<Bytes>,
+    headers: Vec<(&'a str, &'a str)>,
+}
+
+type Exchange = (ResponseFuture, SendStream<Bytes>);
+
+impl<'a> Http2<'a> {
+    async fn of(site: &'a Site, user: &str, window: u32) -> Self {
+        let socket = TcpStream::connect(site.node.api).await.unwrap();
+        let mut builder = h2::client::Builder::new();
+        builder.initial_window_size(window).initial_connection_window_size(1 << 30);
+        let (requests, connection) = builder.handshake(socket).await.unwrap();
+        tokio::spawn(connection);
+        Self { requests, headers: site.headers(user) }
+    }
+
+    /// Begins a request. A `message` makes it one of gRPC, which does not end. `None` if the connection is closed.
+    async fn send(&self, method: &str, path: &str, message: Option<&[u8]>) -> Option<Exchange> {
+        let mut request = Request::builder().method(method).uri(format!("http://localhost{path}"));
+        let media_type = message.map(|_| &("content-type", "application/grpc"));
+        for (name, value) in self.headers.iter().chain(media_type) {
+            request = request.header(*name, *value);
+        }
+        let mut requests = self.requests.clone().ready().await.ok()?;
+        let (response, mut body) =
+            requests.send_request(request.body(()).unwrap(), method == "GET").ok()?;
+        if let Some(message) = message {
+            body.send_data(framed(message), false).ok()?;
+        }
+        Some((response, body))
+    }
+
+    /// Sends one message of gRPC, and waits for the head of the response.
+    async fn call(&self, path: &str, message: &[u8]) -> Option<hyper::Response<h2::RecvStream>> {
+        let (response, mut body) = self.send("POST", path, Some(message)).await?;
+        // The server may have answered already.
+        let _ = body.send_data(Bytes::new(), true);
+        response.await.ok()
+    }
+
+    /// Waits until the server has read all requests so far.
+    async fn settle(&self) {
+        if let Some((response, _)) = self.send("GET", "/livez", None).await {
+            let _ = response.await;
+        }
+    }
+}
+
+fn framed(message: &[u8]) -> Bytes {
+    [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat().into()
+}
+
+/// Encodes a field of a message that is bytes, or another message.
+fn field(tag: u8, content: &[u8]) -> Vec<u8> {
+    let mut field = vec![tag << 3 | 2];
+    prost::encode_length_delimiter(content.len(), &mut field).unwrap();
+    [field, content.into()].concat()
+}
+
+async fn unfinished_sign_ins(site: &Site) -> Vec<Client> {
+    let head = "POST /v1/login HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1048576\r\n\r\n";
+    let request = [head.as_bytes(), &vec![b' '; (1 << 20) - 1]].concat();
+    let mut clients = Vec::new();
+    for _ in 0..70 {
+        clients.push(Client::to(site.node.api).await);
+        clients.last_mut().unwrap().send(&request).await;
+    }
+    clients
+}
+
+async fn large_heads(site: &Site) -> Vec<Exchange> {
+    let (mut stranger, padding) = (Http2::of(site, "", 0).await, "x".repeat(3_000));
+    // The connection compresses each to a byte.
+    stranger.headers.extend([("padding", &*padding); 18]);
+    let mut held = Vec::new();
+    for _ in 0..5_500 {
+        held.extend(stranger.send("POST", "/v1/login", None).await);
+    }
+    stranger.settle().await;
+    held
+}
+
+async fn health_watches(site: &Site) -> Vec<h2::RecvStream> {
+    let stranger = Http2::of(site, "", 1 << 10).await;
+    let calls = stream::iter(0..2_000).map(|_| stranger.call("/grpc.health.v1.Health/Watch", &[]));
+    let responses = calls.buffer_unordered(50).collect::<Vec<_>>().await.into_iter().flatten();
+    let open = responses.filter(|response| !response.headers().contains_key("grpc-status"));
+    let open: Vec<_> = open.map(hyper::Response::into_body).collect();
+    assert!(open.len() < 1_000, "a stranger has {} streams", open.len());
+    open
+}
+
+async fn watches(site: &Site) -> Option<(h2::RecvStream, SendStream<Bytes>)> {
+    const WATCHES: usize = 8_000;
+    let (reader, create) = (Http2::of(site, "reader", 1 << 30).await, field(1, &field(1, b"a/1")));
+    let (response, mut requests) =
+        reader.send("POST", "/etcdserverpb.Watch/Watch", Some(&create)).await?;
+    requests.send_data(framed(&create).repeat(WATCHES).into(), false).ok()?;
+    let mut responses = response.await.ok()?.into_body();
+    loop {
+        let data = timeout(PATIENCE, responses.data()).await.expect("a watch is refused")?.ok()?;
+        if String::from_utf8_lossy(&data).contains("too many requests") {
+            return Some((responses, requests));
+        }
+    }
+}
+
+async fn lock_queues(site: &Site) {
+    let reader = Http2::of(site, "reader", 1 << 20).await;
+    let read = async |_| reader.send("GET", "/v1/locks/a", None).await?.0.await.ok().map(drop);
+    join_all((0..600).map(read)).await;
+}
+
+async fn unread_responses(site: &Site) -> Vec<hyper::Response<h2::RecvStream>> {
+    let reader = Http2::of(site, "reader", 0).await;
+    let get = async |_| reader.send("GET", "/v1/kv/a/large", None).await?.0.await.ok();
+    join_all((0..700).map(get)).await.into_iter().flatten().collect()
+}
+
+async fn nested_ranges(site: &Site) {
+    let range = field(1, &[field(1, b"a/"), field(2, b"a0")].concat());
+    for count in [64, 30] {
+        let inner = field(4, &field(2, &range).repeat(count));
+        let reader = Http2::of(site, "reader", 0).await;
+        reader.call("/etcdserverpb.KV/Txn", &field(2, &inner).repeat(count)).await;
+    }
+}
+
+async fn empty_operations(site: &Site) {
+    let reader = Http2::of(site, "reader", 0).await;
+    reader.call("/etcdserverpb.KV/Txn", &field(2, &[]).repeat(1_000_000)).await;
+    site.call("reader", "POST", "/v3/kv/txn", &format!("[{}0]", r#"{"":0},"#.repeat(440_000)))
+        .await;
+}
+
+/// Sends wrong passwords for `other` from 17 addresses, for ever.
+async fn guess(site: &Site) {
+    let guesses = (2..19).map(async |last| {
+        loop {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 0, last], 0).into()).unwrap();
+            let mut client = Client::from(socket.connect(site.node.api).await.unwrap());
+            let body = r#"{"user":"other","password":"wrong password"}"#;
+            let head = format!("host: localhost\r\ncontent-length: {}", body.len());
+            client
+                .send(format!("POST /v1/login HTTP/1.1\r\n{head}\r\n\r\n{body}").as_bytes())
+                .await;
+            client.answer(false).await;
+        }
+    });
+    join_all(guesses).await;
+}
+
+async fn site() -> Site {
+    let site = Site::start(&SMALL).await;
+    assert_eq!(
+        site.call("writer", "PUT", "/v1/kv/a/large", &"v".repeat(1_000_000)).await.status,
+        201
+    );
+    let puts = (0..500).map(|at| json!({"put": {"key": format!("a/{at}"), "value": "v"}}));
+    site.ok("writer", "POST", "/v1/txn", &json!({"success": puts.collect::<Value>()})).await;
+    site
+}
+
+/// Returns a number in the status of the node's process.
+fn status(site: &Site, name: &str) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", site.node.child.id())).unwrap();
+    let line =
+        status.lines().find_map(|line| line.strip_prefix(name)).expect("the node is running");
+    line.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+/// Checks that another user can write and watch, and that the node has never had `mebibytes` of memory.
+async fn assert_unharmed(site: &Site, mebibytes: usize) {
+    let client = Client::to(site.node.api).await;
+    let (head, mut watch) = client.open("/v1/watch?key=b/1", &site.headers("other")).await;
+    assert_eq!(head.status, 200);
+    site.ok("other", "PUT", "/v1/kv/b/1", &json!("v".repeat(1_000))).await;
+    assert_eq!(watch.event().await.unwrap().0, "change");
+    let (peak, threads) = (status(site, "VmHWM:") >> 10, status(site, "Threads:"));
+    println!("{peak} MiB, {threads} threads");
+    assert!(peak < mebibytes && threads < 64, "{peak} MiB, {threads} threads");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn correct_passwords_wait_their_turn_among_wrong_ones() {
+    let site = Site::start(&[]).await;
+    let login = json!({"user": "other", "password": PASSWORD});
+    tokio::select! {
+        biased;
+        () = guess(&site) => {}
+        _ = join_all((0..12).map(|_| site.ok("", "POST", "/v1/login", &login))) => {}
+    }
+}
+
+#[test]
+fn all_attacks_at_once_delay_no_put_and_take_no_lock() {
+    const TIME: Duration = Duration::from_secs(10);
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let site = runtime().block_on(site());
+    let attack = async || {
+        let repeated = ATTACKS.iter().map(async |attack| {
+            loop {
+                let _held = attack(&site).await;
+                sleep(Duration::from_secs(2)).await;
+            }
+        });
+        let _ = timeout(TIME, async { tokio::join!(join_all(repeated), guess(&site)) }).await;
+    };
+    // On a thread of its own, so that the attacker's work is not measured.
+    let work = async || {
+        let lock = site.ok("other", "POST", "/v1/locks/b/job", &json!({"ttl": 5})).await;
+        let keep_alive = format!("/v1/leases/{}/keepalive", lock["lease"].as_str().unwrap());
+        let (mut client, headers) = (Client::to(site.node.api).await, site.headers("other"));
+        let (begun, mut latencies) = (Instant::now(), Vec::new());
+        while begun.elapsed() < TIME {
+            let sent = Instant::now();
+            let put = client.call_with("PUT", "/v1/kv/b/2", &headers, b"value").await;
+            latencies.push(sent.elapsed());
+            let kept = client.call_with("POST", &keep_alive, &headers, b"").await;
+            assert!(put.status < 300 && kept.status == 200, "{} {}", put.text(), kept.text());
+            sleep(Duration::from_millis(10)).await;
+        }
+        latencies.sort();
+        let p99 = latencies[latencies.len() * 99 / 100];
+        println!("{} puts, p99 {p99:?}", latencies.len());
+        // Other tests that run meanwhile would be measured, too.
+        let is_alone = std::env::var_os("AXON_DEEP").is_some();
+        assert!(p99 < Duration::from_millis(250) || !is_alone, "{p99:?}");
+        assert_unharmed(&site, 512).await;
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| runtime().block_on(attack()));
+        runtime().block_on(work());
+    });
+}

@@ -1,0 +1,61 @@
+//! One user does not reach what belongs to another one.
+
+use super::Site;
+use crate::common::Client;
+use crate::common::child::run_to_end;
+use serde_json::{Value, json};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_id_of_a_lease_gives_no_power_over_it() {
+    let site = Site::start(&[]).await;
+    let locked = site.ok("other", "POST", "/v1/locks/b/job", &json!({"ttl": 600})).await;
+    let empty = site.ok("other", "POST", "/v1/leases", &json!({"ttl": 600})).await;
+    for id in [&locked["lease"], &empty["id"]].map(|id| id.as_str().unwrap()) {
+        for (method, path) in [
+            ("POST", format!("/v1/leases/{id}/keepalive")),
+            ("PUT", format!("/v1/kv/a/1?lease={id}")),
+            ("DELETE", format!("/v1/leases/{id}")),
+        ] {
+            for user in ["reader", "writer"] {
+                site.call(user, method, &path, "").await.is_problem(403, "forbidden");
+            }
+        }
+        site.ok("other", "POST", &format!("/v1/leases/{id}/keepalive"), &Value::Null).await;
+        site.ok("root", "DELETE", &format!("/v1/leases/{id}"), &Value::Null).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_user_has_its_own_idempotency_keys() {
+    let site = Site::start(&[]).await;
+    for (user, path) in [("writer", "/v1/kv/a/1"), ("other", "/v1/kv/b/1")] {
+        let headers = [site.headers(user), vec![("idempotency-key", "1")]].concat();
+        let answer = Client::to(site.node.api).await.call_with("PUT", path, &headers, b"v").await;
+        assert_eq!(answer.status, 201, "{user}: {}", answer.text());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invitation_yields_a_certificate_for_one_host() {
+    let site = Site::start(&[]).await;
+    let data = site.root.path().join("n2");
+    for request in [Value::Null, json!({"host": "node2.example"})] {
+        let invitation = site.ok("root", "POST", "/v1/invitations", &request).await;
+        let node =
+            ["--name", "n2", "--data-dir", data.to_str().unwrap(), "--listen", "127.0.0.1:0"];
+        let join =
+            ["--advertise", "bank.example", "--join-token", invitation["token"].as_str().unwrap()];
+        let (code, _, error) = run_to_end(&[&node[..], &join].concat());
+        assert!(code == 1 && error.contains("another host"), "{code}: {error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_needs_the_permission_to_read_all_keys() {
+    let mut site = Site::start(&[]).await;
+    site.add_user("operator", &json!([{"allow": "operator"}])).await;
+    for (method, path) in [("GET", "/v1/snapshot"), ("POST", "/v3/maintenance/snapshot")] {
+        assert_eq!(site.call("operator", method, path, "").await.status, 403);
+        assert_eq!(site.call("root", method, path, "").await.status, 200);
+    }
+}

@@ -1,0 +1,100 @@
+//! What happens to a node shows in its logs and its metrics, whichever API was used.
+
+use super::Site;
+use crate::common::Client;
+use serde_json::{Value, json};
+
+/// Waits for a line of the log that has all `parts`.
+#[track_caller]
+fn assert_logged(site: &Site, parts: &[&str]) {
+    let lines = site.node.logged(parts[0]);
+    let has_all = |line: &String| parts.iter().all(|part| line.contains(part));
+    assert!(lines.iter().any(has_all), "no line has {parts:?}");
+}
+
+async fn assert_metrics(site: &Site, lines: &[&str]) {
+    let page = site.call("root", "GET", "/metrics", "").await;
+    for line in lines {
+        assert!(page.text().lines().any(|known| known == *line), "{line}: {}", page.text());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn administration_over_etcds_api_is_audited() {
+    let site = Site::start(&[]).await;
+    for (path, body, action) in [
+        ("maintenance/snapshot", "{}", "backup"),
+        ("kv/compaction", r#"{"revision":1}"#, "compact"),
+        ("cluster/member/remove", r#"{"ID":99}"#, "remove_member"),
+        ("cluster/member/promote", r#"{"ID":99}"#, "promote_member"),
+        ("maintenance/transfer-leadership", r#"{"targetID":99}"#, "transfer_leadership"),
+    ] {
+        site.call("root", "POST", &format!("/v3/{path}"), body).await;
+        assert_logged(&site, &[&format!("action=\"{action}\""), "axon_audit", "user=\"root\""]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_method_of_etcds_api_is_counted_with_its_outcome() {
+    let site = Site::start(&[]).await;
+    // Puts the key `a/`.
+    let put = [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'/'];
+    for user in ["writer", "writer", "reader"] {
+        let headers = [site.headers(user), vec![("content-type", "application/grpc")]].concat();
+        let mut client = Client::to(site.node.api).await;
+        client.call_with("POST", "/etcdserverpb.KV/Put", &headers, &put).await;
+    }
+    let series = r#"axon_http_requests_total{method="POST",route="/etcdserverpb.KV/Put",status="#;
+    assert_metrics(&site, &[&format!("{series}\"200\"}} 2"), &format!("{series}\"403\"}} 1")])
+        .await;
+    let counters = site.ok("root", "GET", "/v1/counters", &Value::Null).await;
+    assert_eq!(counters["writes"][u64::MAX.to_string()], 2, "{counters}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_handshake_is_logged_and_counted() {
+    let site = Site::start(&[]).await;
+    let mut client = Client::to(site.node.api).await;
+    client.send(b"\x16\x03\x01\x00\x04none").await;
+    client.closed().await;
+    assert_logged(&site, &["handshake", "127.0.0.1"]);
+    assert_metrics(&site, &[r#"axon_tls_handshake_failures_total{reason="other"} 1"#]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_refusal_of_a_user_is_logged_among_those_of_strangers() {
+    let site = Site::start(&[]).await;
+    let mut stranger = Client::to(site.node.api).await;
+    for _ in 0..200 {
+        assert_eq!(stranger.call("GET", "/v1/users", "").await.status, 401);
+    }
+    assert_eq!(site.call("reader", "GET", "/v1/users", "").await.status, 403);
+    assert_logged(&site, &["user=\"reader\" address=127.0.0.1 route=\"GET /v1/users\"", "refused"]);
+    let refusals = site.node.logged("refused").into_iter().filter(|line| line.contains("refused"));
+    assert!(refusals.count() < 50);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_usage_and_the_logs_tell_who_does_what() {
+    let mut site = Site::start(&["--slow-request", "0ms", "--access-log"]).await;
+    site.add_user("monitor", &json!([{"allow": "monitor"}, {"allow": "read", "prefix": "a/"}]))
+        .await;
+    for (user, key, bytes) in
+        [("writer", "a/1", 200_000), ("writer", "b/1", 1), ("other", "b/1", 1)]
+    {
+        site.call(user, "PUT", &format!("/v1/kv/{key}"), &"v".repeat(bytes)).await;
+    }
+    let usage = site.ok("monitor", "GET", "/v1/usage", &Value::Null).await;
+    let writer = &usage["users"][0];
+    let counted =
+        json!([writer["name"], writer["requests"], writer["errors"], writer["received_bytes"]]);
+    assert_eq!(counted, json!(["writer", 2, 1, 200_000]), "{usage}");
+    assert_eq!(usage["addresses"][0]["name"], "127.0.0.1");
+    let prefixes: Vec<_> =
+        usage["prefixes"].as_array().unwrap().iter().map(|it| &it["name"]).collect();
+    assert_eq!(prefixes, ["a/"], "it may not read `b/`");
+    for target in ["axon_slow", "axon_access"] {
+        let who = r#"user="writer" address=127.0.0.1 route="PUT /v1/kv/{key}" prefix="a/""#;
+        assert_logged(&site, &[who, target, "millis="]);
+    }
+}

@@ -1,0 +1,160 @@
+//! Sends every route of the table as each kind of client, to a node in each state.
+
+use super::Site;
+use crate::common::child::within;
+use crate::common::{Client, PATIENCE};
+use axon_server::{Access, Class, Route, routes, routes_at};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::{StreamExt, stream};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+
+/// `plain` has no permission, `reader` and `writer` have theirs for `a/`. `admin` is last: it can disable permissions.
+const CLIENTS: [&str; 7] =
+    ["stranger", "plain", "reader", "writer", "monitor", "operator", "admin"];
+
+/// A line of `fixtures/permissions.txt`.
+#[derive(Debug)]
+struct Line {
+    allowed: &'static str,
+    route: &'static Route,
+    target: &'static str,
+    body: String,
+}
+
+fn lines() -> Vec<Line> {
+    let text = include_str!("../fixtures/permissions.txt");
+    let lines = text.lines().filter(|line| !line.starts_with('#')).map(|line| {
+        let (allowed, request) = line.split_once("| ").unwrap();
+        let mut words = request.splitn(3, ' ');
+        let (method, target) = (words.next().unwrap(), words.next().unwrap());
+        let mut routes = routes_at(target.split('?').next().unwrap()).iter();
+        let route = routes.find(|route| route.method == method).expect(line);
+        let parts = words.next().unwrap_or_default().split(['<', '>']).enumerate();
+        let encode = |(at, text): (usize, &str)| match at % 2 {
+            0 => text.to_owned(),
+            _ => json!(STANDARD.encode(text)).to_string(),
+        };
+        Line { allowed, route, target, body: parts.map(encode).collect() }
+    });
+    lines.collect()
+}
+
+impl Line {
+    fn allows(&self, client: &str) -> bool {
+        let groups = [client, "everybody", if client == "stranger" { client } else { "users" }];
+        self.allowed.split(' ').any(|name| groups.contains(&name))
+    }
+
+    /// Returns the status of the response. etcd's errors have that of the same error in Axon's own API.
+    async fn send(&self, site: &Site, node: SocketAddr, client: &str) -> u16 {
+        let (method, headers) = (self.route.method.as_str(), site.headers(client));
+        let mut connection = Client::to(node).await;
+        let is_endless =
+            ["watch", "observe"].iter().any(|it| self.target.to_lowercase().contains(it));
+        let (status, text) = if is_endless {
+            let (head, mut stream) =
+                connection.open_with(method, self.target, &headers, &self.body).await;
+            match (head.status, method) {
+                (200, "POST") => (200, stream.until("\n").await.unwrap()),
+                (400, "POST") => return 401,
+                (status, _) => return status,
+            }
+        } else {
+            let answer =
+                connection.call_with(method, self.target, &headers, self.body.as_bytes()).await;
+            (answer.status, String::from_utf8_lossy(&answer.body).into())
+        };
+        match status {
+            _ if text.contains("etcdserver: user name is empty") => 401,
+            _ if text.contains("etcdserver: permission denied") => 403,
+            200 if text.starts_with(r#"{"error":"#) => 503,
+            status => status,
+        }
+    }
+}
+
+async fn site() -> Site {
+    let mut site = Site::start(&[]).await;
+    site.add_user("plain", &json!([])).await;
+    for permission in ["monitor", "operator", "admin"] {
+        site.add_user(permission, &json!([{"allow": permission}])).await;
+    }
+    for name in ["a", "b"] {
+        site.ok("root", "POST", "/v1/leases", &json!({"id": name, "ttl": 600})).await;
+        site.ok("root", "PUT", &format!("/v1/kv/{name}/leased?lease={name}"), &Value::Null).await;
+    }
+    site
+}
+
+/// Sends all lines as all clients, many at once. `may_succeed` tells which may.
+async fn assert_refused(site: &Site, node: SocketAddr, may_succeed: fn(&Line, &str) -> bool) {
+    let lines = lines();
+    let requests = lines.iter().flat_map(|line| CLIENTS.map(|client| (line, client)));
+    let requests = stream::iter(requests.filter(|(line, client)| !may_succeed(line, client)));
+    let check = async |(line, client): (&Line, &str)| {
+        let status = line.send(site, node, client).await;
+        let is_refused = matches!(status, 401 | 403 | 503 | 504);
+        assert!(is_refused || line.allows(client) && status >= 400, "{client}: {status}: {line:?}");
+    };
+    requests.for_each_concurrent(100, check).await;
+}
+
+#[test]
+fn every_route_has_a_line() {
+    let lines = lines();
+    for route in routes() {
+        assert!(lines.iter().any(|line| std::ptr::eq(line.route, route)), "{route:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ready_node_allows_exactly_what_the_roles_say() {
+    let site = site().await;
+    for line in lines() {
+        for client in CLIENTS {
+            let status = line.send(&site, site.node.api, client).await;
+            let refused = if client == "stranger" { 401 } else { 403 };
+            assert_eq!(status != refused, line.allows(client), "{client}: {status}: {line:?}");
+        }
+        if line.target == "/v3/auth/disable" {
+            site.ok("", "POST", "/v3/auth/enable", &json!({})).await;
+        }
+    }
+    for client in CLIENTS {
+        assert_eq!(
+            site.call(client, "GET", "/v1/me", "").await.status,
+            401,
+            "{client} has signed out"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joining_node_serves_only_health_checks() {
+    let site = site().await;
+    let node = site.start_node("n2", &["--join", "127.0.0.1:1", "--request-timeout", "100ms"]);
+    let is_health_check = |line: &Line, _: &str| {
+        line.route.access == Access::Public && line.route.class != Class::Admin
+    };
+    assert_refused(&site, node.api, is_health_check).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_quorum_changes_nothing_and_allows_no_more() {
+    let mut site = site().await;
+    let node = site.join("n2", &["--request-timeout", "100ms"]);
+    let header = format!("authorization: {}\r\n", site.tokens["root"]);
+    within(PATIENCE, "it is a voter", || {
+        let (_, status) = node.request_with("GET", "/v1/status", &header, "", PATIENCE)?;
+        let status: Value = serde_json::from_str(&status).ok()?;
+        (status["membership"] == "voter").then_some(())
+    });
+    site.node.kill();
+    let only_reads = |line: &Line, client: &str| {
+        let is_stream = line.route.class == Class::Wait && line.allowed != "writer";
+        line.allows(client) && (line.route.class == Class::Read || is_stream)
+    };
+    assert_refused(&site, node.api, only_reads).await;
+}

@@ -1,0 +1,70 @@
+//! What cannot be decided is refused.
+
+use super::Site;
+use crate::common::child::{Running, run_to_end};
+use crate::common::{Client, PATIENCE};
+use crate::permissions::PASSWORD;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joining_node_serves_no_stranger() {
+    let site = Site::start(&[]).await;
+    let joining = site.join("n2", &[]);
+    let attempts = [
+        ("POST", "/v1/tokens", r#"{"user":"root","name":"x"}"#),
+        ("PUT", "/v1/kv/a/1", "v"),
+        ("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#),
+        ("GET", "/v1/kv?consistency=local", ""),
+        ("GET", "/v1/status", ""),
+    ];
+    let attempts = attempts.map(async |(method, path, body)| {
+        let mut client = Client::to(joining.api).await;
+        loop {
+            let answer = client.call(method, path, body).await;
+            assert!(answer.status >= 400, "{method} {path}: {}", answer.text());
+            if answer.status < 500 {
+                break;
+            }
+        }
+    });
+    timeout(PATIENCE, join_all(attempts)).await.expect("it learns of the users");
+}
+
+#[test]
+fn a_cluster_without_a_secret_gets_no_users() {
+    let root = tempfile::tempdir().unwrap();
+    let node = ["--name", "n1", "--data-dir", root.path().to_str().unwrap()];
+    assert_eq!(run_to_end(&[&["init"], &node[..]].concat()).0, 0);
+    let node = Running::start(&[&node[..], &["--listen", "127.0.0.1:0"]].concat());
+    node.call("PUT", "/v1/roles/admin", r#"{"permissions":[{"allow":"admin"}]}"#);
+    let user = json!({"password": PASSWORD, "roles": ["admin"]}).to_string();
+    let (status, body) = node.request("PUT", "/v1/users/ada", &user, PATIENCE).unwrap();
+    assert!(status == 400 && body.contains("secret"), "{status}: {body}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_whose_body_arrives_after_its_user_was_deleted_changes_nothing() {
+    let mut site = Site::start(&[]).await;
+    site.add_user("eve", &json!([{"allow": "admin"}, {"allow": "write"}])).await;
+    let mut unfinished = Vec::new();
+    for (request, body) in [
+        ("PUT /v1/users/back", r#"{"roles":["root"]}"#),
+        ("POST /v3/auth/role/add", r#"{"name":"back"}"#),
+        ("PUT /v1/kv/back", "{}"),
+    ] {
+        let (token, length, begun) = (&site.tokens["eve"], body.len(), &body[..body.len() - 1]);
+        let head = format!("host: localhost\r\nauthorization: {token}\r\ncontent-length: {length}");
+        let mut client = Client::to(site.node.api).await;
+        client.send(format!("{request} HTTP/1.1\r\n{head}\r\n\r\n{begun}").as_bytes()).await;
+        unfinished.push(client);
+    }
+    site.ok("eve", "PUT", "/v1/kv/meanwhile", &Value::Null).await;
+    site.ok("root", "DELETE", "/v1/users/eve", &Value::Null).await;
+    for mut client in unfinished {
+        client.send(b"}").await;
+        let answer = client.answer(false).await.unwrap();
+        assert_eq!(answer.status, 401, "{}", answer.text());
+    }
+}
