@@ -112,9 +112,9 @@ async fn unfinished_sign_ins(site: &Site) -> Vec<Client> {
     let head = "POST /v1/login HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1048576\r\n\r\n";
     let request = [head.as_bytes(), &vec![b' '; (1 << 20) - 1]].concat();
     let mut clients = Vec::new();
-    for _ in 0..70 {
+    for bytes in [[request.len(); 70], [request.len() / 16; 70]].concat() {
         clients.push(Client::to(site.node.api).await);
-        clients.last_mut().unwrap().send(&request).await;
+        clients.last_mut().unwrap().send(&request[..bytes]).await;
     }
     clients
 }
@@ -164,7 +164,7 @@ async fn lock_queues(site: &Site) {
 
 async fn unread_responses(site: &Site) -> Vec<hyper::Response<h2::RecvStream>> {
     let reader = Http2::of(site, "reader", 0).await;
-    let get = async |_| reader.send("GET", "/v1/kv/a/large", None).await?.0.await.ok();
+    let get = async |_| reader.send("GET", "/kv/a/large", None).await?.0.await.ok();
     join_all((0..700).map(get)).await.into_iter().flatten().collect()
 }
 
@@ -226,7 +226,7 @@ async fn assert_unharmed(site: &Site, mebibytes: usize) {
     let client = Client::to(site.node.api).await;
     let (head, mut watch) = client.open("/v1/watch?key=b/1", &site.headers("other")).await;
     assert_eq!(head.status, 200);
-    site.ok("other", "PUT", "/v1/kv/b/1", &json!("v".repeat(1_000))).await;
+    site.ok("other", "PUT", "/v1/kv/b/1", &json!("v".repeat(1_000_000))).await;
     assert_eq!(watch.event().await.unwrap().0, "change");
     let (peak, threads) = (status(site, "VmHWM:") >> 10, status(site, "Threads:"));
     println!("{peak} MiB, {threads} threads");
