@@ -123,7 +123,7 @@ pub(super) fn rest() -> Vec<Route> {
 #[allow(clippy::too_many_lines, reason = "a table")]
 pub(super) fn etcd() -> Vec<Route> {
     etcd! {
-        "etcdserverpb.KV/Range" "kv/range" => unary kv::range: Keys, Read;
+        "etcdserverpb.KV/Range" "kv/range" => unary range::range: Keys, Read;
         "etcdserverpb.KV/Put" "kv/put" => unary kv::put: Keys, Write;
         "etcdserverpb.KV/DeleteRange" "kv/deleterange" => unary kv::delete_range: Keys, Write;
         "etcdserverpb.KV/Txn" "kv/txn" => unary txn::txn: Keys, Write;

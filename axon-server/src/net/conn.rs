@@ -13,7 +13,7 @@
 
 use super::body::guarded;
 use super::drain::RequestBody;
-use super::open::{Socket, encryption};
+use super::open::{Socket, Timeouts, encryption, linger};
 use super::{HEAD_BYTES_MAX, drained};
 use crate::wire::problem::{Code, Problem};
 use bytes::Bytes;
@@ -32,40 +32,15 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
-
-/// How long a closed connection is drained.
-const LINGER: Duration = Duration::from_secs(1);
-/// How much of a closed connection is drained.
-const LINGER_BYTES_MAX: usize = 16 << 20;
+use tokio::time::{Instant, sleep};
 
 /// The slowest client that does not count as stalled. Its kernel buffers up to 32 MiB and then accepts
 /// nothing until the client has read a good part of them: at 100 kB/s there were pauses of 90 s.
 const READ_BYTES_PER_SECOND: u64 = 32 << 10;
 /// The longest extra time for reading buffered bytes.
 const READ_AHEAD_MAX: Duration = Duration::from_mins(5);
-
-/// How long a client may take.
-#[derive(Debug, Clone, Copy)]
-pub struct Timeouts {
-    /// From the first byte of a request head, or the start of the connection, to the last byte of the head.
-    /// Default 10 s.
-    pub head: Duration,
-    /// Between two requests. Default 60 s.
-    pub idle: Duration,
-    /// Without accepting a byte of a response. The time begins when a client that reads 32 KiB/s would have
-    /// read everything that it accepted before. Default 30 s.
-    pub stall: Duration,
-}
-
-impl Default for Timeouts {
-    fn default() -> Self {
-        let [head, idle, stall] = [10, 60, 30].map(Duration::from_secs);
-        Self { head, idle, stall }
-    }
-}
 
 impl Timeouts {
     fn tick(&self) -> Duration {
@@ -380,30 +355,6 @@ pub async fn drive<F, B>(
         let _ = activity.rejection.set(problem);
     }
     linger(stream, activity.rejection.get()).await;
-}
-
-/// Sends `problem`, if any, and closes once the client has stopped sending; bounded in time and bytes.
-pub(super) async fn linger(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    problem: Option<&Problem>,
-) {
-    let closing = async {
-        if let Some(problem) = problem {
-            stream.write_all(&problem.raw_response()).await?;
-        }
-        stream.shutdown().await?;
-        let mut scratch = [0; 4096];
-        let mut drained = 0;
-        while drained < LINGER_BYTES_MAX {
-            match stream.read(&mut scratch).await? {
-                0 => break,
-                bytes => drained += bytes,
-            }
-        }
-        io::Result::Ok(())
-    };
-    // The connection ends either way.
-    let _ = timeout(LINGER, closing).await;
 }
 
 #[cfg(test)]

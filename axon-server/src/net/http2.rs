@@ -15,7 +15,7 @@
 mod cork;
 mod stream;
 
-use super::drain::RequestBody;
+use super::drain::{RecvBody, RequestBody};
 use super::open::{Socket, encryption};
 use super::{Connection, HEAD_BYTES_MAX, Timeouts, drained};
 use crate::net::tls::HTTP_2;
@@ -31,7 +31,6 @@ use hyper::{Method, Request, Response, Version};
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
-pub(super) use stream::RecvBody;
 use stream::{SendError, send_body, send_head, unless_reset};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};

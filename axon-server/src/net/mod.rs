@@ -32,9 +32,9 @@ pub use accept::{Connection, Connections, raise_open_files_limit};
 pub use body::{Arrival, map_data};
 pub(crate) use budget::network;
 pub use budget::{Account, Budget, Client, Permit};
-pub use conn::{Timeouts, drive};
+pub use conn::drive;
 pub use drain::RequestBody;
-pub use open::{Encrypted, Socket, open};
+pub use open::{Encrypted, Socket, Timeouts, open};
 pub(crate) use throttle::Throttle;
 pub(crate) use turns::Turns;
 

@@ -1,9 +1,11 @@
-//! The start of a connection: with TLS or without.
+//! The start of a connection, with TLS or without, and its end.
 
-use super::conn::{Timeouts, linger};
 use super::drained;
 use crate::net::tls::{Tls, common_name};
 use crate::wire::problem::{Code, Problem};
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -12,6 +14,30 @@ use tokio_util::either::Either;
 
 /// The first byte of a TLS connection. No request begins with it.
 const HANDSHAKE: u8 = 0x16;
+/// How long a closed connection is drained.
+const LINGER: Duration = Duration::from_secs(1);
+/// How much of a closed connection is drained.
+const LINGER_BYTES_MAX: usize = 16 << 20;
+
+/// How long a client may take.
+#[derive(Debug, Clone, Copy)]
+pub struct Timeouts {
+    /// From the first byte of a request head, or the start of the connection, to the last byte of the head.
+    /// Default 10 s.
+    pub head: Duration,
+    /// Between two requests. Default 60 s.
+    pub idle: Duration,
+    /// Without accepting a byte of a response. The time begins when a client that reads 32 KiB/s would have
+    /// read everything that it accepted before. Default 30 s.
+    pub stall: Duration,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        let [head, idle, stall] = [10, 60, 30].map(Duration::from_secs);
+        Self { head, idle, stall }
+    }
+}
 
 /// A connection, encrypted or not.
 pub type Socket = Either<TcpStream, TlsStream<TcpStream>>;
@@ -60,4 +86,28 @@ pub(super) fn encryption(socket: &Socket) -> Option<Encrypted> {
     let Either::Right(stream) = socket else { return None };
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     Some(Encrypted { client: shown.and_then(common_name) })
+}
+
+/// Sends `problem`, if any, and closes once the client has stopped sending; bounded in time and bytes.
+pub(super) async fn linger(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    problem: Option<&Problem>,
+) {
+    let closing = async {
+        if let Some(problem) = problem {
+            stream.write_all(&problem.raw_response()).await?;
+        }
+        stream.shutdown().await?;
+        let mut scratch = [0; 4096];
+        let mut drained = 0;
+        while drained < LINGER_BYTES_MAX {
+            match stream.read(&mut scratch).await? {
+                0 => break,
+                bytes => drained += bytes,
+            }
+        }
+        io::Result::Ok(())
+    };
+    // The connection ends either way.
+    let _ = timeout(LINGER, closing).await;
 }

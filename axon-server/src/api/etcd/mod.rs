@@ -15,6 +15,7 @@ pub(super) mod lock;
 pub(super) mod maintenance;
 pub mod messages;
 mod proto;
+pub(super) mod range;
 pub(super) mod rpc;
 mod status;
 pub(super) mod txn;

@@ -171,3 +171,8 @@ impl From<Problem> for Status {
         Self::new(code, format!("etcdserver: {}", problem.message()))
     }
 }
+
+/// The error for a response that does not match its request: a bug.
+pub(super) fn mismatched() -> Status {
+    Error::Halted { cause: "the response does not match the request".into() }.into()
+}

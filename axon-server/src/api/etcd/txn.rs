@@ -6,13 +6,13 @@
 
 use super::access::ENTRIES_MAX;
 use super::convert::{self, header};
-use super::kv::{Scan, mismatched};
 use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
     TxnResponse,
 };
-use super::status::{Code, Status};
+use super::range::Scan;
+use super::status::{Code, Status, mismatched};
 use crate::net::receive;
 use crate::service::Call;
 use axon_core::Error;

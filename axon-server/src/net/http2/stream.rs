@@ -1,59 +1,21 @@
-//! One request and its response on an HTTP/2 stream.
+//! Sends a response on an HTTP/2 stream.
 
 use bytes::Bytes;
+use h2::SendStream;
 use h2::server::SendResponse;
-use h2::{RecvStream, SendStream};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Frame, SizeHint};
+use hyper::Response;
+use hyper::body::{Body, Frame};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use hyper::{HeaderMap, Response};
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// The `h2` crate queues a frame of any size. In parts, a client that stops reading within a large one is
 /// noticed.
 const PART_BYTES: usize = 64 << 10;
-
-/// The body of a request. It fails if the client resets the stream, whatever the reason: the rest is missing.
-#[derive(Debug)]
-pub(in crate::net) struct RecvBody {
-    stream: RecvStream,
-    /// The bytes that were announced and have not been read. The `h2` crate enforces them.
-    left: Option<u64>,
-}
-
-impl RecvBody {
-    pub(super) fn new(headers: &HeaderMap, stream: RecvStream) -> Self {
-        let announced = headers.get(CONTENT_LENGTH).and_then(|bytes| bytes.to_str().ok());
-        Self { stream, left: announced.and_then(|bytes| bytes.parse().ok()) }
-    }
-}
-
-impl Body for RecvBody {
-    type Data = Bytes;
-    type Error = h2::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let Some(data) = ready!(self.stream.poll_data(context)?) else { return Poll::Ready(None) };
-        self.stream.flow_control().release_capacity(data.len())?;
-        self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
-        Poll::Ready(Some(Ok(Frame::data(data))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.left.map(SizeHint::with_exact).unwrap_or_default()
-    }
-}
 
 /// Why a response was not sent completely.
 #[derive(Debug, PartialEq, Eq)]

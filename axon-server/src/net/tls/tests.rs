@@ -117,3 +117,16 @@ async fn an_operator_can_give_certificates_and_have_clients_show_theirs() {
     assert!(error.contains("certificate") && error.contains("PEM"), "{error}");
     connect(&tls, client(false), "node1.example").await.unwrap();
 }
+
+#[tokio::test]
+async fn an_expired_certificate_is_noticed() {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let certificate = params.self_signed(&key).unwrap().der().to_vec();
+    let key = Base64(key.serialize_der());
+    let tls = Tls::new(&Certificates::Invited { certificate, key }, None).unwrap();
+    assert_eq!(tls.expires(), Some(978_307_200));
+    connect(&tls, client_config(&Secret::new(OLD).unwrap()), "localhost").await.unwrap_err();
+    assert_eq!(tls.failures().next(), Some(("certificate_expired", 1)));
+}
