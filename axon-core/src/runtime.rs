@@ -13,7 +13,7 @@ mod scan_pool;
 
 pub use pacing::give_way;
 pub(crate) use pacing::{Pace, Pacer, pace};
-pub(crate) use scan_pool::ScanPool;
+pub(crate) use scan_pool::{ScanPool, in_task};
 
 use crate::system;
 use futures_util::FutureExt;

@@ -30,6 +30,7 @@ async fn an_idle_watcher_uses_at_most_2_kib_and_their_number_is_limited() {
     let hub = Hub::new(state.reader());
     let start = |number: usize| {
         let interest = Interest {
+            budget: None,
             range: KeyRange::key(format!("key-{number:020}")),
             with_previous: false,
             progress_interval: Duration::from_hours(1),

@@ -21,20 +21,27 @@ impl ScanPool {
         let turns = self.0.clone();
         // A task waits for the turn, and the thread holds it. So a caller that is not polled keeps nobody waiting,
         // and one that is dropped does not make room for another thread.
-        let mut task = AbortOnDrop(spawn(async move {
+        in_task(async move {
             let turn = turns.acquire_owned().await;
             blocking(move || {
                 let _turn = turn;
                 work()
             })
             .await
-        }));
-        match (&mut task.0).await {
-            Ok(result) => result,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The runtime shuts down, and ends this task at its next await.
-            Err(_) => std::future::pending().await,
-        }
+        })
+        .await
+    }
+}
+
+/// Runs `work` in a task, so that it goes on while the caller is not polled. Dropping the future cancels it.
+pub(crate) async fn in_task<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
+    match (&mut AbortOnDrop(spawn(work)).0).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime shuts down, and ends this task at its next await.
+        Err(_) => std::future::pending().await,
     }
 }
 

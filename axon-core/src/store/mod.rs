@@ -24,7 +24,7 @@ mod typed;
 mod watch;
 
 pub use crate::commands::PutOutcome as Written;
-pub use crate::watch::{ProgressRequester, WatchChange, WatchEvent};
+pub use crate::watch::{ProgressRequester, Reservation, WatchBudget, WatchChange, WatchEvent};
 pub use blocking::BlockingStore;
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};

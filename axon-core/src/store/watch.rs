@@ -5,10 +5,11 @@ use crate::error::{ConfigError, Error};
 use crate::raft::replica::Replica;
 use crate::runtime::TaskRuntime;
 use crate::types::{KeyRange, Revision};
-use crate::watch::{Feed, Interest, ProgressRequester, WatchEvent};
+use crate::watch::{Feed, Interest, ProgressRequester, WatchBudget, WatchEvent};
 use futures_util::{Stream, StreamExt};
 use std::ops::Bound;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -72,7 +73,7 @@ impl Stream for Watcher {
 impl Watch {
     pub(super) fn new(store: Store, range: KeyRange) -> Self {
         let progress_interval = PROGRESS_INTERVAL_DEFAULT;
-        let interest = Interest { range, with_previous: false, progress_interval };
+        let interest = Interest { range, with_previous: false, progress_interval, budget: None };
         Self { store, interest, from: None, initial_state: false }
     }
 
@@ -186,6 +187,15 @@ impl Watch {
     /// ```
     pub fn progress_interval(mut self, interval: Duration) -> Self {
         self.interest.progress_interval = interval;
+        self
+    }
+
+    /// Waits for `budget` before each read of the history, and before each large event.
+    ///
+    /// A watcher that is not polled keeps what it has read last. A service that has watchers for many clients can
+    /// bound the sum in this way.
+    pub fn budget(mut self, budget: Arc<dyn WatchBudget>) -> Self {
+        self.interest.budget = Some(budget);
         self
     }
 

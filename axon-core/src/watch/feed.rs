@@ -4,15 +4,17 @@ use super::hub::{Hub, NextAction, halted};
 use super::index::WatcherId;
 use super::read;
 use super::{WatchChange, WatchEvent};
-use crate::error::Error;
+use crate::error::{Error, StorageError};
 use crate::runtime;
 use crate::state::View;
-use crate::types::{KeyRange, Revision};
+use crate::types::{KeyRange, KeyValue, Revision};
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::task::AtomicWaker;
 use std::collections::VecDeque;
-use std::future::poll_fn;
+use std::fmt::Debug;
+use std::future::{poll_fn, ready};
 use std::ops::Bound;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,6 +32,20 @@ const INITIAL_BYTES_MAX: usize = 1 << 20;
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 const INTERVAL_MAX: Duration = Duration::from_hours(24 * 365);
 
+/// An event that is in memory already needs no budget up to this size.
+const SMALL_BYTES: usize = 64 << 10;
+
+/// Limits the memory of watchers that nobody polls: see [`Watch::budget`](crate::store::Watch::budget).
+pub trait WatchBudget: Debug + Send + Sync {
+    /// Waits until there is room for a watcher's next read: about 1 MiB, or one revision if that is larger.
+    ///
+    /// The returned function is called with the bytes that were read, and dropped when they are delivered.
+    fn reserve(&self) -> BoxFuture<'static, Reservation>;
+}
+
+/// A part of a [`WatchBudget`].
+pub type Reservation = Box<dyn FnMut(usize) + Send>;
+
 /// What a watcher subscribes to.
 #[derive(Debug, Clone)]
 pub struct Interest {
@@ -39,6 +55,8 @@ pub struct Interest {
     pub with_previous: bool,
     /// The longest time without an event: after that comes a [`WatchEvent::Progress`].
     pub progress_interval: Duration,
+    /// What its reads wait for.
+    pub budget: Option<Arc<dyn WatchBudget>>,
 }
 
 /// The events of a watch; see [`Watcher`](crate::store::Watcher). Must be polled inside a runtime.
@@ -106,7 +124,7 @@ impl Feed {
         next: Revision,
         initial: Option<View>,
     ) -> Result<Self, Error> {
-        let Interest { range, with_previous, progress_interval } = interest;
+        let Interest { range, with_previous, progress_interval, budget } = interest;
         let range = Arc::new(range);
         let progress = ProgressRequester::default();
         let interval = progress_interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
@@ -117,6 +135,8 @@ impl Feed {
             range,
             with_previous,
             ready: VecDeque::new(),
+            budget,
+            reservation: None,
             timer: Box::pin(tokio::time::sleep(interval)),
             interval,
             delivered_at: runtime::now(),
@@ -154,6 +174,9 @@ struct FeedState {
     initial: Option<(View, KeyRange)>,
     /// Events of the last read that were not delivered yet.
     ready: VecDeque<WatchEvent>,
+    budget: Option<Arc<dyn WatchBudget>>,
+    /// For `ready`.
+    reservation: Option<Reservation>,
     /// Wakes the feed when a `Progress` may be due.
     timer: Pin<Box<Sleep>>,
     interval: Duration,
@@ -174,6 +197,9 @@ impl FeedState {
                 break Box::pin(self.read_initial(view, rest)).await?;
             }
             match self.next_action().await {
+                NextAction::Event(event) if self.budget.is_some() && event.size() > SMALL_BYTES => {
+                    break Box::pin(self.within_budget(ready(event), WatchEvent::size)).await;
+                }
                 NextAction::Event(event) => break event,
                 NextAction::Closed(cause) => return Err(cause),
                 NextAction::Read(from, upto) => Box::pin(self.read(from, upto)).await?,
@@ -191,6 +217,7 @@ impl FeedState {
         };
         // A feed that always has an event must yield to other tasks now and then.
         coop::consume_budget().await;
+        self.reservation.take_if(|_| self.ready.is_empty());
         self.delivered_at = runtime::now();
         self.hub.events.fetch_add(1, Ordering::Relaxed);
         if matches!(event, WatchEvent::Resync { .. }) {
@@ -232,6 +259,36 @@ impl FeedState {
         runtime::now() >= self.delivered_at + self.interval
     }
 
+    /// Runs `read`, which blocks on the disk, within the budget.
+    async fn read_state<T: Send + 'static>(
+        &mut self,
+        read: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+        size: fn(&T) -> usize,
+    ) -> Result<T, Error> {
+        let hub = self.hub.clone();
+        let reading = async move { hub.reads.run(read).await.map_err(|error| halted(&error)) };
+        self.within_budget(reading, move |found| found.as_ref().map_or(0, size)).await
+    }
+
+    /// Runs `read` when the budget has room, and keeps a reservation for the `size` of its result.
+    async fn within_budget<T: Send + 'static>(
+        &mut self,
+        read: impl Future<Output = T> + Send + 'static,
+        size: impl FnOnce(&T) -> usize + Send + 'static,
+    ) -> T {
+        let Some(budget) = self.budget.clone() else { return read.await };
+        // A feed that is not polled must neither stand in the budget's queue, nor keep more than it has read.
+        let reading = runtime::in_task(async move {
+            let mut reservation = budget.reserve().await;
+            let found = read.await;
+            reservation(size(&found));
+            (found, Some(reservation))
+        });
+        let found;
+        (found, self.reservation) = reading.await;
+        found
+    }
+
     /// Reads the changes of `from` to `upto` from the state.
     async fn read(&mut self, from: Revision, upto: Revision) -> Result<(), Error> {
         let (reader, range, with_previous) =
@@ -248,9 +305,10 @@ impl FeedState {
             let events = revised.filter_map(|revised| revised.event(&range, with_previous));
             Ok((events.collect(), found.through))
         };
-        let found = self.hub.reads.run(reading).await.map_err(|error| halted(&error));
-        let (events, through) = found?;
-        self.ready = events;
+        let size = |(events, _): &(VecDeque<_>, _)| events.iter().map(WatchEvent::size).sum();
+        let through;
+        (self.ready, through) = self.read_state(reading, size).await?;
+        self.reservation.take_if(|_| self.ready.is_empty());
         self.hub.advance(self.id, through);
         if self.ready.is_empty() && self.is_overdue() {
             self.ready.push_back(WatchEvent::Progress(through));
@@ -263,7 +321,10 @@ impl FeedState {
         self.hub.reader()?;
         let (reader, range) = (view.clone(), rest.clone());
         let reading = move || reader.page(&range, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX);
-        let pairs = self.hub.reads.run(reading).await.map_err(|error| halted(&error))?;
+        let size = |pairs: &Vec<KeyValue>| {
+            pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum()
+        };
+        let pairs = self.read_state(reading, size).await?;
         let revision = view.revision();
         let Some(last) = pairs.last() else { return Ok(WatchEvent::Progress(revision)) };
         rest.start = Bound::Excluded(last.key.clone());

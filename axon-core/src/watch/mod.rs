@@ -33,7 +33,7 @@ mod read;
 mod recent;
 mod slot;
 
-pub use feed::{Feed, Interest, ProgressRequester};
+pub use feed::{Feed, Interest, ProgressRequester, Reservation, WatchBudget};
 pub use hub::{Hub, HubMetrics, WATCHERS_MAX};
 
 use crate::types::{KeyValue, Revision};
@@ -85,7 +85,25 @@ pub enum WatchChange {
     },
 }
 
+impl WatchEvent {
+    fn size(&self) -> usize {
+        let Self::Batch { changes, .. } = self else { return 0 };
+        changes.iter().map(WatchChange::size).sum()
+    }
+}
+
 impl WatchChange {
+    /// Returns about how much memory it takes, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let of = |pair: &KeyValue| pair.key.len() + pair.value.len();
+        let own = match self {
+            Self::Put { pair, .. } => of(pair),
+            Self::Delete { key, .. } => key.len(),
+        };
+        size_of::<Self>() + 64 + own + self.previous().map_or(0, of)
+    }
+
     /// Returns the key that changed.
     #[must_use]
     pub fn key(&self) -> &Bytes {

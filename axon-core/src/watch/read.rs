@@ -19,9 +19,6 @@ const CHUNK_REVISIONS_MAX: usize = 256;
 /// Bytes of keys, and of the versions inlined with them, after which a step or a chunk ends.
 const KEYS_BYTES_MAX: usize = 1 << 20;
 
-/// Memory of a change besides its keys and values, roughly.
-const CHANGE_OVERHEAD: usize = size_of::<WatchChange>() + 64;
-
 /// Consecutive revisions that the hub matches together.
 pub(super) struct Chunk {
     pub(super) revisions: Vec<(Revision, Vec<KeyChange>)>,
@@ -97,7 +94,7 @@ pub(super) fn decode(
                 WatchChange::Delete { key: Bytes::copy_from_slice(key), revision, previous }
             }
         };
-        bytes += CHANGE_OVERHEAD + change_bytes(&change);
+        bytes += change.size();
         decoded.push(change);
     }
     // A row of `changes` does not guarantee an order.
@@ -113,15 +110,6 @@ fn copy(pair: &KeyValue) -> KeyValue {
     let key = both.split().freeze();
     both.extend_from_slice(&pair.value);
     KeyValue { key, value: both.freeze(), ..*pair }
-}
-
-fn change_bytes(change: &WatchChange) -> usize {
-    let of = |pair: &KeyValue| pair.key.len() + pair.value.len();
-    let previous = change.previous().map_or(0, of);
-    match change {
-        WatchChange::Put { pair, .. } => of(pair) + previous,
-        WatchChange::Delete { key, .. } => key.len() + previous,
-    }
 }
 
 fn keys_bytes(changes: &[KeyChange]) -> usize {

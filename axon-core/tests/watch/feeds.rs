@@ -227,7 +227,7 @@ fn a_search_for_a_rare_key_sends_progress() {
         world.replica.apply(&[put("rare", "1")]);
         let range = KeyRange::key("rare");
         let progress_interval = Duration::from_millis(1);
-        let interest = Interest { range, with_previous: false, progress_interval };
+        let interest = Interest { range, with_previous: false, progress_interval, budget: None };
         let mut feed = Feed::from(&world.hub, interest, Revision(1)).unwrap();
         let mut progress = 0;
         loop {
@@ -363,7 +363,8 @@ async fn no_wake_up_is_lost() {
                 let range = KeyRange::key(format!("key-{watcher}"));
                 // Not even progress wakes it.
                 let progress_interval = Duration::from_hours(1);
-                let interest = Interest { range, with_previous: false, progress_interval };
+                let interest =
+                    Interest { range, with_previous: false, progress_interval, budget: None };
                 let mut feed = Feed::from(&hub, interest, now.next()).unwrap();
                 wanted.add_permits(2 * WATCHERS as usize);
                 let first = now.0 + 1 + (watcher + WATCHERS - now.0 % WATCHERS) % WATCHERS;

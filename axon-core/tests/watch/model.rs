@@ -273,8 +273,12 @@ impl Scenario {
     fn watch(&mut self) {
         let range = self.range();
         let with_previous = self.rng.once_in(2);
-        let interest =
-            Interest { range: range.clone(), with_previous, progress_interval: PROGRESS_INTERVAL };
+        let interest = Interest {
+            range: range.clone(),
+            with_previous,
+            progress_interval: PROGRESS_INTERVAL,
+            budget: None,
+        };
         let view = self.world.replica.reader().view();
         let (hub, rng) = (&self.world.hub, &mut self.rng);
         if rng.once_in(4) {
@@ -300,7 +304,8 @@ impl Scenario {
         drop(feed);
         if initial.is_none() && self.rng.once_in(2) {
             let progress_interval = PROGRESS_INTERVAL;
-            let interest = Interest { range: range.clone(), with_previous, progress_interval };
+            let interest =
+                Interest { range: range.clone(), with_previous, progress_interval, budget: None };
             let feed = Feed::from(&self.world.hub, interest, Revision(next)).unwrap();
             self.watchers.push(Watcher { feed, range, with_previous, next, initial });
         }

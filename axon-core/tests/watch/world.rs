@@ -45,7 +45,7 @@ impl World {
 }
 
 pub fn interest(range: KeyRange) -> Interest {
-    Interest { range, with_previous: false, progress_interval: PROGRESS_INTERVAL }
+    Interest { range, with_previous: false, progress_interval: PROGRESS_INTERVAL, budget: None }
 }
 
 pub fn compact(upto: u64) -> LoggedCommand {
