@@ -75,7 +75,7 @@ test-deep: doc deep-sizes ui-e2e fuzz proof beside ## Run what takes long: all s
 # The randomised tests of core with more cases, and the latency of a node under attack.
 deep-sizes: build
 	AXON_DEEP=1 $(CARGO) test --workspace --test integration -- golden:: history_checker:: exactly_once:: log_corruption::
-	AXON_DEEP=1 $(CARGO) test --workspace --test integration -- all_attacks_at_once
+	AXON_DEEP=1 $(CARGO) test --release -p axon-server --test integration -- all_attacks_at_once
 
 check: fmt clippy doc advisories tidy ## Run the quick checks: format, lints, documentation, advisories, layers
 

@@ -30,6 +30,7 @@ use crate::session::Credentials;
 use crate::sign_in;
 use crate::supervisor::Supervisor;
 use crate::users::{Rights, Users, VALID_FOR, is_forwarded};
+use axon_server::auth::audit::{Audit, Entry};
 use axon_server::cli::args::{ArgsError, access};
 use axon_server::net::{self, Budget, Connection};
 use axon_server::wire::problem::{Code, Problem};
@@ -42,6 +43,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use futures_util::StreamExt;
 use std::ffi::OsString;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The header that names who requests an action.
 const ACTOR: header::HeaderName = header::HeaderName::from_static("x-axon-actor");
@@ -100,6 +102,7 @@ pub struct Guard {
     hosts: Hosts,
     credentials: Credentials,
     users: Users,
+    audit: Audit,
     /// Responses that clients have not read yet.
     responses: Budget,
 }
@@ -116,6 +119,7 @@ impl Guard {
             hosts,
             credentials: Credentials::new(accepted, supervisor.events.clone()),
             users: Users::new(supervisor, access.token().is_none()),
+            audit: Audit::default(),
             responses: Budget::new(RESPONSE_BYTES_MAX),
         }
     }
@@ -127,8 +131,10 @@ impl Guard {
 
     async fn serve(self: &Arc<Self>, mut request: Request, next: Next) -> Response {
         let ((client, session), peer) = (self.identify(&request), sign_in::peer(&request));
-        let rights = self.users.rights(&client, peer).await;
         let path = request.uri().path();
+        let is_action = !request.method().is_safe() && !is_forwarded(path);
+        let age_max = if is_action { Duration::ZERO } else { VALID_FOR };
+        let rights = self.users.rights(&client, peer, age_max).await;
         if matches!(path, sign_in::PATH | sign_in::OUT_PATH) {
             let is_open = client == Client::Anonymous && matches!(rights, Ok(Rights::Operator));
             return if is_open {
@@ -146,6 +152,13 @@ impl Guard {
             Rights::User if !path.starts_with("/api") || is_forwarded(path) => {}
             Rights::User => {
                 let error = "only a user with the permission `operator` can do this";
+                if let Some(address) = peer {
+                    let user = self.users.name(&client);
+                    self.audit.refused(
+                        Entry { user: user.as_deref(), address, route: "launcher" },
+                        error,
+                    );
+                }
                 return Problem::new(Code::Forbidden, error).into_response();
             }
             Rights::Nothing if wants_page(&request) => return sign_in::redirect(request.uri()),
@@ -174,7 +187,11 @@ impl Guard {
                 let signed_in = |id| guard.credentials.session(id).is_some();
                 let signed_in = session.as_deref().is_none_or(signed_in);
                 if !signed_in
-                    || guard.users.rights(&client, peer).await.is_ok_and(|now| now != rights)
+                    || guard
+                        .users
+                        .rights(&client, peer, VALID_FOR)
+                        .await
+                        .is_ok_and(|now| now != rights)
                 {
                     break;
                 }

@@ -2,7 +2,7 @@
 //!
 //! The launcher stores no users. It asks a node what a token allows (`GET /v1/me`).
 //!
-//! * An answer is used for [`VALID_FOR`], and so is a request's permission.
+//! * An answer is used for [`VALID_FOR`], but not to allow an action.
 //! * While no node can tell, clients are served only if they need no token, and the cluster had no users when a
 //!   ready node last answered. The launcher's own tokens always work.
 
@@ -81,11 +81,16 @@ impl Users {
         Self { supervisor, open, answers: Mutex::default(), marker }
     }
 
-    /// Returns what `client` may do, whose address is `peer`.
+    /// Returns what `client` may do, whose address is `peer`, as a node has told at most `age_max` ago.
     ///
     /// # Errors
     /// When no node can tell.
-    pub async fn rights(&self, client: &Client, peer: Option<IpAddr>) -> Result<Rights, Problem> {
+    pub async fn rights(
+        &self,
+        client: &Client,
+        peer: Option<IpAddr>,
+        age_max: Duration,
+    ) -> Result<Rights, Problem> {
         if *client == Client::Owner {
             return Ok(Rights::Operator);
         }
@@ -94,7 +99,7 @@ impl Users {
         }
         let known = self.answers().get(client).map(|answer| (answer.at, answer.rights));
         if let Some((at, rights)) = known
-            && at.elapsed() < VALID_FOR
+            && at.elapsed() < age_max
         {
             return Ok(rights);
         }
@@ -155,11 +160,8 @@ impl Users {
         if self.open && !self.marker.exists() {
             return Ok(Rights::Operator);
         }
-        let file = self.supervisor.data.launcher_token();
-        let text = format!(
-            "no node responds, so that nobody can be signed in as a user; the token in {} always works",
-            file.display()
-        );
+        let text = "no node responds, so that nobody can be signed in as a user; the token in the file \
+            launcher.token of the data directory always works";
         Err(Problem::new(Code::NotReady, text).retryable())
     }
 

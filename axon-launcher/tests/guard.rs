@@ -241,6 +241,8 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
     assert_eq!(status(port, "GET /api/v1/me", &[&bob]), 401);
     let (_, _, nodes) = ask(port, "GET /api/control/nodes", &[&ada], "");
     assert_eq!(nodes.matches(r#""status":"online""#).count(), 3, "the launcher still manages them");
+    put("/api/v1/roles/root", &[json, &ada], r#"{"permissions":[{"allow":"admin"}]}"#);
+    assert_eq!(status(port, "POST /api/control/stop/missing", &[&ada]), 403, "at once");
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 

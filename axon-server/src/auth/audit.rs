@@ -1,43 +1,48 @@
 //! The audit log: sign-ins, refusals and administrative actions, under the tracing target `axon_audit`.
 //!
 //! With `--log-format json` each entry is a line of JSON. An entry has the user, the client's address and the
-//! route, never a secret, a key or a value. Refusals, which anybody can cause, are limited for each user and route; the
-//! next entry counts the omitted ones.
+//! route, never a secret, a key or a value. Refusals and failures, which anybody can cause, are limited for each user and
+//! route; the next entry counts the omitted ones.
 
 use crate::net::Throttle;
 use std::net::IpAddr;
 
 /// The target of all entries.
 const TARGET: &str = "axon_audit";
+/// Longer than any valid names.
+const OBJECT_BYTES_MAX: usize = 320;
 
 /// Who has sent which request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Entry<'a> {
+pub struct Entry<'a> {
     /// The user, who must exist; `None` for everybody else.
-    pub(crate) user: Option<&'a str>,
-    pub(crate) address: IpAddr,
+    pub user: Option<&'a str>,
+    /// The address of the client.
+    pub address: IpAddr,
     /// The method and the path of the route.
-    pub(crate) route: &'static str,
+    pub route: &'static str,
 }
 
 /// The audit log of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Audit {
+pub struct Audit {
     refusals: Throttle<(Option<String>, &'static str)>,
 }
 
-impl Entry<'_> {
-    /// Records that an administrative action or a sign-in has ended with the HTTP `status`.
-    pub(crate) fn record(self, action: &str, object: &str, status: u16) {
-        let Self { user, address, route } = self;
-        let outcome = if status < 400 { "done" } else { "failed" };
-        tracing::info!(target: TARGET, user, %address, route, action, object, status, "{outcome}");
-    }
-}
-
 impl Audit {
+    /// Records that an administrative action or a sign-in has ended with the HTTP `status`.
+    pub fn record(&self, entry: Entry<'_>, action: &str, object: &str, status: u16) {
+        let Entry { user, address, route } = entry;
+        let object = &object[..object.floor_char_boundary(OBJECT_BYTES_MAX)];
+        if status < 400 {
+            tracing::info!(target: TARGET, user, %address, route, action, object, status, "done");
+        } else if let Some(omitted) = self.refusals.admit((user.map(str::to_owned), route)) {
+            tracing::info!(target: TARGET, user, %address, route, action, object, status, omitted, "failed");
+        }
+    }
+
     /// Records that a request was refused for its credentials or its permissions.
-    pub(crate) fn refused(&self, Entry { user, address, route }: Entry<'_>, reason: &str) {
+    pub fn refused(&self, Entry { user, address, route }: Entry<'_>, reason: &str) {
         let Some(omitted) = self.refusals.admit((user.map(str::to_owned), route)) else { return };
         tracing::warn!(target: TARGET, user, %address, route, reason, omitted, "refused");
     }

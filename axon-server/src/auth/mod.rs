@@ -1,6 +1,6 @@
 //! Who sends a request, and what they may do.
 
-pub(crate) mod audit;
+pub mod audit;
 pub(crate) mod caller;
 pub mod credentials;
 pub(crate) mod guard;

@@ -4,7 +4,8 @@
 //! 20 ms. Guarantees:
 //!
 //! * One hash is computed at a time, on a thread that may block. Attempts wait for that, and addresses take turns.
-//!   All addresses that have sent a wrong password lately share one turn.
+//!   Only an address whose last password was correct has a turn of its own. Those whose last one was wrong share one,
+//!   and so do all others.
 //! * After a wrong password, the next attempt of that address for that user waits [`FAILURE_PAUSE`]. So nobody guesses
 //!   fast, and whoever tries does not keep others from signing in.
 //! * An unknown user takes as long as a wrong password.
@@ -22,7 +23,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 /// The shortest password, in characters.
 const CHARACTERS_MIN: usize = 8;
@@ -32,11 +33,11 @@ const BYTES_MAX: usize = 1024;
 /// How long an attempt waits for its turn. The budget of strangers bounds how many do.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
-/// How long a wrong password is remembered. The speed of hashing bounds how many are.
-const FAILURE_MEMORY: Duration = Duration::from_mins(1);
+/// How many addresses are remembered, of those whose last password was correct and of the others.
+const ADDRESSES_MAX: usize = 10_000;
 
-/// When each address has last sent a wrong password.
-type Failures = Arc<std::sync::Mutex<HashMap<IpAddr, Instant>>>;
+/// Whether the last password from each address was correct.
+type Outcomes = Arc<std::sync::Mutex<HashMap<IpAddr, bool>>>;
 
 const PHC_PREFIX: &str = "$argon2id$v=19$";
 const HASH_BYTES: usize = 32;
@@ -50,9 +51,11 @@ pub(crate) struct Passwords {
     /// Its holder may compute a hash.
     hasher: Arc<Mutex<()>>,
     addresses: Turns<IpAddr>,
-    failures: Failures,
-    /// The turn of the addresses in `failures`.
+    outcomes: Outcomes,
+    /// The turn of the addresses whose last password was wrong.
     suspects: Arc<Mutex<()>>,
+    /// The turn of the addresses without an outcome.
+    newcomers: Arc<Mutex<()>>,
     /// By address and user.
     attempts: Turns<(IpAddr, String)>,
 }
@@ -62,13 +65,13 @@ pub(crate) struct Turn {
     hashing: Vec<OwnedMutexGuard<()>>,
     attempt: OwnedMutexGuard<()>,
     address: IpAddr,
-    failures: Failures,
+    outcomes: Outcomes,
 }
 
 impl Turn {
     /// Returns `hash` if `password` belongs to it. `None` is the hash of an unknown user, or one without a password.
     pub(crate) async fn verify(self, password: String, hash: Option<String>) -> Option<String> {
-        let Self { hashing, attempt, address, failures } = self;
+        let Self { hashing, attempt, address, outcomes } = self;
         // A task of its own: a client that disconnects must not end its turn early.
         let checking = tokio::spawn(async move {
             let check = move || {
@@ -76,11 +79,7 @@ impl Turn {
                 hash.filter(|_| matches)
             };
             let matched = runtime::blocking(check).await;
-            if matched.is_none() {
-                let mut failures = runtime::lock(&failures);
-                failures.retain(|_, at| at.elapsed() < FAILURE_MEMORY);
-                failures.insert(address, Instant::now());
-            }
+            remember(&outcomes, address, matched.is_some());
             drop(hashing);
             if matched.is_none() {
                 sleep(FAILURE_PAUSE).await;
@@ -99,12 +98,14 @@ impl Passwords {
         let waiting = async {
             let attempt = self.attempts.take((address, user.into())).await;
             let mut hashing = vec![self.addresses.take(address).await];
-            let failed = runtime::lock(&self.failures).get(&address).copied();
-            if failed.is_some_and(|at| at.elapsed() < FAILURE_MEMORY) {
-                hashing.push(self.suspects.clone().lock_owned().await);
+            let outcome = runtime::lock(&self.outcomes).get(&address).copied();
+            match outcome {
+                Some(true) => {}
+                Some(false) => hashing.push(self.suspects.clone().lock_owned().await),
+                None => hashing.push(self.newcomers.clone().lock_owned().await),
             }
             hashing.push(self.hasher.clone().lock_owned().await);
-            Turn { hashing, attempt, address, failures: self.failures.clone() }
+            Turn { hashing, attempt, address, outcomes: self.outcomes.clone() }
         };
         let overloaded = |_| Problem::overloaded("too many attempts to sign in; retry shortly");
         timeout(QUEUE_TIMEOUT, waiting).await.map_err(overloaded)
@@ -124,6 +125,14 @@ impl Passwords {
         };
         Ok(runtime::blocking(compute).await)
     }
+}
+
+fn remember(outcomes: &Outcomes, address: IpAddr, is_correct: bool) {
+    let mut outcomes = runtime::lock(outcomes);
+    if outcomes.values().filter(|known| **known == is_correct).count() >= ADDRESSES_MAX {
+        outcomes.retain(|_, known| *known != is_correct);
+    }
+    outcomes.insert(address, is_correct);
 }
 
 fn hash(password: &[u8]) -> String {

@@ -6,11 +6,11 @@ use crate::auth::guard::{Token, random_digits, unauthorized};
 use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
-use axon_core::Error;
 use axon_core::access::{Author, Edit, NewToken, Permission, reason};
-use axon_core::store::{LEASE_LIMIT_MAX, Snapshot};
+use axon_core::store::LEASE_LIMIT_MAX;
 use axon_core::txn::{KeyLease, Op, Txn};
 use axon_core::types::{KeyRange, LeaseId};
+use axon_core::{Error, Store};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -18,35 +18,43 @@ use std::collections::BTreeSet;
 const SESSION_SECONDS: u64 = 12 * 3600;
 
 impl Call {
-    /// Checks that the caller may keep `lease` alive, revoke it and attach keys to it. Its id is no secret.
-    ///
-    /// Its owner may. Another user must be able to change all its keys; if it has none, all keys of the store.
+    /// Checks that the caller may keep `lease` alive, and attach keys to it: as its owner, or because it may
+    /// [revoke](Self::authorize_revoke) it. Its id is no secret.
     pub(crate) async fn authorize_lease(&self, lease: LeaseId) -> Result<(), Problem> {
-        if self.caller.name().is_none() {
-            return Ok(());
-        }
-        let owns = |snapshot: Snapshot| {
-            snapshot.lease_owner(lease).map(|owner| owner.is_some_and(|it| self.caller.is(&it)))
-        };
-        if owns(self.local.snapshot().await?) == Ok(true) {
+        if self.caller.name().is_none() || self.owns(&self.local, lease).await == Ok(true) {
             return Ok(());
         }
         Box::pin(async {
-            if owns(self.store.snapshot().await?)? {
-                return Ok(());
+            if self.owns(&self.store, lease).await? {
+                Ok(())
+            } else {
+                self.authorize_revoke(lease).await
             }
-            let leases = self.store.leases();
-            let mut keys = leases.keys(lease, None, LEASE_LIMIT_MAX).await?;
-            if keys.is_empty() {
-                return self.authorize_write(KeyRange::all()).await;
-            }
-            while let Some(last) = keys.last().cloned() {
-                self.authorize_keys(Permission::Write, &keys).await?;
-                keys = leases.keys(lease, Some(&last), LEASE_LIMIT_MAX).await?;
-            }
-            Ok(())
         })
         .await
+    }
+
+    /// Checks that the caller may change all keys of `lease`. If it has none, only its owner may revoke it, and who
+    /// may change all keys of the store.
+    pub(crate) async fn authorize_revoke(&self, lease: LeaseId) -> Result<(), Problem> {
+        if self.caller.name().is_none() {
+            return Ok(());
+        }
+        let leases = self.store.leases();
+        let mut keys = leases.keys(lease, None, LEASE_LIMIT_MAX).await?;
+        if keys.is_empty() && !self.owns(&self.store, lease).await? {
+            return self.authorize_write(KeyRange::all()).await;
+        }
+        while let Some(last) = keys.last().cloned() {
+            self.authorize_keys(Permission::Write, &keys).await?;
+            keys = leases.keys(lease, Some(&last), LEASE_LIMIT_MAX).await?;
+        }
+        Ok(())
+    }
+
+    async fn owns(&self, store: &Store, lease: LeaseId) -> Result<bool, Error> {
+        let owner = store.snapshot().await?.lease_owner(lease)?;
+        Ok(owner.is_some_and(|owner| self.caller.is(&owner)))
     }
 
     /// Checks that the caller has `permission` for each of `keys`.

@@ -7,12 +7,14 @@ use crate::auth::caller::Caller;
 use crate::net::receive::{self, Received, in_time};
 use crate::net::{Account, Budget, Client, Connection, Permit, RequestBody, drained};
 use crate::wire::problem::{Code, Problem};
+use crate::wire::usage::Load;
 use axon_core::Store;
 use axon_core::access::Permission;
 use axon_core::runtime::lock;
-use axon_core::store::PAGE_BYTES_MAX;
+use axon_core::store::{PAGE_BYTES_MAX, Reservation, WatchBudget};
 use axon_core::types::KeyRange;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use std::net::IpAddr;
 use std::ops::{Bound, Deref};
@@ -62,6 +64,8 @@ pub(super) struct Notes {
     /// Whether it is in the audit log as refused.
     pub(super) is_refused: bool,
     pub(super) received_bytes: u64,
+    /// Whether it is counted. A stream is counted when it opens, and its bytes as they pass.
+    pub(super) is_recorded: bool,
 }
 
 impl Deref for Call {
@@ -239,6 +243,11 @@ impl Call {
         self.permit(&self.memory.responses)
     }
 
+    /// Returns the budget for a watch: it reads on when the client has read its other responses.
+    pub(crate) fn watch_budget(&self) -> Arc<dyn WatchBudget> {
+        Arc::new(Share(self.memory.responses.clone(), self.account()))
+    }
+
     /// Returns the largest body that the caller may send to a route that accepts `limit` bytes.
     pub(crate) fn body_limit(&self, limit: usize) -> usize {
         if self.caller.is_stranger() { limit.min(STRANGER_BODY_BYTES_MAX) } else { limit }
@@ -260,7 +269,12 @@ impl Call {
 
     /// Counts bytes of the body of the request.
     pub(crate) fn count_received(&self, bytes: usize) {
-        self.notes().received_bytes += bytes as u64;
+        let mut notes = self.notes();
+        notes.received_bytes += bytes as u64;
+        if notes.is_recorded {
+            let load = Load { received_bytes: bytes as u64, ..Load::default() };
+            self.usage.add(self, notes.prefix.as_deref(), load);
+        }
     }
 
     /// Reads `body`, which may have `limit` bytes.
@@ -294,6 +308,20 @@ impl Call {
     pub(super) fn charge(&self, data: Bytes) -> Bytes {
         let reserved = self.notes().reserved.take();
         reserved.unwrap_or_else(|| self.response_permit()).attach(data)
+    }
+}
+
+/// A client's share of a budget.
+#[derive(Debug)]
+struct Share(Budget, Account);
+
+impl WatchBudget for Share {
+    fn reserve(&self) -> BoxFuture<'static, Reservation> {
+        let mut permit = self.0.permit(self.1.clone());
+        Box::pin(async move {
+            permit.resize(PAGE_BYTES_MAX).await;
+            Box::new(move |bytes| permit.force(bytes)) as Reservation
+        })
     }
 }
 

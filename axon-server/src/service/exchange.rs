@@ -228,7 +228,8 @@ impl Drop for Exchange {
         call.requests.running.dec();
         call.requests.observe(call.route, &self.method, status, elapsed);
 
-        let (notes, status) = (call.notes(), status.as_u16());
+        let (mut notes, status) = (call.notes(), status.as_u16());
+        notes.is_recorded = true;
         let errors = u64::from(status >= 400 && status != 404);
         let received_bytes = notes.received_bytes;
         let load = Load { requests: 1, errors, received_bytes, sent_bytes };
@@ -239,7 +240,7 @@ impl Drop for Exchange {
         if let Some((action, object)) =
             call.route.audit.zip(notes.object.as_ref()).filter(|_| counts)
         {
-            call.entry().record(action, object, status);
+            call.audit.record(call.entry(), action, object, status);
         }
         let is_slow = elapsed >= call.options.slow_request && call.route.class != Class::Wait;
         let omitted = is_slow.then(|| call.slow.admit(call.caller.name().cloned())).flatten();

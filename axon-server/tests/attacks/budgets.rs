@@ -43,6 +43,7 @@ attacks!(
     watches,
     lock_queues,
     unread_responses,
+    unread_history,
     nested_ranges,
     empty_operations
 );
@@ -168,6 +169,17 @@ async fn unread_responses(site: &Site) -> Vec<hyper::Response<h2::RecvStream>> {
     join_all((0..700).map(get)).await.into_iter().flatten().collect()
 }
 
+async fn unread_history(site: &Site) -> Vec<Exchange> {
+    // Watches `a/large` from revision 2.
+    let create = field(1, &[field(1, b"a/large"), vec![0x18, 2]].concat());
+    let (reader, mut held) = (Http2::of(site, "reader", 0).await, Vec::new());
+    for _ in 0..600 {
+        held.extend(reader.send("POST", "/etcdserverpb.Watch/Watch", Some(&create)).await);
+        reader.settle().await;
+    }
+    held
+}
+
 async fn nested_ranges(site: &Site) {
     let range = field(1, &[field(1, b"a/"), field(2, b"a0")].concat());
     for count in [64, 30] {
@@ -184,12 +196,12 @@ async fn empty_operations(site: &Site) {
         .await;
 }
 
-/// Sends wrong passwords for `other` from 17 addresses, for ever.
+/// Sends wrong passwords for `other` for ever: 17 at once, each from a new address.
 async fn guess(site: &Site) {
     let guesses = (2..19).map(async |last| {
-        loop {
+        for third in (0..=255).cycle() {
             let socket = TcpSocket::new_v4().unwrap();
-            socket.bind(([127, 0, 0, last], 0).into()).unwrap();
+            socket.bind(([127, 0, third, last], 0).into()).unwrap();
             let mut client = Client::from(socket.connect(site.node.api).await.unwrap());
             let body = r#"{"user":"other","password":"wrong password"}"#;
             let head = format!("host: localhost\r\ncontent-length: {}", body.len());

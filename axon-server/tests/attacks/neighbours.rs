@@ -26,6 +26,15 @@ async fn the_id_of_a_lease_gives_no_power_over_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_owner_of_a_lease_deletes_no_key_that_it_may_not_change() {
+    let site = Site::start(&[]).await;
+    site.ok("writer", "POST", "/v1/leases", &json!({"id": "a", "ttl": 600})).await;
+    site.ok("writer", "PUT", "/v1/kv/a/1?lease=a", &Value::Null).await;
+    site.ok("root", "PUT", "/v1/roles/writer", &json!({"permissions": []})).await;
+    site.call("writer", "DELETE", "/v1/leases/a", "").await.is_problem(403, "forbidden");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_user_has_its_own_idempotency_keys() {
     let site = Site::start(&[]).await;
     for (user, path) in [("writer", "/v1/kv/a/1"), ("other", "/v1/kv/b/1")] {

@@ -62,16 +62,17 @@ async fn a_failed_handshake_is_logged_and_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_refusal_of_a_user_is_logged_among_those_of_strangers() {
+async fn the_refusal_of_a_user_is_logged_among_the_noise_of_others() {
     let site = Site::start(&[]).await;
     let mut stranger = Client::to(site.node.api).await;
     for _ in 0..200 {
         assert_eq!(stranger.call("GET", "/v1/users", "").await.status, 401);
+        site.call("other", "DELETE", &format!("/v1/tokens/other/{}", "x".repeat(9_000)), "").await;
     }
     assert_eq!(site.call("reader", "GET", "/v1/users", "").await.status, 403);
     assert_logged(&site, &["user=\"reader\" address=127.0.0.1 route=\"GET /v1/users\"", "refused"]);
-    let refusals = site.node.logged("refused").into_iter().filter(|line| line.contains("refused"));
-    assert!(refusals.count() < 50);
+    let bytes: usize = site.node.logged("refused").iter().map(String::len).sum();
+    assert!(bytes < 50_000, "the log has {bytes} bytes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

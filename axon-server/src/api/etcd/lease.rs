@@ -40,7 +40,7 @@ pub(crate) async fn revoke(
     request: LeaseRequest,
 ) -> Result<HeaderResponse, Status> {
     let id = given_lease(request.id)?;
-    call.authorize_lease(id).await?;
+    call.authorize_revoke(id).await?;
     let revoked = call.store.leases().revoke(id).await?;
     Ok(HeaderResponse { header: header(&call, revoked.revision) })
 }

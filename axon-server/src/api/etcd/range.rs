@@ -23,6 +23,10 @@ const IN_PLACE_ITEMS_MAX: usize = 16;
 /// Reads a key or a range.
 pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<RangeResponse, Status> {
     request.check()?;
+    if !call.is_grpc {
+        // A response in JSON takes long to build, only to be refused.
+        call.reserve_page().await?;
+    }
     let store = if request.serializable { &call.local } else { &call.store };
     let mut snapshot = store.snapshot().await?;
     let newest = snapshot.revision();

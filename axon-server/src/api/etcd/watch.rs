@@ -194,7 +194,7 @@ impl Session {
         let start =
             convert::requested(request.start_revision).map_or(next, |start| start.max(Revision(1)));
         let interval = if request.progress_notify { PROGRESS_INTERVAL } else { NEVER };
-        let watch = self.call.local.range(range).watch();
+        let watch = self.call.local.range(range).watch().budget(self.call.watch_budget());
         // A watch of the future starts now, and skips what comes before.
         let mut watch = watch.from(start.min(next)).progress_interval(interval);
         if request.prev_kv {

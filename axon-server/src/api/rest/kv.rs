@@ -7,15 +7,16 @@
 use super::chunks::{Chunks, Encoder};
 use super::conditions;
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
-use super::{APPLIED_INDEX, json, parameter, path_key, require_json, with_revision};
+use super::{APPLIED_INDEX, encode_pair, json, parameter, path_key, require_json, with_revision};
 use super::{Answer, Request};
 use crate::service::Call;
 use crate::wire;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_core::types::{KeyRange, KeyValue};
+use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, TRAILER};
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -47,17 +48,20 @@ pub(crate) async fn get_pair(call: Arc<Call>, request: Request) -> Answer {
     let key = &*key::text(parameter(&call, &request))?;
     call.authorize_read(KeyRange::key(key)).await?;
     let snapshot = call.store.snapshot().await?;
-    let found = snapshot.get(key.as_bytes())?;
-    let response = match found.as_ref().map(|pair| std::str::from_utf8(&pair.value)) {
-        Some(Ok(value)) => json(&wire::Pair { key, value }),
-        Some(Err(_)) => Problem::new(
-            Code::NotAcceptable,
-            "the value is not UTF-8 text; GET /v1/kv/{key} returns its bytes",
-        )
-        .into_response(),
+    let revision = snapshot.revision();
+    let response = match snapshot.get(key.as_bytes())? {
+        Some(pair) => encode_pair(&call, snapshot, pair, encode).await?,
         None => Problem::new(Code::NotFound, "the key does not exist").into_response(),
     };
-    Ok(with_revision(snapshot.revision(), response))
+    Ok(with_revision(revision, response))
+}
+
+fn encode(pair: &KeyValue) -> Response<Body> {
+    if let (Ok(key), Ok(value)) = (str::from_utf8(&pair.key), str::from_utf8(&pair.value)) {
+        return json(&wire::Pair { key, value });
+    }
+    let error = "the value is not UTF-8 text; GET /v1/kv/{key} returns its bytes";
+    Problem::new(Code::NotAcceptable, error).into_response()
 }
 
 /// Stores a value.

@@ -121,7 +121,7 @@ pub(crate) async fn keep_alive(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
     let id = lease_id(&call, &request)?;
-    call.authorize_lease(id).await?;
+    call.authorize_revoke(id).await?;
     let revoked = call.store.leases().revoke(id).await?;
     let document = kv::Delete { deleted: revoked.deleted, revision: revoked.revision };
     Ok(with_revision(revoked.revision, json(&document)))

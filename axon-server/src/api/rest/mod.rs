@@ -32,7 +32,8 @@ use crate::wire;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use axon_core::Error;
-use axon_core::types::Revision;
+use axon_core::store::Snapshot;
+use axon_core::types::{KeyValue, Revision};
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -85,6 +86,25 @@ fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Prob
     let key = key::bytes(parameter(call, request))?;
     let (limit, got) = (call.options.limits.key_bytes_max, key.len());
     if got > limit { Err(Error::TooLarge { what: "key", limit, got }.into()) } else { Ok(key) }
+}
+
+/// Responds with `pair` of `snapshot` in JSON. That takes long for a large value, which is treated like a page.
+async fn encode_pair(
+    call: &Call,
+    snapshot: Snapshot,
+    pair: KeyValue,
+    encode: fn(&KeyValue) -> Response<Body>,
+) -> Answer {
+    const IN_PLACE_BYTES_MAX: usize = 64 << 10;
+    if pair.value.len() <= IN_PLACE_BYTES_MAX {
+        return Ok(encode(&pair));
+    }
+    // Whoever waits for memory must hold none.
+    let key = pair.key.to_vec();
+    drop(pair);
+    call.reserve_page().await?;
+    let read = move || snapshot.get(&key)?.as_ref().map(encode).ok_or(Error::KeyNotFound);
+    Ok(Box::pin(call.store.scan(read)).await?)
 }
 
 /// Rejects a body with another media type than JSON. A missing `Content-Type` is accepted.

@@ -5,7 +5,7 @@ use super::freshness::Freshness;
 use super::openapi::responses::{IDEMPOTENT, QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
 use super::{Answer, Request};
-use super::{REVISION, json, path_key, with_revision};
+use super::{REVISION, encode_pair, json, path_key, with_revision};
 use crate::service::Call;
 use crate::wire::kv;
 use crate::wire::lease::TTL_SECONDS_MAX;
@@ -13,7 +13,7 @@ use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission::{Read, Write};
 use axon_core::store::{Deleted, OpResult, Written};
 use axon_core::txn::KeyLease;
-use axon_core::types::{KeyRange, KeyValue, Revision};
+use axon_core::types::{KeyRange, Revision};
 use axon_core::{Compare, Op, Store};
 use axum::body::Body;
 use axum::http::header::{
@@ -69,21 +69,26 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
     // The current value is in memory or in one page on disk. Reading history may take longer and must not
     // block.
-    let found = if freshness.revision.is_none() {
-        snapshot.get(key)?
+    let (found, snapshot) = if freshness.revision.is_none() {
+        (snapshot.get(key)?, snapshot)
     } else {
         let key = Bytes::copy_from_slice(key);
-        call.store.scan(move || snapshot.get(&key)).await?
+        call.store.scan(move || snapshot.get(&key).map(|found| (found, snapshot))).await?
     };
     let current = found.as_ref().map(|pair| pair.mod_revision);
-    let mut response = match (conditions::evaluate(request.headers(), current)?, &found) {
+    let mut response = match (conditions::evaluate(request.headers(), current)?, found) {
         (Precondition::Failed, _) => precondition_failed(current).into_response(),
         (Precondition::NotModified, _) => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        (Precondition::Met, Some(pair)) => encode(pair, request.headers()),
+        (Precondition::Met, Some(pair))
+            if conditions::accepts(request.headers(), "application/json", RAW) =>
+        {
+            encode_pair(&call, snapshot, pair, |pair| json(&kv::Envelope::new(pair))).await?
+        }
+        (Precondition::Met, Some(pair)) => raw(pair.value),
         (Precondition::Met, None) => {
             Problem::new(Code::NotFound, "the key does not exist").into_response()
         }
@@ -98,11 +103,8 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     Ok(freshness.add_headers(revision, applied_index, response))
 }
 
-fn encode(pair: &KeyValue, headers: &HeaderMap) -> Response<Body> {
-    if conditions::accepts(headers, "application/json", RAW) {
-        return json(&kv::Envelope::new(pair));
-    }
-    let mut response = Response::new(Body::from(pair.value.clone()));
+fn raw(value: Bytes) -> Response<Body> {
+    let mut response = Response::new(Body::from(value));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(RAW));
     // A browser must not treat a value as a page with scripts.

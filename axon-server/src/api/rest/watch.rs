@@ -92,7 +92,7 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     };
     let params = WatchParams::parse(request.uri().query(), last_event_id(request.headers())?)?;
     call.authorize_read(params.range.clone()).await?;
-    let mut watch = call.store.range(params.range).watch();
+    let mut watch = call.store.range(params.range).watch().budget(call.watch_budget());
     if let Some(from) = params.from {
         watch = watch.from(from);
     }
@@ -258,7 +258,7 @@ where
         }
         if let Some(memory) = &mut self.memory {
             let waiting = self.changes.iter().flat_map(|(changes, _)| changes.as_slice());
-            memory.force(waiting.map(size).sum());
+            memory.force(waiting.map(WatchChange::size).sum());
         }
         chunk
     }
@@ -343,16 +343,6 @@ where
             Format::NdJson => b"}\n",
         });
     }
-}
-
-/// Returns about how much memory `change` takes.
-fn size(change: &WatchChange) -> usize {
-    let pairs = match change {
-        WatchChange::Put { pair, previous } => [Some(pair), previous.as_ref()],
-        WatchChange::Delete { previous, .. } => [None, previous.as_ref()],
-    };
-    let bytes = pairs.into_iter().flatten().map(|pair| pair.key.len() + pair.value.len());
-    size_of::<WatchChange>() + bytes.sum::<usize>()
 }
 
 fn append(chunk: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
