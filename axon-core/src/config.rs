@@ -1,8 +1,8 @@
 //! The settings of a replica, with defaults and units, and their validation.
 
-pub use crate::certificate::Certificate;
+pub use crate::transport::certificate::Certificate;
 #[cfg(feature = "tcp")]
-pub use crate::secret::Secret;
+pub use crate::transport::secret::Secret;
 
 use crate::error::ConfigError;
 use crate::types::{ClusterId, Limits};

@@ -5,7 +5,7 @@
 //! * [`StorageError`] and [`TransportError`] are returned by plug-ins.
 //! * [`ConfigError`] names the invalid setting.
 
-use crate::system;
+use crate::runtime::system;
 use crate::types::{LeaseId, NodeId, Revision};
 use bytes::Bytes;
 use std::fmt::Display;

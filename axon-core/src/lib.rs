@@ -74,61 +74,39 @@ macro_rules! opaque_debug {
 }
 
 pub mod access;
-pub mod backup;
-mod bootstrap;
-mod bug;
-mod certificate;
 pub mod cluster;
-mod compaction;
 pub mod config;
 #[cfg(feature = "discovery")]
 mod discovery;
-mod disk_space;
 pub mod error;
-mod events;
-mod histogram;
-mod identity;
-mod integrity;
-mod membership;
+mod lifecycle;
 mod raft;
-pub mod recovery;
 #[allow(clippy::disallowed_methods, reason = "the one place that calls them")]
 pub mod runtime;
-#[cfg(feature = "tcp")]
-mod secret;
-mod session;
-mod startup;
 pub mod status;
 pub mod storage;
 pub mod store;
-mod system;
+mod tasks;
 #[cfg(feature = "testing")]
 #[allow(clippy::disallowed_methods, reason = "for tests, which run on real time")]
 pub mod testing;
-mod trace;
 pub mod transport;
 pub mod txn;
 pub mod types;
 
 // Not part of the API, may change without notice: used by Axon's own tests and benchmarks.
 #[doc(hidden)]
-pub mod codec;
-#[doc(hidden)]
-pub mod commands;
+#[allow(missing_debug_implementations, reason = "not part of the API")]
+pub mod machine;
 #[doc(hidden)]
 #[allow(missing_debug_implementations, reason = "not part of the API")]
-pub mod state;
-#[doc(hidden)]
-#[allow(missing_debug_implementations, reason = "not part of the API")]
-pub mod state_machine;
-#[doc(hidden)]
-#[allow(missing_debug_implementations, reason = "not part of the API")]
-pub mod watch;
+pub mod mvcc;
 
 pub use cluster::Cluster;
-pub use commands::VOCABULARY;
 pub use config::Config;
 pub use error::Error;
+pub use lifecycle::{backup, recovery};
+pub use machine::commands::VOCABULARY;
+pub use runtime::trace::Trace;
 pub use store::Store;
-pub use trace::Trace;
 pub use txn::{Compare, Op};

@@ -63,7 +63,7 @@ pub enum Target {
         /// The end of the range.
         end: Bound<Bytes>,
         /// What is compared.
-        #[serde(deserialize_with = "crate::codec::nested")]
+        #[serde(deserialize_with = "crate::runtime::codec::nested")]
         target: Box<Target>,
     },
 }
@@ -152,7 +152,7 @@ pub enum Op {
         range: KeyRange,
     },
     /// Applies one branch of a nested transaction. Its compares see the store as it was before the outermost one.
-    Txn(#[serde(deserialize_with = "crate::codec::nested")] Box<Txn>),
+    Txn(#[serde(deserialize_with = "crate::runtime::codec::nested")] Box<Txn>),
     /// Stores `value` under `key`, and attaches the key to a lease.
     PutLeased {
         /// The key.

@@ -1,14 +1,15 @@
 //! Unauthenticated connections to the peer port of real replicas: they learn nothing and change nothing.
 
-use axon_core::commands::{Command, LoggedCommand, Put};
+use axon_core::Cluster;
 use axon_core::config::Secret;
 use axon_core::config::{Config, Origin};
 use axon_core::error::{Error, RefusalCode, TransportError};
+use axon_core::machine::commands::{Command, LoggedCommand, Put};
+use axon_core::runtime::codec;
 use axon_core::transport::Lane;
 use axon_core::transport::rpc::{self, Client, Hello};
 use axon_core::transport::tcp::TcpTransport;
 use axon_core::types::NodeId;
-use axon_core::{Cluster, codec};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,10 +4,10 @@
 
 use axon_core::Config;
 use axon_core::error::Error;
-use axon_core::state::State;
+use axon_core::mvcc::State;
+use axon_core::mvcc::watch::{Feed, Hub, Interest, WATCHERS_MAX};
 use axon_core::storage::memory::MemState;
 use axon_core::types::{KeyRange, LogIndex, Revision};
-use axon_core::watch::{Feed, Hub, Interest, WATCHERS_MAX};
 use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 //! Checkpoints are written to memory on their own thread. Times are per batch; throughput counts puts.
 
 use axon_core::Config;
-use axon_core::codec;
-use axon_core::commands::{Command, LoggedCommand, OpenSession, Put};
-use axon_core::state::{Position, State, StateEntry};
+use axon_core::machine::commands::{Command, LoggedCommand, OpenSession, Put};
+use axon_core::mvcc::{Position, State, StateEntry};
+use axon_core::runtime::codec;
 use axon_core::storage::memory::MemState;
 use axon_core::types::{LogIndex, RequestId, SessionId};
 use bytes::Bytes;

@@ -9,14 +9,15 @@
 
 use axon_benches::{Replicas, bench, until};
 use axon_core::Config;
-use axon_core::commands::{Command, LoggedCommand, Put};
-use axon_core::state::transfer::{SnapshotSink, SnapshotSource};
-use axon_core::state::{Position, State, StateEntry};
+use axon_core::Store;
+use axon_core::machine::commands::{Command, LoggedCommand, Put};
+use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::mvcc::{Position, State, StateEntry};
+use axon_core::runtime::codec;
 use axon_core::storage::StateStore;
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::redb::RedbState;
 use axon_core::types::LogIndex;
-use axon_core::{Store, codec};
 use bytes::Bytes;
 use criterion::{
     BenchmarkGroup, BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group,

@@ -2,21 +2,9 @@
 
 use super::Cluster;
 use crate::access::{Access, Amendment, Author, Edit};
-use crate::error::{ConfigError, Error};
-use crate::raft::replica::Replica;
+use crate::error::Error;
+use crate::lifecycle::life::WITHOUT_SECRET;
 use std::sync::Arc;
-
-const WITHOUT_SECRET: &str = "without one, any program on this machine can join the cluster and read all data; \
-     restart every member with the same secret (--secret-file)";
-
-/// Waits until a replica without a secret learns of users, and returns why it must not run.
-pub(super) async fn users_without_secret(replica: &Replica) -> Error {
-    let mut updates = replica.reader.access_updates();
-    // The replica has the sender.
-    let _ = updates.wait_for(|access| !access.users.is_empty()).await;
-    let reason = format!("is required, because the cluster has users: {WITHOUT_SECRET}");
-    ConfigError { setting: "secret", reason }.into()
-}
 
 impl Cluster {
     /// Returns the users, roles and tokens as this replica has applied them, which may be a moment ago.

@@ -2,12 +2,12 @@
 //! that only the leader can decide are forwarded to it.
 
 use super::{Cluster, RETRY_INTERVAL};
-use crate::backup::Backup;
 use crate::error::{Error, ErrorOutcome};
-use crate::membership;
-use crate::raft::message::{Reply, Request};
+use crate::lifecycle::backup::Backup;
+use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::runtime;
+use crate::tasks::membership;
 use crate::types::{LogIndex, NodeId};
 use std::time::Duration;
 

@@ -4,15 +4,16 @@
 //! Plug-ins, which cannot be compared or printed, are stored here: a transport and a storage engine.
 
 use super::Cluster;
-use super::resources::Resources;
 use crate::config::{Config, Origin};
 use crate::error::{ConfigError, Error};
+use crate::lifecycle::handle::{Handle, task_runtime};
+use crate::lifecycle::resources::Resources;
+use crate::lifecycle::startup::{self, Plugins};
 use crate::runtime;
-#[cfg(feature = "tcp")]
-use crate::secret::Secret;
-use crate::startup::{self, Plugins};
 use crate::storage::StorageEngine;
 use crate::transport::Transport;
+#[cfg(feature = "tcp")]
+use crate::transport::secret::Secret;
 use crate::types::ClusterId;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -218,7 +219,7 @@ impl Builder {
         let Self { config, plugins, .. } = self;
         config.validate()?;
         let engine = startup::storage_engine(&config, plugins.storage);
-        let runtime = super::task_runtime(config.runtime)?;
+        let runtime = task_runtime(config.runtime)?;
         let resources = Resources::released_soon(&config);
         let creating = runtime.spawn(async move {
             resources.released().await;
@@ -261,6 +262,6 @@ impl Builder {
                 "is required by a storage engine of your own: it stores the replica's identity";
             return Err(ConfigError { setting: "data_dir", reason: reason.into() }.into());
         }
-        Cluster::launch(config, plugins).await
+        Ok(Cluster { inner: Handle::launch(config, plugins).await? })
     }
 }

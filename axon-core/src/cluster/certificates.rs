@@ -1,12 +1,12 @@
 //! Replaces a replica's secret, and signs the keys of nodes that do not have it.
 
 use super::{Cluster, RETRY_INTERVAL};
-use crate::certificate::{Certificate, Subject};
-use crate::commands::{AllocateNode, LoggedCommand, Outcome};
 use crate::error::Error;
+use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome};
 use crate::runtime;
-use crate::secret::{Secret, signer};
 use crate::transport::Lane;
+use crate::transport::certificate::{Certificate, Subject};
+use crate::transport::secret::{Secret, signer};
 use crate::types::Member;
 
 impl Cluster {

@@ -4,8 +4,8 @@ use super::seen_nodes::seen_nodes;
 use super::{Cluster, RETRY_INTERVAL};
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
-use crate::events::Event;
 use crate::runtime;
+use crate::status::events::Event;
 use crate::status::{MemberStatus, Membership, Metrics, SeenNode, Status};
 use std::time::Duration;
 

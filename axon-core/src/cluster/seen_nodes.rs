@@ -1,7 +1,7 @@
 //! The list of known nodes, from gossip, the membership and join requests. A member without any gossip is listed
 //! as not alive, unless it answers here.
 
-use crate::raft::join_requests::RecentJoinRequest;
+use crate::raft::peers::join_requests::RecentJoinRequest;
 use crate::raft::replica::Replica;
 use crate::status::SeenNode;
 use crate::types::{LogIndex, Member, NodeId};

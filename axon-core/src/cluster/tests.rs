@@ -8,8 +8,8 @@
 use super::*;
 use crate::config::Promotion;
 use crate::error::{RefusalCode, TransportError};
-use crate::raft::message::{self, Announcement, Claim, JoinRequest, Reply, Request};
 use crate::raft::peers::ask_address;
+use crate::raft::peers::message::{self, Announcement, Claim, JoinRequest, Reply, Request};
 use crate::transport::memory::MemNetwork;
 use crate::transport::rpc::{Handler, Hello};
 use crate::transport::{Lane, rpc};

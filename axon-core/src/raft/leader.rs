@@ -3,19 +3,21 @@
 //! Commands of local callers and forwarded commands enter the log the same way, but forwarded ones are
 //! checked first: every replica would halt at a command that it cannot decode.
 
-use super::admission::WriteAdmission;
-use super::apply::Raft;
-use super::clock::ClusterClock;
-use super::lag::Lag;
-use super::message::{BatchTraces, Proposed};
+use super::engine::apply::Raft;
+use super::engine::clock::ClusterClock;
+use super::engine::types::{Proposal, TypeConfig, without_log};
+use super::health::admission::WriteAdmission;
+use super::health::lag::Lag;
 use super::peers::Peers;
-use super::types::{Proposal, TypeConfig, without_log};
-use crate::commands::{LoggedCommand, Outcome, packed};
+use super::peers::message::{BatchTraces, Proposed};
 use crate::error::{Error, ErrorOutcome};
-use crate::trace::Trace;
+use crate::machine::commands;
+use crate::machine::commands::{LoggedCommand, Outcome, packed};
+use crate::runtime;
+use crate::runtime::codec;
+use crate::runtime::trace::Trace;
 use crate::txn::ANSWER_BYTES_MAX;
 use crate::types::{Limits, LogIndex, NodeId};
-use crate::{codec, commands, runtime};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
@@ -290,7 +292,7 @@ pub(crate) fn halted(fatal: &Fatal<TypeConfig>) -> Error {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::commands::{OpOutcome, Outcome, TxnOutcome};
+    use crate::machine::commands::{OpOutcome, Outcome, TxnOutcome};
     use crate::transport::FRAME_BYTES_MAX;
     use crate::types::{KeyValue, Revision};
 

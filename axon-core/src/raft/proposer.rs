@@ -8,11 +8,12 @@
 //! Invariant: every caller gets its result, at its deadline at the latest.
 
 use super::leader::{Leader, LeaderClient};
-use super::message::{self, BatchTraces, Proposed};
-use crate::commands::Outcome;
+use super::peers::message::{self, BatchTraces, Proposed};
 use crate::error::{Error, ErrorOutcome, TransportError};
-use crate::trace::Trace;
-use crate::{codec, runtime};
+use crate::machine::commands::Outcome;
+use crate::runtime;
+use crate::runtime::codec;
+use crate::runtime::trace::Trace;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;

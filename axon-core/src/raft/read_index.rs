@@ -5,10 +5,10 @@
 //! that index, and reads locally: the data never crosses the network.
 
 use super::leader::{Leader, LeaderClient};
-use super::message::{Reply, Request};
-use crate::bug::{self, Bug};
+use super::peers::message::{Reply, Request};
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime;
+use crate::runtime::bug::{self, Bug};
 use crate::types::LogIndex;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;

@@ -4,7 +4,8 @@
 //! and fails. Errors are plain `io::Error`s: the caller adds the path and the operation.
 
 use crate::error::StorageError;
-use crate::{runtime, system};
+use crate::runtime;
+use crate::runtime::system;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};

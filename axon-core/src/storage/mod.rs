@@ -11,6 +11,7 @@
 
 pub mod builtin;
 pub mod disk;
+pub(crate) mod identity;
 pub mod memory;
 pub mod redb;
 pub mod scratch;
@@ -19,7 +20,7 @@ pub mod wal;
 
 use self::disk::{Disk, RealDisk};
 use crate::error::StorageError;
-use crate::histogram::Histogram;
+use crate::runtime::histogram::Histogram;
 use crate::types::LogIndex;
 use bytes::Bytes;
 use std::ops::{Bound, Range};

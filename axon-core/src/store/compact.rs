@@ -1,8 +1,8 @@
 //! Compaction on request. The history is also compacted by its age and size: see [`History`](crate::config::History).
 
 use super::{Store, unexpected};
-use crate::commands::{Compact, Outcome};
 use crate::error::Error;
+use crate::machine::commands::{Compact, Outcome};
 use crate::types::Revision;
 
 impl Store {

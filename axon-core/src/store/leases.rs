@@ -3,11 +3,11 @@
 
 use super::put::millis;
 use super::{DeletedRange, Store, unexpected};
-use crate::commands::{GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome};
 use crate::error::Error;
-use crate::raft::lease_client::CALL_QUERIES_MAX;
-use crate::raft::message::{LeaseQuery, LeaseTimes};
-use crate::state_machine::leases;
+use crate::machine::commands::{GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome};
+use crate::machine::leases;
+use crate::raft::lease::client::CALL_QUERIES_MAX;
+use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::storage::Space;
 use crate::types::LeaseId;
 use bytes::Bytes;

@@ -23,8 +23,10 @@ mod transaction;
 mod typed;
 mod watch;
 
-pub use crate::commands::PutOutcome as Written;
-pub use crate::watch::{ProgressRequester, Reservation, WatchBudget, WatchChange, WatchEvent};
+pub use crate::machine::commands::PutOutcome as Written;
+pub use crate::mvcc::watch::{
+    ProgressRequester, Reservation, WatchBudget, WatchChange, WatchEvent,
+};
 pub use blocking::BlockingStore;
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
@@ -41,17 +43,17 @@ pub use typed::{Codec, Json, Typed};
 pub use watch::{Watch, Watcher};
 
 use crate::access::{Author, Edit, NAME_BYTES_MAX};
-use crate::cluster::ClusterInner;
-use crate::codec;
-use crate::commands::{
+use crate::error::{Error, ErrorOutcome};
+use crate::lifecycle::handle::Handle;
+use crate::machine::commands::{
     Authored, Command, Delete, DeleteOutcome, EditAccess, Idempotent, Outcome, RangeTooLarge,
     check_len, check_pair,
 };
-use crate::error::{Error, ErrorOutcome};
+use crate::machine::idempotency::KEY_BYTES_MAX;
+use crate::mvcc::View;
 use crate::raft::replica::Replica;
 use crate::runtime::TaskRuntime;
-use crate::state::View;
-use crate::state_machine::idempotency::KEY_BYTES_MAX;
+use crate::runtime::codec;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
@@ -97,7 +99,7 @@ const _: () =
 /// A handle on the replicated store. Cheap to clone.
 #[derive(Clone)]
 pub struct Store {
-    inner: Arc<ClusterInner>,
+    inner: Arc<Handle>,
     consistency: ReadConsistency,
     timeout: Duration,
     /// Set by [`with_idempotency_key`](Self::with_idempotency_key).
@@ -117,7 +119,7 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    pub(crate) fn new(inner: Arc<ClusterInner>, timeout: Duration) -> Self {
+    pub(crate) fn new(inner: Arc<Handle>, timeout: Duration) -> Self {
         let consistency = ReadConsistency::default();
         Self { inner, consistency, timeout, idempotency_key: None, user: None }
     }

@@ -2,8 +2,8 @@
 
 use super::transaction::mismatched;
 use super::{Lease, Store, Written, unexpected};
-use crate::commands::{OpOutcome, Outcome, Put, TxnOutcome};
 use crate::error::Error;
+use crate::machine::commands::{OpOutcome, Outcome, Put, TxnOutcome};
 use crate::txn::{KeyLease, Op, Txn};
 use crate::types::LeaseId;
 use bytes::Bytes;

@@ -7,9 +7,9 @@
 //! * A place ends with its lease, or when its key is deleted.
 
 use super::{Lease, OpResult, Store, Transaction, WatchChange, WatchEvent};
-use crate::bug::{self, Bug};
 use crate::error::Error;
 use crate::runtime;
+use crate::runtime::bug::{self, Bug};
 use crate::txn::{Compare, KeyLease, Op, Relation};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;

@@ -7,9 +7,9 @@
 use super::cursor::Place;
 use super::query::Child;
 use crate::error::{Error, ErrorOutcome};
+use crate::machine::rows::Version;
+use crate::mvcc::View;
 use crate::runtime;
-use crate::state::View;
-use crate::state_machine::rows::Version;
 use crate::storage;
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;

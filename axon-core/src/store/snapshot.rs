@@ -7,8 +7,8 @@
 use super::query::is_everything;
 use super::scan::{Budget, Count, Scan, StepEnd};
 use crate::error::Error;
-use crate::state::View;
-use crate::state_machine::leases;
+use crate::machine::leases;
+use crate::mvcc::View;
 use crate::storage::Space;
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
 use std::fmt;
@@ -229,7 +229,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::config::Config;
-    use crate::state::State;
+    use crate::mvcc::State;
     use crate::storage::memory::MemState;
     use std::sync::Arc;
     use tokio::sync::watch;

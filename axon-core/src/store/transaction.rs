@@ -4,10 +4,12 @@
 //! that it read; this replica reads them then, at the revision that the outcome names.
 
 use super::{Deleted, DeletedRange, Store, Written, unexpected};
-use crate::commands::{Command, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, TxnOutcome};
 use crate::error::{Error, ErrorOutcome};
+use crate::machine::commands::{
+    Command, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, TxnOutcome,
+};
+use crate::mvcc::View;
 use crate::runtime;
-use crate::state::View;
 use crate::txn::{Compare, Op, Relation, Txn, TxnFault};
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
@@ -439,7 +441,7 @@ mod tests {
     use super::*;
     use crate::Cluster;
     use crate::config::{Config, Origin};
-    use crate::raft::change::{ChangeMembers, change_membership};
+    use crate::raft::replica::change::{ChangeMembers, change_membership};
     use crate::types::Member;
     use std::collections::{BTreeMap, BTreeSet};
     use std::time::Duration;

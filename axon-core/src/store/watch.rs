@@ -2,10 +2,10 @@
 
 use super::Store;
 use crate::error::{ConfigError, Error};
+use crate::mvcc::watch::{Feed, Interest, ProgressRequester, WatchBudget, WatchEvent};
 use crate::raft::replica::Replica;
 use crate::runtime::TaskRuntime;
 use crate::types::{KeyRange, Revision};
-use crate::watch::{Feed, Interest, ProgressRequester, WatchBudget, WatchEvent};
 use futures_util::{Stream, StreamExt};
 use std::ops::Bound;
 use std::pin::Pin;

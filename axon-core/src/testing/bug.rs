@@ -1,3 +1,3 @@
 //! Bugs that a test enables on purpose, to prove that it finds them.
 
-pub use crate::bug::{Bug, on, plant};
+pub use crate::runtime::bug::{Bug, on, plant};

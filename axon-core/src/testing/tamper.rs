@@ -1,6 +1,6 @@
 //! Changes rows behind a replica's back, so that only the hash of its state reveals it.
 
-use crate::state::reseal;
+use crate::mvcc::reseal;
 use crate::storage::{Result, RowChange, Space, StateStore};
 use bytes::{Bytes, BytesMut};
 

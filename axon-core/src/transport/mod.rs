@@ -14,18 +14,21 @@
 //! * The sink rejects frames over [`FRAME_BYTES_MAX`], and so does the stream, before it allocates memory for
 //!   them.
 
+pub(crate) mod certificate;
 pub mod memory;
 pub mod rpc;
+#[cfg(feature = "tcp")]
+pub(crate) mod secret;
 #[cfg(feature = "tcp")]
 pub mod tcp;
 #[cfg(feature = "tcp")]
 mod tls;
 pub mod unauthenticated;
 
-use crate::certificate::Certificate;
 use crate::error::TransportError;
+use crate::transport::certificate::Certificate;
 #[cfg(feature = "tcp")]
-use crate::secret::Secret;
+use crate::transport::secret::Secret;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{Sink, Stream};

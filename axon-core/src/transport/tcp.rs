@@ -14,12 +14,12 @@
 //!
 //! It does not reconnect or detect a silent peer: deadlines belong to the layers above.
 
+use super::secret::Secret;
 use super::tls::{self, Keys, Socket, Trust};
 use super::unauthenticated::Unauthenticated;
 use super::{Channel, FRAME_BYTES_MAX, Lane, SinkPoll, Transport};
 use crate::error::TransportError;
 use crate::runtime::{self, AbortOnDrop, lock};
-use crate::secret::Secret;
 use async_trait::async_trait;
 use bytes::buf::Chain;
 use bytes::{Buf, Bytes, BytesMut};

@@ -10,9 +10,9 @@
 //! When the secret is replaced, channels whose peers have shown a key that is no longer accepted end at their next
 //! frame.
 
-use crate::certificate::{AuthorityKey, Certificate};
+use super::certificate::{AuthorityKey, Certificate};
+use super::secret::{Secret, signer};
 use crate::error::{RefusalCode, TransportError};
-use crate::secret::{Secret, signer};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};

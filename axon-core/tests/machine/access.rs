@@ -2,7 +2,7 @@
 
 use super::*;
 use axon_core::access::{Author, Edit, NewToken, PasswordChange, Permission, TokenDigest};
-use axon_core::commands::{Authored, EditAccess, ExpireLeases, GrantLease, Idempotent};
+use axon_core::machine::commands::{Authored, EditAccess, ExpireLeases, GrantLease, Idempotent};
 use axon_core::txn::{Op as TxnOp, Txn};
 use axon_core::types::KeyRange;
 

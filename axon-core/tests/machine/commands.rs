@@ -1,7 +1,7 @@
 //! Random commands on a few keys, so that they affect each other.
 
 use super::{delete, put};
-use axon_core::commands::{
+use axon_core::machine::commands::{
     AllocateNode, CheckpointLeases, Command, Compact, Delete, DeleteRange, ExpireLeases,
     GrantLease, Idempotent, LoggedCommand, OpenSession, Put, RevokeLease, SettleNode, Sweep,
 };

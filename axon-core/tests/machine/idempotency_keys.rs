@@ -2,10 +2,10 @@
 
 use super::commands::any_write;
 use super::{Replica, hex, put, request};
-use axon_core::commands::{
+use axon_core::machine::commands::{
     Command, Idempotent, OpOutcome, OpenSession, Outcome, PutOutcome, TxnOutcome,
 };
-use axon_core::state_machine::idempotency::{EXPIRES_AFTER, KEY_BYTES_MAX, KEYS_MAX};
+use axon_core::machine::idempotency::{EXPIRES_AFTER, KEY_BYTES_MAX, KEYS_MAX};
 use axon_core::txn::{Op as TxnOp, Txn};
 use axon_core::types::{Revision, SessionId};
 use bytes::Bytes;

@@ -2,12 +2,12 @@
 
 use super::commands::{any_lease_write, any_write};
 use super::{Replica, hex, put};
-use axon_core::commands::{
+use axon_core::machine::commands::{
     CheckpointLeases, Command, ExpireLeases, GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome,
     TxnOutcome,
 };
-use axon_core::state_machine::leases::{self, Lease};
-use axon_core::state_machine::rows;
+use axon_core::machine::leases::{self, Lease};
+use axon_core::machine::rows;
 use axon_core::storage::Space;
 use axon_core::txn::{KeyLease, Op as TxnOp, RANGE_KEYS_MAX, Txn};
 use axon_core::types::{LeaseId, Revision};

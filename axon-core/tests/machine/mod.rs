@@ -8,16 +8,16 @@ mod leases;
 mod model;
 mod txn;
 
-use axon_core::codec;
-use axon_core::commands::{
+use axon_core::error::StorageError;
+use axon_core::machine::commands::{
     AllocateNode, Bootstrap, Command, Delete, DeleteOutcome, LoggedCommand, OpenSession, Outcome,
     Put, PutOutcome,
 };
-use axon_core::error::StorageError;
-use axon_core::state_machine::leases::{Lease, ROWS_FROM};
-use axon_core::state_machine::rows::{self, Version};
-use axon_core::state_machine::session::{IDLE_MAX, SESSIONS_MAX, WINDOW};
-use axon_core::state_machine::{Batch, Change, ReadRows, Registers, StateMachine, nodes::Joiners};
+use axon_core::machine::leases::{Lease, ROWS_FROM};
+use axon_core::machine::rows::{self, Version};
+use axon_core::machine::session::{IDLE_MAX, SESSIONS_MAX, WINDOW};
+use axon_core::machine::{Batch, Change, ReadRows, Registers, StateMachine, nodes::Joiners};
+use axon_core::runtime::codec;
 use axon_core::storage::{Result, Row, Space, is_inverted};
 use axon_core::types::{
     ClusterId, LeaseId, LogIndex, Member, NodeId, RequestId, Revision, SessionId,

@@ -1,11 +1,11 @@
 //! The model: a map of the current pairs, and every version that ever existed.
 
 use super::{Map, history_key};
-use axon_core::commands::{
+use axon_core::machine::commands::{
     Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, Put,
     PutOutcome, TxnOutcome,
 };
-use axon_core::state_machine::rows::{self, Kind};
+use axon_core::machine::rows::{self, Kind};
 use axon_core::storage::Space;
 use axon_core::txn::{Compare, Op as TxnOp, Target, Txn};
 use axon_core::types::{KeyValue, Revision};

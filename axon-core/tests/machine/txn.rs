@@ -3,12 +3,12 @@
 use super::commands::{any_command, any_txn, any_write};
 use super::model::Model;
 use super::{Replica, hex, history_key, put, request};
-use axon_core::codec;
-use axon_core::commands::{
+use axon_core::machine::commands::{
     Command, DeleteRange, DeleteRangeOutcome, Idempotent, OpOutcome, OpenSession, Outcome, Put,
     RangeTooLarge, TxnOutcome,
 };
-use axon_core::state_machine::rows;
+use axon_core::machine::rows;
+use axon_core::runtime::codec;
 use axon_core::storage::Space;
 use axon_core::txn::{
     ANSWER_BYTES_MAX, COMPARES_MAX, Compare, DEPTH_MAX, OPERATIONS_MAX, Op as TxnOp,

@@ -4,7 +4,7 @@ use super::support::{
     RecordingStore, Replica, config, position, put, rows, sample_commands, settle, simulate,
 };
 use axon_core::Config;
-use axon_core::state::State;
+use axon_core::mvcc::State;
 use axon_core::storage::memory::MemState;
 use axon_core::types::LogIndex;
 use std::sync::Arc;

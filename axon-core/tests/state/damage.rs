@@ -2,10 +2,10 @@
 
 use super::support::{Map, Replica, config, put, rows, sample_commands, simulate};
 use axon_core::Config;
-use axon_core::commands::LoggedCommand;
 use axon_core::error::StorageError;
-use axon_core::state::Position;
-use axon_core::state::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::machine::commands::LoggedCommand;
+use axon_core::mvcc::Position;
+use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::storage::disk::Disk;
 use axon_core::storage::memory::MemState;
 use axon_core::storage::redb::{FILE_NAME, RedbState};

@@ -2,11 +2,11 @@
 
 use super::support::{Replica, config, logged, put, sample_commands, simulate};
 use axon_core::Config;
-use axon_core::commands::{
+use axon_core::error::StorageError;
+use axon_core::machine::commands::{
     Command, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted,
 };
-use axon_core::error::StorageError;
-use axon_core::state::{Note, Scrub};
+use axon_core::mvcc::{Note, Scrub};
 use axon_core::storage::memory::MemState;
 use axon_core::storage::{RowChange, Space, StateStore};
 use axon_core::testing::tamper::tamper;

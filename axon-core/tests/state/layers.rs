@@ -2,9 +2,9 @@
 
 use super::support::{Replica, config, delete, logged, put, rows, sample_commands, simulate};
 use axon_core::Config;
-use axon_core::commands::{Command, Delete, LoggedCommand, OpenSession, Put};
 use axon_core::error::StorageError;
-use axon_core::state::{StateEntry, scrub};
+use axon_core::machine::commands::{Command, Delete, LoggedCommand, OpenSession, Put};
+use axon_core::mvcc::{StateEntry, scrub};
 use axon_core::storage::memory::MemState;
 use axon_core::storage::{RowChange, Space, StateStore};
 use axon_core::types::{KeyRange, KeyValue, LogIndex, RequestId, Revision, SessionId};

@@ -2,7 +2,7 @@
 
 use super::support::{CLUSTER, Replica, config, put, rows, sample_commands, settle, simulate};
 use axon_core::error::StorageError;
-use axon_core::state::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::storage::StateStore;
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::memory::MemState;

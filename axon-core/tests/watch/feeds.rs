@@ -2,13 +2,13 @@
 
 use super::world::{PROGRESS_INTERVAL, World, compact, end, interest, next, next_batch, soon};
 use crate::state::support::{Replica, delete, logged, put, settle, simulate};
-use axon_core::commands::Sweep;
 use axon_core::error::Error;
-use axon_core::state::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::machine::commands::Sweep;
+use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::mvcc::watch::{Feed, Hub, Interest, WatchChange, WatchEvent};
 use axon_core::storage::StateStore;
 use axon_core::storage::memory::MemState;
 use axon_core::types::{KeyRange, Revision};
-use axon_core::watch::{Feed, Hub, Interest, WatchChange, WatchEvent};
 use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;

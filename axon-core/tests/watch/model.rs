@@ -3,14 +3,14 @@
 
 use super::world::{PROGRESS_INTERVAL, World, compact};
 use crate::state::support::{delete, logged, put, settle, simulate};
-use axon_core::commands::{
+use axon_core::machine::commands::{
     DeleteOutcome, DeleteRange, DeleteRangeOutcome, LoggedCommand, Outcome, PutOutcome, Sweep,
     TxnOutcome,
 };
+use axon_core::mvcc::watch::{Feed, Interest, WatchChange, WatchEvent};
 use axon_core::testing::rng::Rng;
 use axon_core::txn::Txn;
 use axon_core::types::{KeyRange, KeyValue, Revision};
-use axon_core::watch::{Feed, Interest, WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use proptest::prelude::*;

@@ -1,12 +1,12 @@
 //! A state with a running hub and feeds.
 
 use crate::state::support::{Replica, logged};
-use axon_core::commands::{Compact, LoggedCommand};
 use axon_core::error::Error;
+use axon_core::machine::commands::{Compact, LoggedCommand};
+use axon_core::mvcc::watch::{Feed, Hub, Interest, WatchEvent};
 use axon_core::runtime;
 use axon_core::storage::memory::MemState;
 use axon_core::types::{KeyRange, Revision};
-use axon_core::watch::{Feed, Hub, Interest, WatchEvent};
 use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;

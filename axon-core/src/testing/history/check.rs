@@ -4,10 +4,11 @@ use super::compile::{Compiled, Op, compile};
 use super::evidence::Evidence;
 use super::explain::Explainer;
 use super::general::{self, ValuesResult};
+use super::log::RevisionLog;
 use super::record::History;
 use super::result::{CheckResult, Finding, Stats, ViolationKind};
 use super::search::{Placed, Search, SearchResult};
-use super::{log::RevisionLog, watches};
+use super::watches;
 
 /// The default limit of visited states.
 pub const BUDGET_DEFAULT: usize = 1_000_000;

@@ -3,10 +3,10 @@
 use super::action::{Answer, Condition, Found, Known, Operand, Outcome};
 use super::record::{Change, WatchMessage};
 use crate::error::{Error, ErrorOutcome};
+use crate::mvcc::watch::{WatchChange, WatchEvent};
 use crate::store::{Deleted, OpResult, Swap, TxnResult, Written};
 use crate::txn::{Compare, Target};
 use crate::types::{KeyValue, Revision};
-use crate::watch::{WatchChange, WatchEvent};
 
 /// A present key of which at most the revision and the version are known.
 fn present(mod_revision: Option<Revision>, version: Option<u64>) -> Found {

@@ -4,8 +4,8 @@
 //! the protocol version, whose position never changes. Two replicas communicate only if their versions are equal. Each
 //! sees the other's first, and the older one reports that it must be upgraded.
 
-use crate::codec;
 use crate::error::{RefusalCode, TransportError};
+use crate::runtime::codec;
 use crate::transport::{Channel, Lane, Transport};
 use crate::types::{ClusterId, NodeId};
 use bytes::Bytes;

@@ -1,0 +1,224 @@
+//! The API of a replica: start, observe, administer, stop.
+//!
+//! [`Cluster`] is a handle on a replica, which lives in a task of its own (`lifecycle/life.rs`). A joining replica is
+//! returned before it is a member. [`Builder`] configures a replica and its plug-ins, `observe` reports its
+//! status, and `administer` changes the cluster.
+
+mod access;
+mod administer;
+mod builder;
+#[cfg(feature = "tcp")]
+mod certificates;
+mod measurements;
+mod observe;
+mod seen_nodes;
+
+pub use builder::Builder;
+
+use crate::config::Config;
+use crate::error::{Error, ErrorOutcome};
+use crate::lifecycle::handle::Handle;
+use crate::lifecycle::life::{Phase, StopMode};
+use crate::store::Store;
+use crate::types::ClusterId;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two attempts of a call.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A replica of a cluster, running in this process. Cheap to clone.
+///
+/// When the last clone and the last [`Store`] are dropped, the replica stops as after a crash: nothing
+/// acknowledged is lost. Prefer [`shutdown`](Self::shutdown).
+///
+/// Its calls need no runtime: they also work on a plain thread ([`block_on`](crate::runtime::block_on)), and when the
+/// caller's clock is paused. A future that is dropped leaves nothing half done: what it has begun ends in the
+/// replica's own tasks.
+#[derive(Clone)]
+pub struct Cluster {
+    inner: Arc<Handle>,
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = f.debug_struct("Cluster");
+        text.field("name", &self.inner.config.name);
+        match self.readiness() {
+            Ok(()) => text.field("ready", &true),
+            Err(reason) => text.field("not_ready", &reason.to_string()),
+        };
+        text.finish()
+    }
+}
+
+impl Cluster {
+    /// Opens a durable single replica without a network. The first call creates its cluster.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// cluster.store().put("greeting", "hello").await?;
+    /// cluster.shutdown().await
+    /// # }
+    /// ```
+    pub async fn open(data_dir: impl AsRef<Path>) -> Result<Self, Error> {
+        let cluster = Self::builder().data_dir(data_dir.as_ref()).init().start().await?;
+        cluster.wait_ready(cluster.inner.config.request_timeout).await?;
+        Ok(cluster)
+    }
+
+    /// Creates a new cluster in the data directory of `config`, without starting the replica.
+    /// [`start`](Self::start) with the same directory does that.
+    ///
+    /// Call it once in the life of a cluster, by hand or from a tool. Code that runs at each start must not,
+    /// since it would create another cluster on an empty disk. Replicas that list their
+    /// [`members`](Builder::members) do not need it.
+    ///
+    /// # Errors
+    /// If the directory already contains a replica. Nothing is changed then.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// use axon_core::config::{Config, Origin};
+    /// use axon_core::Cluster;
+    ///
+    /// let config = Config { data_dir: Some(dir.path().into()), ..Config::default() };
+    /// let id = Cluster::init(Config { origin: Origin::Init(None), ..config.clone() }).await?;
+    ///
+    /// let cluster = Cluster::start(config).await?;
+    /// assert_eq!(cluster.status()?.cluster_id, id);
+    /// # Ok(()) }
+    /// ```
+    pub async fn init(config: Config) -> Result<ClusterId, Error> {
+        Self::builder().config(config).create_cluster().await
+    }
+
+    /// Starts a replica with `config`. A joining replica is returned before it is a member: calls wait until
+    /// it is, and return [`Error::NotReady`] after their timeout (see [`wait_ready`](Self::wait_ready)).
+    ///
+    /// # Errors
+    /// If a setting, an address or the data directory cannot be used. Nothing is changed then.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// use axon_core::config::{Config, Origin};
+    /// use axon_core::Cluster;
+    ///
+    /// let config = Config {
+    ///     name: "orders-1".into(),
+    ///     data_dir: Some(dir.path().into()),
+    ///     origin: Origin::Init(None),
+    ///     ..Config::default()
+    /// };
+    /// let cluster = Cluster::start(config).await?;
+    /// cluster.wait_ready(std::time::Duration::from_secs(30)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn start(config: Config) -> Result<Self, Error> {
+        Self::builder().config(config).start().await
+    }
+
+    /// Returns the store.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// let store = cluster.store();
+    /// store.put("greeting", "hello").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn store(&self) -> Store {
+        Store::new(self.inner.clone(), self.inner.config.request_timeout)
+    }
+
+    /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]), removed
+    /// ([`Error::Removed`]) or shut down ([`Error::ShutDown`]).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// cluster.shutdown().await?;
+    /// assert_eq!(cluster.stopped().await, axon_core::Error::ShutDown);
+    /// # Ok(()) }
+    /// ```
+    pub async fn stopped(&self) -> Error {
+        let mut phase = self.inner.phase.subscribe();
+        let has_ended = |phase: &Phase| matches!(phase, Phase::Halted(_) | Phase::Stopped { .. });
+        match phase.wait_for(has_ended).await.as_deref() {
+            Ok(Phase::Halted(cause) | Phase::Stopped { cause, .. }) => cause.clone(),
+            _ => Error::ShutDown,
+        }
+    }
+
+    /// Hands leadership over, finishes the requests in flight, writes a checkpoint and stops.
+    ///
+    /// Cancel safe: the replica stops even if the future is dropped, and another call waits for that.
+    ///
+    /// # Errors
+    /// If the last checkpoint could not be written. Nothing acknowledged is lost then.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// cluster.shutdown().await?;
+    /// // The directory and the address are free again.
+    /// let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn shutdown(&self) -> Result<(), Error> {
+        self.inner.request_stop(StopMode::Orderly);
+        let mut phase = self.inner.phase.subscribe();
+        let has_stopped = |phase: &Phase| matches!(phase, Phase::Stopped { .. });
+        match phase.wait_for(has_stopped).await.as_deref() {
+            Ok(Phase::Stopped { result, .. }) => result.clone(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`shutdown`](Self::shutdown), but returns after `limit` at the latest: for a process that is
+    /// killed soon after a signal to stop.
+    ///
+    /// # Errors
+    /// As [`shutdown`](Self::shutdown), and [`Error::Timeout`]. The replica then continues to stop in the
+    /// background. Nothing acknowledged is lost if the process ends before it has.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// cluster.shutdown_within(std::time::Duration::from_secs(8)).await
+    /// # }
+    /// ```
+    pub async fn shutdown_within(&self, limit: Duration) -> Result<(), Error> {
+        let late = Error::Timeout { waited: limit, outcome: ErrorOutcome::Unknown };
+        let stopping = async { tokio::time::timeout(limit, self.shutdown()).await };
+        self.inner.runtime.run(stopping).await.unwrap_or(Err(late))
+    }
+}
+
+#[cfg(feature = "testing")]
+impl Cluster {
+    pub(crate) fn runtime(&self) -> &crate::runtime::TaskRuntime {
+        &self.inner.runtime
+    }
+
+    /// Lets the replica's clock of cluster time jump ahead. The cluster follows if it is the leader.
+    pub(crate) fn advance_cluster_time(&self, time: Duration) {
+        if let Ok(running) = self.inner.running() {
+            let clock = &running.replica.leader_client.clock;
+            clock.advance(clock.now_millis() + time.as_millis() as u64);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,422 @@
+//! Backups: the whole store at one revision as a stream of bytes, and a new cluster created from one.
+//!
+//! The format wraps the chunks of [`transfer`](crate::mvcc::transfer), which contain the checksums, the
+//! counts and the hash over all rows:
+//!
+//! ```text
+//! "AXONBACK" | format u16 | (bytes u32 | chunk)* | 0 u32            little endian
+//! ```
+//!
+//! The final zero distinguishes a complete file from a truncated one. After it, a file that `etcdctl` has saved
+//! has zeros up to a multiple of 512 bytes, and a SHA-256, which etcd's tools expect. A backup contains everything except the
+//! log: the pairs, their history, sessions, idempotency keys, the revision and the cluster time.
+//!
+//! * A backup is of one revision, and contains every write that was acknowledged before it began.
+//! * It needs a view of the last checkpoint and memory for one chunk, and blocks nobody.
+//! * [`restore`] leaves the directory unchanged unless the whole backup was verified.
+//! * A restored store is a new cluster with one member. The replicas of the old cluster are rejected by its
+//!   id, and neither its node ids nor its revisions are reused.
+
+use crate::config;
+use crate::error::{Error, StorageError};
+use crate::machine::commands::VOCABULARY;
+use crate::mvcc::transfer::{CHUNK_FRAME_BYTES_MAX, SnapshotSink, SnapshotSource};
+use crate::raft::engine::offline::{self, NewCluster};
+use crate::raft::replica::Replica;
+use crate::runtime::{self, TaskRuntime};
+use crate::storage::builtin::{DiskEngine, FILES};
+use crate::storage::identity::{self, DataDir, Identity};
+use crate::storage::{StateStore, Storage, StorageEngine};
+use crate::types::{ClusterId, Member, NodeId, Revision};
+use bytes::{BufMut, Bytes, BytesMut};
+use std::fmt;
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The magic bytes at the start of a backup.
+const MAGIC: &[u8; 8] = b"AXONBACK";
+/// The newest supported format.
+const FORMAT: u16 = 1;
+/// A backup that `etcdctl` has saved is padded to a multiple of this, before its digest.
+pub const PADDING_ALIGNMENT: usize = 512;
+/// The length of that digest.
+const DIGEST_BYTES: usize = 32;
+/// Bytes of the state cached in memory during a restore.
+const CACHE_BYTES: usize = 16 << 20;
+
+/// A backup in progress. Created by [`Cluster::backup`](crate::Cluster::backup).
+///
+/// It holds a view of a checkpoint: until it is dropped, disk space freed by later changes is not reused.
+pub struct Backup {
+    cluster_id: ClusterId,
+    stage: BackupStage,
+    revision: Revision,
+    /// Dropped last: the backup is read on it.
+    runtime: TaskRuntime,
+}
+
+enum BackupStage {
+    Head(SnapshotSource),
+    Chunks(SnapshotSource),
+    Done,
+}
+
+impl fmt::Debug for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backup")
+            .field("cluster_id", &self.cluster_id)
+            .field("revision", &self.revision)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Backup {
+    /// Starts a backup that contains all writes acknowledged before the call.
+    pub(crate) async fn begin(
+        replica: &Replica,
+        timeout: Duration,
+        runtime: TaskRuntime,
+    ) -> Result<Self, Error> {
+        replica.linearize(timeout).await?;
+        replica.checkpointer.checkpoint_now().await?;
+        let store = replica.state_store.clone();
+        let source = runtime::blocking(move || SnapshotSource::open(&*store)).await?;
+        let cluster_id = replica.peers.myself().cluster_id;
+        let revision = source.revision();
+        Ok(Self { cluster_id, revision, stage: BackupStage::Head(source), runtime })
+    }
+
+    /// Returns the revision of the backup.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Returns the cluster of the backup.
+    #[must_use]
+    pub fn cluster_id(&self) -> ClusterId {
+        self.cluster_id
+    }
+
+    /// Returns the next part, of about 64 KiB at most unless one pair is larger; `None` after the last. The
+    /// concatenated parts are the backup.
+    ///
+    /// Not cancel safe: if it is dropped, the backup has ended and is incomplete.
+    ///
+    /// # Errors
+    /// Errors of the disk. After an error there are no more parts.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let stage = std::mem::replace(&mut self.stage, BackupStage::Done);
+        let (head, mut source) = match stage {
+            BackupStage::Head(source) => (true, source),
+            BackupStage::Chunks(source) => (false, source),
+            BackupStage::Done => return Ok(None),
+        };
+        let reading = runtime::blocking(move || {
+            let chunk = source.next_chunk();
+            (source, chunk)
+        });
+        let (source, chunk) = self.runtime.run(reading).await;
+        let mut part = BytesMut::new();
+        if head {
+            part.extend_from_slice(MAGIC);
+            part.put_u16_le(FORMAT);
+        }
+        match chunk? {
+            Some(chunk) => {
+                part.put_u32_le(chunk.len() as u32);
+                part.extend_from_slice(&chunk);
+                self.stage = BackupStage::Chunks(source);
+            }
+            None => part.put_u32_le(0),
+        }
+        Ok(Some(part.freeze()))
+    }
+}
+
+/// The options of [`restore`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreOptions {
+    /// The data directory, which must be missing or empty.
+    pub data_dir: PathBuf,
+    /// The name of the new replica.
+    pub name: String,
+    /// The new cluster's id; `None`: a random one.
+    pub cluster_id: Option<ClusterId>,
+}
+
+/// The result of [`restore`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Restored {
+    /// The new cluster.
+    pub cluster_id: ClusterId,
+    /// The id of its only member.
+    pub node_id: NodeId,
+    /// The store's revision: greater than all revisions of the old cluster.
+    pub revision: Revision,
+    /// Keys in the store.
+    pub keys: u64,
+}
+
+/// Creates a new cluster from a backup, in an empty directory, without starting it. Start it with
+/// [`Cluster::start`](crate::Cluster::start) and the same name; other replicas can then join it.
+///
+/// Blocks on the disk. If interrupted, call it again.
+///
+/// # Errors
+/// The directory is not empty, the name is invalid, or the backup is truncated, damaged or not a backup. The
+/// directory is left unchanged.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let (one, two) = (tempfile::tempdir()?, tempfile::tempdir()?);
+/// use axon_core::{Cluster, backup};
+///
+/// let cluster = Cluster::open(one.path()).await?;
+/// cluster.store().put("greeting", "hello").await?;
+/// let (mut parts, mut file) = (cluster.backup().await?, Vec::new());
+/// while let Some(part) = parts.next().await? {
+///     file.extend_from_slice(&part);
+/// }
+///
+/// let options = backup::RestoreOptions {
+///     data_dir: two.path().into(),
+///     name: "node1".into(),
+///     cluster_id: None,
+/// };
+/// let restored = backup::restore(&file[..], &options)?;
+/// assert_ne!(restored.cluster_id, cluster.status()?.cluster_id);
+/// let again = Cluster::open(two.path()).await?;
+/// assert!(again.store().get("greeting").await?.is_some());
+/// # Ok(()) }
+/// ```
+pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restored, Error> {
+    let RestoreOptions { data_dir, name, cluster_id } = options;
+    config::validate_name(name)?;
+    let engine = DiskEngine::new(CACHE_BYTES);
+    if DataDir::holds_replica(data_dir) {
+        let reason = "it already holds a replica; nothing was changed: choose an empty directory";
+        return Err(Error::mismatch(data_dir, reason));
+    }
+    DataDir::check_vacant(data_dir, &engine)?;
+    check_head(&mut source)?;
+    let mut restore = PendingRestore::begin(data_dir)?;
+    let restored = restore.load(&mut source, &engine, name, *cluster_id)?;
+    restore.done = true;
+    Ok(restored)
+}
+
+/// Returns the error for an unusable backup. Storage's own errors talk about replicas.
+fn unusable(reason: impl std::fmt::Display) -> Error {
+    Error::mismatch("the backup", format!("{reason}; nothing was restored: use another copy"))
+}
+
+fn backup_error(error: StorageError) -> Error {
+    match error {
+        StorageError::Corrupt { reason, .. } => unusable(reason),
+        error => error.into(),
+    }
+}
+
+fn read_error(error: &io::Error) -> Error {
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        return unusable("it is cut short");
+    }
+    StorageError::io("cannot read", "the backup", error).into()
+}
+
+fn check_head(source: &mut impl Read) -> Result<(), Error> {
+    let mut head = [0; MAGIC.len() + 2];
+    source.read_exact(&mut head).map_err(|error| read_error(&error))?;
+    let [magic @ .., low, high] = head;
+    match u16::from_le_bytes([low, high]) {
+        _ if magic != *MAGIC => Err(unusable("this is not a backup")),
+        FORMAT => Ok(()),
+        0 => Err(unusable("its header is damaged")),
+        found => Err(StorageError::NewerFormat {
+            path: "the backup".into(),
+            found: found.into(),
+            supported: FORMAT.into(),
+        }
+        .into()),
+    }
+}
+
+/// Reads the next chunk; `None` at the end, which must be the end of `source`.
+fn next_chunk(source: &mut impl Read) -> Result<Option<Vec<u8>>, Error> {
+    let mut bytes = [0; 4];
+    source.read_exact(&mut bytes).map_err(|error| read_error(&error))?;
+    let bytes = u32::from_le_bytes(bytes) as usize;
+    if bytes == 0 {
+        let mut rest = Vec::new();
+        let limit = (PADDING_ALIGNMENT + DIGEST_BYTES) as u64;
+        source.take(limit).read_to_end(&mut rest).map_err(|error| read_error(&error))?;
+        let padding = rest.len().checked_sub(DIGEST_BYTES).map(|bytes| &rest[..bytes]);
+        let is_padded = padding.is_some_and(|padding| {
+            padding.len() < PADDING_ALIGNMENT && padding.iter().all(|byte| *byte == 0)
+        });
+        let is_end = rest.is_empty() || is_padded;
+        return if is_end { Ok(None) } else { Err(unusable("it has trailing bytes")) };
+    }
+    if bytes > CHUNK_FRAME_BYTES_MAX {
+        return Err(unusable(format_args!("a chunk claims {bytes} bytes")));
+    }
+    let mut chunk = Vec::new();
+    // Grows with the bytes that arrive, so that a damaged length allocates nothing.
+    let found =
+        source.take(bytes as u64).read_to_end(&mut chunk).map_err(|error| read_error(&error))?;
+    if found < bytes { Err(unusable("it is cut short")) } else { Ok(Some(chunk)) }
+}
+
+/// A restore in progress. If it is dropped before it is done, it removes everything it created.
+struct PendingRestore {
+    path: PathBuf,
+    /// `None` while dropping.
+    directory: Option<DataDir>,
+    /// Whether the directory, and a lock file in it, existed before.
+    existed: (bool, bool),
+    done: bool,
+}
+
+impl PendingRestore {
+    fn begin(path: &Path) -> Result<Self, Error> {
+        let existed = (path.exists(), path.join("lock").exists());
+        let directory = Some(DataDir::lock(path)?);
+        Ok(Self { path: path.to_owned(), directory, existed, done: false })
+    }
+
+    fn load(
+        &mut self,
+        source: &mut impl Read,
+        engine: &DiskEngine,
+        name: &str,
+        cluster_id: Option<ClusterId>,
+    ) -> Result<Restored, Error> {
+        let directory = self.directory.as_ref().expect("it is locked until it is dropped");
+        let log_id = runtime::random_u128();
+        directory.begin_creation()?;
+        engine.create(&self.path, log_id)?;
+        let storage = engine.open(&self.path, log_id)?;
+        let (former, revision) = load_state(&*storage.state, || next_chunk(source))?;
+        let cluster_id = cluster_id.unwrap_or_else(|| ClusterId(runtime::random_u128()));
+        if former == Some(cluster_id) {
+            return Err(Error::mismatch(
+                &self.path,
+                format!(
+                    "{cluster_id} is the cluster of the backup: the restored cluster is a new one \
+                     and needs an id of its own"
+                ),
+            ));
+        }
+        let member = Member { name: name.into(), vocabulary: VOCABULARY, ..Member::default() };
+        let used = (NodeId(0), revision);
+        let begun = start_new_cluster(directory, storage, cluster_id, member, used, log_id)?;
+        let NewCluster { node_id, revision, keys } = begun;
+        Ok(Restored { cluster_id, node_id, revision, keys })
+    }
+}
+
+impl Drop for PendingRestore {
+    fn drop(&mut self) {
+        if self.done {
+            return;
+        }
+        let (directory, lock) = self.existed;
+        for name in FILES.into_iter().chain(["making", "identity.new"]) {
+            let path = self.path.join(name);
+            let _ = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        }
+        if !lock {
+            let _ = fs::remove_file(self.path.join("lock"));
+        }
+        self.directory = None;
+        if !directory {
+            let _ = fs::remove_dir(&self.path);
+        }
+    }
+}
+
+/// Loads the chunks of a snapshot into an empty state. Returns its cluster and revision.
+pub(crate) fn load_state<B: AsRef<[u8]>>(
+    state: &dyn StateStore,
+    mut next: impl FnMut() -> Result<Option<B>, Error>,
+) -> Result<(Option<ClusterId>, Revision), Error> {
+    let mut sink = SnapshotSink::begin(state, None).map_err(backup_error)?;
+    while let Some(chunk) = next()? {
+        sink.take_chunk(chunk.as_ref()).map_err(backup_error)?;
+    }
+    sink.verify().map_err(backup_error)?.install()?;
+    let loaded = SnapshotSource::open(state)?;
+    Ok((loaded.cluster_id(), loaded.revision()))
+}
+
+/// Turns `storage`, in `directory`, into the first replica of a new cluster. The identity is written last.
+/// `ids_used` is the highest node id known from elsewhere; `certain` is the revision up to which the state
+/// certainly is the old cluster's.
+pub(crate) fn start_new_cluster(
+    directory: &DataDir,
+    storage: Storage,
+    cluster_id: ClusterId,
+    member: Member,
+    (ids_used, certain): (NodeId, Revision),
+    log_id: u128,
+) -> Result<NewCluster, Error> {
+    let name = member.name.clone();
+    let begun = offline::start_new_cluster(&storage, cluster_id, member, ids_used, certain)?;
+    storage.log.close();
+    // Close both, so that they can be opened again.
+    drop(storage);
+    let origin = identity::IdentityOrigin::Init;
+    let identity = Identity { cluster_id, node_id: begun.node_id, name, log_id, origin };
+    directory.write_identity(&identity)?;
+    Ok(begun)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::storage::memory::MemState;
+    use proptest::prelude::*;
+
+    /// A backup of format 1.
+    const VALID: &[u8] = include_bytes!("../../tests/fixtures/backup-1.axon");
+
+    fn loaded(mut bytes: &[u8]) -> Result<Option<ClusterId>, Error> {
+        check_head(&mut bytes)?;
+        Ok(load_state(&MemState::default(), || next_chunk(&mut bytes))?.0)
+    }
+
+    proptest! {
+        #[test]
+        fn rejects_any_random_bytes(
+            bytes in prop::collection::vec(any::<u8>(), 0..300),
+            headed in any::<bool>(),
+        ) {
+            let head = [&MAGIC[..], &FORMAT.to_le_bytes()].concat();
+            let bytes = if headed { [head, bytes].concat() } else { bytes };
+            prop_assert!(loaded(&bytes).is_err(), "random bytes are not a backup");
+        }
+
+        #[test]
+        fn rejects_any_damage(
+            at in any::<prop::sample::Index>(),
+            flip in 1..=u8::MAX,
+            cut in any::<prop::sample::Index>(),
+            trailing in prop::collection::vec(any::<u8>(), 1..20),
+        ) {
+            let mut damaged = VALID.to_vec();
+            damaged[at.index(VALID.len())] ^= flip;
+            prop_assert!(loaded(&damaged).is_err());
+            prop_assert!(loaded(&VALID[..cut.index(VALID.len())]).is_err());
+            prop_assert!(loaded(&[VALID, &trailing].concat()).is_err());
+        }
+    }
+
+    #[test]
+    fn accepts_the_undamaged_fixture() {
+        assert!(loaded(VALID).unwrap().is_some());
+    }
+}

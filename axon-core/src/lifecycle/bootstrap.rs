@@ -1,0 +1,300 @@
+//! Decides which of the listed replicas creates the cluster if none of them has one ([`Origin::Members`]).
+//!
+//! A replica with an empty directory asks every other listed replica to join. It joins the cluster of any
+//! that belongs to one. If none does, the replica whose address sorts first creates the cluster, after all
+//! others have answered twice that they have none.
+//!
+//! * No cluster is created while a listed replica belongs to one. Each answer carries the nonce of the
+//!   replica's directory, which ends when it joins or loses its disk. So two equal answers mean that it had
+//!   no cluster from the first to the second, and between the two rounds this was true of all replicas at
+//!   once.
+//! * A replica that has told the creator that it has no cluster does not accept an id that it requested
+//!   before: the member that granted it may be gone.
+//! * It waits for replicas that do not answer, without a time limit.
+//! * Different lists create nothing: an answer names the creator by its own list, and only that replica may
+//!   count it.
+//!
+//! It cannot know about members that are not listed; see `raft/claims.rs`.
+
+use crate::config::{Config, Origin};
+use crate::error::RefusalCode;
+use crate::raft::peers::message::{Control, Reply, Request};
+use crate::runtime::codec;
+use crate::transport::rpc::{self, Handler, Hello, Refusal};
+use crate::transport::unauthenticated::Unauthenticated;
+use crate::transport::{Lane, Transport};
+use async_trait::async_trait;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The timeout of a greeting.
+const HELLO_DEADLINE: Duration = Duration::from_secs(1);
+/// The most concurrent channels.
+const CHANNELS_MAX: usize = 32;
+/// The most concurrent requests of one dialer.
+const REQUESTS_IN_FLIGHT_MAX: usize = 4;
+/// The replica has decided to join or to create a cluster: it no longer answers that it has none.
+const DECIDED: u64 = u64::MAX;
+
+/// A replica without a cluster, which answers the join requests of others.
+pub(crate) struct JoiningNode {
+    name: String,
+    nonce: u128,
+    /// The replica that creates the cluster, by this replica's list.
+    creator: Option<String>,
+    /// How often it has told the creator that it has no cluster, or [`DECIDED`].
+    denials: AtomicU64,
+    /// It rejoins its cluster under a new id after a quarantine.
+    pub(crate) rejoins: bool,
+}
+
+impl JoiningNode {
+    pub(crate) fn new(config: &Config, nonce: u128, rejoins: bool) -> Self {
+        let creator = match &config.origin {
+            Origin::Members(members) => members.iter().min().cloned(),
+            _ => None,
+        };
+        let denials = AtomicU64::new(if rejoins { DECIDED } else { 0 });
+        Self { name: config.name.clone(), nonce, creator, denials, rejoins }
+    }
+
+    pub(crate) fn hello(&self) -> Hello {
+        Hello::new(None, None, self.name.clone(), Lane::Control)
+    }
+
+    /// Returns the number of denials, to be read before a join request.
+    pub(crate) fn denials(&self) -> u64 {
+        self.denials.load(Ordering::SeqCst)
+    }
+
+    /// Reports whether it may accept the id that it requested when `denials` was read. If so, it no longer
+    /// answers that it has no cluster.
+    pub(crate) fn may_accept_id(&self, denials: u64) -> bool {
+        let decided =
+            self.denials.compare_exchange(denials, DECIDED, Ordering::SeqCst, Ordering::SeqCst);
+        decided.is_ok()
+    }
+
+    /// Reports whether it may create a cluster. If so, it no longer answers that it has none.
+    pub(crate) fn may_create_cluster(&self) -> bool {
+        self.denials.swap(DECIDED, Ordering::SeqCst) != DECIDED
+    }
+
+    fn reply_to(&self, dialer: &str) -> Reply {
+        let counts = self.creator.as_deref().is_none_or(|creator| creator == dialer);
+        let more = |denials| (denials != DECIDED).then(|| denials + u64::from(counts));
+        match self.denials.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more) {
+            Ok(_) => Reply::NoCluster { nonce: self.nonce, creator: self.creator.clone() },
+            Err(_) => Reply::Unavailable("it is about to join or to create a cluster".into()),
+        }
+    }
+}
+
+#[async_trait]
+impl Handler for JoiningNode {
+    async fn handle(&self, _peer: &Hello, body: Bytes) -> Bytes {
+        if let Ok(Control::Request(request)) = Control::decode(body)
+            && let Request::Join(join) | Request::Replace(join) = *request
+        {
+            return codec::encode(&self.reply_to(&join.member.peer_address));
+        }
+        codec::encode(&Reply::Unsupported("this replica has no cluster yet".into()))
+    }
+}
+
+/// Answers join requests while this replica asks to join itself. Connections of members are rejected.
+pub(crate) async fn serve(
+    joining_node: &Arc<JoiningNode>,
+    transport: &Arc<dyn Transport>,
+) -> Infallible {
+    let mut unauthenticated = Unauthenticated::new(CHANNELS_MAX);
+    while let Ok(channel) = transport.accept().await {
+        let joining_node = joining_node.clone();
+        unauthenticated.admit((), async move {
+            let greeted = rpc::welcome(channel, HELLO_DEADLINE, |hello| {
+                if hello.cluster_id.is_some() || hello.lane != Lane::Control {
+                    let reason = "this replica is joining a cluster itself";
+                    return Err(Refusal::new(RefusalCode::NotMember, reason));
+                }
+                Ok(joining_node.hello())
+            });
+            if let Ok((peer, channel)) = greeted.await {
+                let _ = rpc::serve(peer, channel, joining_node, REQUESTS_IN_FLIGHT_MAX).await;
+            }
+        });
+    }
+    std::future::pending().await
+}
+
+/// The result of a round of join requests without success.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum RoundResult {
+    /// This replica creates the cluster.
+    Create,
+    /// Another replica is about to create a cluster: ask again soon.
+    RetrySoon(String),
+    /// Ask again later, for this reason.
+    Wait(String),
+}
+
+/// The answers of the other listed replicas, round by round.
+pub(crate) struct BootstrapPoll {
+    own_address: String,
+    /// The listed replicas; empty if there is no list.
+    listed: BTreeSet<String>,
+    /// The replicas without a cluster, by address: their nonce, and the creator by their list.
+    without: BTreeMap<String, (u128, Option<String>)>,
+    /// The same of the previous round.
+    before: BTreeMap<String, (u128, Option<String>)>,
+    /// A replica belongs to a cluster, or is about to.
+    found: bool,
+}
+
+impl BootstrapPoll {
+    pub(crate) fn new(config: &Config, own_address: &str) -> Self {
+        let listed = match &config.origin {
+            Origin::Members(members) => members.iter().cloned().collect(),
+            _ => BTreeSet::new(),
+        };
+        let (without, before) = (BTreeMap::new(), BTreeMap::new());
+        Self { own_address: own_address.to_owned(), listed, without, before, found: false }
+    }
+
+    /// Records the reply of the replica at `address` to a join request.
+    pub(crate) fn record(&mut self, address: &str, reply: &Reply) {
+        match reply {
+            Reply::NoCluster { nonce, creator } if self.listed.contains(address) => {
+                self.without.insert(address.to_owned(), (*nonce, creator.clone()));
+            }
+            Reply::NoCluster { .. } => {}
+            _ => self.found = true,
+        }
+    }
+
+    /// Ends a round. `reason` says why no replica accepted this one.
+    pub(crate) fn end_round(&mut self, reason: String) -> RoundResult {
+        let without = std::mem::take(&mut self.without);
+        let before = std::mem::replace(&mut self.before, without);
+        let (found, without) = (std::mem::take(&mut self.found), &self.before);
+        let Some(creator) = self.listed.first().filter(|_| !found) else {
+            return RoundResult::Wait(reason);
+        };
+        let others = self.listed.iter().filter(|one| **one != self.own_address);
+        let missing: Vec<&str> =
+            others.filter(|one| !without.contains_key(*one)).map(String::as_str).collect();
+        if !missing.is_empty() {
+            return RoundResult::Wait(format!(
+                "no cluster was found, and none is created before all listed members have answered; \
+                 waiting for {} ({reason})",
+                missing.join(", ")
+            ));
+        }
+        let differs = |(_, named): &&(u128, Option<String>)| {
+            named.as_ref().is_some_and(|named| named != creator)
+        };
+        if without.values().any(|answer| differs(&answer)) {
+            return RoundResult::Wait(
+                "the lists of members differ: use the same list for all replicas".into(),
+            );
+        }
+        let nonces: BTreeSet<u128> = without.values().map(|(nonce, _)| *nonce).collect();
+        if nonces.len() < without.len() {
+            return RoundResult::Wait(
+                "two of the listed addresses belong to the same replica".into(),
+            );
+        }
+        if *creator == self.own_address && *without == before {
+            return RoundResult::Create;
+        }
+        RoundResult::RetrySoon(format!("no listed member has a cluster yet; {creator} creates it"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(members: &[&str]) -> Config {
+        let members = members.iter().copied().map(str::to_owned).collect();
+        Config { origin: Origin::Members(members), ..Config::default() }
+    }
+
+    fn none(nonce: u128) -> Reply {
+        Reply::NoCluster { nonce, creator: Some("a".into()) }
+    }
+
+    /// Runs a round with these answers.
+    fn round(poll: &mut BootstrapPoll, answers: &[(&str, Reply)]) -> RoundResult {
+        for (address, reply) in answers {
+            poll.record(address, reply);
+        }
+        poll.end_round("why".into())
+    }
+
+    #[test]
+    fn creates_a_cluster_after_all_others_answered_twice_that_they_have_none() {
+        let mut poll = BootstrapPoll::new(&config(&["c", "a", "b"]), "a");
+        let waits =
+            |round| matches!(round, RoundResult::Wait(reason) if reason.contains("waiting for c"));
+        assert!(waits(round(&mut poll, &[("b", none(1))])));
+        assert!(matches!(
+            round(&mut poll, &[("b", none(1)), ("c", none(2))]),
+            RoundResult::RetrySoon(_)
+        ));
+        // The disk of `b` was replaced: it may have been a member in between.
+        assert!(matches!(
+            round(&mut poll, &[("b", none(3)), ("c", none(2))]),
+            RoundResult::RetrySoon(_)
+        ));
+        let member = Reply::Elsewhere { leader: None, members: Vec::new() };
+        let found = round(&mut poll, &[("b", none(3)), ("c", member)]);
+        assert_eq!(found, RoundResult::Wait("why".into()));
+        assert!(matches!(
+            round(&mut poll, &[("b", none(3)), ("c", none(4))]),
+            RoundResult::RetrySoon(_)
+        ));
+        assert_eq!(round(&mut poll, &[("b", none(3)), ("c", none(4))]), RoundResult::Create);
+    }
+
+    #[test]
+    fn only_the_first_of_a_common_list_creates_the_cluster() {
+        let answers = || [("a", none(1)), ("c", none(2))];
+        let mut second = BootstrapPoll::new(&config(&["a", "b", "c"]), "b");
+        let mut other_list = BootstrapPoll::new(&config(&["b", "c"]), "b");
+        let mut joins = BootstrapPoll::new(&Config::default(), "b");
+        for _ in 0..3 {
+            assert!(matches!(round(&mut second, &answers()), RoundResult::RetrySoon(_)));
+            let differs = round(&mut other_list, &answers());
+            assert!(matches!(differs, RoundResult::Wait(reason) if reason.contains("lists")));
+            assert_eq!(round(&mut joins, &answers()), RoundResult::Wait("why".into()));
+        }
+        let mut one_twice = BootstrapPoll::new(&config(&["a", "b", "c"]), "a");
+        for _ in 0..3 {
+            let same = round(&mut one_twice, &[("b", none(1)), ("c", none(1))]);
+            assert!(matches!(same, RoundResult::Wait(reason) if reason.contains("same replica")));
+        }
+    }
+
+    #[test]
+    fn rejects_an_id_requested_before_a_denial() {
+        let joining_node = JoiningNode::new(&config(&["a", "b"]), 7, false);
+        let asked = joining_node.denials();
+        assert!(matches!(joining_node.reply_to("a"), Reply::NoCluster { nonce: 7, .. }));
+        assert!(!joining_node.may_accept_id(asked));
+        let asked = joining_node.denials();
+        assert!(
+            matches!(joining_node.reply_to("c"), Reply::NoCluster { .. }),
+            "it creates nothing"
+        );
+        assert!(joining_node.may_accept_id(asked));
+        assert!(matches!(joining_node.reply_to("a"), Reply::Unavailable(_)));
+        let rejoining = JoiningNode::new(&config(&["a", "b"]), 7, true);
+        assert!(matches!(rejoining.reply_to("a"), Reply::Unavailable(_)));
+        assert!(rejoining.may_accept_id(rejoining.denials()));
+        assert!(!rejoining.may_create_cluster(), "it creates no other cluster");
+    }
+}

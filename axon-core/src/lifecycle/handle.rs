@@ -1,0 +1,180 @@
+//! What every [`Cluster`](crate::Cluster) and [`Store`](crate::Store) of a replica holds. When the last of them is
+//! dropped, the replica stops.
+
+use super::life::{Life, Phase, RunningReplica, StopMode};
+use super::resources::{self, Resources};
+use super::startup::Plugins;
+use crate::config::{Config, Origin, RuntimeChoice};
+use crate::error::{ConfigError, Error};
+use crate::mvcc::watch::Hub;
+use crate::raft::replica::Replica;
+use crate::raft::session::Session;
+use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
+use crate::transport::Transport;
+use futures_util::future::BoxFuture;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+
+/// The number of threads of a replica's own runtime.
+const RUNTIME_THREADS: usize = 2;
+/// Threads that scan the state for callers.
+const SCAN_THREADS: usize = 8;
+
+/// A handle on a replica in any phase of its life.
+pub(crate) struct Handle {
+    pub(crate) config: Arc<Config>,
+    session: Session,
+    scans: ScanPool,
+    /// Set before the replica is returned.
+    pub(crate) transport: OnceLock<Arc<dyn Transport>>,
+    pub(crate) phase: watch::Sender<Phase>,
+    stop: watch::Sender<Option<StopMode>>,
+    /// Identifies the replica's [`Resources`].
+    resources: u64,
+    pub(crate) runtime: TaskRuntime,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.request_stop(StopMode::Immediate);
+    }
+}
+
+impl Handle {
+    /// Starts a replica with `config`, and with `plugins` in place of built-in components.
+    ///
+    /// Boxed, since the body of an `async fn` is compiled in each crate that awaits it, and this one contains
+    /// the whole Raft engine.
+    #[inline(never)]
+    pub(crate) fn launch(
+        mut config: Config,
+        plugins: Plugins,
+    ) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
+        Box::pin(async move {
+            config.validate()?;
+            config.validate_start()?;
+            if matches!(config.origin, Origin::Members(_)) {
+                // Peers know it by the address in the list, not by the one that this resolves to.
+                config.advertise = config.advertise.or_else(|| config.listen.clone());
+            }
+            let runtime = task_runtime(config.runtime)?;
+            let resources = Resources::new(&config, plugins.transport.is_none());
+            let (phase, _) = watch::channel(Phase::Joining("it is starting".into()));
+            let (stop, stop_receiver) = watch::channel(None);
+            let inner = Self {
+                config: Arc::new(config),
+                session: Session::default(),
+                scans: ScanPool::new(SCAN_THREADS),
+                transport: OnceLock::new(),
+                phase: phase.clone(),
+                stop,
+                resources: resources.id(),
+                runtime,
+            };
+            let life = Life { config: inner.config.clone(), phase, stop: stop_receiver, resources };
+            let (started, result) = oneshot::channel();
+            // It lives on after the last handle, until it has stopped.
+            let runtime = inner.runtime.clone();
+            inner.runtime.spawn(async move {
+                life.run(plugins, started).await;
+                drop(runtime);
+            });
+            let crashed = "its start was interrupted: the log has the reason";
+            let started = result.await;
+            let transport =
+                started.unwrap_or_else(|_| Err(Error::Halted { cause: crashed.into() }))?;
+            inner.transport.get_or_init(|| transport);
+            Ok(Arc::new(inner))
+        })
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Returns the runtime in which all calls are polled.
+    pub(crate) fn runtime(&self) -> &TaskRuntime {
+        &self.runtime
+    }
+
+    pub(crate) fn scans(&self) -> &ScanPool {
+        &self.scans
+    }
+
+    /// Returns the running replica, or why there is none or its state is suspected corrupt.
+    pub(crate) fn replica(&self) -> Result<Arc<Replica>, Error> {
+        let replica = self.running()?.replica.clone();
+        replica.state_health.corrupt_error().map_or(Ok(replica), Err)
+    }
+
+    /// Returns the running replica, and how long the call waited for it: at most `patience`, while the
+    /// replica joins.
+    pub(crate) async fn replica_within(
+        &self,
+        patience: Duration,
+    ) -> Result<(Arc<Replica>, Duration), Error> {
+        let joins = |phase: &Phase| matches!(phase, Phase::Joining(_));
+        if !joins(&self.phase.borrow()) {
+            return Ok((self.replica()?, Duration::ZERO));
+        }
+        let begun = runtime::now();
+        let mut phase = self.phase.subscribe();
+        let joined = phase.wait_for(|phase| !joins(phase));
+        // Even after a timeout, the phase determines the result.
+        let _ = tokio::time::timeout(patience, joined).await;
+        Ok((self.replica()?, begun.elapsed()))
+    }
+
+    /// Returns the hub of the watchers, or why there is none.
+    pub(crate) fn hub(&self) -> Result<Arc<Hub>, Error> {
+        Ok(self.running()?.hub.clone())
+    }
+
+    pub(crate) fn running(&self) -> Result<Arc<RunningReplica>, Error> {
+        match &*self.phase.borrow() {
+            Phase::Running(running) => Ok(running.clone()),
+            Phase::Joining(reason) => Err(Error::NotReady { reason: reason.clone() }),
+            Phase::Halted(cause) | Phase::Stopped { cause, .. } => Err(cause.clone()),
+        }
+    }
+
+    /// Asks the replica's task to stop. Only the first request counts.
+    pub(crate) fn request_stop(&self, mode: StopMode) {
+        resources::release_soon(self.resources);
+        self.stop.send_if_modified(|stop| {
+            let first = stop.is_none();
+            stop.get_or_insert(mode);
+            first
+        });
+    }
+
+    /// Runs `future` to its end in a task of the replica, even if the caller is dropped.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = Result<T, impl Into<Error> + Send + 'static>> + Send + 'static,
+    ) -> Result<T, Error> {
+        match self.runtime.spawn(future).await {
+            Ok(result) => result.map_err(Into::into),
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(Error::ShutDown),
+        }
+    }
+}
+
+/// Returns the runtime for a replica's tasks.
+pub(crate) fn task_runtime(choice: RuntimeChoice) -> Result<TaskRuntime, Error> {
+    if choice == RuntimeChoice::Own && !simulation::active() {
+        let cause = |error| Error::Halted { cause: format!("cannot start threads: {error}") };
+        return TaskRuntime::start(RUNTIME_THREADS).map_err(cause);
+    }
+    TaskRuntime::current().ok_or_else(|| {
+        let reason =
+            "there is no tokio runtime on this thread: start the replica in one, or choose `Own`";
+        ConfigError { setting: "runtime", reason: reason.into() }.into()
+    })
+}

@@ -1,0 +1,321 @@
+//! The life of a replica: one task that opens it, lets it join, runs it and stops it.
+//!
+//! * Callers of `start` and `shutdown` only wait for it. If they are dropped, it continues to its end.
+//! * It records the first reason why the replica ended: a fault, its removal, or a stop.
+//! * A replica that has halted keeps its directory locked until it is stopped.
+//! * When it reports [`Phase::Stopped`], the data directory and the address are free.
+
+use super::gossip::{self, GossipHandle};
+use super::resources::Resources;
+use super::startup::{self, OpenedReplica, Plugins};
+use crate::config::{Config, Promotion};
+use crate::error::{ConfigError, Error};
+use crate::machine::commands::VOCABULARY;
+use crate::mvcc::watch::Hub;
+use crate::raft::peers::Myself;
+use crate::raft::peers::claims;
+use crate::raft::replica::Replica;
+use crate::raft::{self, Parts};
+use crate::runtime;
+use crate::storage::StorageEngine;
+use crate::storage::identity::DataDir;
+use crate::tasks::compaction;
+use crate::tasks::disk_space;
+use crate::tasks::integrity;
+use crate::tasks::membership::{self, Departure};
+use crate::transport::Transport;
+use crate::types::Member;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+
+/// How long a start waits for another replica of this process to release its directory or address. After
+/// that, it fails because they are in use.
+const RELEASE_DEADLINE: Duration = Duration::from_secs(30);
+
+/// Why users need a secret.
+pub(crate) const WITHOUT_SECRET: &str = "without one, any program on this machine can join the cluster and read all data; \
+     restart every member with the same secret (--secret-file)";
+
+/// The phase of a replica's life.
+#[derive(Clone)]
+pub(crate) enum Phase {
+    /// It starts or asks to join; the reason why it does not run yet.
+    Joining(String),
+    Running(Arc<RunningReplica>),
+    /// It serves no more requests, for this reason.
+    Halted(Error),
+    /// Its task has ended.
+    Stopped {
+        cause: Error,
+        /// Whether the last checkpoint was written.
+        result: Result<(), Error>,
+    },
+}
+
+pub(crate) struct RunningReplica {
+    pub(crate) replica: Arc<Replica>,
+    /// Its entry in the membership.
+    pub(crate) member: Member,
+    pub(crate) hub: Arc<Hub>,
+    pub(crate) gossip: GossipHandle,
+}
+
+/// How a replica stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopMode {
+    /// It hands leadership over and writes a checkpoint first.
+    Orderly,
+    /// As after a crash.
+    Immediate,
+}
+
+/// The task's part of a replica.
+pub(crate) struct Life {
+    pub(crate) config: Arc<Config>,
+    pub(crate) phase: watch::Sender<Phase>,
+    pub(crate) stop: watch::Receiver<Option<StopMode>>,
+    pub(crate) resources: Resources,
+}
+
+/// A replica whose storage is open, unless it has to join first.
+struct Opening {
+    storage: Arc<dyn StorageEngine>,
+    transport: Arc<dyn Transport>,
+    member: Member,
+    replica: Option<OpenedReplica>,
+}
+
+/// A started replica, and the event that ends it.
+struct StartedReplica {
+    running: Arc<RunningReplica>,
+    directory: Option<Arc<DataDir>>,
+    /// Returns the cause once the replica has halted or was removed.
+    ended: BoxFuture<'static, Error>,
+}
+
+impl Drop for Life {
+    /// Reports the end also if the runtime has ended the task.
+    fn drop(&mut self) {
+        self.phase.send_if_modified(|phase| {
+            let aborted = !matches!(phase, Phase::Stopped { .. });
+            if aborted {
+                let cause = match phase {
+                    Phase::Halted(cause) => cause.clone(),
+                    _ => Error::ShutDown,
+                };
+                *phase = Phase::Stopped { cause, result: Ok(()) };
+            }
+            aborted
+        });
+    }
+}
+
+impl Life {
+    /// Runs the replica until it is asked to stop. Sends its transport to `started` when it runs or asks to join,
+    /// or why it cannot start.
+    pub(crate) async fn run(
+        mut self,
+        plugins: Plugins,
+        started: oneshot::Sender<Result<Arc<dyn Transport>, Error>>,
+    ) {
+        let released = tokio::time::timeout(RELEASE_DEADLINE, self.resources.released());
+        tokio::select! {
+            _ = released => {}
+            _ = requested(&mut self.stop) => return,
+        }
+        let Opening { storage, transport, member, replica } = match self.open(plugins).await {
+            Ok(opening) => opening,
+            Err(error) => {
+                let _ = started.send(Err(error));
+                return;
+            }
+        };
+        let mut started = Some(started);
+        let mut report = |result| started.take().map(|started| started.send(result)).is_some();
+        let opened = if let Some(opened) = replica {
+            Ok(opened)
+        } else {
+            report(Ok(transport.clone()));
+            self.join(&storage, &transport, &member).await
+        };
+        let replica = match opened {
+            Ok(opened) => self.start_replica(opened, transport.clone(), member).await,
+            Err(error) => Err(error),
+        };
+        let (cause, result) = match replica {
+            Ok(StartedReplica { running, directory, ended }) => {
+                let _ = self.phase.send_replace(Phase::Running(running.clone()));
+                report(Ok(transport.clone()));
+                let end = self.serve(&running, ended).await;
+                // Nothing writes to it any more.
+                drop(directory);
+                end
+            }
+            Err(error) => {
+                transport.close().await;
+                if report(Err(error.clone())) {
+                    return;
+                }
+                let _ = self.phase.send_replace(Phase::Halted(error.clone()));
+                requested(&mut self.stop).await;
+                (error, Ok(()))
+            }
+        };
+        let _ = self.phase.send_replace(Phase::Stopped { cause, result });
+    }
+
+    /// Waits until the replica ends or is asked to stop, and stops it. Returns the cause, and whether the last
+    /// checkpoint was written.
+    async fn serve(
+        &mut self,
+        running: &RunningReplica,
+        ended: BoxFuture<'static, Error>,
+    ) -> (Error, Result<(), Error>) {
+        let mut cause = Error::ShutDown;
+        let halted = tokio::select! {
+            _ = requested(&mut self.stop) => None,
+            halted = ended => Some(halted),
+        };
+        if let Some(halted) = halted {
+            running.hub.close(&halted);
+            running.gossip.retire();
+            let _ = self.phase.send_replace(Phase::Halted(halted.clone()));
+            cause = halted;
+        }
+        let orderly = requested(&mut self.stop).await == StopMode::Orderly;
+        if orderly {
+            running.replica.hand_over("it stops").await;
+        }
+        let result = running.replica.stop(orderly).await;
+        (cause, result)
+    }
+
+    /// Opens the storage and the transport. Changes nothing if it fails.
+    async fn open(&self, plugins: Plugins) -> Result<Opening, Error> {
+        let config = self.config.clone();
+        let storage = startup::storage_engine(&config, plugins.storage);
+        startup::check_before_changes(&config, &*storage)?;
+        let alone = plugins.transport.is_none() && config.listen.is_none();
+        let transport = startup::transport(&config, plugins.transport).await?;
+        // Without a network there is no address to publish.
+        let local_address = || if alone { String::new() } else { transport.local_address() };
+        let member = Member {
+            name: config.name.clone(),
+            address: config.api_address.clone(),
+            peer_address: config.advertise.clone().unwrap_or_else(local_address),
+            vocabulary: VOCABULARY,
+        };
+        let engine = storage.clone();
+        let opened = runtime::blocking(move || startup::open_or_create(&config, &*engine)).await;
+        match opened {
+            Ok(replica) => Ok(Opening { storage, transport, member, replica }),
+            Err(error) => {
+                transport.close().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Asks to join until a cluster accepts this replica, or until it is asked to stop.
+    async fn join(
+        &mut self,
+        storage: &Arc<dyn StorageEngine>,
+        transport: &Arc<dyn Transport>,
+        member: &Member,
+    ) -> Result<OpenedReplica, Error> {
+        let (config, phase) = (self.config.clone(), self.phase.clone());
+        let on_wait = |reason| drop(phase.send_replace(Phase::Joining(reason)));
+        let stopped = async {
+            requested(&mut self.stop).await;
+        };
+        startup::join(&config, storage, transport, member, on_wait, stopped).await
+    }
+
+    /// Starts a replica that has an identity, with all its tasks.
+    async fn start_replica(
+        &self,
+        opened: OpenedReplica,
+        transport: Arc<dyn Transport>,
+        member: Member,
+    ) -> Result<StartedReplica, Error> {
+        let config = self.config.clone();
+        let OpenedReplica { identity, storage, directory, reserve, addresses, quarantine } = opened;
+        let myself = Myself {
+            cluster_id: identity.cluster_id,
+            id: identity.node_id,
+            name: identity.name.clone(),
+            peer_address: member.peer_address.clone(),
+        };
+        let parts = Parts { myself, storage, transport, config: config.clone() };
+        let (replica, changes) = raft::start(parts).await?;
+        let created_cluster = identity.created_cluster();
+        if created_cluster && replica.is_pristine() {
+            if directory.is_some() && config.listen.is_some() {
+                let claimed = replica.claimed_elsewhere();
+                if let Ok(cause) = tokio::time::timeout(claims::CLAIMED_WITHIN, claimed).await {
+                    let _ = replica.stop(false).await;
+                    return Err(cause);
+                }
+            }
+            replica.initialize(member.clone()).await?;
+        }
+        replica.spawn(membership::serve(replica.clone(), changes, member.clone()));
+        replica.spawn(compaction::run(replica.clone(), config.history));
+        let directory = directory.map(Arc::new);
+        integrity::start(&replica, &config, quarantine, directory.as_ref());
+        replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
+        replica.spawn(disk_space::yield_leadership(replica.clone(), config.sync_p99_max));
+        let promote = config.promotion == Promotion::Auto;
+        let known = config.origin.addresses().iter().filter(|one| **one != member.peer_address);
+        let addresses: Vec<String> = known.cloned().chain(addresses).collect();
+        let gossip = gossip::start(&replica, &config, &member, addresses.clone());
+        let (nonce, announced) = (identity.nonce(), member.clone());
+        let announced = membership::announce(replica.clone(), nonce, announced, promote, addresses);
+        let hub = Hub::new(replica.reader.clone());
+        replica.spawn(hub.clone().run());
+        let (watched, quarantined) = (replica.clone(), directory.clone());
+        let ended = Box::pin(async move {
+            tokio::select! {
+                fault = watched.faulted() => fault,
+                departure = announced => match departure {
+                    Departure::Removed => Error::Removed { id: watched.id() },
+                    Departure::Duplicate(other) => watched.halt_as_duplicate(&other).await,
+                },
+                halt_order = integrity::must_halt(&watched) => {
+                    integrity::quarantine(&watched, quarantined, halt_order).await
+                }
+                cause = users_without_secret(&watched), if config.admits_any_peer() => {
+                    watched.stop_core().await;
+                    cause
+                }
+                cause = watched.claimed_elsewhere(), if created_cluster => {
+                    // No other node may join this cluster any more.
+                    watched.stop_core().await;
+                    cause
+                }
+            }
+        });
+        let running = Arc::new(RunningReplica { replica, member, hub, gossip });
+        Ok(StartedReplica { running, directory, ended })
+    }
+}
+
+/// Waits until the replica is asked to stop.
+async fn requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMode {
+    match stop.wait_for(Option::is_some).await.as_deref() {
+        Ok(Some(mode)) => *mode,
+        // The last handle is gone.
+        _ => StopMode::Immediate,
+    }
+}
+
+/// Waits until a replica without a secret learns of users, and returns why it must not run.
+async fn users_without_secret(replica: &Replica) -> Error {
+    let mut updates = replica.reader.access_updates();
+    // The replica has the sender.
+    let _ = updates.wait_for(|access| !access.users.is_empty()).await;
+    let reason = format!("is required, because the cluster has users: {WITHOUT_SECRET}");
+    ConfigError { setting: "secret", reason }.into()
+}

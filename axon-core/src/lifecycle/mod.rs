@@ -1,0 +1,15 @@
+//! How a replica comes to run, and how it ends.
+//!
+//! [`startup`] and [`bootstrap`] find its identity: it resumes, joins or creates a cluster. [`life`] is the task that
+//! starts and stops it, and [`handle`] what callers hold meanwhile. [`backup`] and [`recovery`] make a new cluster from
+//! a backup or from a survivor.
+
+pub mod backup;
+mod bootstrap;
+#[cfg_attr(not(feature = "discovery"), path = "no_gossip.rs")]
+pub(crate) mod gossip;
+pub(crate) mod handle;
+pub(crate) mod life;
+pub mod recovery;
+pub(crate) mod resources;
+pub(crate) mod startup;

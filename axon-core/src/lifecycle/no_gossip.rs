@@ -1,0 +1,23 @@
+//! Replaces `gossip.rs` without the feature `discovery`: members find each other only by the addresses in the
+//! membership.
+
+use crate::config::Config;
+use crate::raft::replica::Replica;
+use crate::status::SeenNode;
+use crate::types::Member;
+use std::sync::Arc;
+
+pub(crate) struct GossipHandle;
+
+#[allow(clippy::unused_self, reason = "the same methods as in `gossip.rs`")]
+impl GossipHandle {
+    pub(crate) fn nodes(&self) -> Vec<SeenNode> {
+        Vec::new()
+    }
+
+    pub(crate) fn retire(&self) {}
+}
+
+pub(crate) fn start(_: &Arc<Replica>, _: &Config, _: &Member, _: Vec<String>) -> GossipHandle {
+    GossipHandle
+}

@@ -1,0 +1,458 @@
+//! Recovery of a cluster that has lost its majority for good: inspects the surviving replicas, and creates a
+//! new cluster from the best one.
+//!
+//! It works on the directories of replicas that do not run, and holds their locks while the [`Survey`]
+//! exists. The inspection changes nothing: it opens log and state through a [`ScratchDisk`]. The new replica
+//! is built next to the old one, from the old checkpoint and *every* entry of the old log, committed or not.
+//! So no acknowledged write is lost, and a write that was never acknowledged may be applied, as after any
+//! election. Then the files are swapped:
+//!
+//! ```text
+//! recovering/           the new replica while it is built; its identity is written last
+//! recovery              exists during the swap, and records its progress
+//! before-recovery-N/    the old replica's files; never deleted
+//! ```
+//!
+//! * Before `recovery` exists, the old replica is unchanged. While it exists, no replica starts here. Once it
+//!   is removed, the new replica is complete.
+//! * Each step is one rename or one small write, and is derived from the files that exist. After an
+//!   interruption at any point, another call finishes the swap.
+//! * The new cluster has a new id, so that it rejects the old members. Node ids are not reused.
+//!
+//! It cannot know about entries that only the lost members had, nor whether one of them still runs.
+
+use super::backup::{load_state, start_new_cluster};
+use crate::error::{Error, StorageError};
+use crate::machine::commands::VOCABULARY;
+use crate::mvcc::Summary;
+use crate::mvcc::transfer::SnapshotSource;
+pub use crate::raft::engine::offline::OfflineStatus;
+use crate::raft::engine::offline::{self, NewCluster};
+use crate::runtime::{self, TaskRuntime};
+use crate::storage::builtin::{DiskEngine, FILES};
+use crate::storage::disk::RealDisk;
+use crate::storage::identity::quarantine::{Quarantine, Resolution};
+use crate::storage::identity::{self, DataDir, FileSwap, Identity, failed, sync_dir};
+use crate::storage::scratch::ScratchDisk;
+use crate::storage::{Storage, StorageEngine};
+use crate::types::{ClusterId, Member, NodeId, Revision};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Bytes of a state cached in memory.
+const CACHE_BYTES: usize = 16 << 20;
+/// The directory in which the new replica is built.
+const RECOVERING: &str = "recovering";
+/// The files of a replica besides those of its storage engine.
+const OWN_FILES: [&str; 6] =
+    ["identity", "identity.new", "joining", "joining.new", "making", "quarantine"];
+
+/// A replica found in a directory.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Replica {
+    /// The directory.
+    pub data_dir: PathBuf,
+    /// Its cluster, id and name.
+    pub identity: Result<(ClusterId, NodeId, String), StorageError>,
+    /// The end of its log and its membership, or why it cannot be used.
+    pub status: Result<OfflineStatus, StorageError>,
+    /// Whether a recovery of it was interrupted, and has to be finished.
+    pub unfinished: bool,
+}
+
+/// The surviving replicas of a cluster. Locks their directories while it exists.
+pub struct Survey {
+    replicas: Vec<Replica>,
+    locks: Vec<DataDir>,
+    swap: Option<(usize, FileSwap)>,
+    cluster_id: ClusterId,
+    best: Option<usize>,
+}
+
+opaque_debug!(Survey);
+
+/// The result of [`Survey::recover`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recovered {
+    /// Its directory.
+    pub data_dir: PathBuf,
+    /// The directory with its old files.
+    pub kept: PathBuf,
+    /// The new cluster.
+    pub cluster_id: ClusterId,
+    /// The id of its only member.
+    pub node_id: NodeId,
+    /// The member's name, which is the survivor's.
+    pub name: String,
+    /// The store's revision.
+    pub revision: Revision,
+    /// Keys in the store.
+    pub keys: u64,
+}
+
+/// Inspects the directories of a cluster's surviving replicas. Reads and verifies all of their data, and
+/// changes nothing.
+///
+/// # Errors
+/// If a directory is missing, in use, or of another cluster than the others. A damaged replica is part of the
+/// survey.
+pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
+    let mut paths: Vec<PathBuf> = Vec::new();
+    for directory in directories {
+        let path = fs::canonicalize(directory).map_err(failed("cannot open", directory))?;
+        if !DataDir::holds_replica_or_recovery(&path) {
+            return Err(Error::mismatch(
+                &path,
+                "it holds no replica: pass the data directories of replicas",
+            ));
+        }
+        if !paths.contains(&path) {
+            paths.push(path);
+        }
+    }
+    let locks = paths.iter().map(|path| DataDir::lock(path)).collect::<Result<Vec<_>, _>>()?;
+    let swaps = locks.iter().map(DataDir::swap).collect::<Result<Vec<_>, _>>()?;
+    let replicas: Vec<Replica> =
+        locks.iter().zip(&swaps).map(|(lock, swap)| inspect(lock, swap.as_ref())).collect();
+    let swap = swaps.into_iter().enumerate().find_map(|(at, found)| Some((at, found?)));
+    let mut ids = replicas.iter().filter_map(|replica| {
+        let (cluster_id, ..) = replica.identity.as_ref().ok()?;
+        Some((*cluster_id, &replica.data_dir))
+    });
+    let Some((cluster_id, first)) = ids.next() else {
+        return Err(replicas[0].identity.clone().err().map_or(Error::ShutDown, Error::from));
+    };
+    if let Some((other, path)) = ids.find(|(other, _)| *other != cluster_id) {
+        let first = first.display();
+        return Err(Error::mismatch(
+            path,
+            format!(
+                "it belongs to cluster {other}, and {first} to {cluster_id}: recover one at a time"
+            ),
+        ));
+    }
+    let best = match &swap {
+        Some((at, _)) => Some(*at),
+        None => best(&replicas),
+    };
+    Ok(Survey { replicas, locks, swap, cluster_id, best })
+}
+
+/// Returns the position of the replica that an election would choose. Among equals, the first.
+fn best(replicas: &[Replica]) -> Option<usize> {
+    let last = |replica: &Replica| {
+        let status = replica.status.as_ref().ok().filter(|_| replica.identity.is_ok())?;
+        Some((status.term, status.last_index))
+    };
+    let places = (0..replicas.len()).filter(|at| last(&replicas[*at]).is_some());
+    places.rev().max_by_key(|at| last(&replicas[*at]))
+}
+
+fn inspect(directory: &DataDir, swap: Option<&FileSwap>) -> Replica {
+    let data_dir = directory.path().to_owned();
+    if let Some(FileSwap { lost, node_id, name, .. }) = swap {
+        let status = Err(identity::recovery_unfinished(&data_dir));
+        let identity = Ok((*lost, *node_id, name.clone()));
+        return Replica { data_dir, identity, status, unfinished: true };
+    }
+    let identity = existing_identity(directory);
+    let status = identity.clone().and_then(|identity| {
+        check_not_quarantined(directory, &identity)?;
+        open_read_only(directory.path(), &identity).and_then(|storage| offline::status(&storage))
+    });
+    let identity = identity.map(|found| (found.cluster_id, found.node_id, found.name));
+    Replica { data_dir, identity, status, unfinished: false }
+}
+
+fn existing_identity(directory: &DataDir) -> Result<Identity, StorageError> {
+    let missing = || StorageError::mismatch(directory.path(), "its identity is missing");
+    directory.identity()?.ok_or_else(missing)
+}
+
+/// Rejects a state that differs from a majority's. If no majority agreed, any of the states may be used.
+fn check_not_quarantined(directory: &DataDir, identity: &Identity) -> Result<(), StorageError> {
+    match directory.quarantine()? {
+        Some(Quarantine { node_id, resolution: Resolution::Rejoin { .. }, reason, .. })
+            if node_id == identity.node_id =>
+        {
+            Err(StorageError::mismatch(directory.path(), reason))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Opens a replica's storage without changing its files.
+fn open_read_only(path: &Path, identity: &Identity) -> Result<Storage, StorageError> {
+    let disk = ScratchDisk::new(Arc::new(RealDisk));
+    DiskEngine::on(Arc::new(disk), CACHE_BYTES).open(path, identity.log_id)
+}
+
+impl Survey {
+    /// Returns the replicas, in the order of their directories.
+    #[must_use]
+    pub fn replicas(&self) -> &[Replica] {
+        &self.replicas
+    }
+
+    /// Returns the cluster of the replicas.
+    #[must_use]
+    pub fn cluster_id(&self) -> ClusterId {
+        self.cluster_id
+    }
+
+    /// Returns the replica to recover from: the one that an election would choose. `None` if all are damaged.
+    #[must_use]
+    pub fn best(&self) -> Option<&Replica> {
+        self.best.map(|at| &self.replicas[at])
+    }
+
+    /// Returns the members in the latest membership of the best replica, each with whether it votes.
+    #[must_use]
+    pub fn members(&self) -> &[(NodeId, Member, bool)] {
+        self.best_status().map_or(&[], |status| &status.members)
+    }
+
+    /// Returns the members without a usable directory in the survey.
+    pub fn missing(&self) -> impl Iterator<Item = &(NodeId, Member, bool)> {
+        self.members().iter().filter(|(id, ..)| !self.usable(*id))
+    }
+
+    /// Reports whether the usable replicas are a majority: then the cluster is not lost.
+    #[must_use]
+    pub fn has_majority(&self) -> bool {
+        let Some(status) = self.best_status() else { return false };
+        status.configs.iter().all(|voters| {
+            let there = voters.iter().filter(|id| self.usable(**id)).count();
+            there > voters.len() / 2
+        })
+    }
+
+    fn best_status(&self) -> Option<&OfflineStatus> {
+        self.best()?.status.as_ref().ok()
+    }
+
+    fn usable(&self, id: NodeId) -> bool {
+        self.replicas.iter().any(|replica| {
+            let named = replica.identity.as_ref().is_ok_and(|(_, named, _)| *named == id);
+            named && replica.status.is_ok()
+        })
+    }
+
+    /// Creates a new cluster from the best replica, or finishes an interrupted recovery. `consent` is the id
+    /// of the lost cluster, as entered by a person.
+    ///
+    /// Blocks the thread on the disk. Other directories are not changed: their replicas belong to the lost
+    /// cluster, and can join the new one with empty directories.
+    ///
+    /// # Errors
+    /// Fails without changes if `consent` is another id, if a majority is available (unless `force`), or if
+    /// no replica is usable. After any other error, call it again.
+    pub async fn recover(self, consent: ClusterId, force: bool) -> Result<Recovered, Error> {
+        let conflict = |reason: String| Err(Error::Conflict { reason });
+        if consent != self.cluster_id {
+            return conflict(format!(
+                "these replicas belong to cluster {}, not to {consent}",
+                self.cluster_id
+            ));
+        }
+        let Some(at) = self.best else {
+            return conflict("no directory contains a usable replica".into());
+        };
+        let directory = &self.locks[at];
+        if let Some((_, swap)) = &self.swap {
+            return finish_swap(directory, swap.clone());
+        }
+        if self.has_majority() && !force {
+            return conflict(
+                "a majority of the cluster is here: start these replicas, and nothing is lost"
+                    .into(),
+            );
+        }
+        let ids =
+            self.replicas.iter().filter_map(|replica| Some(replica.identity.as_ref().ok()?.1));
+        let used = ids.max().unwrap_or_default();
+        let runtime = TaskRuntime::start(1).map_err(|error| {
+            let cause = format!("cannot start a thread: {error}");
+            Error::Halted { cause }
+        })?;
+        let swap = match runtime.run(build(directory, self.members(), used)).await {
+            Ok(swap) => swap,
+            Err(error) => {
+                let _ = fs::remove_dir_all(directory.path().join(RECOVERING));
+                return Err(error);
+            }
+        };
+        directory.write_swap(&swap)?;
+        finish_swap(directory, swap)
+    }
+}
+
+/// Builds the new replica next to the old one, which is not changed.
+async fn build(
+    directory: &DataDir,
+    members: &[(NodeId, Member, bool)],
+    used: NodeId,
+) -> Result<FileSwap, Error> {
+    let path = directory.path();
+    let old = existing_identity(directory)?;
+    let from = open_read_only(path, &old)?;
+    let place = path.join(RECOVERING);
+    if place.exists() {
+        fs::remove_dir_all(&place).map_err(failed("cannot remove", &place))?;
+    }
+    let new_directory = DataDir::lock(&place)?;
+    new_directory.begin_creation()?;
+    let (engine, log_id) = (DiskEngine::new(CACHE_BYTES), runtime::random_u128());
+    engine.create(&place, log_id)?;
+    let storage = engine.open(&place, log_id)?;
+    if Summary::read(&*from.state.view()?)?.is_some() {
+        let mut source = SnapshotSource::open(&*from.state)?;
+        load_state(&*storage.state, || Ok(source.next_chunk()?))?;
+    }
+    let certain = offline::replay(&*from.log, storage.state.clone()).await?;
+    let known = members.iter().find(|(id, ..)| *id == old.node_id);
+    let known = known.map_or_else(Member::default, |(_, member, _)| member.clone());
+    let member = Member { name: old.name.clone(), vocabulary: VOCABULARY, ..known };
+    let cluster_id = ClusterId(runtime::random_u128());
+    let used = (used, certain);
+    let begun = start_new_cluster(&new_directory, storage, cluster_id, member, used, log_id)?;
+    let NewCluster { node_id, revision, keys } = begun;
+    let free = |name: &String| !path.join(name).exists();
+    let mut names = (1_u64..).map(|number| format!("before-recovery-{number}"));
+    let keep = names.find(free).expect("there are enough numbers");
+    let (lost, name) = (old.cluster_id, old.name);
+    Ok(FileSwap { lost, cluster_id, node_id, name, revision, keys, keep, old_files_moved: false })
+}
+
+fn finish_swap(directory: &DataDir, mut swap: FileSwap) -> Result<Recovered, Error> {
+    while swap_step(directory, &mut swap)? {}
+    let FileSwap { cluster_id, node_id, name, revision, keys, keep, .. } = swap;
+    let data_dir = directory.path().to_owned();
+    let kept = data_dir.join(keep);
+    Ok(Recovered { data_dir, kept, cluster_id, node_id, name, revision, keys })
+}
+
+/// Executes the next step of a file swap; `false` if it was the last.
+fn swap_step(directory: &DataDir, swap: &mut FileSwap) -> Result<bool, StorageError> {
+    let path = directory.path();
+    let (keep, new) = (path.join(&swap.keep), path.join(RECOVERING));
+    if !swap.old_files_moved {
+        if !keep.exists() {
+            fs::create_dir(&keep).map_err(failed("cannot create", &keep))?;
+            return sync_dir(path).map(|()| true);
+        }
+        for name in OWN_FILES.into_iter().chain(FILES) {
+            if move_file(name, path, &keep)? {
+                return Ok(true);
+            }
+        }
+        swap.old_files_moved = true;
+        directory.write_swap(swap)?;
+        return Ok(true);
+    }
+    for name in FILES.into_iter().chain(["identity"]) {
+        if move_file(name, &new, path)? {
+            return Ok(true);
+        }
+    }
+    if new.exists() {
+        fs::remove_dir_all(&new).map_err(failed("cannot remove", &new))?;
+        return sync_dir(path).map(|()| true);
+    }
+    directory.end_swap()?;
+    Ok(false)
+}
+
+/// Moves a file or a directory, if it exists. Durable when it returns.
+fn move_file(name: &str, from: &Path, to: &Path) -> Result<bool, StorageError> {
+    let (old, new) = (from.join(name), to.join(name));
+    if !old.exists() {
+        return Ok(false);
+    }
+    fs::rename(&old, &new).map_err(failed("cannot move", &old))?;
+    sync_dir(to)?;
+    sync_dir(from)?;
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::cluster::Cluster;
+    use std::time::Duration;
+
+    async fn replica(path: &Path) -> ClusterId {
+        let cluster = Cluster::open(path).await.unwrap();
+        cluster.store().put("k", "v").await.unwrap();
+        let id = cluster.status().unwrap().cluster_id;
+        cluster.shutdown().await.unwrap();
+        id
+    }
+
+    /// Returns the survey of a directory, once its replica has released the lock.
+    fn surveyed(path: &Path) -> Survey {
+        loop {
+            match survey(&[path.to_owned()]) {
+                Err(Error::Storage(StorageError::Locked { .. })) => std::thread::yield_now(),
+                surveyed => return surveyed.unwrap(),
+            }
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_swap_interrupted_anywhere_prevents_a_start_and_can_be_finished() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut steps, mut ended) = (0, false);
+        while !ended {
+            let path = dir.path().join(steps.to_string());
+            let lost = replica(&path).await;
+            let survey = surveyed(&path);
+            let directory = &survey.locks[0];
+            let mut swap = build(directory, survey.members(), NodeId(0)).await.unwrap();
+            directory.write_swap(&swap).unwrap();
+            for _ in 0..steps {
+                ended = !swap_step(directory, &mut swap).unwrap();
+            }
+            drop(survey);
+            if !ended {
+                let refused = Cluster::open(&path).await.err().unwrap().to_string();
+                assert!(refused.contains("axon-server recover"), "after {steps} steps: {refused}");
+                let again = surveyed(&path);
+                assert!(again.replicas()[0].unfinished);
+                assert_eq!(again.cluster_id(), lost);
+                let recovered = again.recover(lost, false).await.unwrap();
+                assert_eq!((recovered.node_id, recovered.keys), (NodeId(2), 1));
+                assert_eq!(recovered.cluster_id, swap.cluster_id);
+            }
+            let cluster = Cluster::open(&path).await.unwrap();
+            assert_eq!(cluster.store().get("k").await.unwrap().unwrap().value, "v");
+            assert_eq!(cluster.status().unwrap().cluster_id, swap.cluster_id);
+            let kept = path.join("before-recovery-1");
+            assert!(kept.join("identity").exists() && kept.join("log").exists());
+            assert!(!path.join(RECOVERING).exists());
+            steps += 1;
+        }
+        assert!(steps > 8, "only {steps} steps");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_recovery_interrupted_before_the_swap_changes_nothing_and_starts_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let lost = replica(dir.path()).await;
+        let survey = surveyed(dir.path());
+        build(&survey.locks[0], survey.members(), NodeId(0)).await.unwrap();
+        drop(survey);
+        let cluster = Cluster::open(dir.path()).await.unwrap();
+        assert_eq!(cluster.status().unwrap().cluster_id, lost);
+        cluster.store().put("later", "v").await.unwrap();
+        cluster.shutdown().await.unwrap();
+        drop(cluster);
+        let recovered = surveyed(dir.path()).recover(lost, true).await.unwrap();
+        assert_eq!(recovered.keys, 2, "built again");
+        let cluster = Cluster::open(dir.path()).await.unwrap();
+        cluster.wait_ready(Duration::from_secs(20)).await.unwrap();
+        assert!(cluster.store().get("later").await.unwrap().is_some());
+    }
+}

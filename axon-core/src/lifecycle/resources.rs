@@ -1,0 +1,78 @@
+//! The data directories and addresses of the replicas in this process.
+//!
+//! A replica whose last handle is dropped, or whose `shutdown` is given up, stops in the background. The next
+//! start with its directory or address waits for that.
+
+use crate::config::Config;
+use crate::runtime::simulation;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
+
+static IN_USE: LazyLock<watch::Sender<Vec<InUse>>> = LazyLock::new(watch::Sender::default);
+static LAST_ID: AtomicU64 = AtomicU64::new(0);
+
+struct InUse {
+    id: u64,
+    names: Vec<String>,
+    is_stopping: bool,
+}
+
+/// The resources of one replica, from its start until this is dropped.
+pub(crate) struct Resources {
+    id: u64,
+    names: Vec<String>,
+}
+
+impl Resources {
+    /// Returns the data directory, for a short work that a start has to wait for.
+    pub(crate) fn released_soon(config: &Config) -> Self {
+        let resources = Self::new(config, false);
+        release_soon(resources.id);
+        resources
+    }
+
+    /// `listens` is whether the replica listens on its address itself.
+    pub(crate) fn new(config: &Config, listens: bool) -> Self {
+        let directory = config.data_dir.iter().map(|path| path.display().to_string());
+        // The system chooses port 0 anew each time.
+        let address = config.listen.iter().filter(|to| listens && !to.ends_with(":0")).cloned();
+        let names: Vec<String> = directory.chain(address).collect();
+        let id = LAST_ID.fetch_add(1, Ordering::Relaxed);
+        let in_use = InUse { id, names: names.clone(), is_stopping: false };
+        IN_USE.send_modify(|all| all.push(in_use));
+        Self { id, names }
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Waits while another replica that stops has one of them.
+    pub(crate) async fn released(&self) {
+        // Other simulations run in this process, and must not wake this one.
+        if simulation::active() {
+            return;
+        }
+        let taken = |other: &InUse| {
+            other.id < self.id
+                && other.is_stopping
+                && other.names.iter().any(|name| self.names.contains(name))
+        };
+        // The sender is a static: it is never closed.
+        let _ = IN_USE.subscribe().wait_for(|all| !all.iter().any(taken)).await;
+    }
+}
+
+impl Drop for Resources {
+    fn drop(&mut self) {
+        IN_USE.send_modify(|all| all.retain(|one| one.id != self.id));
+    }
+}
+
+/// Announces that the replica with these resources stops.
+pub(crate) fn release_soon(id: u64) {
+    IN_USE.send_modify(|all| {
+        all.iter_mut().filter(|one| one.id == id).for_each(|one| one.is_stopping = true);
+    });
+}

@@ -1,0 +1,70 @@
+//! The rows of users, roles and tokens, one each, in `sessions`.
+//!
+//! The key is `fb`, a letter for the kind, and the name or the hash. The row is encoded by
+//! [`codec`]. All rows are in memory as well ([`Access`]).
+
+use super::corrupt;
+use crate::access::{Access, Item, TokenDigest};
+use crate::runtime::codec::{self, DecodeError};
+use crate::storage::Result;
+use bytes::Bytes;
+
+/// The first byte of the keys. The id of a session is the index of a log entry, and no log grows to 2^56
+/// entries.
+pub const PREFIX: u8 = 0xfb;
+
+const USER: u8 = b'u';
+const ROLE: u8 = b'r';
+const TOKEN: u8 = b't';
+/// The row exists while permissions are disabled.
+const DISABLED: u8 = b'd';
+
+/// Returns the key of an item's row.
+pub(crate) fn key(item: &Item) -> Bytes {
+    let (kind, name) = match item {
+        Item::User(name) => (USER, name.as_bytes()),
+        Item::Role(name) => (ROLE, name.as_bytes()),
+        Item::Token(digest) => (TOKEN, &digest.0[..]),
+        Item::Disabled => (DISABLED, &[][..]),
+    };
+    [&[PREFIX, kind], name].concat().into()
+}
+
+/// Returns the row of an item, if it exists.
+pub(crate) fn row(access: &Access, item: &Item) -> Option<Bytes> {
+    match item {
+        Item::User(name) => access.users.get(name).map(codec::encode),
+        Item::Role(name) => access.roles.get(name).map(codec::encode),
+        Item::Token(digest) => access.tokens.get(digest).map(codec::encode),
+        Item::Disabled => access.disabled.then(|| codec::encode(&())),
+    }
+}
+
+/// Adds the item of a row to `access`.
+pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
+    let broken = |reason: &str| corrupt("users and roles", reason);
+    let malformed = |error: DecodeError| broken(&error.to_string());
+    let (kind, name) = match key {
+        [PREFIX, kind, name @ ..] => (*kind, name),
+        _ => return Err(broken("an unknown key")),
+    };
+    let text = || String::from_utf8(name.to_vec()).map_err(|_| broken("a name is not text"));
+    match kind {
+        USER => drop(access.users.insert(text()?, codec::decode(row).map_err(malformed)?)),
+        ROLE => drop(access.roles.insert(text()?, codec::decode(row).map_err(malformed)?)),
+        TOKEN => {
+            let digest = name.try_into().map_err(|_| broken("a hash has 32 bytes"))?;
+            let token = codec::decode(row).map_err(malformed)?;
+            access.tokens.insert(TokenDigest(digest), token);
+        }
+        DISABLED => access.disabled = true,
+        _ => return Err(broken("an unknown kind")),
+    }
+    Ok(())
+}
+
+/// Counts the rows.
+pub fn rows(access: &Access) -> u64 {
+    (access.users.len() + access.roles.len() + access.tokens.len()) as u64
+        + u64::from(access.disabled)
+}

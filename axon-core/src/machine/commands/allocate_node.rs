@@ -1,0 +1,31 @@
+//! Gives a joining node its id.
+
+use super::{CommandResult, Outcome, ReplicatedCommand};
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::types::Member;
+use serde::{Deserialize, Serialize};
+
+/// Gives the joining node that holds `nonce` a node id; the same nonce gets the same id again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AllocateNode {
+    /// Made and durably stored by the joining node before its first join request.
+    pub nonce: u128,
+    /// The joining node.
+    pub member: Member,
+}
+
+impl ReplicatedCommand for AllocateNode {
+    const SINCE: u16 = 1;
+    const ALLOWED_ON_FULL_DISK: bool = true;
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        // `Bootstrap` records the id of the first node. Before it, that id could be handed out again.
+        if context.registers.cluster_id.is_none() {
+            let reason = "the cluster is not bootstrapped yet; try again";
+            return Ok(Outcome::Refused(reason.into()).into());
+        }
+        let id = context.joiners.allocate(&mut context.registers.last_node_id, self.nonce);
+        Ok(Outcome::NodeAllocated(id).into())
+    }
+}

@@ -1,0 +1,34 @@
+//! Applies another command in the name of a user.
+
+use super::{Checked, Command, CommandResult, ReplicatedCommand, refused};
+use crate::access::check_name;
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::types::Limits;
+use serde::{Deserialize, Serialize};
+
+/// Applies `command`, and records `user` with the revision that it makes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authored {
+    /// The user's name.
+    pub user: String,
+    /// A write of data, possibly under an idempotency key.
+    #[serde(deserialize_with = "crate::runtime::codec::nested")]
+    pub command: Box<Command>,
+}
+
+impl ReplicatedCommand for Authored {
+    const SINCE: u16 = 6;
+
+    fn check(&self, limits: &Limits) -> Checked {
+        check_name("user", &self.user).map_err(|reason| refused(&reason))?;
+        self.command.check(limits)
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        context.batch.author = Some(self.user.into());
+        let result = self.command.apply(context);
+        context.batch.author = None;
+        result
+    }
+}

@@ -1,0 +1,36 @@
+//! Writes the identity of a new cluster into its state.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::types::{ClusterId, Limits, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// Records the cluster's id: the first command of every cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bootstrap {
+    /// The new cluster's id.
+    pub cluster_id: ClusterId,
+    /// The highest node id in use.
+    pub last_node_id: NodeId,
+}
+
+impl ReplicatedCommand for Bootstrap {
+    const SINCE: u16 = 1;
+    const ALLOWED_ON_FULL_DISK: bool = true;
+
+    /// The first node proposes it as the leader, so that it is never forwarded.
+    fn check(&self, _: &Limits) -> Checked {
+        Err(refused("only the first node of a cluster can bootstrap it"))
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let Self { cluster_id, last_node_id } = self;
+        let known = *context.registers.cluster_id.get_or_insert(cluster_id);
+        if known != cluster_id {
+            return Ok(Outcome::Refused(format!("this is cluster {known} already")).into());
+        }
+        context.registers.last_node_id = context.registers.last_node_id.max(last_node_id);
+        Ok(Outcome::Done.into())
+    }
+}

@@ -1,0 +1,36 @@
+//! Records how much time leases have left.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use crate::machine::{Context, ReadRows, leases};
+use crate::storage::Result;
+use crate::types::{LeaseId, Limits};
+use serde::{Deserialize, Serialize};
+
+/// Sets the time that these leases have after a change of leader.
+///
+/// Only the lessor proposes it, to its own log and for its own term.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckpointLeases {
+    /// The leases, in ascending order, each with its remaining milliseconds.
+    pub remaining: Vec<(LeaseId, u64)>,
+}
+
+impl ReplicatedCommand for CheckpointLeases {
+    const SINCE: u16 = 4;
+
+    fn check(&self, _: &Limits) -> Checked {
+        Err(refused("only a leader records the remaining time of leases"))
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let mut last = None;
+        for (lease, remaining_millis) in self.remaining {
+            // Rows that this command has changed cannot be read again: a repeated lease is skipped.
+            if last.replace(lease) >= Some(lease) {
+                break;
+            }
+            leases::set_remaining(context.rows, context.batch, lease, remaining_millis)?;
+        }
+        Ok(Outcome::Done.into())
+    }
+}

@@ -1,0 +1,47 @@
+//! Removes a key.
+
+use super::outcome::stored;
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_pair};
+use crate::machine::kv::{self, Edit};
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::types::{Limits, Revision};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Removes `key`; changes nothing when it is absent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delete {
+    /// The key.
+    pub key: Bytes,
+}
+
+/// What a delete did.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteOutcome {
+    /// The store's revision after it; unchanged when the key was absent.
+    pub revision: Revision,
+    /// The revision of the value it removed; `None` when there was none.
+    pub previous: Option<Revision>,
+}
+
+stored!(DeleteOutcome { revision, previous });
+
+impl ReplicatedCommand for Delete {
+    const SINCE: u16 = 1;
+    const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn check(&self, limits: &Limits) -> Checked {
+        check_pair(&self.key, &[], limits)
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let Self { key } = self;
+        let before = kv::current(context.registers, context.rows, &key)?;
+        let edit = before.map(|before| Edit::removal(key, before));
+        let previous = edit.as_ref().and_then(Edit::previous);
+        let edits: Vec<Edit> = edit.into_iter().collect();
+        let revision = kv::commit(context.registers, context.batch, edits);
+        Ok(Outcome::Deleted(DeleteOutcome { revision, previous }).into())
+    }
+}

@@ -1,0 +1,54 @@
+//! Changes users, roles and tokens.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use crate::access::{Applied, Author, Edit, reason};
+use crate::machine::{Context, ReadRows, access};
+use crate::storage::{Result, Space};
+use crate::types::Limits;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Applies an edit to the users, roles and tokens, or rejects it. It makes no revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EditAccess {
+    /// The change.
+    pub edit: Edit,
+    /// Who makes it.
+    pub author: Author,
+}
+
+impl ReplicatedCommand for EditAccess {
+    const SINCE: u16 = 6;
+    // A stolen token must be revocable at any time.
+    const ALLOWED_ON_FULL_DISK: bool = true;
+
+    fn vocabulary(&self) -> u16 {
+        if matches!(self.edit, Edit::Amend(_)) { 7 } else { Self::SINCE }
+    }
+
+    fn check(&self, _: &Limits) -> Checked {
+        self.edit.check().map_err(|reason| refused(&reason))
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        if !context.access.permits(&self.author, &self.edit) {
+            return Ok(Outcome::Refused(reason::NOT_AUTHORIZED.into()).into());
+        }
+        let mut changed = (**context.access).clone();
+        let at = Applied { index: context.index, millis: context.registers.clock.millis() };
+        let mut items = match changed.apply(self.edit, at) {
+            Ok(items) => items,
+            Err(reason) => return Ok(Outcome::Refused(reason).into()),
+        };
+        items.sort_unstable();
+        items.dedup();
+        for item in items {
+            let (old, new) = (access::row(context.access, &item), access::row(&changed, &item));
+            if old != new {
+                context.batch.change(Space::Sessions, access::key(&item), old, new);
+            }
+        }
+        *context.access = Arc::new(changed);
+        Ok(Outcome::Done.into())
+    }
+}

@@ -1,0 +1,39 @@
+//! Creates a lease.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_lease, check_ttl};
+use crate::machine::{Context, ReadRows, leases};
+use crate::storage::Result;
+use crate::types::{LeaseId, Limits};
+use serde::{Deserialize, Serialize};
+
+/// Creates a lease without keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantLease {
+    /// Its id; `None`: the cluster chooses one.
+    pub lease: Option<LeaseId>,
+    /// How long it lasts without being kept alive.
+    pub ttl_millis: u64,
+}
+
+impl ReplicatedCommand for GrantLease {
+    const SINCE: u16 = 4;
+    const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn check(&self, _: &Limits) -> Checked {
+        self.lease.map_or(Ok(()), check_lease)?;
+        check_ttl(self.ttl_millis)
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let Context { registers, rows: store, batch, index, .. } = context;
+        let lease = match self.lease {
+            Some(lease) if leases::read(*store, lease)?.is_some() => {
+                return Ok(Outcome::LeaseExists(lease).into());
+            }
+            Some(lease) => lease,
+            None => leases::choose_id(registers, *store, *index, batch.position, 0)?,
+        };
+        leases::grant(registers, batch, lease, self.ttl_millis);
+        Ok(Outcome::LeaseGranted(lease).into())
+    }
+}

@@ -1,0 +1,69 @@
+//! Compares the hashes of the members' states. Both commands leave the data as it is.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use crate::machine::{Context, HashRequest, ReadRows};
+use crate::storage::Result;
+use crate::types::{Limits, LogIndex, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// Lets every replica note the hash of its state as of this entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NoteHash;
+
+/// Sends every replica the hashes that all members noted, when some of them differ.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompareHashes(pub Comparison);
+
+/// What the members noted as of one entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The entry.
+    pub index: LogIndex,
+    /// One for each member.
+    pub reports: Vec<HashReport>,
+}
+
+/// What one member noted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HashReport {
+    /// The member.
+    pub id: NodeId,
+    /// Whether it votes.
+    pub votes: bool,
+    /// What it reported.
+    pub noted: Noted,
+}
+
+/// What a replica reports of its state as of one entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Noted {
+    /// Nothing: it did not answer, or did not apply that entry since it started.
+    Nothing,
+    /// The hash of its state.
+    Hash(u128),
+    /// Its state is damaged: it does not match what was written to its disk.
+    Damaged,
+}
+
+impl ReplicatedCommand for NoteHash {
+    const SINCE: u16 = 3;
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        context.batch.hash_request = Some(HashRequest::Note);
+        Ok(Outcome::Done.into())
+    }
+}
+
+impl ReplicatedCommand for CompareHashes {
+    const SINCE: u16 = 3;
+
+    /// It makes replicas halt, so that only the leader that gathered the reports may propose it.
+    fn check(&self, _: &Limits) -> Checked {
+        Err(refused("only a leader compares hashes"))
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        context.batch.hash_request = Some(HashRequest::Compare(self.0));
+        Ok(Outcome::Done.into())
+    }
+}

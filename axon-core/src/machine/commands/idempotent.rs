@@ -1,0 +1,40 @@
+//! Applies another command under an idempotency key.
+
+use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand};
+use crate::machine::{Context, ReadRows, idempotency};
+use crate::storage::Result;
+use crate::types::Limits;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Applies `command` unless one was applied under the same key before: then it returns that one's outcome.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Idempotent {
+    /// The client's idempotency key.
+    pub key: Bytes,
+    /// A hash of `command`, which detects another command under the same key.
+    pub fingerprint: u128,
+    /// A put, a delete, a transaction or a step of a range delete.
+    #[serde(deserialize_with = "crate::runtime::codec::nested")]
+    pub command: Box<Command>,
+}
+
+impl ReplicatedCommand for Idempotent {
+    const SINCE: u16 = 2;
+
+    fn check(&self, limits: &Limits) -> Checked {
+        self.command.check(limits)
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let Self { key, fingerprint, command } = self;
+        idempotency::apply_once(context, &key, fingerprint, |context| {
+            if command.takes_idempotency_key() {
+                command.apply(context)
+            } else {
+                let reason = "an idempotency key is for a write of data";
+                Ok(Outcome::Refused(reason.into()).into())
+            }
+        })
+    }
+}

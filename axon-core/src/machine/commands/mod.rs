@@ -1,0 +1,389 @@
+//! The replicated commands: one file each, and one table of them.
+//!
+//! A command's file has its arguments, its limits, what it does to the state and its outcome. To add
+//! a command: write its file, append it to the table of [`Command`]s and its outcome to the table of
+//! [`Outcome`]s, and call it from `store/`.
+//!
+//! * Both tables are append-only, and a field is never removed: a command's position in its table
+//!   is in every log, an outcome's number in stored rows and in messages between replicas.
+//! * A replica halts at a command that is newer than its own [`VOCABULARY`]. So a command is proposed
+//!   only when every member's vocabulary has it ([`Command::vocabulary`]).
+
+#[macro_use]
+mod table;
+
+mod allocate_node;
+mod authored;
+mod bootstrap;
+mod checkpoint_leases;
+mod compact;
+mod delete;
+mod delete_range;
+mod edit_access;
+mod expire_leases;
+mod grant_lease;
+mod hashes;
+mod idempotent;
+mod open_session;
+mod outcome;
+pub mod packed;
+mod put;
+mod revoke_lease;
+mod settle_node;
+mod sweep;
+mod txn;
+
+pub use allocate_node::AllocateNode;
+pub use authored::Authored;
+pub use bootstrap::Bootstrap;
+pub use checkpoint_leases::CheckpointLeases;
+pub use compact::Compact;
+pub use delete::{Delete, DeleteOutcome};
+pub use delete_range::{DeleteRange, DeleteRangeOutcome};
+pub use edit_access::EditAccess;
+pub use expire_leases::{EXPIRED_KEYS_MAX, ExpireLeases};
+pub use grant_lease::GrantLease;
+pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
+pub use idempotent::Idempotent;
+pub use open_session::OpenSession;
+pub use outcome::CommandResult;
+pub use put::{Put, PutOutcome};
+pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
+pub use settle_node::SettleNode;
+pub use sweep::{SWEEP_BYTES_MAX, SWEEP_REVISIONS_MAX, SWEEP_ROWS_MAX, Sweep, SweepOutcome};
+pub use txn::{OpOutcome, RangeTooLarge, TxnOutcome};
+
+use super::{Context, ReadRows};
+use crate::error::Error;
+use crate::runtime::codec;
+use crate::storage;
+use crate::txn::Txn;
+use crate::types::{LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
+use serde::{Deserialize, Serialize};
+
+/// The newest vocabulary that this Axon understands.
+pub const VOCABULARY: u16 = 7;
+
+commands! {
+    OpenSession,
+    Put,
+    Delete,
+    AllocateNode,
+    SettleNode,
+    Bootstrap,
+    Txn,
+    DeleteRange,
+    Compact,
+    Sweep,
+    Idempotent,
+    NoteHash,
+    CompareHashes,
+    GrantLease,
+    RevokeLease,
+    ExpireLeases,
+    CheckpointLeases,
+    EditAccess,
+    Authored,
+}
+
+outcomes! {
+    /// No result: blank and membership entries, and commands without one.
+    0 => Done,
+    /// The session is open.
+    1 => SessionOpened(SessionId),
+    /// The value is stored.
+    2 => Put(PutOutcome),
+    /// The key is absent.
+    3 => Deleted(DeleteOutcome),
+    /// The id of the joining node.
+    4 => NodeAllocated(NodeId),
+    /// The request's session is unknown or expired, or its outcome is no longer stored.
+    5 => Expired,
+    /// The command is rejected; nothing changed. The text is stored, and the hash of the state covers it:
+    /// the text of a given reason must never change.
+    6 => Refused(String),
+    /// The transaction is done.
+    7 => Txn(TxnOutcome),
+    /// A step of a range delete is done.
+    8 => DeletedRange(DeleteRangeOutcome),
+    /// History up to this revision can no longer be read.
+    9 => Compacted(Revision),
+    /// A step of a sweep is done.
+    10 => Swept(SweepOutcome),
+    /// The idempotency key was used for another command before; nothing changed.
+    11 => KeyReused,
+    /// A range of a transaction holds more than a transaction may remove; nothing changed.
+    12 => RangeTooLarge(RangeTooLarge),
+    /// The lease is created.
+    13 => LeaseGranted(LeaseId),
+    /// The id is in use; nothing changed.
+    14 => LeaseExists(LeaseId),
+    /// There is no such lease, or it is ending; nothing changed.
+    15 => LeaseNotFound(LeaseId),
+    /// The lease, or a part of its keys, is removed.
+    16 => LeaseRevoked(RevokeLeaseOutcome),
+    /// A transaction updates a key that is absent; nothing changed.
+    17 => KeyNotFound,
+}
+
+/// The shortest time to live of a lease.
+const TTL_MILLIS_MIN: u64 = 1_000;
+/// The longest time to live of a lease: etcd's limit.
+const TTL_MILLIS_MAX: u64 = 9_000_000_000 * 1_000;
+
+/// The result of a check of a command.
+pub(crate) type Checked = Result<(), Error>;
+
+/// What each command defines.
+pub(crate) trait ReplicatedCommand: Sized {
+    /// The first vocabulary that has the command.
+    const SINCE: u16;
+    /// Whether a client may send it under an idempotency key.
+    const TAKES_IDEMPOTENCY_KEY: bool = false;
+    /// Whether the cluster needs it even when the disk is full.
+    const ALLOWED_ON_FULL_DISK: bool = false;
+
+    /// Returns the first vocabulary that has the command with these arguments.
+    fn vocabulary(&self) -> u16 {
+        Self::SINCE
+    }
+
+    /// Checks a command of a client or of another replica, before it enters the log.
+    ///
+    /// # Errors
+    /// Why it is rejected.
+    fn check(&self, _limits: &Limits) -> Checked {
+        Ok(())
+    }
+
+    /// Applies the command. Must do the same on every replica: see [`super`].
+    ///
+    /// # Errors
+    /// A row that cannot be read: the replica halts.
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> storage::Result<CommandResult>;
+}
+
+/// A command in the log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoggedCommand {
+    /// Identifies the request, so that it is applied once; `None` only for commands that may safely be
+    /// applied twice.
+    pub request: Option<RequestId>,
+    /// The command.
+    pub command: Command,
+}
+
+impl LoggedCommand {
+    /// Wraps a command that may safely be applied twice.
+    pub fn repeatable(command: impl Into<Command>) -> Self {
+        Self { request: None, command: command.into() }
+    }
+}
+
+/// Checks the encoded command of another replica before it enters the log: members may send it, it is
+/// within the limits, and every member understands it. A command that a replica cannot decode would
+/// make it halt.
+///
+/// # Errors
+/// Why it is rejected.
+pub(crate) fn check(encoded: &[u8], limits: &Limits, vocabulary: u16) -> Result<(), String> {
+    let reason = |error: Error| error.to_string();
+    check_len("command", encoded.len(), Limits::COMMAND_BYTES_MAX).map_err(reason)?;
+    let LoggedCommand { command, .. } =
+        codec::decode(encoded).map_err(|error| format!("not a command: {error}"))?;
+    if command.vocabulary() > vocabulary {
+        return Err("a member runs an older Axon that does not know this command".into());
+    }
+    command.check(limits).map_err(reason)
+}
+
+/// Checks a key and its value.
+pub(crate) fn check_pair(key: &[u8], value: &[u8], limits: &Limits) -> Checked {
+    if key.is_empty() {
+        return Err(Error::EmptyKey);
+    }
+    check_len("key", key.len(), limits.key_bytes_max)?;
+    check_len("value", value.len(), limits.value_bytes_max)
+}
+
+/// Checks the length of `what`.
+pub(crate) fn check_len(what: &'static str, got: usize, limit: usize) -> Checked {
+    if got > limit { Err(Error::TooLarge { what, limit, got }) } else { Ok(()) }
+}
+
+/// Checks the id of a lease.
+fn check_lease(lease: LeaseId) -> Checked {
+    let valid = (1..=i64::MAX as u64).contains(&lease.0);
+    if valid { Ok(()) } else { Err(refused("a lease id is a number from 1 to 2^63 - 1")) }
+}
+
+/// Checks the time to live of a lease.
+fn check_ttl(millis: u64) -> Checked {
+    let valid = (TTL_MILLIS_MIN..=TTL_MILLIS_MAX).contains(&millis);
+    if valid { Ok(()) } else { Err(Error::InvalidTtl) }
+}
+
+fn refused(reason: &str) -> Error {
+    Error::Refused { reason: reason.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::access::{Author, Edit};
+    use crate::txn;
+    use crate::types::{ClusterId, KeyRange, LogIndex, Member};
+    use proptest::prelude::*;
+    use std::fmt::Write as _;
+
+    const LIMITS: Limits = Limits { key_bytes_max: 4, value_bytes_max: 8 };
+
+    fn checked(command: impl Into<Command>) -> Result<(), String> {
+        check(&codec::encode(&LoggedCommand::repeatable(command)), &LIMITS, VOCABULARY)
+    }
+
+    fn put(key: &'static str, value: &'static str) -> Command {
+        Put { key: key.into(), value: value.into() }.into()
+    }
+
+    fn once(command: Command) -> Command {
+        Idempotent { key: "once".into(), fingerprint: 1, command: Box::new(command) }.into()
+    }
+
+    fn txn(op: txn::Op) -> Command {
+        let inner = Txn { then: vec![op], ..Txn::default() };
+        Command::Txn(Txn { or_else: vec![txn::Op::txn(inner)], ..Txn::default() })
+    }
+
+    #[test]
+    fn accepts_what_members_may_send_and_rejects_what_breaks_a_limit() {
+        checked(put("key", "value")).unwrap();
+        checked(once(put("key", "value"))).unwrap();
+        checked(txn(txn::Op::put("key", "value"))).unwrap();
+        checked(OpenSession).unwrap();
+        checked(Sweep { limit: 3 }).unwrap();
+        checked(GrantLease { lease: None, ttl_millis: 1_000 }).unwrap();
+        for (command, reason) in [
+            (put("", "value"), "at least one byte"),
+            (put("a key", "value"), "key has 5 bytes, the limit is 4"),
+            (put("key", "long value"), "value has 10 bytes, the limit is 8"),
+            (Delete { key: "a key".into() }.into(), "key has 5 bytes"),
+            (once(put("key", "long value")), "value has 10 bytes"),
+            (txn(txn::Op::put("key", "long value")), "value has 10 bytes"),
+            (txn(txn::Op::get("")), "at least one byte"),
+            (
+                Bootstrap { cluster_id: ClusterId(1), last_node_id: NodeId(u64::MAX) }.into(),
+                "only the first node",
+            ),
+            (
+                CompareHashes(Comparison { index: LogIndex(1), reports: Vec::new() }).into(),
+                "only a leader",
+            ),
+            (ExpireLeases { leases: Vec::new() }.into(), "only a leader"),
+            (CheckpointLeases { remaining: Vec::new() }.into(), "only a leader"),
+            (GrantLease { lease: None, ttl_millis: 999 }.into(), "from one second"),
+            (GrantLease { lease: Some(LeaseId(0)), ttl_millis: 1_000 }.into(), "from 1 to 2^63"),
+            (
+                txn(txn::Op::put_leased("k", "v", txn::KeyLease::New { ttl_millis: 0 })),
+                "from one second",
+            ),
+        ] {
+            let error = checked(command).unwrap_err();
+            assert!(error.contains(reason), "{error}");
+        }
+        let large = vec![0; Limits::COMMAND_BYTES_MAX + 1];
+        assert!(check(&large, &LIMITS, VOCABULARY).unwrap_err().contains("command has"));
+    }
+
+    #[test]
+    fn rejects_a_command_that_a_member_does_not_know() {
+        let encoded = codec::encode(&LoggedCommand::repeatable(once(put("key", "value"))));
+        check(&encoded, &LIMITS, 2).unwrap();
+        assert!(check(&encoded, &LIMITS, 1).unwrap_err().contains("older Axon"));
+        let encoded_note = codec::encode(&LoggedCommand::repeatable(NoteHash));
+        check(&encoded_note, &LIMITS, 3).unwrap();
+        assert!(check(&encoded_note, &LIMITS, 2).unwrap_err().contains("older Axon"));
+        let newer = [&[codec::VERSION + 1][..], &encoded[1..]].concat();
+        assert!(check(&newer, &LIMITS, VOCABULARY).unwrap_err().contains("not a command"));
+    }
+
+    /// These bytes are in the logs of running replicas: they must never change.
+    #[test]
+    fn commands_keep_their_encoding() {
+        let request = RequestId { session: SessionId(300), sequence: 2, lowest_unacknowledged: 1 };
+        let reports = [Noted::Nothing, Noted::Hash(9), Noted::Damaged];
+        let reports = (1..).zip(reports).map(|(id, noted)| HashReport {
+            id: NodeId(id),
+            votes: id < 3,
+            noted,
+        });
+        let comparison = Comparison { index: LogIndex(5), reports: reports.collect() };
+        let get = Txn { then: vec![txn::Op::get("k")], ..Txn::default() };
+        let leased = txn::Op::put_leased("k", "v", LeaseId(9));
+        let leased = Txn { then: vec![leased], ..Txn::default() };
+        let commands: [Command; 20] = [
+            OpenSession.into(),
+            put("k", "v"),
+            Delete { key: "k".into() }.into(),
+            AllocateNode { nonce: 4, member: Member::default() }.into(),
+            SettleNode { id: NodeId(3) }.into(),
+            Bootstrap { cluster_id: ClusterId(7), last_node_id: NodeId(1) }.into(),
+            get.into(),
+            DeleteRange { range: KeyRange::prefix("k"), limit: 9 }.into(),
+            Compact { upto: Revision(6) }.into(),
+            Sweep { limit: 8 }.into(),
+            once(put("k", "v")),
+            NoteHash.into(),
+            CompareHashes(comparison).into(),
+            GrantLease { lease: Some(LeaseId(9)), ttl_millis: 7 }.into(),
+            RevokeLease { lease: LeaseId(9) }.into(),
+            ExpireLeases { leases: vec![LeaseId(9)] }.into(),
+            CheckpointLeases { remaining: vec![(LeaseId(9), 7)] }.into(),
+            leased.into(),
+            EditAccess { edit: Edit::RemoveUser("u".into()), author: Author::Anonymous }.into(),
+            Authored { user: "u".into(), command: Box::new(put("k", "v")) }.into(),
+        ];
+        let encoded = commands.map(|command| {
+            let command = LoggedCommand { request: Some(request), command };
+            let encoded = codec::encode(&command);
+            assert_eq!(codec::decode::<LoggedCommand>(&encoded), Ok(command));
+            encoded.iter().fold(String::new(), |mut hex, byte| {
+                write!(hex, "{byte:02x}").unwrap();
+                hex
+            })
+        });
+        let known = [
+            "0101fb2c01020100",
+            "0101fb2c01020101016b0176",
+            "0101fb2c01020102016b",
+            "0101fb2c010201030400000000",
+            "0101fb2c0102010403",
+            "0101fb2c010201050701",
+            "0101fb2c01020106000100016b00",
+            "0101fb2c0102010701016b02016c09",
+            "0101fb2c0102010806",
+            "0101fb2c0102010908",
+            "0101fb2c0102010a046f6e63650101016b0176",
+            "0101fb2c0102010b",
+            "0101fb2c0102010c050301010002010109030002",
+            "0101fb2c0102010d010907",
+            "0101fb2c0102010e09",
+            "0101fb2c0102010f0109",
+            "0101fb2c01020110010907",
+            "0101fb2c01020106000105016b010176020900",
+            "0101fb2c0102011101017501",
+            "0101fb2c01020112017501016b0176",
+        ];
+        assert_eq!(encoded, known);
+    }
+
+    proptest! {
+        #[test]
+        fn an_accepted_command_can_be_decoded(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+            if check(&bytes, &LIMITS, VOCABULARY).is_ok() {
+                prop_assert!(codec::decode::<LoggedCommand>(&bytes).is_ok());
+            }
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Opens a session, in which each request is applied once.
+
+use super::{CommandResult, Outcome, ReplicatedCommand};
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::types::SessionId;
+use serde::{Deserialize, Serialize};
+
+/// Opens a session; its id is the index of this log entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenSession;
+
+impl ReplicatedCommand for OpenSession {
+    const SINCE: u16 = 1;
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let id = SessionId(context.index.0);
+        context.sessions.open(id, context.registers.clock);
+        Ok(Outcome::SessionOpened(id).into())
+    }
+}

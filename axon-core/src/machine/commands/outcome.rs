@@ -1,0 +1,151 @@
+//! Stored outcomes: the response to a repeated request.
+//!
+//! A stored outcome has a bounded size and no values: the values that a transaction read are read again,
+//! at the revision in [`OpOutcome::GotAt`]. It is the same in memory and in rows.
+//!
+//! A row has the outcome's number, then its fields in order: numbers as varints, a missing revision as
+//! 0, a text after its length.
+
+use super::{OpOutcome, Outcome};
+use crate::machine::corrupt;
+use crate::machine::rows::{Reader, put_varint};
+use crate::storage::Result;
+use crate::types::{LeaseId, NodeId, Revision, SessionId};
+use bytes::BytesMut;
+
+/// The result of a command: the response to the first request, and to repeated ones.
+#[derive(Debug)]
+pub struct CommandResult {
+    /// The outcome that is stored.
+    pub stored: Outcome,
+    /// The reads of the first response: one for each `GotAt` of the stored outcome, in order.
+    pub reads: Vec<OpOutcome>,
+}
+
+impl From<Outcome> for CommandResult {
+    fn from(stored: Outcome) -> Self {
+        Self { stored, reads: Vec::new() }
+    }
+}
+
+impl CommandResult {
+    /// Returns the response to the first request.
+    pub fn into_first(self) -> Outcome {
+        let Self { mut stored, reads } = self;
+        if let Outcome::Txn(done) = &mut stored {
+            done.insert(reads);
+        }
+        stored
+    }
+}
+
+impl Outcome {
+    /// Reports whether the command was rejected and changed nothing, so that a corrected one may be sent under
+    /// the same idempotency key.
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused(_)
+                | Self::RangeTooLarge(_)
+                | Self::LeaseExists(_)
+                | Self::LeaseNotFound(_)
+                | Self::KeyNotFound
+        )
+    }
+
+    /// Counts the bytes of the pairs that it carries.
+    #[must_use]
+    pub fn pair_bytes(&self) -> usize {
+        if let Self::Txn(done) = self { done.pair_bytes() } else { 0 }
+    }
+}
+
+/// A part of an outcome as rows store it.
+pub(crate) trait Stored: Sized {
+    /// Appends its encoding.
+    fn put(&self, out: &mut BytesMut);
+
+    /// Reads what [`put`](Self::put) appended.
+    fn take(reader: &mut Reader) -> Result<Self>;
+}
+
+/// Stores the fields of an outcome in the given order.
+macro_rules! stored {
+    ($name:ident { $($field:ident),* }) => {
+        impl $crate::machine::commands::outcome::Stored for $name {
+            fn put(&self, out: &mut bytes::BytesMut) {
+                $($crate::machine::commands::outcome::Stored::put(&self.$field, out);)*
+            }
+
+            fn take(
+                reader: &mut $crate::machine::rows::Reader,
+            ) -> $crate::storage::Result<Self> {
+                Ok(Self { $($field: $crate::machine::commands::outcome::Stored::take(reader)?),* })
+            }
+        }
+    };
+}
+pub(super) use stored;
+
+impl Stored for u64 {
+    fn put(&self, out: &mut BytesMut) {
+        put_varint(out, *self);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self> {
+        reader.varint()
+    }
+}
+
+impl Stored for bool {
+    fn put(&self, out: &mut BytesMut) {
+        put_varint(out, u64::from(*self));
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self> {
+        match reader.varint()? {
+            0 => Ok(false),
+            1 => Ok(true),
+            other => Err(corrupt("an outcome", format_args!("flag {other}"))),
+        }
+    }
+}
+
+/// Stores a newtype as the number in it.
+macro_rules! stored_numbers {
+    ($($name:ident),*) => {$(
+        impl Stored for $name {
+            fn put(&self, out: &mut BytesMut) {
+                put_varint(out, self.0);
+            }
+
+            fn take(reader: &mut Reader) -> Result<Self> {
+                reader.varint().map(Self)
+            }
+        }
+    )*};
+}
+
+stored_numbers!(Revision, SessionId, NodeId, LeaseId);
+
+impl Stored for Option<Revision> {
+    fn put(&self, out: &mut BytesMut) {
+        put_varint(out, self.map_or(0, |revision| revision.0));
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self> {
+        Ok(Some(Revision::take(reader)?).filter(|revision| revision.0 > 0))
+    }
+}
+
+impl Stored for String {
+    fn put(&self, out: &mut BytesMut) {
+        put_varint(out, self.len() as u64);
+        out.extend_from_slice(self.as_bytes());
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self> {
+        let len = reader.varint()?;
+        Self::from_utf8(reader.bytes(len)?.into()).map_err(|error| corrupt("an outcome", error))
+    }
+}

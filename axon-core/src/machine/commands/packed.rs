@@ -1,0 +1,111 @@
+//! Several commands in one log entry, so that Raft does its work once for all of them.
+//!
+//! A packed entry is [`MARKER`], then each encoded command after its length (`u32`, little endian). Any other entry is
+//! a single command. The commands of an entry are applied in order, and each has its own session, revision and outcome.
+
+use super::{LoggedCommand, OpenSession};
+use crate::runtime::codec;
+use bytes::{BufMut, Bytes};
+use std::sync::LazyLock;
+
+/// The first vocabulary that has packed entries.
+pub const SINCE: u16 = 7;
+
+/// The first byte of a packed entry. To an older Axon it is an encoding version from the future.
+const MARKER: u8 = 0x80;
+const LENGTH_BYTES: usize = 4;
+/// Bytes of an entry, unless its only command is larger.
+const ENTRY_BYTES_MAX: usize = 256 << 10;
+
+/// A session's id is the index of its entry, so this command is the last one of an entry.
+static OPEN_SESSION: LazyLock<Bytes> =
+    LazyLock::new(|| codec::encode(&LoggedCommand::repeatable(OpenSession)));
+
+/// Packs encoded commands into as few entries as possible, in order.
+pub fn pack(mut commands: &[Bytes]) -> Vec<Bytes> {
+    let mut entries = Vec::with_capacity(1);
+    while !commands.is_empty() {
+        let (mut count, mut bytes) = (0, size_of_val(&MARKER));
+        for command in commands {
+            let with_it = bytes + LENGTH_BYTES + command.len();
+            if count > 0 && with_it > ENTRY_BYTES_MAX {
+                break;
+            }
+            (count, bytes) = (count + 1, with_it);
+            if *command == *OPEN_SESSION {
+                break;
+            }
+        }
+        let mut entry = Vec::with_capacity(bytes);
+        entry.push(MARKER);
+        for command in &commands[..count] {
+            entry.put_u32_le(command.len() as u32);
+            entry.extend_from_slice(command);
+        }
+        entries.push(entry.into());
+        commands = &commands[count..];
+    }
+    entries
+}
+
+/// Reports whether [`pack`] made this entry.
+pub fn is_packed(entry: &[u8]) -> bool {
+    entry.first() == Some(&MARKER)
+}
+
+/// Returns the encoded commands of an entry: at least one. A truncated command is empty, so it cannot be decoded.
+pub fn unpack(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = entry.strip_prefix(&[MARKER]);
+    let single = rest.is_none().then_some(entry);
+    single.into_iter().chain(std::iter::from_fn(move || {
+        let split = rest?
+            .split_first_chunk::<LENGTH_BYTES>()
+            .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
+        let (command, after) = split.unwrap_or_default();
+        rest = Some(after).filter(|after| !after.is_empty());
+        Some(command)
+    }))
+}
+
+/// Returns the number of commands in a log entry.
+pub fn count(entry: &[u8]) -> usize {
+    unpack(entry).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    fn counts(commands: &[Bytes]) -> Vec<usize> {
+        pack(commands).iter().map(|entry| unpack(entry).count()).collect()
+    }
+
+    #[test]
+    fn an_entry_is_bounded_and_opens_at_most_one_session() {
+        let (small, open) = (|| Bytes::from("x"), || OPEN_SESSION.clone());
+        assert_eq!(counts(&[small(), open(), open(), small(), small()]), [2, 1, 2]);
+        let large = Bytes::from(vec![0; ENTRY_BYTES_MAX]);
+        assert_eq!(counts(&[small(), large, small(), small()]), [1, 1, 2]);
+    }
+
+    #[test]
+    fn the_layout_never_changes() {
+        assert_eq!(pack(&["a".into(), "bc".into()]), [&b"\x80\x01\0\0\0a\x02\0\0\0bc"[..]]);
+        assert!(unpack(b"\x01single").eq([b"\x01single"]));
+    }
+
+    proptest! {
+        #[test]
+        fn any_commands_are_unpacked_as_they_were(commands in vec(vec(any::<u8>(), 0..20), 0..9)) {
+            let commands: Vec<Bytes> = commands.into_iter().map(Bytes::from).collect();
+            prop_assert!(pack(&commands).iter().flat_map(|entry| unpack(entry)).eq(&commands));
+        }
+
+        #[test]
+        fn any_entry_has_a_command(bytes in vec(0_u8..3, 0..30)) {
+            prop_assert!(unpack(&[&[MARKER], &bytes[..]].concat()).count() > 0);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Stores a value.
+
+use super::outcome::stored;
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_pair};
+use crate::machine::kv::{self, Edit};
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::types::{Limits, Revision};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Stores `value` under `key`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Put {
+    /// The key.
+    pub key: Bytes,
+    /// The value.
+    pub value: Bytes,
+}
+
+/// What a put did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutOutcome {
+    /// The revision that stored the value.
+    pub revision: Revision,
+    /// The revision of the value that it replaced; `None` when the key is new.
+    pub previous: Option<Revision>,
+}
+
+stored!(PutOutcome { revision, previous });
+
+impl ReplicatedCommand for Put {
+    const SINCE: u16 = 1;
+    const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn check(&self, limits: &Limits) -> Checked {
+        check_pair(&self.key, &self.value, limits)
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let Self { key, value } = self;
+        let before = kv::current(context.registers, context.rows, &key)?;
+        let edit = Edit { key, before, value: Some(value), lease: None };
+        let previous = edit.previous();
+        let revision = kv::commit(context.registers, context.batch, [edit]);
+        Ok(Outcome::Put(PutOutcome { revision, previous }).into())
+    }
+}

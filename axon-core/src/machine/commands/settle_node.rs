@@ -1,0 +1,24 @@
+//! Ends the join of a node.
+
+use super::{CommandResult, Outcome, ReplicatedCommand};
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::types::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// Forgets the nonce of a node that has joined, so that the table of nonces stays small.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettleNode {
+    /// The node.
+    pub id: NodeId,
+}
+
+impl ReplicatedCommand for SettleNode {
+    const SINCE: u16 = 1;
+    const ALLOWED_ON_FULL_DISK: bool = true;
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        context.joiners.settle(self.id);
+        Ok(Outcome::Done.into())
+    }
+}

@@ -1,0 +1,94 @@
+//! Generates [`Command`](super::Command) and [`Outcome`](super::Outcome) from their tables.
+//!
+//! Each variant holds the type that defines it, and calls are dispatched by a `match`: nothing is
+//! boxed on the path of a put.
+
+/// Declares `Command`. A type's position in the table is its number in the log.
+macro_rules! commands {
+    ($($name:ident),* $(,)?) => {
+        /// A change that every replica applies alike.
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum Command {
+            $(#[doc = concat!("See [`", stringify!($name), "`].")] $name($name),)*
+        }
+
+        $(
+            const _: () = assert!(<$name as ReplicatedCommand>::SINCE <= VOCABULARY);
+
+            impl From<$name> for Command {
+                fn from(command: $name) -> Self {
+                    Self::$name(command)
+                }
+            }
+        )*
+
+        impl Command {
+            /// Returns the vocabulary that every member must understand before this is proposed.
+            #[must_use]
+            pub fn vocabulary(&self) -> u16 {
+                match self { $(Self::$name(command) => ReplicatedCommand::vocabulary(command),)* }
+            }
+
+            /// Reports whether a client may send it under an idempotency key.
+            pub(crate) const fn takes_idempotency_key(&self) -> bool {
+                match self { $(Self::$name(_) => <$name as ReplicatedCommand>::TAKES_IDEMPOTENCY_KEY,)* }
+            }
+
+            /// Reports whether the cluster needs it even when the disk is full.
+            pub(crate) const fn allowed_on_full_disk(&self) -> bool {
+                match self { $(Self::$name(_) => <$name as ReplicatedCommand>::ALLOWED_ON_FULL_DISK,)* }
+            }
+
+            pub(crate) fn check(&self, limits: &Limits) -> Checked {
+                match self { $(Self::$name(command) => ReplicatedCommand::check(command, limits),)* }
+            }
+
+            /// Applies the command.
+            pub(crate) fn apply<R: ReadRows>(
+                self,
+                context: &mut Context<'_, R>,
+            ) -> storage::Result<CommandResult> {
+                match self { $(Self::$name(command) => command.apply(context),)* }
+            }
+        }
+    };
+}
+
+/// Declares `Outcome`. An outcome's number is its tag in stored rows.
+macro_rules! outcomes {
+    ($($(#[$doc:meta])* $tag:literal => $name:ident $(($fields:ty))?),* $(,)?) => {
+        /// The outcome of an applied command.
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum Outcome {
+            $($(#[$doc])* $name $(($fields))?,)*
+        }
+
+        impl Outcome {
+            /// Appends its encoding in rows.
+            pub(crate) fn put(&self, out: &mut bytes::BytesMut) {
+                match self {
+                    $(Self::$name $((only!(fields, $fields)))? => {
+                        bytes::BufMut::put_u8(out, $tag);
+                        $(<$fields as outcome::Stored>::put(fields, out);)?
+                    })*
+                }
+            }
+
+            /// Reads what [`put`](Self::put) appended.
+            pub(crate) fn take(reader: &mut crate::machine::rows::Reader) -> storage::Result<Self> {
+                let [tag] = reader.array()?;
+                Ok(match tag {
+                    $($tag => Self::$name $((<$fields as outcome::Stored>::take(reader)?))?,)*
+                    other => return Err(crate::machine::corrupt("an outcome", format_args!("tag {other}"))),
+                })
+            }
+        }
+    };
+}
+
+/// Expands to a name, once for each optional part of a table's line.
+macro_rules! only {
+    ($name:ident, $part:ty) => {
+        $name
+    };
+}

@@ -1,0 +1,508 @@
+//! Compares and changes many keys under one revision, or nothing at all.
+//!
+//! A transaction first only reads and collects its changes ([`Execution`]). If it cannot be applied
+//! completely, nothing changes.
+//!
+//! * All compares see the store as it was. Operations take effect in their order: reads see those before them.
+//! * No key is stored twice, or stored and removed ([`Txn::check`]). So an edit always starts from the version
+//!   in the store.
+//! * The constants of [`crate::txn`] limit how much all its range deletes remove, its compares visit and its
+//!   reads return.
+
+use super::outcome::{Stored, stored};
+use super::{
+    Checked, CommandResult, Outcome, ReplicatedCommand, check_lease, check_pair, check_ttl,
+};
+use crate::machine::kv::{self, Current, Edit};
+use crate::machine::rows::{Reader, Version, put_varint};
+use crate::machine::{Context, ReadRows, Registers, corrupt, leases};
+use crate::storage::Result;
+use crate::txn::{
+    ANSWER_BYTES_MAX, Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, RANGE_BYTES_MAX,
+    RANGE_KEYS_MAX, Relation, Target, Txn, TxnFault,
+};
+use crate::types::{KeyRange, KeyValue, LeaseId, Limits, LogIndex, Revision};
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// What a transaction did.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnOutcome {
+    /// Whether the compares held.
+    pub succeeded: bool,
+    /// The store's revision after it; unchanged when it changed nothing.
+    pub revision: Revision,
+    /// One for each operation of the branch that was done.
+    pub results: Vec<OpOutcome>,
+}
+
+/// What one operation of a transaction did.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OpOutcome {
+    /// The pair at that moment; `None` when the key was absent.
+    Got(#[serde(with = "pair")] Option<KeyValue>),
+    /// The caller must read the key at this revision: the values would be too large, or the request is
+    /// repeated, and values are not stored. It is the transaction's own revision if an earlier operation
+    /// changed the key, and otherwise the one before.
+    GotAt(Revision),
+    /// The value is stored.
+    Put {
+        /// The key's version.
+        version: u64,
+        /// The revision of the value that it replaced; `None` when the key is new.
+        previous: Option<Revision>,
+    },
+    /// The key is absent.
+    Deleted {
+        /// The revision of the value that was removed; `None` when there was none.
+        previous: Option<Revision>,
+    },
+    /// The keys of the range are absent.
+    DeletedRange {
+        /// How many keys were removed.
+        deleted: u64,
+    },
+    /// The inner transaction is applied.
+    Txn {
+        /// Whether its compares held.
+        succeeded: bool,
+        /// One for each operation of the branch that was done.
+        #[serde(deserialize_with = "crate::runtime::codec::nested")]
+        results: Vec<OpOutcome>,
+    },
+}
+
+/// The encoding of an optional pair between replicas. Without a lease it is that of an `Option<KeyValue>`,
+/// which members without leases know.
+mod pair {
+    use super::{Deserialize, KeyValue, LeaseId, Serialize};
+    use serde::{Deserializer, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    enum Pair {
+        Absent,
+        Present(KeyValue),
+        Leased(KeyValue, LeaseId),
+    }
+
+    #[allow(clippy::ref_option, reason = "serde's signature")]
+    pub(super) fn serialize<S: Serializer>(
+        pair: &Option<KeyValue>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let encoded = match pair {
+            None => Pair::Absent,
+            Some(pair) => match pair.lease {
+                None => Pair::Present(pair.clone()),
+                Some(lease) => Pair::Leased(pair.clone(), lease),
+            },
+        };
+        encoded.serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<KeyValue>, D::Error> {
+        Ok(match Pair::deserialize(deserializer)? {
+            Pair::Absent => None,
+            Pair::Present(pair) => Some(pair),
+            Pair::Leased(pair, lease) => Some(KeyValue { lease: Some(lease), ..pair }),
+        })
+    }
+}
+
+/// The ranges of a transaction hold more than it may remove.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeTooLarge {
+    /// The limit, in keys or in bytes.
+    pub limit: u64,
+    /// Whether the limit is one of bytes.
+    pub bytes: bool,
+}
+
+stored!(RangeTooLarge { limit, bytes });
+
+impl ReplicatedCommand for Txn {
+    const SINCE: u16 = 5;
+    const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn check(&self, limits: &Limits) -> Checked {
+        self.when.iter().try_for_each(|compare| check_pair(&compare.key, &[], limits))?;
+        self.then.iter().chain(&self.or_else).try_for_each(|op| match op {
+            Op::Get { key } | Op::Delete { key } => check_pair(key, &[], limits),
+            Op::Put { key, value } => check_pair(key, value, limits),
+            Op::PutLeased { key, value, lease } => {
+                check_pair(key, value.as_deref().unwrap_or_default(), limits)?;
+                match lease {
+                    KeyLease::None | KeyLease::Keep => Ok(()),
+                    KeyLease::Attached(lease) => check_lease(*lease),
+                    KeyLease::New { ttl_millis } => check_ttl(*ttl_millis),
+                }
+            }
+            Op::DeleteRange { .. } => Ok(()),
+            Op::Txn(inner) => ReplicatedCommand::check(&**inner, limits),
+        })
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        if let Err(fault) = Self::check(&self) {
+            return Ok(Outcome::Refused(describe(&fault)).into());
+        }
+        let mut execution = Execution {
+            registers: context.registers,
+            store: context.rows,
+            index: context.index,
+            position: context.batch.position,
+            edits: BTreeMap::new(),
+            granted: Vec::new(),
+            reads: Vec::new(),
+            answer_bytes_left: ANSWER_BYTES_MAX,
+            range_keys_left: RANGE_KEYS_MAX,
+            range_bytes_left: RANGE_BYTES_MAX,
+            rejection: None,
+        };
+        let (succeeded, results) = execution.branch(self)?;
+        let Execution { edits, granted, reads, rejection, .. } = execution;
+        if let Some(rejection) = rejection {
+            return Ok(rejection.into());
+        }
+        for (lease, ttl_millis) in granted {
+            leases::grant(context.registers, context.batch, lease, ttl_millis);
+        }
+        let edits = edits.into_values().collect::<Vec<_>>();
+        let revision = kv::commit(context.registers, context.batch, edits);
+        let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
+        Ok(CommandResult { stored, reads })
+    }
+}
+
+/// Describes a fault without its key, to keep the stored outcome short.
+fn describe(fault: &TxnFault) -> String {
+    match fault {
+        TxnFault::DuplicateKey(_) => "a transaction changes each key at most once".into(),
+        TxnFault::TooMany { what, limit } => format!("more than {limit} {what}"),
+    }
+}
+
+/// A running transaction: the changes and reads so far.
+struct Execution<'a, R> {
+    registers: &'a Registers,
+    store: &'a R,
+    index: LogIndex,
+    position: usize,
+    edits: BTreeMap<Bytes, Edit>,
+    /// The new leases, each with its time to live.
+    granted: Vec<(LeaseId, u64)>,
+    /// One for each `GotAt` of the results, in their order: the pair, or `GotAt` if it is too large.
+    reads: Vec<OpOutcome>,
+    answer_bytes_left: usize,
+    range_keys_left: u64,
+    range_bytes_left: usize,
+    /// The first reason why nothing may be committed.
+    rejection: Option<Outcome>,
+}
+
+impl<R: ReadRows> Execution<'_, R> {
+    fn branch(&mut self, txn: Txn) -> Result<(bool, Vec<OpOutcome>)> {
+        let Txn { when, then, or_else } = txn;
+        let mut succeeded = true;
+        for compare in &when {
+            succeeded = succeeded && self.holds(compare)?;
+        }
+        let ops = if succeeded { then } else { or_else };
+        let results: Result<_> = ops.into_iter().map(|op| self.apply(op)).collect();
+        Ok((succeeded, results?))
+    }
+
+    fn apply(&mut self, op: Op) -> Result<OpOutcome> {
+        Ok(match op {
+            Op::Get { key } => self.get(key)?,
+            Op::Put { key, value } => {
+                let before = kv::current(self.registers, self.store, &key)?;
+                let version = before.as_ref().map_or(0, |before| before.version.version);
+                let previous = self.edit(Edit { key, before, value: Some(value), lease: None });
+                OpOutcome::Put { version: version.saturating_add(1), previous }
+            }
+            Op::PutLeased { key, value, lease } => self.put_leased(key, value, lease)?,
+            // An earlier operation can only have removed it.
+            Op::Delete { key } if self.edits.contains_key(&key) => {
+                OpOutcome::Deleted { previous: None }
+            }
+            Op::Delete { key } => {
+                let before = kv::current(self.registers, self.store, &key)?;
+                let edit = before.map(|before| Edit::removal(key, before));
+                OpOutcome::Deleted { previous: edit.and_then(|edit| self.edit(edit)) }
+            }
+            Op::DeleteRange { range } => {
+                OpOutcome::DeletedRange { deleted: self.delete_range(&range)? }
+            }
+            Op::Txn(inner) => {
+                let (succeeded, results) = self.branch(*inner)?;
+                OpOutcome::Txn { succeeded, results }
+            }
+        })
+    }
+
+    /// Adds an edit, and returns the revision that it supersedes.
+    fn edit(&mut self, edit: Edit) -> Option<Revision> {
+        let previous = edit.previous();
+        self.edits.insert(edit.key.clone(), edit);
+        previous
+    }
+
+    fn put_leased(
+        &mut self,
+        key: Bytes,
+        value: Option<Bytes>,
+        lease: KeyLease,
+    ) -> Result<OpOutcome> {
+        let before = kv::current(self.registers, self.store, &key)?;
+        let current = before.as_ref().map(|before| &before.version);
+        let (version, lease_before) =
+            current.map_or((0, None), |current| (current.version, current.lease));
+        if current.is_none() && (value.is_none() || lease == KeyLease::Keep) {
+            self.rejection.get_or_insert(Outcome::KeyNotFound);
+        }
+        let value = value.or_else(|| current.map(|current| current.value.clone()));
+        let lease = match lease {
+            KeyLease::None => None,
+            KeyLease::Keep => lease_before,
+            KeyLease::Attached(lease) => {
+                if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
+                    self.rejection.get_or_insert(Outcome::LeaseNotFound(lease));
+                }
+                Some(lease)
+            }
+            KeyLease::New { ttl_millis } => {
+                let nth = self.granted.len();
+                let lease =
+                    leases::choose_id(self.registers, self.store, self.index, self.position, nth)?;
+                self.granted.push((lease, ttl_millis));
+                Some(lease)
+            }
+        };
+        let value = Some(value.unwrap_or_default());
+        let previous = self.edit(Edit { key, before, value, lease });
+        Ok(OpOutcome::Put { version: version.saturating_add(1), previous })
+    }
+
+    fn get(&mut self, key: Bytes) -> Result<OpOutcome> {
+        let (revision, version) = self.current(&key)?;
+        let stored = OpOutcome::GotAt(revision);
+        let bytes = version.as_ref().map_or(0, |version| key.len() + version.value.len());
+        self.reads.push(match self.answer_bytes_left.checked_sub(bytes) {
+            Some(left) => {
+                self.answer_bytes_left = left;
+                OpOutcome::Got(version.map(|version| version.with_key(key)))
+            }
+            None => stored.clone(),
+        });
+        Ok(stored)
+    }
+
+    fn delete_range(&mut self, range: &KeyRange) -> Result<u64> {
+        let mut deleted = 0;
+        for edit in kv::removals(self.registers, self.store, range)? {
+            let edit = edit?;
+            if self.edits.contains_key(&edit.key) {
+                continue;
+            }
+            let bytes = edit.bytes_before();
+            if self.range_keys_left == 0 || self.range_bytes_left < bytes {
+                let bytes = self.range_keys_left > 0;
+                let limit = if bytes { RANGE_BYTES_MAX as u64 } else { RANGE_KEYS_MAX };
+                let too_large = RangeTooLarge { limit, bytes };
+                self.rejection.get_or_insert(Outcome::RangeTooLarge(too_large));
+                break;
+            }
+            self.range_keys_left -= 1;
+            self.range_bytes_left -= bytes;
+            self.edits.insert(edit.key.clone(), edit);
+            deleted += 1;
+        }
+        Ok(deleted)
+    }
+
+    /// Returns the current version of a key, and the revision at which it can be read later.
+    fn current(&self, key: &Bytes) -> Result<(Revision, Option<Version>)> {
+        let before = self.registers.revision;
+        if let Some(edit) = self.edits.get(key) {
+            return Ok((before.next(), edit.after(before.next())));
+        }
+        let current = kv::current(self.registers, self.store, key)?;
+        Ok((before, current.map(|current| current.version)))
+    }
+
+    /// Reports whether `compare` holds in the store as it was before the transaction.
+    fn holds(&mut self, compare: &Compare) -> Result<bool> {
+        let Compare { key, target, relation } = compare;
+        let Target::Each { end, target } = target else {
+            let found = kv::current(self.registers, self.store, key)?;
+            return Ok(holds_for(found.as_ref(), target, *relation));
+        };
+        let range = KeyRange { start: Bound::Included(key.clone()), end: end.clone() };
+        let mut is_empty = true;
+        for found in kv::removals(self.registers, self.store, &range)? {
+            let found = found?.before;
+            if self.range_keys_left == 0 {
+                let too_large = RangeTooLarge { limit: RANGE_KEYS_MAX, bytes: false };
+                self.rejection.get_or_insert(Outcome::RangeTooLarge(too_large));
+                return Ok(false);
+            }
+            self.range_keys_left -= 1;
+            is_empty = false;
+            if !holds_for(found.as_ref(), target, *relation) {
+                return Ok(false);
+            }
+        }
+        Ok(!is_empty || holds_for(None, target, *relation))
+    }
+}
+
+/// Reports whether `relation` holds between `target` and a key's current version; `None` if it is absent.
+fn holds_for(current: Option<&Current>, target: &Target, relation: Relation) -> bool {
+    let found = current.map(|current| &current.version);
+    let number = |of: fn(&Version) -> u64, with| relation.holds(&found.map_or(0, of), &with);
+    match target {
+        Target::Version(version) => number(|found| found.version, *version),
+        Target::CreateRevision(revision) => number(|found| found.create_revision.0, revision.0),
+        Target::ModRevision(revision) => number(|found| found.mod_revision.0, revision.0),
+        Target::Value(value) => found.is_some_and(|found| relation.holds(&found.value, value)),
+        Target::Lease(lease) => relation.holds(&found.and_then(|found| found.lease), lease),
+        // This is one of the keys.
+        Target::Each { target, .. } => holds_for(current, target, relation),
+    }
+}
+
+impl TxnOutcome {
+    /// Counts the bytes of the pairs that it carries.
+    pub(super) fn pair_bytes(&self) -> usize {
+        fn of(results: &[OpOutcome]) -> usize {
+            let bytes = results.iter().map(|result| match result {
+                OpOutcome::Got(Some(pair)) => pair.key.len() + pair.value.len(),
+                OpOutcome::Txn { results, .. } => of(results),
+                _ => 0,
+            });
+            bytes.sum()
+        }
+        of(&self.results)
+    }
+
+    /// Replaces each `GotAt` by the next of `reads`.
+    pub(super) fn insert(&mut self, reads: Vec<OpOutcome>) {
+        fn fill(results: &mut [OpOutcome], reads: &mut impl Iterator<Item = OpOutcome>) {
+            for result in results {
+                match result {
+                    OpOutcome::GotAt(_) => {
+                        if let Some(read) = reads.next() {
+                            *result = read;
+                        }
+                    }
+                    OpOutcome::Txn { results, .. } => fill(results, reads),
+                    _ => {}
+                }
+            }
+        }
+        fill(&mut self.results, &mut reads.into_iter());
+    }
+}
+
+impl Stored for TxnOutcome {
+    fn put(&self, out: &mut BytesMut) {
+        self.succeeded.put(out);
+        self.revision.put(out);
+        put_results(out, &self.results);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self> {
+        Ok(Self {
+            succeeded: Stored::take(reader)?,
+            revision: Stored::take(reader)?,
+            results: take_results(reader, 1)?,
+        })
+    }
+}
+
+/// Appends the count of the results, then each with a tag before its fields.
+fn put_results(out: &mut BytesMut, results: &[OpOutcome]) {
+    put_varint(out, results.len() as u64);
+    for result in results {
+        match result {
+            OpOutcome::Got(_) => unreachable!("a stored outcome has no values"),
+            OpOutcome::GotAt(revision) => {
+                out.put_u8(1);
+                revision.put(out);
+            }
+            OpOutcome::Put { version, previous } => {
+                out.put_u8(2);
+                version.put(out);
+                previous.put(out);
+            }
+            OpOutcome::Deleted { previous } => {
+                out.put_u8(3);
+                previous.put(out);
+            }
+            OpOutcome::DeletedRange { deleted } => {
+                out.put_u8(4);
+                deleted.put(out);
+            }
+            OpOutcome::Txn { succeeded, results } => {
+                out.put_u8(5);
+                succeeded.put(out);
+                put_results(out, results);
+            }
+        }
+    }
+}
+
+fn take_results(reader: &mut Reader, depth: usize) -> Result<Vec<OpOutcome>> {
+    let count = reader.varint()?;
+    if count > OPERATIONS_MAX as u64 || depth > DEPTH_MAX {
+        return Err(corrupt("an outcome", "more results than a transaction can have"));
+    }
+    let results = (0..count).map(|_| {
+        let [tag] = reader.array()?;
+        Ok(match tag {
+            1 => OpOutcome::GotAt(Stored::take(reader)?),
+            2 => OpOutcome::Put { version: Stored::take(reader)?, previous: Stored::take(reader)? },
+            3 => OpOutcome::Deleted { previous: Stored::take(reader)? },
+            4 => OpOutcome::DeletedRange { deleted: Stored::take(reader)? },
+            5 => OpOutcome::Txn {
+                succeeded: Stored::take(reader)?,
+                results: take_results(reader, depth + 1)?,
+            },
+            other => return Err(corrupt("an outcome", format_args!("result {other}"))),
+        })
+    });
+    results.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::runtime::codec;
+
+    /// Members without leases send and expect an `Option<KeyValue>`.
+    #[test]
+    fn a_pair_without_a_lease_keeps_its_encoding() {
+        let pair = |lease| KeyValue {
+            key: "k".into(),
+            value: "v".into(),
+            create_revision: Revision(1),
+            mod_revision: Revision(2),
+            version: 2,
+            lease,
+        };
+        for found in [None, Some(pair(None)), Some(pair(Some(LeaseId(9))))] {
+            let encoded = codec::encode(&OpOutcome::Got(found.clone()));
+            assert_eq!(codec::decode(&encoded), Ok(OpOutcome::Got(found.clone())));
+            if found.as_ref().is_none_or(|pair| pair.lease.is_none()) {
+                // Behind the version and the variant.
+                assert_eq!(encoded[2..], codec::encode(&found)[1..]);
+            }
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! Applies committed commands to the rows of the store.
+//!
+//! This module has what commands share: rows, edits of keys, sessions, idempotency keys. What a command
+//! does is in [`commands`](crate::machine::commands). Nothing here knows of Raft, wall clocks or disks. Given
+//! the same rows and commands, every replica makes the same changes:
+//!
+//! * Commands read only through [`ReadRows`] and write only into the [`Batch`].
+//! * Nothing iterates a hash map, reads a clock or draws a random number.
+//! * The state in memory ([`Registers`], sessions, joining nodes) is a function of the log alone:
+//!   [`StateMachine::load`] rebuilds an equal one from the rows of a checkpoint.
+//! * What is written depends on the log up to an index, never on how entries were batched.
+//!
+//! Every row begins with the version byte of its layout ([`rows`]).
+
+pub mod access;
+pub mod clock;
+pub mod commands;
+pub mod idempotency;
+pub mod kv;
+pub mod leases;
+pub mod nodes;
+pub mod revision_times;
+pub mod rows;
+pub mod session;
+
+use crate::access::Access;
+use crate::error::StorageError;
+use crate::machine::commands::{Comparison, LoggedCommand, Outcome};
+use crate::runtime::codec;
+use crate::storage::{Result, Row, Space};
+use crate::types::{ClusterId, LogIndex, NodeId, Revision};
+use bytes::{Bytes, BytesMut};
+use clock::ClusterTime;
+use nodes::Joiners;
+use revision_times::RevisionTimes;
+use rows::{Reader, put_varint};
+use session::Sessions;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The current rows: with every change of earlier batches, and of this one so far.
+pub trait ReadRows {
+    /// Reads one row.
+    fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>>;
+
+    /// Reads the rows between two bounds, in key order and lazily.
+    fn scan(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>>;
+}
+
+/// One change of a row. It has the old row because the hash of the state subtracts that.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// The row's space.
+    pub space: Space,
+    /// The row's key.
+    pub key: Bytes,
+    /// The row before the change; `None`: there was none.
+    pub old: Option<Bytes>,
+    /// The row after the change; `None`: it is deleted.
+    pub new: Option<Bytes>,
+}
+
+/// The changes that commands make.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The changes, oldest first. The caller drains them after each command, so that the next one
+    /// reads them through [`ReadRows`].
+    pub changes: Vec<Change>,
+    /// The last command's request about the hash of the state. Taken with the changes.
+    pub hash_request: Option<HashRequest>,
+    /// The user who makes the changes of this command, if known.
+    pub author: Option<Bytes>,
+    /// The position of this command in its log entry.
+    pub position: usize,
+    chunk: BytesMut,
+}
+
+/// A request of a command about the hash of the state, which this module does not compute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HashRequest {
+    /// Note the hash at this entry.
+    Note,
+    /// Compare it with the hashes that all members noted, some of which differ.
+    Compare(Comparison),
+}
+
+/// Rows are allocated from chunks of this size, dozens from each. A row keeps its whole chunk alive, so
+/// that chunks must stay small.
+const CHUNK_BYTES: usize = 32 << 10;
+
+impl Batch {
+    /// Records a change.
+    pub fn change(&mut self, space: Space, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) {
+        self.changes.push(Change { space, key, old, new });
+    }
+
+    /// Builds a row, mostly without an allocation of its own.
+    pub fn row(&mut self, build: impl FnOnce(&mut BytesMut)) -> Bytes {
+        if self.chunk.capacity() == 0 {
+            // When it is full while a row is built, it continues in a new chunk of the same size.
+            self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        }
+        build(&mut self.chunk);
+        self.chunk.split().freeze()
+    }
+}
+
+/// The counters of the state machine. A checkpoint stores them as one row.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Registers {
+    /// The store's revision.
+    pub revision: Revision,
+    /// History up to this revision can no longer be read.
+    pub compacted_revision: Revision,
+    /// Cluster time.
+    pub clock: ClusterTime,
+    /// The cluster's id; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
+    pub cluster_id: Option<ClusterId>,
+    /// The highest node id handed out.
+    pub last_node_id: NodeId,
+    /// The rows of history up to this revision are deleted; at most the compacted revision.
+    pub swept_revision: Revision,
+    /// The number of the oldest stored idempotency key.
+    pub idempotency_first: u64,
+    /// The number of the next idempotency key.
+    pub idempotency_next: u64,
+    /// When revisions were made.
+    pub revision_times: RevisionTimes,
+    /// The number of leases.
+    pub leases: u64,
+    /// The number of keys that are attached to a lease.
+    pub leased_keys: u64,
+    /// Whether older commands follow the rules of vocabulary 7: versions are inlined (see [`kv`]). All
+    /// replicas set it at the same log entry.
+    pub uses_vocabulary_7: bool,
+}
+
+/// Layout 1 lacks the fields from `swept_revision` to `revision_times`, and layout 2 lacks those of leases:
+/// they are read as zero. Layout 4 is layout 3 with `uses_vocabulary_7` set. A state has the oldest
+/// layout that can express it, so that an older member can read its snapshot.
+const REGISTERS_FORMAT: u8 = 4;
+const REGISTERS_FORMAT_3: u8 = 3;
+const REGISTERS_FORMAT_2: u8 = 2;
+const REGISTERS_FORMAT_1: u8 = 1;
+
+impl Registers {
+    /// Counts the stored idempotency keys.
+    pub fn idempotency_keys(&self) -> u64 {
+        self.idempotency_next.saturating_sub(self.idempotency_first)
+    }
+
+    /// Encodes the counters as a row.
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(64);
+        let format = match (self.uses_vocabulary_7, self.leases) {
+            (true, _) => REGISTERS_FORMAT,
+            (false, 1..) => REGISTERS_FORMAT_3,
+            (false, 0) => REGISTERS_FORMAT_2,
+        };
+        out.extend_from_slice(&[format]);
+        put_varint(&mut out, self.revision.0);
+        put_varint(&mut out, self.compacted_revision.0);
+        put_varint(&mut out, self.clock.millis());
+        put_varint(&mut out, self.last_node_id.0);
+        put_varint(&mut out, self.swept_revision.0);
+        put_varint(&mut out, self.idempotency_first);
+        put_varint(&mut out, self.idempotency_next);
+        self.revision_times.encode(&mut out);
+        if format > REGISTERS_FORMAT_2 {
+            put_varint(&mut out, self.leases);
+            put_varint(&mut out, self.leased_keys);
+        }
+        if let Some(ClusterId(id)) = self.cluster_id {
+            out.extend_from_slice(&id.to_be_bytes());
+        }
+        out.freeze()
+    }
+
+    /// Decodes the row.
+    pub fn decode(row: &Bytes) -> Result<Self> {
+        let format = match row.first() {
+            Some(&old @ (REGISTERS_FORMAT_1..=REGISTERS_FORMAT_3)) => old,
+            _ => REGISTERS_FORMAT,
+        };
+        let mut reader = Reader::new("registers", row, format)?;
+        let mut registers = Self {
+            revision: Revision(reader.varint()?),
+            compacted_revision: Revision(reader.varint()?),
+            clock: ClusterTime::at(reader.varint()?),
+            last_node_id: NodeId(reader.varint()?),
+            uses_vocabulary_7: format > REGISTERS_FORMAT_3,
+            ..Self::default()
+        };
+        if format > REGISTERS_FORMAT_1 {
+            registers.swept_revision = Revision(reader.varint()?);
+            registers.idempotency_first = reader.varint()?;
+            registers.idempotency_next = reader.varint()?;
+            registers.revision_times = RevisionTimes::decode(&mut reader)?;
+        }
+        if format > REGISTERS_FORMAT_2 {
+            registers.leases = reader.varint()?;
+            registers.leased_keys = reader.varint()?;
+        }
+        if reader.remaining() > 0 {
+            registers.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
+        }
+        reader.end()?;
+        let Self { swept_revision, compacted_revision, revision, .. } = registers;
+        if swept_revision > compacted_revision || compacted_revision > revision {
+            return Err(corrupt("registers", "revisions out of order"));
+        }
+        Ok(registers)
+    }
+
+    /// Returns the newest revision known to be older than `age` at `now`; `None` if there is none.
+    #[must_use]
+    pub fn older_than(&self, age: Duration, now: ClusterTime) -> Option<Revision> {
+        // The newest revision is no younger than the last entry.
+        if now.since(self.clock) >= age {
+            return Some(self.revision);
+        }
+        self.revision_times.older_than(age, now)
+    }
+}
+
+/// What a command reads and changes while it is applied.
+pub struct Context<'a, R> {
+    /// The counters.
+    pub registers: &'a mut Registers,
+    /// The nodes that are joining.
+    pub joiners: &'a mut Joiners,
+    /// The open sessions.
+    pub sessions: &'a mut Sessions,
+    /// The users, roles and tokens.
+    pub access: &'a mut Arc<Access>,
+    /// The rows before this command.
+    pub rows: &'a R,
+    /// Where the command writes its changes.
+    pub batch: &'a mut Batch,
+    /// The index of the command's log entry.
+    pub index: LogIndex,
+}
+
+/// The state machine: its state in memory between commands.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct StateMachine {
+    /// The counters.
+    pub registers: Registers,
+    /// The nodes that have an id and have not joined yet.
+    pub joiners: Joiners,
+    /// The open sessions.
+    pub sessions: Sessions,
+    /// The users, roles and tokens.
+    pub access: Arc<Access>,
+}
+
+impl StateMachine {
+    /// Rebuilds the state machine from its rows: those of the sessions, users, roles and tokens (the rows
+    /// before [`leases::ROWS_FROM`]), and those that [`Registers::encode`] and [`Joiners::encode`] made.
+    pub fn load(
+        registers: Registers,
+        joiners: Joiners,
+        rows: impl Iterator<Item = Result<(Bytes, Bytes)>>,
+    ) -> Result<Self> {
+        let mut access = Access::default();
+        let sessions = rows.filter_map(|row| match row {
+            Ok((key, row)) if key.first() == Some(&access::PREFIX) => {
+                access::load(&mut access, &key, &row).err().map(Err)
+            }
+            row => Some(row),
+        });
+        let sessions = Sessions::load(sessions)?;
+        Ok(Self { registers, joiners, sessions, access: Arc::new(access) })
+    }
+
+    /// Applies one entry of the log; `command` is `None` for a blank or membership entry.
+    ///
+    /// # Errors
+    /// A row that cannot be read, or a command that this Axon does not know: the replica must halt.
+    pub fn apply(
+        &mut self,
+        rows: &impl ReadRows,
+        batch: &mut Batch,
+        index: LogIndex,
+        stamp_millis: u64,
+        command: Option<&[u8]>,
+    ) -> Result<Outcome> {
+        self.registers.clock.advance(stamp_millis);
+        let Some(command) = command else { return Ok(Outcome::Done) };
+        let LoggedCommand { request, command } = decode(index, command)?;
+        let now = self.registers.clock;
+        // Even if the command changes nothing, so that the last revision of an idle store gets a time, too.
+        self.registers.revision_times.record(now, self.registers.revision);
+        if let Some(request) = request
+            && let Some(outcome) = self.sessions.admit(request, now)
+        {
+            return Ok(outcome);
+        }
+        let Self { registers, joiners, sessions, access } = self;
+        let context = &mut Context { registers, joiners, sessions, access, rows, batch, index };
+        let result = command.apply(context)?;
+        if let Some(request) = request {
+            self.sessions.record(request, &result.stored);
+        }
+        Ok(result.into_first())
+    }
+
+    /// Counts the rows that `sessions` must have after [`finish`](Self::finish).
+    pub fn session_rows(&self) -> u64 {
+        let Registers { leases, leased_keys, .. } = self.registers;
+        let idempotency_rows = self.registers.idempotency_keys().saturating_mul(2);
+        let others = idempotency_rows.saturating_add(leases).saturating_add(leased_keys);
+        others.saturating_add(self.sessions.count() as u64 + access::rows(&self.access))
+    }
+
+    /// Writes the rows of the sessions that changed since the last call: one row a session, however
+    /// many of its commands were in the batch.
+    pub fn finish(&mut self, rows: &impl ReadRows, batch: &mut Batch) -> Result<()> {
+        self.sessions.flush(rows, batch)
+    }
+}
+
+/// Decodes a command. The log has verified its bytes, so that one that cannot be decoded is newer than
+/// this Axon. To skip it would make this replica differ from its peers.
+fn decode(index: LogIndex, command: &[u8]) -> Result<LoggedCommand> {
+    codec::decode(command).map_err(|error| {
+        let reason = "this version of Axon does not know the command: start a newer version";
+        StorageError::mismatch(format!("log entry {index}"), format!("{reason} ({error})"))
+    })
+}
+
+/// Returns the error for a row that differs from what was written.
+pub(crate) fn corrupt(what: &str, reason: impl std::fmt::Display) -> StorageError {
+    StorageError::corrupt("the state", format!("{what}: {reason}"))
+}

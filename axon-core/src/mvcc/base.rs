@@ -1,0 +1,191 @@
+//! The checkpointed state in the engine: the rows, and in `meta` what belongs to them.
+//!
+//! The `meta` rows are the log position, the registers, the joining nodes and the totals. They are
+//! committed together with the rows that they describe, and read from the same view. Either all four
+//! exist, or nothing was ever applied and the engine is empty.
+
+use super::row_checksums::{Totals, seal, unseal};
+use super::scrub::{scrub, verify};
+use crate::machine::rows::{Reader, put_varint};
+use crate::machine::{Registers, StateMachine, corrupt, leases, nodes::Joiners};
+use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
+use crate::types::{LogIndex, Revision};
+use bytes::{BufMut, Bytes, BytesMut};
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// A position in the log, with the data that Raft needs there.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Position {
+    /// The last entry that was applied.
+    pub index: LogIndex,
+    /// Opaque: Raft's id of that entry. Empty when nothing was applied yet.
+    pub log_id: Bytes,
+    /// Opaque: the membership as of that entry.
+    pub membership: Bytes,
+}
+
+impl Position {
+    /// Reports whether nothing was applied yet.
+    #[must_use]
+    pub fn is_start(&self) -> bool {
+        self.log_id.is_empty()
+    }
+
+    /// Reports whether a state at this position includes everything of one at `other`.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        other.is_start() || (!self.is_start() && self.index >= other.index)
+    }
+}
+
+const POSITION: &[u8] = b"position";
+const REGISTERS: &[u8] = b"registers";
+const JOINERS: &[u8] = b"joiners";
+const TOTALS: &[u8] = b"totals";
+
+const POSITION_FORMAT: u8 = 1;
+
+fn encode_position(position: &Position) -> Bytes {
+    let Position { index, log_id, membership } = position;
+    let mut out = BytesMut::with_capacity(32 + log_id.len() + membership.len());
+    out.put_u8(POSITION_FORMAT);
+    put_varint(&mut out, index.0);
+    put_varint(&mut out, log_id.len() as u64);
+    out.extend_from_slice(log_id);
+    out.extend_from_slice(membership);
+    out.freeze()
+}
+
+fn decode_position(row: &Bytes) -> Result<Position> {
+    let mut reader = Reader::new("position", row, POSITION_FORMAT)?;
+    let index = LogIndex(reader.varint()?);
+    let len = reader.varint()?;
+    let log_id = reader.bytes(len)?;
+    Ok(Position { index, log_id, membership: reader.rest() })
+}
+
+/// The `meta` rows of a checkpoint.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Summary {
+    pub position: Position,
+    pub registers: Registers,
+    pub joiners: Joiners,
+    pub totals: Totals,
+    /// The totals are of layout 1, which has no bytes: they are zero.
+    pub uncounted: bool,
+}
+
+impl Summary {
+    /// Returns the sealed rows in key order.
+    pub(crate) fn rows(&self) -> Vec<RowChange> {
+        let rows = [
+            (JOINERS, self.joiners.encode()),
+            (POSITION, encode_position(&self.position)),
+            (REGISTERS, self.registers.encode()),
+            (TOTALS, self.totals.encode()),
+        ];
+        let mut arena = BytesMut::new();
+        rows.into_iter()
+            .map(|(key, row)| RowChange {
+                space: Space::Meta,
+                key: Bytes::from_static(key),
+                value: Some(seal(Space::Meta, key, &row, &mut arena)),
+            })
+            .collect()
+    }
+
+    /// Reads the rows; `None` when nothing was ever applied.
+    pub(crate) fn read(view: &dyn StateView) -> Result<Option<Self>> {
+        let row = |key: &[u8]| match view.get(Space::Meta, key)? {
+            Some(sealed) => unseal(Space::Meta, key, sealed).map(Some),
+            None => Ok(None),
+        };
+        match (row(JOINERS)?, row(POSITION)?, row(REGISTERS)?, row(TOTALS)?) {
+            (Some(joiners), Some(position), Some(registers), Some(totals)) => {
+                let (totals, uncounted) = Totals::decode(&totals)?;
+                Ok(Some(Self {
+                    position: decode_position(&position)?,
+                    registers: Registers::decode(&registers)?,
+                    joiners: Joiners::decode(&joiners)?,
+                    totals,
+                    uncounted,
+                }))
+            }
+            (None, None, None, None) if all_rows(view, None).next().transpose()?.is_none() => {
+                Ok(None)
+            }
+            _ => Err(corrupt("meta", "rows are missing")),
+        }
+    }
+
+    /// Reads the rows, and verifies all other rows against the totals.
+    pub(crate) fn verified(view: &dyn StateView) -> Result<Option<Self>> {
+        let Some(mut summary) = Self::read(view)? else { return Ok(None) };
+        summary.count(view)?;
+        verify(view, summary.totals)?;
+        Ok(Some(summary))
+    }
+
+    /// Turns the state in `store` into the first state of a new cluster: gives it new revisions (see
+    /// [`renumber`](super::renumber)), and lets `change` edit the `meta` rows.
+    pub(crate) fn start_new_cluster<T>(
+        store: &dyn StateStore,
+        certain: Revision,
+        change: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        let view = store.view()?;
+        let mut summary =
+            Self::read(&*view)?.ok_or_else(|| corrupt("meta", "nothing was ever applied"))?;
+        summary.count(&*view)?;
+        drop(view);
+        summary.renumber(store, certain)?;
+        let result = change(&mut summary)?;
+        store.commit(&mut summary.rows().into_iter())?;
+        Ok(result)
+    }
+
+    fn count(&mut self, view: &dyn StateView) -> Result<()> {
+        if std::mem::take(&mut self.uncounted) {
+            self.totals.bytes = scrub(view)?.bytes;
+        }
+        Ok(())
+    }
+}
+
+/// The base of the state: a view of the engine, which all readers share until the next checkpoint.
+pub(crate) struct Base {
+    pub view: Arc<dyn StateView>,
+    pub position: Position,
+    /// The totals of exactly its rows.
+    pub totals: Totals,
+}
+
+impl Base {
+    /// Reads one row.
+    pub(crate) fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
+        let sealed = self.view.get(space, key)?;
+        sealed.map(|sealed| unseal(space, key, sealed)).transpose()
+    }
+}
+
+/// Reads a state from a view of the engine, and verifies every row if `scrub` is set.
+pub(crate) fn load(view: Arc<dyn StateView>, scrub: bool) -> Result<(Base, StateMachine)> {
+    let mut summary = Summary::read(&*view)?.unwrap_or_default();
+    summary.count(&*view)?;
+    let Summary { position, registers, joiners, totals, .. } = summary;
+    if scrub {
+        verify(&*view, totals)?;
+    }
+    let until = Bound::Excluded(leases::ROWS_FROM);
+    let rows = view.scan(Space::Sessions, Bound::Unbounded, until, false)?.map(|row| {
+        let (key, sealed) = row?;
+        let row = unseal(Space::Sessions, &key, sealed)?;
+        Ok((key, row))
+    });
+    let machine = StateMachine::load(registers, joiners, rows)?;
+    if totals.rows[3] != machine.session_rows() {
+        return Err(corrupt("sessions", "rows are missing"));
+    }
+    Ok((Base { view, position, totals }, machine))
+}

@@ -1,0 +1,267 @@
+//! Checkpoints: write the overlay into the engine, one at a time, while apply continues.
+//!
+//! A checkpoint freezes the overlay together with the counters of that moment and waits until this
+//! node's own log is durable up to there. Then a thread writes the sorted rows in one commit, opens the
+//! new base and drops the frozen overlay. It starts when the overlay is large, when its oldest change
+//! is old, or on request.
+//!
+//! * **It commits only once the log is durable up to its position.** Raft applies entries that a
+//!   majority has synced and this node has not yet. A state ahead of its own log could not be started
+//!   again.
+//! * At most one checkpoint runs, and reads see the frozen overlay until its rows are in the base.
+//! * After a failed checkpoint the replica halts. The log still has what was not written.
+//! * Therefore a checkpoint does not start to write while the disk may be too full for it. It is
+//!   postponed until there is space, and can be cancelled meanwhile.
+
+use super::base::{Base, Position, Summary};
+use super::overlay::Overlay;
+use super::row_checksums::seal;
+use super::{Core, Inner};
+use crate::error::StorageError;
+use crate::runtime::bug::{self, Bug};
+use crate::runtime::{self, Pace, lock};
+use crate::storage::{Result, RowChange, Space};
+use bytes::BytesMut;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a postponed checkpoint checks the disk space.
+const SPACE_INTERVAL: Duration = Duration::from_millis(250);
+/// Bytes that an engine may write for each row besides the row: its page, and one above it.
+const ROW_BYTES: u64 = 2 * 4096;
+/// Bytes that it may write for each commit.
+const COMMIT_BYTES: u64 = 4 << 20;
+/// Rows with their checksums are allocated from blocks of this size.
+const ARENA_BYTES: usize = 8 << 10;
+
+/// What the running checkpoint does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// It waits for the log or for disk space. To cancel it, remove this from the core.
+    Waits,
+    Commits,
+}
+
+/// A frozen overlay to be written, with the counters of its moment.
+pub(crate) struct CheckpointJob {
+    inner: Arc<Inner>,
+    overlay: Arc<Overlay>,
+    summary: Summary,
+}
+
+/// A handle that requests checkpoints. Cheap to clone.
+#[derive(Clone)]
+pub struct Checkpointer {
+    pub(crate) inner: Arc<Inner>,
+}
+
+impl Checkpointer {
+    /// Writes a checkpoint of everything applied so far, and returns its position.
+    ///
+    /// Waits until this node's log is durable up to there. Cancel safe: the checkpoint continues by
+    /// itself.
+    pub async fn checkpoint_now(&self) -> Result<Position> {
+        let inner = &self.inner;
+        let target = inner.core().moment.position.clone();
+        let checkpoint = |core: &mut Core| {
+            if let Err(fault) = inner.faults.check() {
+                return Some(Err(fault));
+            }
+            if core.moment.base.position.covers(&target) {
+                return Some(Ok(core.moment.base.position.clone()));
+            }
+            begin(inner, core);
+            None
+        };
+        inner.wait_until(checkpoint).await
+    }
+
+    /// Returns the position of the last checkpoint.
+    pub(crate) fn position(&self) -> Position {
+        self.inner.moment().base.position.clone()
+    }
+
+    /// Reports whether the disk has space for a checkpoint now.
+    pub fn has_disk_space(&self) -> bool {
+        let moment = self.inner.moment();
+        self.inner.has_disk_space_for(moment.frozen.as_ref().unwrap_or(&moment.active))
+    }
+
+    /// Reports whether a checkpoint waits for disk space.
+    pub fn is_postponed(&self) -> bool {
+        self.inner.postponed.load(Ordering::Relaxed)
+    }
+
+    /// Cancels a waiting checkpoint, and prevents new ones: the replica stops. Returns when nothing writes to
+    /// the state any more.
+    pub async fn close(&self) {
+        let closed = |core: &mut Core| {
+            core.installing = true;
+            core.cancel_checkpoint().then_some(())
+        };
+        self.inner.wait_until(closed).await;
+        self.inner.ticks.send_replace(());
+    }
+}
+
+impl Inner {
+    /// Reports whether the free space suffices to commit the rows of `overlay`. In the worst case each
+    /// row changes a page of its own, but together never more pages than there are.
+    fn has_disk_space_for(&self, overlay: &Overlay) -> bool {
+        let Some(free) = self.store.free_bytes() else { return true };
+        let pages = (overlay.rows() as u64 * ROW_BYTES).min(self.store.disk_bytes());
+        free >= 2 * overlay.bytes() as u64 + pages + COMMIT_BYTES
+    }
+}
+
+/// Starts a checkpoint if the overlay is large enough, and paces the running one. Called after each batch.
+pub(crate) fn schedule(inner: &Arc<Inner>, core: &mut Core) {
+    let due = inner.config.checkpoint_bytes;
+    if core.moment.active.bytes() >= due {
+        begin(inner, core);
+    }
+    // It should end well before the next one is due: until then both overlays take memory.
+    let has_time =
+        core.dirty_since.is_none_or(|since| since.elapsed() < inner.config.checkpoint_interval);
+    inner.pacer.set(match core.moment.active.bytes() {
+        bytes if bytes < due / 5 && has_time => Pace::Slow,
+        bytes if bytes < due / 3 => Pace::Normal,
+        _ => Pace::Full,
+    });
+}
+
+/// Starts a checkpoint, unless one is running, there is nothing to write, or checkpoints are held.
+pub(crate) fn begin(inner: &Arc<Inner>, core: &mut Core) {
+    let held = core.running.is_some() || core.installing;
+    if held || core.dirty_since.is_none() || inner.faults.check().is_err() {
+        return;
+    }
+    let moment = &mut core.moment;
+    let next = Arc::new(moment.active.successor());
+    let overlay = std::mem::replace(&mut moment.active, next);
+    moment.frozen = Some(overlay.clone());
+    let summary = Summary {
+        position: moment.position.clone(),
+        registers: moment.registers.clone(),
+        joiners: core.machine.joiners.clone(),
+        totals: moment.totals,
+        uncounted: false,
+    };
+    core.running = Some(Phase::Waits);
+    core.dirty_since = None;
+    inner.pacer.set(Pace::Normal);
+    inner.publish(core);
+    runtime::spawn(wait_for_log(CheckpointJob { inner: inner.clone(), overlay, summary }));
+}
+
+async fn wait_for_log(job: CheckpointJob) {
+    let index = job.summary.position.index;
+    let mut durable = job.inner.durable.clone();
+    if durable.wait_for(|durable| *durable >= index).await.is_err() {
+        let reason = format!("the log closed before entry {index} was durable");
+        job.inner.faults.latch(&StorageError::mismatch("the state", reason));
+    } else if job.wait_for_space().await {
+        let queue = job.inner.queue.clone();
+        if queue.push(job).is_err() {
+            // Unreachable: the worker lives as long as a handle on its queue, and this is one.
+            tracing::error!("the checkpoint worker has ended");
+        }
+    }
+}
+
+impl CheckpointJob {
+    /// Reports whether it was not cancelled meanwhile.
+    fn is_wanted(&self, core: &Core) -> bool {
+        let frozen = core.moment.frozen.as_ref();
+        core.running.is_some() && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.overlay))
+    }
+
+    /// Waits for disk space. Returns `false` when the checkpoint was cancelled meanwhile.
+    async fn wait_for_space(&self) -> bool {
+        let inner = &self.inner;
+        while !inner.has_disk_space_for(&self.overlay) {
+            let wanted = self.is_wanted(&inner.core());
+            if inner.postponed.swap(wanted, Ordering::Relaxed) != wanted && wanted {
+                tracing::warn!("checkpoint postponed: not enough disk space");
+            }
+            if !wanted {
+                return false;
+            }
+            tokio::time::sleep(SPACE_INTERVAL).await;
+        }
+        inner.postponed.store(false, Ordering::Relaxed);
+        true
+    }
+
+    /// Writes the checkpoint. Blocks on the disk.
+    pub(crate) fn run(self) {
+        let inner = &self.inner;
+        let mut core = inner.core();
+        if !self.is_wanted(&core) {
+            return;
+        }
+        core.running = Some(Phase::Commits);
+        drop(core);
+        let began = runtime::now();
+        let written = self.write();
+        let micros = began.elapsed().as_micros() as u64;
+        let mut core = inner.core();
+        // Dropped after the lock is released: apply must not wait while the engine closes a view.
+        let mut obsolete = None;
+        match written {
+            Ok(base) => {
+                obsolete = Some(std::mem::replace(&mut core.moment.base, Arc::new(base)));
+                core.moment.frozen = None;
+                inner.publish(&core);
+                lock(&inner.checkpoint_micros).record(micros);
+            }
+            // Keep the frozen overlay: reads stay correct until the replica has halted.
+            Err(error) => inner.faults.latch(&error),
+        }
+        core.running = None;
+        drop(core);
+        drop(obsolete);
+        inner.ticks.send_replace(());
+    }
+
+    fn write(&self) -> Result<Base> {
+        let Self { inner, overlay, summary } = self;
+        let rows = Space::ALL
+            .into_iter()
+            .flat_map(|space| overlay.newest(space).map(move |(key, row)| (space, key, row)));
+        let mut arena = BytesMut::with_capacity(ARENA_BYTES);
+        let mut changes = rows.map(|(space, key, row)| {
+            runtime::give_way();
+            let value = row.map(|row| seal(space, &key, &row, &mut arena));
+            RowChange { space, key, value }
+        });
+        if bug::on(Bug::AppliedNotAtomic) {
+            inner.store.commit(&mut changes)?;
+        }
+        inner.store.commit(&mut changes.chain(summary.rows()))?;
+        let Summary { position, totals, .. } = summary;
+        // Before the new base is opened, which would keep the old file.
+        inner.store.reclaim(totals.disk_bytes())?;
+        Ok(Base { view: inner.store.view()?, position: position.clone(), totals: *totals })
+    }
+}
+
+/// Starts a checkpoint whenever the oldest change in memory is old enough.
+pub(crate) async fn run_timer(inner: Weak<Inner>) {
+    loop {
+        let due = {
+            let Some(inner) = inner.upgrade() else { return };
+            let interval = inner.config.checkpoint_interval;
+            let mut core = inner.core();
+            let is_old = |since: &Instant| since.elapsed() >= interval;
+            if core.dirty_since.as_ref().is_some_and(is_old) {
+                begin(&inner, &mut core);
+            }
+            // While nothing is dirty or another checkpoint is running, check again after the interval.
+            core.dirty_since.filter(|since| !is_old(since)).unwrap_or_else(runtime::now) + interval
+        };
+        tokio::time::sleep_until(due).await;
+    }
+}

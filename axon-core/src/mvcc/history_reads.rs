@@ -1,0 +1,501 @@
+//! Reads at earlier revisions, and the versions of a key.
+//!
+//! A key at revision R is its row in `kv`, if that is not younger than R. Otherwise its rows in `history` and `kv` next
+//! to R enclose the version ([`Neighbours`]): it is the older one, or inlined in `changes` a few steps back from the
+//! younger one (see [`kv`](crate::machine::kv)). A range at R merges `kv` and `history`, in either direction.
+//!
+//! * Reads are correct from the compacted revision to the view's: compaction deletes only versions that
+//!   were superseded at or before the compacted revision.
+//! * At the view's own revision `history` is not read.
+//! * A key takes a few steps and a few searches, however many versions it has.
+//! * The history of a key depends only on the log and the compacted revision: rows that are compacted
+//!   but not swept yet are skipped.
+
+use super::merge::Merge;
+use super::view::View;
+use crate::machine::corrupt;
+use crate::machine::rows::{self, Version};
+use crate::storage::{Result, Row, Rows, Space};
+use crate::types::{KeyRange, KeyValue, Revision};
+use bytes::{Bytes, BytesMut};
+use std::cmp::Ordering;
+use std::ops::Bound;
+
+/// Old versions of one key to skip one by one, before a search skips all of them. A step is several
+/// times cheaper than a search, and most keys have few versions.
+const STEPS_MAX: u32 = 8;
+
+/// Higher than any revision.
+const NEVER: Revision = Revision(u64::MAX);
+
+/// A key with its version at the revision of a walk; `None`: it was absent.
+pub(crate) type KeyAtRevision = (Bytes, Option<Version>);
+
+/// A revision that changed a key, with the version after it; `None`: it removed the key.
+type KeyEvent = (Revision, Option<Version>);
+
+impl View {
+    /// Reads a key at revision `at`, which must be neither compacted nor in the future.
+    pub fn get_at(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>> {
+        let key = Bytes::copy_from_slice(key);
+        let version = if at >= self.revision() {
+            self.row(Space::Kv, &key).and_then(decode_history)
+        } else {
+            self.last_change(&key, at).map(|change| change?.1)
+        };
+        let version = version.inspect_err(|error| self.faults.latch(error))?;
+        Ok(version.map(|version| version.with_key(key)))
+    }
+
+    /// Reads the last change of `key` up to revision `at`.
+    fn last_change(&self, key: &Bytes, at: Revision) -> Result<Option<KeyEvent>> {
+        let current = decode_history(self.row(Space::Kv, key)?)?;
+        if let Some(version) = current.as_ref().filter(|version| version.mod_revision <= at) {
+            return Ok(Some((version.mod_revision, current)));
+        }
+        let mut escaped = BytesMut::new();
+        rows::put_escaped(&mut escaped, key);
+        Neighbours::search(self, &escaped, at)?.resolve(self, key, current, at)
+    }
+
+    /// Reads the pairs of `range` in key order, at most `items_max` of them and, after the first,
+    /// none that would exceed `bytes_max` (keys and values).
+    pub fn page(
+        &self,
+        range: &KeyRange,
+        items_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<KeyValue>> {
+        self.page_at(range, self.revision(), false, items_max, bytes_max)
+    }
+
+    /// Reads a page of `range` at revision `at`, which must be neither compacted nor in the future; in
+    /// descending order if `reverse` is set.
+    pub fn page_at(
+        &self,
+        range: &KeyRange,
+        at: Revision,
+        reverse: bool,
+        items_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<KeyValue>> {
+        let mut page = Vec::new();
+        let mut bytes_left = bytes_max;
+        let mut walk = self.walk(range, at, reverse)?;
+        while page.len() < items_max {
+            let Some(next) = walk.next() else { break };
+            let (key, Some(version)) = next? else { continue };
+            let pair = version.with_key(key);
+            let bytes = pair.key.len() + pair.value.len();
+            if bytes > bytes_left && !page.is_empty() {
+                break;
+            }
+            bytes_left = bytes_left.saturating_sub(bytes);
+            page.push(pair);
+        }
+        Ok(page)
+    }
+
+    /// Reads the versions of `key` that are older than `below` (all of them when `None`), newest first:
+    /// each revision that changed the key, with the pair after it; `None`: it removed the key.
+    ///
+    /// These are the changes after the compacted revision, and the version that was current at the
+    /// compacted revision. If the key was absent there, its tombstone is omitted.
+    pub fn history(
+        &self,
+        key: &[u8],
+        below: Option<Revision>,
+    ) -> Result<impl Iterator<Item = Result<(Revision, Option<KeyValue>)>> + Send + use<'_>> {
+        let (key, compacted) = (Bytes::copy_from_slice(key), self.compacted_revision());
+        let below = below.unwrap_or(NEVER);
+        // To find the version that was current at the compacted revision, start no lower than there.
+        let mut next = Some(Revision(below.0.saturating_sub(1)).max(compacted));
+        Ok(std::iter::from_fn(move || {
+            let change = self.last_change(&key, next.take()?);
+            let change = change.inspect_err(|error| self.faults.latch(error));
+            let (revision, version) = match change.transpose()? {
+                Ok(change) => change,
+                Err(error) => return Some(Err(error)),
+            };
+            next = (revision > compacted).then(|| Revision(revision.0 - 1));
+            let is_shown = revision < below && (next.is_some() || version.is_some());
+            is_shown.then(|| Ok((revision, version.map(|version| version.with_key(key.clone())))))
+        }))
+    }
+
+    /// Returns the keys of `range` at revision `at`, which must be neither compacted nor in the future.
+    /// This includes absent keys, so that the caller can stop after any number of steps.
+    pub(crate) fn walk(&self, range: &KeyRange, at: Revision, reverse: bool) -> Result<Walk<'_>> {
+        let open = || {
+            let (start, end) = (as_slice(&range.start), as_slice(&range.end));
+            let current = self.moment.layers().scan(Space::Kv, start, end, reverse)?;
+            let history =
+                (at < self.revision()).then(|| HistoryScan::open(self, range, at, reverse));
+            let escaped = BytesMut::new();
+            Ok(Walk { view: self, current, head: None, history: history.transpose()?, escaped })
+        };
+        open().inspect_err(|error| self.faults.latch(error))
+    }
+}
+
+fn as_slice(bound: &Bound<Bytes>) -> Bound<&[u8]> {
+    bound.as_ref().map(AsRef::as_ref)
+}
+
+fn decode_history(row: Option<Bytes>) -> Result<Option<Version>> {
+    row.map_or(Ok(None), |row| rows::history(&row))
+}
+
+/// The rows of a key in `history` that are next to a revision.
+#[derive(Default)]
+struct Neighbours {
+    /// The last one at or before the revision.
+    older: Option<Row>,
+    /// The first one after it.
+    younger: Option<Row>,
+}
+
+impl Neighbours {
+    fn search(view: &View, escaped: &[u8], at: Revision) -> Result<Self> {
+        let [first, at, last] = [Revision(0), at, NEVER].map(|at| history_key(escaped, at));
+        let nearest = |bounds, reverse| scan_history(view, &bounds, reverse)?.next().transpose();
+        Ok(Self {
+            older: nearest((Bound::Included(first), Bound::Included(at.clone())), true)?,
+            younger: nearest((Bound::Excluded(at), Bound::Included(last)), false)?,
+        })
+    }
+
+    /// Returns the last change of `key` up to `at`. Its `current` version must be younger than that.
+    fn resolve(
+        self,
+        view: &View,
+        key: &[u8],
+        current: Option<Version>,
+        at: Revision,
+    ) -> Result<Option<KeyEvent>> {
+        let older = match self.older {
+            Some((encoded, row)) => {
+                Some((rows::split_history_key(&encoded)?.1, rows::history(&row)?))
+            }
+            None => None,
+        };
+        let younger = self.younger.map_or(Ok(current), |(_, row)| rows::history(&row))?;
+        // Nothing is inlined before a removal or a creation.
+        let Some(mut version) = younger.filter(|younger| younger.create_revision <= at) else {
+            return Ok(older);
+        };
+        while version.mod_revision > at {
+            if let Some((_, Some(before))) = &older
+                && before.version + 1 == version.version
+            {
+                return Ok(older);
+            }
+            version = inlined(view, key, version.mod_revision)?;
+        }
+        Ok(Some((version.mod_revision, Some(version))))
+    }
+}
+
+/// Reads the version of `key` that `revision` has superseded and inlined.
+fn inlined(view: &View, key: &[u8], revision: Revision) -> Result<Version> {
+    let row = view.row(Space::Changes, &rows::number_key(revision.0))?;
+    let changes = row.map_or(Ok(Vec::new()), |row| rows::changes(&row))?;
+    let change = changes.into_iter().find(|change| change.key == key);
+    let version = decode_history(change.and_then(|change| change.superseded))?;
+    version.filter(|version| version.mod_revision < revision).ok_or_else(|| {
+        let key = key.escape_ascii();
+        corrupt("history", format_args!("{key} before revision {revision} is missing"))
+    })
+}
+
+/// Returns the history key of an escaped key.
+fn history_key(escaped: &[u8], revision: Revision) -> Bytes {
+    [escaped, &revision.0.to_be_bytes()].concat().into()
+}
+
+/// The keys of a range at one revision. Ends after the first error.
+pub(crate) struct Walk<'a> {
+    view: &'a View,
+    current: Merge<'a>,
+    /// The next row of `kv`, once it was read.
+    head: Option<(Bytes, Option<Bytes>)>,
+    /// `None` at the view's own revision.
+    history: Option<HistoryScan<'a>>,
+    escaped: BytesMut,
+}
+
+impl Walk<'_> {
+    fn step(&mut self) -> Result<Option<KeyAtRevision>> {
+        let Self { view, current, head, history, escaped } = self;
+        if head.is_none() {
+            *head = current.next().transpose()?;
+        }
+        let Some(history) = history else { return head.take().map(decode_current).transpose() };
+        let order = match (&*head, history.peek()?) {
+            (None, None) => return Ok(None),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (Some((key, _)), Some(old)) => {
+                escaped.clear();
+                rows::put_escaped(escaped, key);
+                let order = escaped.as_ref().cmp(old);
+                if history.reverse { order.reverse() } else { order }
+            }
+        };
+        let (key, current) = match head.take_if(|_| order.is_le()) {
+            Some(current) => decode_current(current)?,
+            // The key is deleted in `kv`: it has only history.
+            None => (history.key()?, None),
+        };
+        let is_current = current.as_ref().is_some_and(|version| version.mod_revision <= history.at);
+        let neighbours =
+            if order.is_lt() { Neighbours::default() } else { history.take(!is_current)? };
+        if is_current {
+            return Ok(Some((key, current)));
+        }
+        let change = neighbours.resolve(view, &key, current, history.at)?;
+        Ok(Some((key, change.and_then(|(_, version)| version))))
+    }
+}
+
+fn decode_current((key, row): (Bytes, Option<Bytes>)) -> Result<KeyAtRevision> {
+    let version = row.map(|row| rows::version(&row)).transpose()?;
+    Ok((key, version))
+}
+
+impl Iterator for Walk<'_> {
+    type Item = Result<KeyAtRevision>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let next = self.step().transpose()?;
+        Some(next.inspect_err(|error| self.view.faults.latch(error)))
+    }
+}
+
+/// The rows of `history` for a walk.
+struct HistoryScan<'a> {
+    view: &'a View,
+    at: Revision,
+    reverse: bool,
+    bounds: (Bound<Bytes>, Bound<Bytes>),
+    rows: Rows<'a>,
+    /// The next row, once it was read.
+    head: Option<Row>,
+}
+
+impl<'a> HistoryScan<'a> {
+    fn open(view: &'a View, range: &KeyRange, at: Revision, reverse: bool) -> Result<Self> {
+        let bound = |key: &Bound<Bytes>, included, excluded| match key {
+            Bound::Included(key) => Bound::Included(rows::encode_history_key(key, included)),
+            Bound::Excluded(key) => Bound::Excluded(rows::encode_history_key(key, excluded)),
+            Bound::Unbounded => Bound::Unbounded,
+        };
+        let start = bound(&range.start, Revision(0), NEVER);
+        let bounds = (start, bound(&range.end, NEVER, Revision(0)));
+        let rows = scan_history(view, &bounds, reverse)?;
+        Ok(Self { view, at, reverse, bounds, rows, head: None })
+    }
+
+    /// Returns the escaped key of the next row.
+    fn peek(&mut self) -> Result<Option<&[u8]>> {
+        self.fill()?;
+        let Some((encoded, _)) = &self.head else { return Ok(None) };
+        Ok(Some(rows::split_history_key(encoded)?.0))
+    }
+
+    fn fill(&mut self) -> Result<()> {
+        if self.head.is_none() {
+            self.head = self.rows.next().transpose()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the key of the next row.
+    fn key(&self) -> Result<Bytes> {
+        let encoded = self.head.as_ref().map(|(encoded, _)| encoded.as_ref());
+        Ok(rows::history_key(encoded.unwrap_or_default())?.0)
+    }
+
+    /// Moves past all rows of the next key. Returns those next to the revision, if `wanted`.
+    fn take(&mut self, wanted: bool) -> Result<Neighbours> {
+        let mut found = Neighbours::default();
+        let Some((encoded, _)) = &self.head else { return Ok(found) };
+        let escaped = encoded.slice(..rows::split_history_key(encoded)?.0.len());
+        // Set once the scan has passed the revision: ascending rows get younger, descending ones older.
+        let mut settled = !wanted;
+        for _ in 0..STEPS_MAX {
+            let Some(row) = self.head.take_if(|(next, _)| belongs_to(next, &escaped)) else {
+                return Ok(found);
+            };
+            let is_older = rows::split_history_key(&row.0)?.1 <= self.at;
+            if !settled {
+                *(if is_older { &mut found.older } else { &mut found.younger }) = Some(row);
+            }
+            settled |= is_older == self.reverse;
+            self.fill()?;
+        }
+        if self.head.as_ref().is_some_and(|(next, _)| belongs_to(next, &escaped)) {
+            if !settled {
+                found = Neighbours::search(self.view, &escaped, self.at)?;
+            }
+            self.seek_past(&escaped)?;
+        }
+        Ok(found)
+    }
+
+    fn seek_past(&mut self, escaped: &[u8]) -> Result<()> {
+        if self.reverse {
+            self.bounds.1 = Bound::Excluded(history_key(escaped, Revision(0)));
+        } else {
+            self.bounds.0 = Bound::Excluded(history_key(escaped, NEVER));
+        }
+        self.head = None;
+        self.rows = scan_history(self.view, &self.bounds, self.reverse)?;
+        Ok(())
+    }
+}
+
+/// Reports whether a history key belongs to an escaped key.
+fn belongs_to(encoded: &[u8], escaped: &[u8]) -> bool {
+    encoded.len() == escaped.len() + 8 && encoded.starts_with(escaped)
+}
+
+fn scan_history<'a>(
+    view: &'a View,
+    (start, end): &(Bound<Bytes>, Bound<Bytes>),
+    reverse: bool,
+) -> Result<Rows<'a>> {
+    let layers = view.moment.layers();
+    Ok(Box::new(layers.scan(Space::History, as_slice(start), as_slice(end), reverse)?.present()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::config::Config;
+    use crate::machine::Change;
+    use crate::machine::commands::{Command, Delete, LoggedCommand, Put};
+    use crate::machine::rows::{KeyChange, Kind};
+    use crate::mvcc::{Position, State, StateEntry};
+    use crate::runtime::codec;
+    use crate::runtime::simulation;
+    use crate::storage::memory::MemState;
+    use crate::types::LogIndex;
+    use std::sync::Arc;
+    use tokio::sync::watch;
+
+    fn simulate<F: Future>(test: F) -> F::Output {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(async {
+            simulation::begin(1);
+            let output = test.await;
+            simulation::end();
+            output
+        })
+    }
+
+    /// A state after some puts, and deletes where there is no value.
+    fn state(changes: &[(&'static str, Option<String>)]) -> State {
+        let (_, durable) = watch::channel(LogIndex(u64::MAX));
+        let store = Arc::new(MemState::new());
+        let mut state = State::open(store, durable, Config::default()).unwrap();
+        let entries: Vec<_> = (1..)
+            .zip(changes)
+            .map(|(index, (key, value))| {
+                let key = Bytes::from_static(key.as_bytes());
+                let op = match value.clone() {
+                    Some(value) => Command::Put(Put { key, value: value.into() }),
+                    None => Command::Delete(Delete { key }),
+                };
+                let command = Some(codec::encode(&LoggedCommand::repeatable(op)));
+                StateEntry { index: LogIndex(index), stamp_millis: index, command }
+            })
+            .collect();
+        let index = LogIndex(entries.len() as u64);
+        let opaque = Bytes::from_static(b"opaque");
+        let position = Position { index, log_id: opaque.clone(), membership: opaque };
+        state.apply(&entries, position).unwrap();
+        state
+    }
+
+    /// The results of all reads of a view whose history is compacted up to `compacted`.
+    fn answers(view: &View, compacted: Revision) -> Vec<String> {
+        let mut answers = Vec::new();
+        for at in (compacted.0..=view.revision().0).map(Revision) {
+            for reverse in [false, true] {
+                let page = view.page_at(&KeyRange::all(), at, reverse, 99, 9999).unwrap();
+                answers.push(format!("at {at}, {reverse}: {page:?}"));
+            }
+        }
+        for key in ["a", "b", "c"] {
+            for below in (0..=view.revision().0 + 1).map(Revision) {
+                let versions: Vec<_> = view.history(key.as_bytes(), Some(below)).unwrap().collect();
+                answers.push(format!("{key} below {below}: {versions:?}"));
+            }
+        }
+        answers
+    }
+
+    /// Deletes the rows that a sweep up to `compacted` deletes: superseded versions and tombstones.
+    fn sweep(state: &State, compacted: Revision) -> View {
+        let view = state.reader().view();
+        let mut core = state.inner.core();
+        for change in view.changes(Revision(1)).unwrap() {
+            let (revision, changed) = change.unwrap();
+            for KeyChange { kind, previous, key, .. } in changed {
+                let tombstone = (kind == Kind::Delete).then_some(revision);
+                for gone in previous.into_iter().chain(tombstone) {
+                    if revision <= compacted {
+                        let key = rows::encode_history_key(&key, gone);
+                        core.moment.sequence += 1;
+                        let change = Change { space: Space::History, key, old: None, new: None };
+                        core.moment.active.insert(change, core.moment.sequence);
+                    }
+                }
+            }
+        }
+        let swept = View { moment: Arc::new(core.moment.clone()), faults: view.faults.clone() };
+        swept.with_revisions(compacted, view.revision())
+    }
+
+    #[test]
+    fn compacted_versions_are_hidden_before_and_after_the_sweep() {
+        simulate(async {
+            let put = |text: &str| Some(text.to_owned());
+            let changes =
+                [("a", put("1")), ("b", put("2")), ("a", put("3")), ("a", None), ("c", put("5"))];
+            let later = [("a", put("6")), ("b", None), ("a", put("8")), ("c", put("9"))];
+            let changes: Vec<_> = changes.into_iter().chain(later).collect();
+            for compacted in (0..=9).map(Revision) {
+                let state = state(&changes);
+                let view = state.reader().view();
+                let unswept = view.with_revisions(compacted, view.revision());
+                let swept = sweep(&state, compacted);
+                assert_eq!(answers(&unswept, compacted), answers(&swept, compacted));
+            }
+        });
+    }
+
+    #[test]
+    fn the_oldest_version_is_the_one_current_at_the_compacted_revision() {
+        simulate(async {
+            let put = |text: &str| Some(text.to_owned());
+            let changes = [("a", put("1")), ("a", put("2")), ("a", None), ("a", put("4"))];
+            let view = state(&changes).reader().view();
+            let shown = |compacted, below| {
+                let view = view.with_revisions(Revision(compacted), Revision(4));
+                let versions = view.history(b"a", below).unwrap();
+                versions.map(|version| version.unwrap().0.0).collect::<Vec<_>>()
+            };
+            assert_eq!(shown(0, None), [4, 3, 2, 1]);
+            assert_eq!(shown(1, None), [4, 3, 2, 1], "1 was current at 1");
+            assert_eq!(shown(2, None), [4, 3, 2]);
+            assert_eq!(shown(3, None), [4], "the key was absent at 3");
+            assert_eq!(shown(4, None), [4]);
+            assert_eq!(shown(2, Some(Revision(3))), [2]);
+            assert_eq!(shown(2, Some(Revision(2))), [0; 0], "1 is compacted");
+            assert_eq!(shown(4, Some(Revision(4))), [0; 0]);
+        });
+    }
+}

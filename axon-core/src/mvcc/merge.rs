@@ -1,0 +1,126 @@
+//! Merges the layers of a state, the overlays and the base, into one ordered map.
+//!
+//! Of a key's rows the one of the youngest layer counts; a deletion hides the older ones. Each layer
+//! must be sorted and have each key once. Layers are read lazily.
+
+use super::base::Base;
+use super::overlay::{KeyRow, Overlay};
+use super::row_checksums::unseal;
+use crate::machine::ReadRows;
+use crate::storage::{Result, Row, Space};
+use bytes::Bytes;
+use std::cmp::Ordering;
+use std::iter::Peekable;
+use std::ops::Bound;
+
+/// The layers of a state, at a sequence number of the active overlay.
+#[derive(Clone, Copy)]
+pub(crate) struct Layers<'a> {
+    pub active: &'a Overlay,
+    pub sequence: u64,
+    pub frozen: Option<&'a Overlay>,
+    pub base: &'a Base,
+}
+
+impl<'a> Layers<'a> {
+    /// Reads one row.
+    pub(crate) fn get(self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
+        for (overlay, sequence) in self.overlays() {
+            if let Some(row) = overlay.get(space, key, sequence) {
+                return Ok(row);
+            }
+        }
+        self.base.get(space, key)
+    }
+
+    /// Reads the rows between two bounds, in ascending or descending order of keys.
+    pub(crate) fn scan(
+        self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        reverse: bool,
+    ) -> Result<Merge<'a>> {
+        let mut layers: Vec<Layer<'a>> = Vec::with_capacity(3);
+        for (overlay, sequence) in self.overlays() {
+            layers.push(Box::new(overlay.scan(space, (start, end), sequence, reverse).map(Ok)));
+        }
+        let base = self.base.view.scan(space, start, end, reverse)?;
+        layers.push(Box::new(base.map(move |row| {
+            let (key, sealed) = row?;
+            let row = unseal(space, &key, sealed)?;
+            Ok((key, Some(row)))
+        })));
+        Ok(Merge { layers: layers.into_iter().map(Iterator::peekable).collect(), reverse })
+    }
+
+    /// Returns the overlays, youngest first, each with the sequence number at which it is read.
+    fn overlays(self) -> impl Iterator<Item = (&'a Overlay, u64)> {
+        // The frozen overlay does not change any more: all of it is visible.
+        let frozen = self.frozen.map(|frozen| (frozen, u64::MAX));
+        std::iter::once((self.active, self.sequence)).chain(frozen)
+    }
+}
+
+impl ReadRows for Layers<'_> {
+    fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
+        Layers::get(*self, space, key)
+    }
+
+    fn scan(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>> {
+        Ok(Box::new(Layers::scan(*self, space, start, end, false)?.present()))
+    }
+}
+
+/// The rows of a layer.
+type Layer<'a> = Box<dyn Iterator<Item = Result<KeyRow>> + Send + 'a>;
+
+/// The merged rows of the layers, which are sorted youngest first. Ends after the first error.
+pub(crate) struct Merge<'a> {
+    layers: Vec<Peekable<Layer<'a>>>,
+    reverse: bool,
+}
+
+impl<'a> Merge<'a> {
+    /// Skips the deleted keys.
+    pub(crate) fn present(self) -> impl Iterator<Item = Result<Row>> + Send + use<'a> {
+        self.filter_map(|found| found.map(|(key, row)| Some((key, row?))).transpose())
+    }
+}
+
+impl Iterator for Merge<'_> {
+    type Item = Result<KeyRow>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let earlier = if self.reverse { Ordering::Greater } else { Ordering::Less };
+        // The layer whose next key comes first; of equal keys, the youngest layer.
+        let mut first: Option<(usize, &Bytes)> = None;
+        for (place, layer) in self.layers.iter_mut().enumerate() {
+            match layer.peek() {
+                Some(Ok((key, _))) if first.is_none_or(|(_, known)| key.cmp(known) == earlier) => {
+                    first = Some((place, key));
+                }
+                Some(Err(_)) => {
+                    let error = layer.next();
+                    self.layers.clear();
+                    return error;
+                }
+                _ => {}
+            }
+        }
+        let (first, _) = first?;
+        let found = self.layers[first].next();
+        if let Some(Ok((key, _))) = &found {
+            // Drop the rows of the same key in older layers.
+            for older in &mut self.layers[first + 1..] {
+                older.next_if(|row| row.as_ref().is_ok_and(|(other, _)| other == key));
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,81 @@
+//! The revisions of a new cluster that starts with the state of another one.
+//!
+//! The old cluster may have made revisions that the state lacks: those after a backup, or those that only
+//! the lost members had. Clients remember revisions, to compare them and to resume watches. So that no
+//! revision ever stands for two different changes:
+//!
+//! * The new cluster's revisions start above all that the old one made, and everything before is compacted:
+//!   a client that requests an older revision gets an error, and starts again.
+//! * A key keeps its mod revision if the old cluster certainly made this change at that revision. Otherwise
+//!   it gets the first new revision.
+
+use super::base::Summary;
+use super::row_checksums::{RowHasher, seal, unseal};
+use crate::machine::commands::Compact;
+use crate::machine::rows::{self, Version};
+use crate::runtime;
+use crate::storage::{Result, Row, RowChange, Space, StateStore};
+use crate::types::Revision;
+use bytes::BytesMut;
+use std::ops::Bound;
+
+/// The gap to the old revisions when the clock is behind them.
+const GAP: u64 = 1 << 32;
+
+/// Returns the first revision of a cluster that starts with a state at `last`: the microseconds since
+/// 1970.
+///
+/// No cluster makes a revision every microsecond. So this is above the revisions of every cluster created
+/// before, however often one backup is restored. As a number in JSON it is exact until 2255.
+fn first_revision(last: Revision) -> Revision {
+    let now = runtime::wall_clock_millis().saturating_mul(1000);
+    Revision(if now > last.0 { now } else { last.0 + GAP })
+}
+
+impl Summary {
+    /// Gives the state in `store`, whose summary this is, new revisions, and removes its history. Changes up
+    /// to `certain` are known to be the old cluster's.
+    ///
+    /// If interrupted, the state does not match its summary, and must be created again.
+    pub(super) fn renumber(&mut self, store: &dyn StateStore, certain: Revision) -> Result<()> {
+        let registers = &mut self.registers;
+        let all_certain = registers.revision <= certain;
+        let first = first_revision(registers.revision);
+        registers.revision = first;
+        Compact::raise(registers, first);
+        registers.swept_revision = first;
+
+        let view = store.view()?;
+        let mut hasher = RowHasher::default();
+        let totals = &mut self.totals;
+        // Returns the change of a row; `None` if it stays as it is.
+        let mut rewrite = |space, (key, sealed): Row| -> Result<Option<RowChange>> {
+            let row = unseal(space, &key, sealed)?;
+            let mut value = None;
+            if space == Space::Kv {
+                let version = rows::version(&row)?;
+                if version.mod_revision <= certain {
+                    return Ok(None);
+                }
+                let is_certain = version.create_revision <= certain;
+                let create_revision = if is_certain { version.create_revision } else { first };
+                let version = Version { create_revision, mod_revision: first, ..version };
+                let renumbered = rows::encode_version(&version);
+                totals.add(&mut hasher, space, &key, &renumbered);
+                value = Some(seal(space, &key, &renumbered, &mut BytesMut::new()));
+            }
+            totals.remove(&mut hasher, space, &key, &row);
+            Ok(Some(RowChange { space, key, value }))
+        };
+        let mut failed = None;
+        let spaces = [Space::Kv, Space::History, Space::Changes];
+        for space in spaces.into_iter().skip(usize::from(all_certain)) {
+            let rows = view.scan(space, Bound::Unbounded, Bound::Unbounded, false)?;
+            let changes = rows.map(|row| rewrite(space, row?)).filter_map(Result::transpose);
+            let mut changes =
+                changes.map_while(|change| change.map_err(|error| failed = Some(error)).ok());
+            store.commit(&mut changes)?;
+        }
+        failed.map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,118 @@
+//! Scrubs: read every row of a base to detect corruption.
+//!
+//! A read verifies only its own row, and most rows are not read for a long time. The checksum of a row
+//! does not detect that another row is missing or outdated, either. A scrub computes the totals of all
+//! rows, and compares them with those that were committed with the base. It does not read the overlay,
+//! so that apply and checkpoints continue meanwhile.
+//!
+//! * A scrub reads one base from start to end. It holds that base's view, and thereby pages that the
+//!   engine could reuse: finish or drop it.
+//! * Each row is read twice, by scan and by key: damage to the engine's index can mislead a search
+//!   while a scan still succeeds.
+
+use super::StateReader;
+use super::base::{Base, Position, Summary};
+use super::row_checksums::{RowHasher, Totals, unseal};
+use crate::machine::corrupt;
+use crate::runtime;
+use crate::runtime::bug::{self, Bug};
+use crate::storage::{Result, Space, StateView, all_rows};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// A running scrub. It does nothing between two steps.
+pub struct Scrub {
+    base: Arc<Base>,
+    sum: Sum,
+}
+
+/// The totals of the rows that were read so far.
+#[derive(Default)]
+struct Sum {
+    found: Totals,
+    hasher: RowHasher,
+    /// The last row that was read.
+    last: Option<(Space, Bytes)>,
+}
+
+impl Sum {
+    /// Reads about `bytes` more. Returns `true` at the end.
+    fn read_more(&mut self, view: &dyn StateView, bytes: u64) -> Result<bool> {
+        let mut left = bytes;
+        for row in all_rows(view, self.last.take()) {
+            let (space, (key, sealed)) = row?;
+            if space == Space::Meta {
+                break;
+            }
+            runtime::give_way();
+            if view.get(space, &key)?.as_ref() != Some(&sealed) {
+                let place = format!("{space:?} {}", key.escape_ascii());
+                return Err(corrupt("a row cannot be found by its key", place));
+            }
+            let row = unseal(space, &key, sealed)?;
+            self.found.add(&mut self.hasher, space, &key, &row);
+            left = left.saturating_sub((key.len() + row.len()) as u64);
+            if left == 0 {
+                self.last = Some((space, key));
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn compare(found: Totals, expected: Totals) -> Result<()> {
+    if found == expected || bug::on(Bug::IgnoreChecksum) {
+        return Ok(());
+    }
+    let reason = format!("found {found:x?}, expected {expected:x?}");
+    Err(corrupt("the state's hash does not match", reason))
+}
+
+/// Reads every row of a base, and returns their totals.
+pub fn scrub(view: &dyn StateView) -> Result<Totals> {
+    let mut sum = Sum::default();
+    sum.read_more(view, u64::MAX)?;
+    Ok(sum.found)
+}
+
+/// Reads every row of a base, and fails if their totals are not `expected`.
+pub(super) fn verify(view: &dyn StateView, expected: Totals) -> Result<()> {
+    compare(scrub(view)?, expected)
+}
+
+impl Scrub {
+    /// Starts a scrub of the current base; `None` when that is empty.
+    pub fn begin(reader: &StateReader) -> Option<Self> {
+        let base = reader.inner.moment().base.clone();
+        (!base.position.is_start()).then(|| Self { base, sum: Sum::default() })
+    }
+
+    /// Reads about `bytes` more, but at least one row. Returns `true` when all rows were read and
+    /// verified.
+    ///
+    /// # Errors
+    /// The corruption that was found. It does not halt the replica: the caller decides.
+    pub fn step(&mut self, bytes: u64) -> Result<bool> {
+        let Base { view, totals, position } = &*self.base;
+        if !self.sum.read_more(&**view, bytes)? {
+            return Ok(false);
+        }
+        compare(self.sum.found, *totals)?;
+        let summary = Summary::read(&**view)?.unwrap_or_default();
+        if summary.position != *position || (!summary.uncounted && summary.totals != *totals) {
+            return Err(corrupt("meta", "it differs from what the last checkpoint wrote"));
+        }
+        Ok(true)
+    }
+
+    /// Returns the position of the base.
+    pub fn position(&self) -> &Position {
+        &self.base.position
+    }
+
+    /// Returns the number of rows read so far, and their bytes.
+    pub fn read(&self) -> (u64, u64) {
+        (self.sum.found.rows.iter().sum(), self.sum.found.bytes.iter().sum())
+    }
+}

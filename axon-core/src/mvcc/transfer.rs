@@ -1,0 +1,373 @@
+//! Snapshot transfer: sends the rows of a base as a stream of chunks, and loads them.
+//!
+//! This is also the format of backups. It does not depend on the engine: rows are sent as core sealed
+//! them. A chunk:
+//!
+//! ```text
+//! crc32c u32 | number u32 | kind u8 | bytes u32 | content, compressed (lz4 block)    little endian
+//! 0  header   "AXON", format u16, rows' hash u128, cluster id (0 or 1 and u128), index u64,
+//!             length u32 and log id, membership
+//! 1  rows     space u8, key length u32, row length u32, key, sealed row; sorted, no duplicates
+//! 2  trailer  rows in the stream u64
+//! ```
+//!
+//! * Each checksum is seeded with the header's, so that a chunk of another snapshot is rejected.
+//! * Chunks are accepted in order, each once.
+//! * The state is replaced only after the trailer, when order, checksums, count, hash, position and
+//!   cluster are verified.
+//!
+//! Everything here blocks on the disk.
+
+use super::base::{Position, Summary};
+use super::row_checksums::{RowHasher, Totals, unseal};
+use crate::error::StorageError;
+use crate::runtime;
+use crate::storage::{Replacement, Result, Rows, Space, StateStore, StateView, all_rows};
+use crate::types::{ClusterId, LogIndex, Revision};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// The newest format written and read here.
+pub const SNAPSHOT_FORMAT: u16 = 1;
+/// A chunk ends once its content has this size. It is compressed and encrypted without a pause.
+pub const CHUNK_BYTES: usize = 64 << 10;
+/// The largest content of a chunk: 1 MiB, as in older backups, and one row of the largest command.
+pub const CHUNK_BYTES_MAX: usize = 19 << 20;
+
+/// The longest chunk: its frame, and the overhead of content that cannot be compressed.
+pub const CHUNK_FRAME_BYTES_MAX: usize = FRAME_BYTES + CHUNK_BYTES_MAX + CHUNK_BYTES_MAX / 100 + 64;
+
+const MAGIC: &[u8; 4] = b"AXON";
+const HEADER: u8 = 0;
+const ROWS: u8 = 1;
+const TRAILER: u8 = 2;
+const FRAME_BYTES: usize = 13;
+
+fn broken(reason: impl std::fmt::Display) -> StorageError {
+    StorageError::corrupt("the snapshot", reason.to_string())
+}
+
+/// Reads the last checkpoint as a snapshot, chunk by chunk.
+pub struct SnapshotSource {
+    view: Arc<dyn StateView>,
+    summary: Summary,
+    seed: u32,
+    number: u32,
+    rows: u64,
+    /// The last row that was sent.
+    last: Option<(Space, Bytes)>,
+    ended: bool,
+}
+
+impl SnapshotSource {
+    /// Opens the last checkpoint of `store`.
+    pub fn open(store: &dyn StateStore) -> Result<Self> {
+        let view = store.view()?;
+        let summary = Summary::read(&*view)?.ok_or_else(|| broken("there is no checkpoint yet"))?;
+        Ok(Self { view, summary, seed: 0, number: 0, rows: 0, last: None, ended: false })
+    }
+
+    /// Returns the position of the snapshot.
+    pub fn position(&self) -> &Position {
+        &self.summary.position
+    }
+
+    /// Returns the revision of the snapshot.
+    pub fn revision(&self) -> Revision {
+        self.summary.registers.revision
+    }
+
+    /// Returns the id of its cluster, if known.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.summary.registers.cluster_id
+    }
+
+    /// Returns the next chunk; `None` after the last.
+    pub fn next_chunk(&mut self) -> Result<Option<Bytes>> {
+        if self.ended {
+            return Ok(None);
+        }
+        let mut content = BytesMut::new();
+        let kind = if self.number == 0 {
+            self.put_header(&mut content);
+            HEADER
+        } else {
+            self.put_rows(&mut content)?;
+            self.ended = content.is_empty();
+            if self.ended {
+                content.put_u64_le(self.rows);
+                TRAILER
+            } else {
+                ROWS
+            }
+        };
+        let chunk = frame(self.seed, self.number, kind, &content);
+        if kind == HEADER {
+            self.seed = crc32c::crc32c(&chunk);
+        }
+        self.number += 1;
+        Ok(Some(chunk))
+    }
+
+    fn put_header(&self, out: &mut BytesMut) {
+        let Position { index, log_id, membership } = &self.summary.position;
+        out.extend_from_slice(MAGIC);
+        out.put_u16_le(SNAPSHOT_FORMAT);
+        out.put_u128_le(self.summary.totals.hash);
+        out.put_u8(u8::from(self.summary.registers.cluster_id.is_some()));
+        out.put_u128_le(self.summary.registers.cluster_id.unwrap_or_default().0);
+        out.put_u64_le(index.0);
+        out.put_u32_le(log_id.len() as u32);
+        out.extend_from_slice(log_id);
+        out.extend_from_slice(membership);
+    }
+
+    /// Fills a chunk with the next rows. It stays empty when there are no more.
+    fn put_rows(&mut self, out: &mut BytesMut) -> Result<()> {
+        for row in all_rows(&*self.view, self.last.take()) {
+            let (space, (key, sealed)) = row?;
+            runtime::give_way();
+            unseal(space, &key, sealed.clone())?;
+            out.put_u8(space as u8);
+            out.put_u32_le(key.len() as u32);
+            out.put_u32_le(sealed.len() as u32);
+            out.extend_from_slice(&key);
+            out.extend_from_slice(&sealed);
+            self.rows += 1;
+            self.last = Some((space, key));
+            if out.len() >= CHUNK_BYTES {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn frame(seed: u32, number: u32, kind: u8, content: &[u8]) -> Bytes {
+    let compressed = lz4_flex::block::compress(content);
+    let mut out = BytesMut::with_capacity(FRAME_BYTES + compressed.len());
+    out.put_u32_le(0);
+    out.put_u32_le(number);
+    out.put_u8(kind);
+    out.put_u32_le(content.len() as u32);
+    out.extend_from_slice(&compressed);
+    let checksum = crc32c::crc32c_append(seed, &out[4..]);
+    out[..4].copy_from_slice(&checksum.to_le_bytes());
+    out.freeze()
+}
+
+/// Verifies a frame, and returns its kind and content.
+fn unframe(seed: u32, number: u32, chunk: &[u8]) -> Result<(u8, Bytes)> {
+    let mut rest = chunk;
+    if rest.len() < FRAME_BYTES {
+        return Err(broken(format_args!("chunk {number} is truncated")));
+    }
+    if rest.get_u32_le() != crc32c::crc32c_append(seed, rest) {
+        return Err(broken(format_args!(
+            "chunk {number} is corrupt, or belongs to another snapshot"
+        )));
+    }
+    let found = rest.get_u32_le();
+    if found != number {
+        return Err(broken(format_args!("got chunk {found}, expected {number}")));
+    }
+    let kind = rest.get_u8();
+    let bytes = rest.get_u32_le() as usize;
+    if bytes > CHUNK_BYTES_MAX {
+        return Err(broken(format_args!("chunk {number} claims {bytes} bytes")));
+    }
+    let content = lz4_flex::block::decompress(rest, bytes).map_err(broken)?;
+    if content.len() != bytes {
+        return Err(broken(format_args!("chunk {number} has a different size than it claims")));
+    }
+    Ok((kind, content.into()))
+}
+
+/// Loads a snapshot next to the current state, chunk by chunk.
+///
+/// If dropped before the end, it removes what it has written.
+pub struct SnapshotSink {
+    replacement: Box<dyn Replacement>,
+    cluster_id: Option<ClusterId>,
+    seed: u32,
+    number: u32,
+    /// `None` before the first chunk.
+    header: Option<Header>,
+    totals: Totals,
+    hasher: RowHasher,
+    rows: u64,
+    last: Option<(Space, Bytes)>,
+    meta: Vec<(Bytes, Bytes)>,
+    ended: bool,
+}
+
+struct Header {
+    position: Position,
+    cluster_id: Option<ClusterId>,
+    hash: u128,
+}
+
+impl SnapshotSink {
+    /// Starts to load into `store`, which belongs to cluster `cluster_id`, if known.
+    pub fn begin(store: &dyn StateStore, cluster_id: Option<ClusterId>) -> Result<Self> {
+        Ok(Self {
+            replacement: store.replace()?,
+            cluster_id,
+            seed: 0,
+            number: 0,
+            header: None,
+            totals: Totals::default(),
+            hasher: RowHasher::default(),
+            rows: 0,
+            last: None,
+            meta: Vec::new(),
+            ended: false,
+        })
+    }
+
+    /// Returns the position of the snapshot; `None` before the first chunk.
+    pub fn position(&self) -> Option<&Position> {
+        self.header.as_ref().map(|header| &header.position)
+    }
+
+    /// Loads the next chunk.
+    pub fn take_chunk(&mut self, chunk: &[u8]) -> Result<()> {
+        let (kind, content) = unframe(self.seed, self.number, chunk)?;
+        match (kind, &self.header, self.ended) {
+            (HEADER, None, false) => {
+                self.header = Some(self.take_header(content)?);
+                self.seed = crc32c::crc32c(chunk);
+            }
+            (ROWS, Some(_), false) => self.take_rows(content)?,
+            (TRAILER, Some(_), false) if content.as_ref() == self.rows.to_le_bytes() => {
+                self.ended = true;
+            }
+            _ => {
+                let (number, rows) = (self.number, self.rows);
+                let reason = format_args!("chunk {number} of kind {kind} after {rows} rows");
+                return Err(broken(reason));
+            }
+        }
+        self.number += 1;
+        Ok(())
+    }
+
+    fn take_header(&self, mut rest: Bytes) -> Result<Header> {
+        let short = |_| broken("the header is truncated");
+        if rest.len() < 6 || rest.split_to(4).as_ref() != MAGIC {
+            return Err(broken("not a snapshot"));
+        }
+        let format = rest.get_u16_le();
+        if format > SNAPSHOT_FORMAT {
+            return Err(StorageError::NewerFormat {
+                path: "the snapshot".into(),
+                found: format.into(),
+                supported: SNAPSHOT_FORMAT.into(),
+            });
+        }
+        let hash = rest.try_get_u128_le().map_err(short)?;
+        let has_cluster_id = rest.try_get_u8().map_err(short)? == 1;
+        let id = ClusterId(rest.try_get_u128_le().map_err(short)?);
+        let index = LogIndex(rest.try_get_u64_le().map_err(short)?);
+        let log_id_bytes = rest.try_get_u32_le().map_err(short)? as usize;
+        if log_id_bytes > rest.len() {
+            return Err(broken("the header is truncated"));
+        }
+        let log_id = rest.split_to(log_id_bytes);
+        let cluster_id = has_cluster_id.then_some(id);
+        if let (Some(ours), Some(theirs)) = (self.cluster_id, cluster_id)
+            && ours != theirs
+        {
+            let reason = format!("it belongs to cluster {theirs}, this replica to {ours}");
+            return Err(StorageError::mismatch("the snapshot", reason));
+        }
+        Ok(Header { position: Position { index, log_id, membership: rest }, cluster_id, hash })
+    }
+
+    fn take_rows(&mut self, mut rest: Bytes) -> Result<()> {
+        while rest.has_remaining() {
+            if rest.len() < 9 {
+                return Err(broken("a row is truncated"));
+            }
+            let tag = rest.get_u8();
+            let known = Space::ALL.into_iter().find(|space| *space as u8 == tag);
+            let space = known.ok_or_else(|| broken(format_args!("a row of space {tag}")))?;
+            let (key, row) = (rest.get_u32_le() as usize, rest.get_u32_le() as usize);
+            if key.saturating_add(row) > rest.len() {
+                return Err(broken("a row is truncated"));
+            }
+            let (key, sealed) = (rest.split_to(key), rest.split_to(row));
+            runtime::give_way();
+            self.take_row(space, key, &sealed)?;
+        }
+        Ok(())
+    }
+
+    fn take_row(&mut self, space: Space, key: Bytes, sealed: &Bytes) -> Result<()> {
+        let place = (space, key);
+        if self.last.as_ref().is_some_and(|last| *last >= place) {
+            return Err(broken("rows out of order"));
+        }
+        let (_, key) = &place;
+        let row = unseal(space, key, sealed.clone())?;
+        self.totals.add(&mut self.hasher, space, key, &row);
+        if space == Space::Meta {
+            self.meta.push((key.clone(), sealed.clone()));
+        }
+        self.replacement.put(space, key, sealed)?;
+        self.rows += 1;
+        self.last = Some(place);
+        Ok(())
+    }
+
+    /// Checks that the snapshot is complete and consistent.
+    pub fn verify(self) -> Result<VerifiedSnapshot> {
+        let header = self.header.filter(|_| self.ended);
+        let header = header.ok_or_else(|| broken("the trailer is missing"))?;
+        let summary = Summary::read(&MetaRows(self.meta))?;
+        let summary = summary.ok_or_else(|| broken("the rows of `meta` are missing"))?;
+        let mut expected = summary.totals;
+        if summary.uncounted {
+            expected.bytes = self.totals.bytes;
+        }
+        let consistent = summary.position == header.position
+            && summary.registers.cluster_id == header.cluster_id
+            && expected == self.totals
+            && header.hash == self.totals.hash;
+        if !consistent {
+            return Err(broken("its hash, its position or its cluster does not match its rows"));
+        }
+        Ok(VerifiedSnapshot { replacement: self.replacement, position: header.position })
+    }
+}
+
+/// The `meta` rows of a snapshot that is not installed yet.
+struct MetaRows(Vec<(Bytes, Bytes)>);
+
+impl StateView for MetaRows {
+    fn get(&self, _: Space, key: &[u8]) -> Result<Option<Bytes>> {
+        Ok(self.0.iter().find(|(known, _)| known == key).map(|(_, row)| row.clone()))
+    }
+
+    fn scan(&self, _: Space, _: Bound<&[u8]>, _: Bound<&[u8]>, _: bool) -> Result<Rows<'_>> {
+        Ok(Box::new(std::iter::empty()))
+    }
+}
+
+/// A snapshot that is loaded and verified, and can replace the state.
+pub struct VerifiedSnapshot {
+    replacement: Box<dyn Replacement>,
+    position: Position,
+}
+
+impl VerifiedSnapshot {
+    /// Returns the position of the snapshot.
+    pub fn position(&self) -> &Position {
+        &self.position
+    }
+
+    pub(crate) fn install(self) -> Result<()> {
+        self.replacement.finish()
+    }
+}

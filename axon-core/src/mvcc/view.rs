@@ -1,0 +1,326 @@
+//! Reads: immutable views of the state, and the handle that returns them.
+//!
+//! A [`View`] has three layers, youngest first: the active overlay at a sequence number, the frozen one
+//! while a checkpoint runs, and the base. It never changes while apply continues. Drop it soon,
+//! because it keeps an overlay in memory and a view of the engine open. Its calls may block on the
+//! disk. A corrupt row halts the replica. Reads at earlier revisions are in
+//! [`history_reads`](super::history_reads).
+
+use super::base::{Base, Position};
+use super::merge::Layers;
+use super::overlay::Overlay;
+use super::row_checksums::Totals;
+use super::{Inner, LeaseChange, StateMetrics};
+use crate::access::Access;
+use crate::error::StorageError;
+use crate::machine::commands::Comparison;
+use crate::machine::rows::{self, KeyChange};
+use crate::machine::{Registers, corrupt};
+use crate::runtime::lock;
+use crate::storage::{Result, Row, Space};
+use crate::types::{KeyValue, LogIndex, NodeId, Revision};
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::watch;
+
+/// The first fault of the state. Everyone who shares it sees the same one.
+#[derive(Clone, Default)]
+pub(crate) struct FaultLatch(pub Arc<watch::Sender<Option<StorageError>>>);
+
+impl FaultLatch {
+    /// Stores `error`, if it is the first.
+    pub(crate) fn latch(&self, error: &StorageError) {
+        self.0.send_if_modified(|first| {
+            let is_first = first.is_none();
+            first.get_or_insert_with(|| error.clone());
+            is_first
+        });
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        self.0.borrow().clone().map_or(Ok(()), Err)
+    }
+}
+
+/// The hash of the state at one entry, which replicas compare.
+///
+/// A command lets every replica note its hash at that very entry, however entries are batched. Notes are
+/// only in memory: after a restart, a replica has those of the entries that it applies again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Note {
+    /// The entry.
+    pub index: LogIndex,
+    /// The store's revision at that entry.
+    pub revision: Revision,
+    /// The hash.
+    pub hash: u128,
+}
+
+/// The layers at one moment, with the counters of that moment.
+#[derive(Clone)]
+pub(crate) struct Moment {
+    pub active: Arc<Overlay>,
+    pub sequence: u64,
+    pub frozen: Option<Arc<Overlay>>,
+    pub base: Arc<Base>,
+    pub position: Position,
+    pub registers: Registers,
+    pub totals: Totals,
+    /// The latest hashes that were noted, oldest first.
+    pub notes: Arc<VecDeque<Note>>,
+}
+
+impl Moment {
+    /// Returns the layers, for reads whose faults must be latched.
+    pub(crate) fn layers(&self) -> Layers<'_> {
+        let Self { active, sequence, frozen, base, .. } = self;
+        Layers { active, sequence: *sequence, frozen: frozen.as_deref(), base }
+    }
+}
+
+/// An immutable view of the state. Cheap to clone.
+#[derive(Clone)]
+pub struct View {
+    pub(crate) moment: Arc<Moment>,
+    pub(crate) faults: FaultLatch,
+}
+
+impl View {
+    /// Returns the store's revision.
+    pub fn revision(&self) -> Revision {
+        self.moment.registers.revision
+    }
+
+    /// Returns the revision below which the history can no longer be read.
+    pub fn compacted_revision(&self) -> Revision {
+        self.moment.registers.compacted_revision
+    }
+
+    /// Returns the revision up to which the rows of the history are deleted.
+    pub fn swept_revision(&self) -> Revision {
+        self.moment.registers.swept_revision
+    }
+
+    /// Returns the position in the log.
+    pub fn position(&self) -> &Position {
+        &self.moment.position
+    }
+
+    /// Returns the number of rows, their bytes, and the hash of the state.
+    pub fn totals(&self) -> Totals {
+        self.moment.totals
+    }
+
+    /// Reads a key.
+    pub fn get(&self, key: &[u8]) -> Result<Option<KeyValue>> {
+        let key = Bytes::copy_from_slice(key);
+        let row = self.row(Space::Kv, &key)?;
+        row.map(|row| Ok(rows::version(&row)?.with_key(key)))
+            .transpose()
+            .inspect_err(|error| self.faults.latch(error))
+    }
+
+    /// Reads the changes of each revision in order, from `from` or the first one that is not swept. A
+    /// missing revision is a fault.
+    pub fn changes(
+        &self,
+        from: Revision,
+    ) -> Result<impl Iterator<Item = Result<(Revision, Vec<KeyChange>)>> + Send + '_> {
+        let mut due = from.max(self.swept_revision().next());
+        let start = rows::number_key(due.0);
+        let mut rows = self.rows(Space::Changes, Bound::Included(&start), Bound::Unbounded)?;
+        Ok(std::iter::from_fn(move || {
+            if due > self.revision() {
+                return None;
+            }
+            let changes = match rows.next() {
+                Some(Ok((key, row))) if key == rows::number_key(due.0) => rows::changes(&row),
+                Some(Err(error)) => Err(error),
+                _ => Err(corrupt("changes", format_args!("those of revision {due} are missing"))),
+            };
+            let changes = changes.inspect_err(|error| self.faults.latch(error));
+            let next = if changes.is_ok() { due.next() } else { Revision(u64::MAX) };
+            let revision = std::mem::replace(&mut due, next);
+            Some(changes.map(|changes| (revision, changes)))
+        }))
+    }
+
+    /// Returns the user who made the changes of `revision`; `None` if that is unknown, or swept.
+    pub fn author(&self, revision: Revision) -> Result<Option<Arc<str>>> {
+        let row = self.row(Space::Changes, &rows::number_key(revision.0))?;
+        let author = row.map_or(Ok(None), |row| rows::author(&row));
+        author.inspect_err(|error| self.faults.latch(error))
+    }
+
+    /// Reads the version that `change` superseded; `None` if the key was absent, or the change is swept.
+    pub fn superseded_by(&self, change: &KeyChange) -> Result<Option<KeyValue>> {
+        let KeyChange { previous: Some(previous), key, superseded, .. } = change else {
+            return Ok(None);
+        };
+        let row = match superseded {
+            Some(row) => Some(row.clone()),
+            None => self.row(Space::History, &rows::encode_history_key(key, *previous))?,
+        };
+        let pair = row.map(|row| Ok(rows::version(&row)?.with_key(key.clone())));
+        pair.transpose().inspect_err(|error| self.faults.latch(error))
+    }
+
+    /// Reads the version of `key` that `revision` stored according to its changes, which must not be swept. If it
+    /// is missing, that is a fault.
+    pub fn stored_by(&self, key: &Bytes, revision: Revision) -> Result<KeyValue> {
+        let pair = self.get_at(key, revision)?;
+        pair.filter(|pair| pair.mod_revision == revision).ok_or_else(|| {
+            let key = key.escape_ascii();
+            let error = corrupt("history", format_args!("{key} of revision {revision} is missing"));
+            self.faults.latch(&error);
+            error
+        })
+    }
+
+    /// Reads one row of any space but `meta`.
+    pub fn row(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
+        self.moment.layers().get(space, key).inspect_err(|error| self.faults.latch(error))
+    }
+
+    /// Reads the rows of any space but `meta` between two bounds, in key order.
+    pub fn rows<'view>(
+        &'view self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Result<impl Iterator<Item = Result<Row>> + Send + use<'view>> {
+        let merged = self
+            .moment
+            .layers()
+            .scan(space, start, end, false)
+            .inspect_err(|error| self.faults.latch(error))?;
+        Ok(merged.present().inspect(|row| {
+            if let Err(error) = row {
+                self.faults.latch(error);
+            }
+        }))
+    }
+
+    /// Returns a view of the same rows that reports other revisions.
+    #[cfg(test)]
+    pub(crate) fn with_revisions(&self, compacted_revision: Revision, revision: Revision) -> Self {
+        let mut moment = (*self.moment).clone();
+        moment.registers = Registers { revision, compacted_revision, ..moment.registers };
+        Self { moment: Arc::new(moment), faults: self.faults.clone() }
+    }
+}
+
+/// A handle that reads the state from any thread, concurrently with apply. Cheap to clone.
+#[derive(Clone)]
+pub struct StateReader {
+    pub(crate) inner: Arc<Inner>,
+}
+
+impl StateReader {
+    /// Returns a view of the state after the last applied batch.
+    pub fn view(&self) -> View {
+        View { moment: self.inner.moment(), faults: self.inner.faults.clone() }
+    }
+
+    /// Returns a receiver of the last applied index. It changes once a batch, when the batch can be
+    /// read.
+    pub fn applied(&self) -> watch::Receiver<LogIndex> {
+        self.inner.applied.subscribe()
+    }
+
+    /// Returns the users, roles and tokens after the last applied batch.
+    pub fn access(&self) -> Arc<Access> {
+        self.inner.access.borrow().clone()
+    }
+
+    /// Returns a receiver of the users, roles and tokens.
+    pub fn access_updates(&self) -> watch::Receiver<Arc<Access>> {
+        self.inner.access.subscribe()
+    }
+
+    /// Returns a receiver of the first fault. With one, the replica must halt.
+    pub fn faults(&self) -> watch::Receiver<Option<StorageError>> {
+        self.inner.faults.0.subscribe()
+    }
+
+    /// Returns the latest note; `None` when there was none since the start.
+    pub fn last_note(&self) -> Option<Note> {
+        self.inner.moment().notes.back().copied()
+    }
+
+    /// Returns the note of entry `index`, if it is still stored.
+    pub fn note_at(&self, index: LogIndex) -> Option<Note> {
+        self.inner.moment().notes.iter().find(|note| note.index == index).copied()
+    }
+
+    /// Returns a receiver of comparisons that found a difference.
+    pub fn compared(&self) -> watch::Receiver<Option<Comparison>> {
+        self.inner.compared.subscribe()
+    }
+
+    /// Reports whether every row of the base was verified when it was opened.
+    pub fn was_scrubbed_at_open(&self) -> bool {
+        self.inner.scrubbed_at_open
+    }
+
+    /// Halts the replica with `error`, unless it has halted already.
+    pub(crate) fn halt(&self, error: &StorageError) {
+        self.inner.faults.latch(error);
+    }
+
+    /// Returns the position of the last checkpoint.
+    pub fn checkpoint_position(&self) -> Position {
+        self.inner.moment().base.position.clone()
+    }
+
+    /// Returns the counters after the last applied batch.
+    pub fn registers(&self) -> Registers {
+        self.inner.moment().registers.clone()
+    }
+
+    /// Reports whether `id` belongs to a joining node that holds `nonce`.
+    pub fn joined_with(&self, id: NodeId, nonce: u128) -> bool {
+        self.inner.core().machine.joiners.holds(id, nonce)
+    }
+
+    /// Reports whether `id` belongs to a joining node.
+    pub fn is_joining(&self, id: NodeId) -> bool {
+        self.inner.core().machine.joiners.is_joining(id)
+    }
+
+    /// Starts to collect the changes of leases, and returns a view of the state before them.
+    pub(crate) fn follow_leases(&self) -> View {
+        let mut core = self.inner.core();
+        core.lease_changes = Some(Vec::new());
+        // Apply publishes its changes before it releases the lock.
+        self.view()
+    }
+
+    /// Stops collecting the changes of leases.
+    pub(crate) fn unfollow_leases(&self) {
+        self.inner.core().lease_changes = None;
+    }
+
+    /// Returns the changes of leases since the last call. `None`: some are lost, call
+    /// [`follow_leases`](Self::follow_leases) again.
+    pub(crate) fn take_lease_changes(&self) -> Option<Vec<LeaseChange>> {
+        self.inner.core().lease_changes.as_mut().map(std::mem::take)
+    }
+
+    /// Returns the metrics.
+    pub fn metrics(&self) -> StateMetrics {
+        let moment = self.inner.moment();
+        let frozen_bytes = moment.frozen.as_ref().map_or(0, |frozen| frozen.bytes());
+        let checkpoint_micros = *lock(&self.inner.checkpoint_micros);
+        StateMetrics {
+            applied_entries: self.inner.applied_entries.load(Ordering::Relaxed),
+            checkpoints: checkpoint_micros.count(),
+            checkpoint_micros,
+            overlay_bytes: (moment.active.bytes() + frozen_bytes) as u64,
+            disk_bytes: self.inner.store.disk_bytes(),
+        }
+    }
+}

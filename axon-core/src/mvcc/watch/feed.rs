@@ -1,0 +1,342 @@
+//! A feed: the stream of events of one watcher.
+
+use super::hub::{Hub, NextAction, halted};
+use super::index::WatcherId;
+use super::read;
+use super::{WatchChange, WatchEvent};
+use crate::error::{Error, StorageError};
+use crate::mvcc::View;
+use crate::runtime;
+use crate::types::{KeyRange, KeyValue, Revision};
+use futures_util::Stream;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
+use futures_util::task::AtomicWaker;
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::future::{poll_fn, ready};
+use std::ops::Bound;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::task::coop;
+use tokio::time::{Instant, Sleep};
+
+/// Pairs in one event of the initial state.
+const INITIAL_ITEMS_MAX: usize = 1000;
+/// Bytes in one event of the initial state; the first pair may exceed it.
+const INITIAL_BYTES_MAX: usize = 1 << 20;
+/// `progress_interval` is clamped to these: timers cannot represent every duration.
+const INTERVAL_MIN: Duration = Duration::from_millis(1);
+const INTERVAL_MAX: Duration = Duration::from_hours(24 * 365);
+
+/// An event that is in memory already needs no budget up to this size.
+const SMALL_BYTES: usize = 64 << 10;
+
+/// Limits the memory of watchers that nobody polls: see [`Watch::budget`](crate::store::Watch::budget).
+pub trait WatchBudget: Debug + Send + Sync {
+    /// Waits until there is room for a watcher's next read: about 1 MiB, or one revision if that is larger.
+    ///
+    /// The returned function is called with the bytes that were read, and dropped when they are delivered.
+    fn reserve(&self) -> BoxFuture<'static, Reservation>;
+}
+
+/// A part of a [`WatchBudget`].
+pub type Reservation = Box<dyn FnMut(usize) + Send>;
+
+/// What a watcher subscribes to.
+#[derive(Debug, Clone)]
+pub struct Interest {
+    /// The keys.
+    pub range: KeyRange,
+    /// Whether changes carry the previous version as well.
+    pub with_previous: bool,
+    /// The longest time without an event: after that comes a [`WatchEvent::Progress`].
+    pub progress_interval: Duration,
+    /// What its reads wait for.
+    pub budget: Option<Arc<dyn WatchBudget>>,
+}
+
+/// The events of a watch; see [`Watcher`](crate::store::Watcher). Must be polled inside a runtime.
+pub struct Feed {
+    events: BoxStream<'static, Result<WatchEvent, Error>>,
+    progress: ProgressRequester,
+}
+
+/// Asks a watcher for [`WatchEvent::Progress`]. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct ProgressRequester(Arc<ProgressRequest>);
+
+#[derive(Debug, Default)]
+struct ProgressRequest {
+    pending: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl ProgressRequester {
+    /// Lets the watcher send [`WatchEvent::Progress`] once it has delivered all changes so far. Several requests
+    /// may get one event.
+    pub fn request(&self) {
+        self.0.pending.store(true, Ordering::SeqCst);
+        self.0.waker.wake();
+    }
+
+    /// Reports whether there is a request. If not, the next one wakes the task.
+    fn poll(&self, context: &mut Context<'_>) -> bool {
+        self.0.waker.register(context.waker());
+        self.0.pending.load(Ordering::SeqCst)
+    }
+
+    /// Takes the request, if there is one.
+    fn take(&self) -> bool {
+        self.0.pending.swap(false, Ordering::SeqCst)
+    }
+}
+
+impl Feed {
+    /// Returns a feed that starts with the changes of `next`. Must be called inside a runtime.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`] when there are too many watchers; the reason, when the hub is closed.
+    #[doc(hidden)]
+    pub fn from(hub: &Arc<Hub>, interest: Interest, next: Revision) -> Result<Self, Error> {
+        Self::start(hub, interest, next, None)
+    }
+
+    /// Returns a feed that starts with the pairs in `view` and continues with the changes after it.
+    ///
+    /// # Errors
+    /// As [`from`](Self::from).
+    #[doc(hidden)]
+    pub fn with_initial_state(
+        hub: &Arc<Hub>,
+        interest: Interest,
+        view: View,
+    ) -> Result<Self, Error> {
+        Self::start(hub, interest, view.revision().next(), Some(view))
+    }
+
+    fn start(
+        hub: &Arc<Hub>,
+        interest: Interest,
+        next: Revision,
+        initial: Option<View>,
+    ) -> Result<Self, Error> {
+        let Interest { range, with_previous, progress_interval, budget } = interest;
+        let range = Arc::new(range);
+        let progress = ProgressRequester::default();
+        let interval = progress_interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
+        let state = FeedState {
+            id: hub.register(&range, next, with_previous)?,
+            hub: hub.clone(),
+            initial: initial.map(|view| (view, KeyRange::clone(&range))),
+            range,
+            with_previous,
+            ready: VecDeque::new(),
+            budget,
+            reservation: None,
+            timer: Box::pin(tokio::time::sleep(interval)),
+            interval,
+            delivered_at: runtime::now(),
+            progress: progress.clone(),
+        };
+        let events = stream::try_unfold(state, |mut state| async move {
+            let event = state.next().await?;
+            Ok::<_, Error>(Some((event, state)))
+        });
+        Ok(Self { events: Box::pin(events), progress })
+    }
+
+    /// Returns a handle that asks for [`WatchEvent::Progress`] before the interval is over.
+    #[must_use]
+    pub fn progress_requester(&self) -> ProgressRequester {
+        self.progress.clone()
+    }
+}
+
+impl Stream for Feed {
+    type Item = Result<WatchEvent, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.events.as_mut().poll_next(context)
+    }
+}
+
+/// The position of a feed, and what it delivers next.
+struct FeedState {
+    hub: Arc<Hub>,
+    id: WatcherId,
+    range: Arc<KeyRange>,
+    with_previous: bool,
+    /// The initial state, and the part of the range that was not delivered yet.
+    initial: Option<(View, KeyRange)>,
+    /// Events of the last read that were not delivered yet.
+    ready: VecDeque<WatchEvent>,
+    budget: Option<Arc<dyn WatchBudget>>,
+    /// For `ready`.
+    reservation: Option<Reservation>,
+    /// Wakes the feed when a `Progress` may be due.
+    timer: Pin<Box<Sleep>>,
+    interval: Duration,
+    /// When the last event was delivered.
+    delivered_at: Instant,
+    progress: ProgressRequester,
+}
+
+impl FeedState {
+    /// Waits for the next event.
+    async fn next(&mut self) -> Result<WatchEvent, Error> {
+        // Reads are boxed, because most feeds only wait.
+        let event = loop {
+            if let Some(event) = self.ready.pop_front() {
+                break event;
+            }
+            if let Some((view, rest)) = self.initial.take() {
+                break Box::pin(self.read_initial(view, rest)).await?;
+            }
+            match self.next_action().await {
+                NextAction::Event(event) if self.budget.is_some() && event.size() > SMALL_BYTES => {
+                    break Box::pin(self.within_budget(ready(event), WatchEvent::size)).await;
+                }
+                NextAction::Event(event) => break event,
+                NextAction::Closed(cause) => return Err(cause),
+                NextAction::Read(from, upto) => Box::pin(self.read(from, upto)).await?,
+                NextAction::Wait(through) if self.progress.take() => {
+                    break WatchEvent::Progress(through);
+                }
+                NextAction::Nothing(through) | NextAction::Wait(through) => {
+                    if self.is_overdue() {
+                        break WatchEvent::Progress(through);
+                    }
+                    // There is more to read: let other tasks run first.
+                    tokio::task::yield_now().await;
+                }
+            }
+        };
+        // A feed that always has an event must yield to other tasks now and then.
+        coop::consume_budget().await;
+        self.reservation.take_if(|_| self.ready.is_empty());
+        self.delivered_at = runtime::now();
+        self.hub.events.fetch_add(1, Ordering::Relaxed);
+        if matches!(event, WatchEvent::Resync { .. }) {
+            self.hub.resyncs.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(event)
+    }
+
+    /// Waits until there is something to do: the hub has changes, or progress is due or requested.
+    async fn next_action(&mut self) -> NextAction {
+        poll_fn(|context| {
+            let (range, waker) = (&self.range, context.waker());
+            let action = self.hub.next_action(self.id, range, self.with_previous, waker);
+            if matches!(action, NextAction::Wait(_)) && !self.progress.poll(context) {
+                ready!(self.poll_quiet(context));
+            }
+            Poll::Ready(action)
+        })
+        .await
+    }
+
+    /// Ready when no event was delivered for the interval.
+    fn poll_quiet(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        loop {
+            // Reset only when it has elapsed, not at every event.
+            if self.timer.is_elapsed() {
+                let due = self.delivered_at + self.interval;
+                self.timer.as_mut().reset(due);
+            }
+            ready!(self.timer.as_mut().poll(context));
+            if self.is_overdue() {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    /// Reports whether no event was delivered for the interval.
+    fn is_overdue(&self) -> bool {
+        runtime::now() >= self.delivered_at + self.interval
+    }
+
+    /// Runs `read`, which blocks on the disk, within the budget.
+    async fn read_state<T: Send + 'static>(
+        &mut self,
+        read: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+        size: fn(&T) -> usize,
+    ) -> Result<T, Error> {
+        let hub = self.hub.clone();
+        let reading = async move { hub.reads.run(read).await.map_err(|error| halted(&error)) };
+        self.within_budget(reading, move |found| found.as_ref().map_or(0, size)).await
+    }
+
+    /// Runs `read` when the budget has room, and keeps a reservation for the `size` of its result.
+    async fn within_budget<T: Send + 'static>(
+        &mut self,
+        read: impl Future<Output = T> + Send + 'static,
+        size: impl FnOnce(&T) -> usize + Send + 'static,
+    ) -> T {
+        let Some(budget) = self.budget.clone() else { return read.await };
+        // A feed that is not polled must neither stand in the budget's queue, nor keep more than it has read.
+        let reading = runtime::in_task(async move {
+            let mut reservation = budget.reserve().await;
+            let found = read.await;
+            reservation(size(&found));
+            (found, Some(reservation))
+        });
+        let found;
+        (found, self.reservation) = reading.await;
+        found
+    }
+
+    /// Reads the changes of `from` to `upto` from the state.
+    async fn read(&mut self, from: Revision, upto: Revision) -> Result<(), Error> {
+        let (reader, range, with_previous) =
+            (self.hub.reader()?, self.range.clone(), self.with_previous);
+        let reading = move || {
+            let view = reader.view();
+            let compacted = view.compacted_revision();
+            if from <= compacted {
+                let resync = WatchEvent::Resync { from, to: compacted };
+                return Ok((VecDeque::from([resync]), compacted));
+            }
+            let found = read::step(&view, &range, from, upto, with_previous)?;
+            let revised = found.revised.iter();
+            let events = revised.filter_map(|revised| revised.event(&range, with_previous));
+            Ok((events.collect(), found.through))
+        };
+        let size = |(events, _): &(VecDeque<_>, _)| events.iter().map(WatchEvent::size).sum();
+        let through;
+        (self.ready, through) = self.read_state(reading, size).await?;
+        self.reservation.take_if(|_| self.ready.is_empty());
+        self.hub.advance(self.id, through);
+        if self.ready.is_empty() && self.is_overdue() {
+            self.ready.push_back(WatchEvent::Progress(through));
+        }
+        Ok(())
+    }
+
+    /// Reads the next part of the initial state: of `rest` in `view`.
+    async fn read_initial(&mut self, view: View, mut rest: KeyRange) -> Result<WatchEvent, Error> {
+        self.hub.reader()?;
+        let (reader, range) = (view.clone(), rest.clone());
+        let reading = move || reader.page(&range, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX);
+        let size = |pairs: &Vec<KeyValue>| {
+            pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum()
+        };
+        let pairs = self.read_state(reading, size).await?;
+        let revision = view.revision();
+        let Some(last) = pairs.last() else { return Ok(WatchEvent::Progress(revision)) };
+        rest.start = Bound::Excluded(last.key.clone());
+        self.initial = Some((view, rest));
+        let put = |pair| WatchChange::Put { pair, previous: None };
+        let changes = pairs.into_iter().map(put).collect();
+        Ok(WatchEvent::Batch { revision, changes, user: None })
+    }
+}
+
+impl Drop for FeedState {
+    fn drop(&mut self) {
+        self.hub.unregister(self.id, &self.range, self.with_previous);
+    }
+}

@@ -1,0 +1,412 @@
+//! The hub of a replica: reads what is applied, and wakes the feeds whose keys changed.
+
+use super::WatchEvent;
+use super::index::{Index, WatcherId};
+use super::read::{self, Chunk};
+use super::recent::Recent;
+use super::slot::Slot;
+use crate::error::{Error, StorageError};
+use crate::machine::rows::KeyChange;
+use crate::mvcc::{StateReader, View};
+use crate::runtime::{self, ScanPool};
+use crate::types::{KeyRange, Revision};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// The most watchers of a replica.
+pub const WATCHERS_MAX: usize = 100_000;
+/// What a client is asked to wait when there are too many watchers.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Feeds that read from the state concurrently: each takes a thread that may wait for the disk.
+const READS_MAX: usize = 4;
+/// Slots that are marked under one lock, roughly.
+const MARKS_MAX: usize = 16 << 10;
+/// Recent revisions that are searched under one lock.
+const SEARCHED_MAX: usize = 256;
+
+/// Counters since the start, and a gauge.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HubMetrics {
+    /// Current watchers.
+    pub watchers: u64,
+    /// Events delivered.
+    pub events: u64,
+    /// `Resync` events among them.
+    pub resyncs: u64,
+    /// Times that a watcher was woken.
+    pub wakes: u64,
+    /// Times that the hub checked the state for new revisions.
+    pub looks: u64,
+}
+
+struct HubState {
+    /// `None` once the hub is closed: a feed that is not polled any more must not keep the state open.
+    reader: Option<StateReader>,
+    /// Why the hub is closed.
+    closed: Option<Error>,
+    slots: BTreeMap<WatcherId, Slot>,
+    index: Index,
+    last_id: u64,
+    /// Watchers that want previous versions.
+    with_previous: usize,
+    recent: Recent,
+    /// All revisions up to here are matched. Does not advance without watchers.
+    position: Revision,
+    /// The end of the chunk that is being matched; `position` when none is.
+    matching: Revision,
+    /// Feeds that registered while a chunk was being matched, and must read it by themselves.
+    late: Vec<WatcherId>,
+    /// Incremented when the first watcher registers: what was being matched for earlier ones is void.
+    epoch: u64,
+}
+
+/// What a feed does next.
+pub(super) enum NextAction {
+    /// Deliver this event.
+    Event(WatchEvent),
+    /// Read the changes between these revisions from the state, both included.
+    Read(Revision, Revision),
+    /// There is no event up to here; there may be one after it.
+    Nothing(Revision),
+    /// Wait to be woken; everything up to here is delivered.
+    Wait(Revision),
+    /// End with this error.
+    Closed(Error),
+}
+
+/// Wakes the feeds of a replica when there is something to read.
+pub struct Hub {
+    shared: Mutex<HubState>,
+    /// Notified when the first watcher registers.
+    occupied: Notify,
+    pub(super) reads: ScanPool,
+    pub(super) events: AtomicU64,
+    pub(super) resyncs: AtomicU64,
+    wakes: AtomicU64,
+    looks: AtomicU64,
+}
+
+impl Hub {
+    /// Creates the hub for the state of `reader`. It does nothing until [`run`](Self::run).
+    #[must_use]
+    pub fn new(reader: StateReader) -> Arc<Self> {
+        let shared = HubState {
+            reader: Some(reader),
+            closed: None,
+            slots: BTreeMap::new(),
+            index: Index::default(),
+            last_id: 0,
+            with_previous: 0,
+            recent: Recent::default(),
+            position: Revision(0),
+            matching: Revision(0),
+            late: Vec::new(),
+            epoch: 0,
+        };
+        Arc::new(Self {
+            shared: Mutex::new(shared),
+            occupied: Notify::new(),
+            reads: ScanPool::new(READS_MAX),
+            events: AtomicU64::new(0),
+            resyncs: AtomicU64::new(0),
+            wakes: AtomicU64::new(0),
+            looks: AtomicU64::new(0),
+        })
+    }
+
+    /// Follows the applied revisions while there are watchers. Ends all feeds when it ends or is
+    /// dropped.
+    pub async fn run(self: Arc<Self>) {
+        let _closing = Closing(&self);
+        let Ok(reader) = self.reader() else { return };
+        let mut applied = reader.applied();
+        loop {
+            while self.is_idle() {
+                self.occupied.notified().await;
+            }
+            // `applied` changes with whatever is applied after the last of these calls.
+            loop {
+                let hub = self.clone();
+                match runtime::blocking(move || hub.follow()).await {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    Err(error) => return self.close(&halted(&error)),
+                }
+            }
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Ends all feeds with `cause`. Later calls do not change the cause.
+    pub fn close(&self, cause: &Error) {
+        let mut shared = self.shared();
+        shared.closed.get_or_insert_with(|| cause.clone());
+        shared.reader = None;
+        shared.recent = Recent::default();
+        let wakers = shared.slots.values_mut().filter_map(|slot| slot.waker.take()).collect();
+        drop(shared);
+        self.wake(wakers);
+    }
+
+    /// Returns the metrics.
+    pub fn metrics(&self) -> HubMetrics {
+        HubMetrics {
+            watchers: self.shared().slots.len() as u64,
+            events: self.events.load(Ordering::Relaxed),
+            resyncs: self.resyncs.load(Ordering::Relaxed),
+            wakes: self.wakes.load(Ordering::Relaxed),
+            looks: self.looks.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Registers a feed that starts with the changes of `next`.
+    pub(super) fn register(
+        &self,
+        range: &Arc<KeyRange>,
+        next: Revision,
+        with_previous: bool,
+    ) -> Result<WatcherId, Error> {
+        let mut shared = self.shared();
+        let shared = &mut *shared;
+        let reader = shared.reader()?;
+        if shared.slots.len() >= WATCHERS_MAX {
+            return Err(Error::Overloaded { retry_after: RETRY_AFTER });
+        }
+        if shared.slots.is_empty() {
+            // The hub followed nothing while it had no watcher. The feed reads what exists by itself.
+            shared.restart_at(reader.view().revision());
+            self.occupied.notify_one();
+        }
+        shared.last_id += 1;
+        let id = WatcherId(shared.last_id);
+        // The chunk that is being matched was looked up without this feed.
+        let (last, ring_from) = (shared.matching, shared.matching.next());
+        shared.slots.insert(id, Slot::new(next, last, ring_from));
+        shared.index.add(id, range);
+        shared.with_previous += usize::from(with_previous);
+        if shared.matching > shared.position {
+            shared.late.push(id);
+        }
+        Ok(id)
+    }
+
+    /// Removes a feed.
+    pub(super) fn unregister(&self, id: WatcherId, range: &KeyRange, with_previous: bool) {
+        let mut shared = self.shared();
+        let slot = shared.slots.remove(&id);
+        shared.index.remove(id, range);
+        shared.with_previous -= usize::from(with_previous);
+        if shared.slots.is_empty() {
+            shared.recent = Recent::starting_at(shared.position.next());
+        }
+        drop(shared);
+        // After the lock: to drop a waker may drop its task, and with it another feed.
+        drop(slot);
+    }
+
+    /// Returns what feed `id` does next. If it must wait, `waker` wakes it.
+    pub(super) fn next_action(
+        &self,
+        id: WatcherId,
+        range: &KeyRange,
+        with_previous: bool,
+        waker: &Waker,
+    ) -> NextAction {
+        let mut shared = self.shared();
+        let HubState { slots, recent, position, closed, .. } = &mut *shared;
+        if let Some(cause) = closed {
+            return NextAction::Closed(cause.clone());
+        }
+        let slot = slots.get_mut(&id).expect("a feed has a slot until it leaves");
+        if !slot.has_unread() {
+            slot.advance(*position);
+            slot.park(waker);
+            return NextAction::Wait(Revision(slot.next.0 - 1));
+        }
+        let from = slot.first;
+        if from > *position {
+            // It registered while a chunk was being matched, and reads that once it is published.
+            slot.park(waker);
+            return NextAction::Wait(Revision(from.0 - 1));
+        }
+        if from < slot.ring_from || !recent.covers(from) {
+            return NextAction::Read(from, *position);
+        }
+        let mut through = *position;
+        for (searched, revised) in recent.since(from).enumerate() {
+            if searched == SEARCHED_MAX {
+                through = Revision(revised.revision.0 - 1);
+                break;
+            }
+            if let Some(event) = revised.event(range, with_previous) {
+                slot.advance(revised.revision);
+                return NextAction::Event(event);
+            }
+        }
+        slot.advance(through);
+        NextAction::Nothing(through)
+    }
+
+    /// Records that feed `id` has read everything up to `through`.
+    pub(super) fn advance(&self, id: WatcherId, through: Revision) {
+        if let Some(slot) = self.shared().slots.get_mut(&id) {
+            slot.advance(through);
+        }
+    }
+
+    /// Returns a handle for reads, or the reason why the hub is closed.
+    pub(super) fn reader(&self) -> Result<StateReader, Error> {
+        self.shared().reader()
+    }
+
+    /// Matches the next revisions with the feeds. Returns whether there may be more. May block on the
+    /// disk.
+    fn follow(&self) -> Result<bool, StorageError> {
+        self.looks.fetch_add(1, Ordering::Relaxed);
+        let Ok(reader) = self.reader() else { return Ok(false) };
+        let view = reader.view();
+        let Some((epoch, from)) = self.begin(&view) else { return Ok(false) };
+        let chunk = Chunk::read(&view, from)?;
+        let Some(matched) = self.look_up(chunk, epoch) else { return Ok(true) };
+        let mut recent = Recent::starting_at(from);
+        for (revision, changes) in &matched.watched {
+            recent.push(read::decode(&view, *revision, changes, matched.with_previous)?);
+        }
+        self.publish(recent, from, &matched);
+        Ok(true)
+    }
+
+    /// Returns the first revision of `view` to match; `None` when there is nothing to do. Revisions
+    /// that were swept before they were matched are skipped, and all feeds are marked to read them by
+    /// themselves.
+    fn begin(&self, view: &View) -> Option<(u64, Revision)> {
+        let mut shared = self.shared();
+        let swept = view.swept_revision();
+        let mut wakers = Vec::new();
+        if !shared.slots.is_empty() && shared.position < swept {
+            let missed = shared.position.next();
+            let marked = shared.slots.values_mut().filter_map(|slot| slot.mark(missed, swept));
+            wakers = marked.collect();
+            (shared.position, shared.matching) = (swept, swept);
+            shared.recent = Recent::starting_at(swept.next());
+        }
+        let more = !shared.slots.is_empty() && shared.position < view.revision();
+        let from = more.then(|| (shared.epoch, shared.position.next()));
+        drop(shared);
+        self.wake(wakers);
+        from
+    }
+
+    /// Finds the feeds that watch keys of `chunk`; `None` when all feeds of this epoch are gone.
+    fn look_up(&self, chunk: Chunk, epoch: u64) -> Option<Matched> {
+        let mut shared = self.shared();
+        if shared.epoch != epoch || shared.slots.is_empty() {
+            return None;
+        }
+        let mut matched = Matched {
+            epoch,
+            through: shared.position,
+            with_previous: shared.with_previous > 0,
+            watched: Vec::new(),
+            marks: Vec::new(),
+        };
+        for (revision, mut changes) in chunk.revisions {
+            let marks = &mut matched.marks;
+            changes.retain(|change| {
+                let before = marks.len();
+                shared.index.each_watcher(&change.key, |id| marks.push((id, revision)));
+                marks.len() > before
+            });
+            if !changes.is_empty() {
+                matched.watched.push((revision, changes));
+            }
+            matched.through = revision;
+            if matched.marks.len() >= MARKS_MAX {
+                break;
+            }
+        }
+        shared.matching = matched.through;
+        Some(matched)
+    }
+
+    /// Makes the matched revisions available to the feeds, and wakes them.
+    fn publish(&self, recent: Recent, from: Revision, matched: &Matched) {
+        let mut shared = self.shared();
+        if shared.epoch != matched.epoch {
+            return;
+        }
+        let HubState { slots, late, .. } = &mut *shared;
+        let marks = matched.marks.iter();
+        let mut wakers: Vec<Waker> = marks
+            .filter_map(|(id, revision)| slots.get_mut(id)?.mark(*revision, *revision))
+            .collect();
+        let late = late.drain(..).filter_map(|id| slots.get_mut(&id)?.waker.take());
+        wakers.extend(late);
+        shared.position = matched.through;
+        shared.recent.append(recent, from);
+        drop(shared);
+        self.wake(wakers);
+    }
+
+    fn is_idle(&self) -> bool {
+        self.shared().slots.is_empty()
+    }
+
+    fn wake(&self, wakers: Vec<Waker>) {
+        self.wakes.fetch_add(wakers.len() as u64, Ordering::Relaxed);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    fn shared(&self) -> MutexGuard<'_, HubState> {
+        self.shared.lock().expect("no holder of the hub's lock panics")
+    }
+}
+
+impl HubState {
+    fn reader(&self) -> Result<StateReader, Error> {
+        self.reader.clone().ok_or_else(|| self.closed.clone().unwrap_or(Error::ShutDown))
+    }
+
+    /// Starts again at `position`, without watchers.
+    fn restart_at(&mut self, position: Revision) {
+        self.epoch += 1;
+        (self.position, self.matching) = (position, position);
+        self.recent = Recent::starting_at(position.next());
+        self.late.clear();
+    }
+}
+
+/// The watched changes of a chunk.
+struct Matched {
+    epoch: u64,
+    /// The last revision that was looked up.
+    through: Revision,
+    with_previous: bool,
+    /// The revisions with watched changes, and those changes.
+    watched: Vec<(Revision, Vec<KeyChange>)>,
+    /// The feeds to mark, each with the revision.
+    marks: Vec<(WatcherId, Revision)>,
+}
+
+/// Closes the hub when its task ends or is dropped.
+struct Closing<'a>(&'a Hub);
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        self.0.close(&Error::ShutDown);
+    }
+}
+
+/// Returns the error for a state that cannot be read: the replica halts.
+pub(super) fn halted(error: &StorageError) -> Error {
+    Error::Halted { cause: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests;

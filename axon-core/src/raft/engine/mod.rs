@@ -1,0 +1,13 @@
+//! openraft's log, state machine and snapshots, on top of Axon's storage.
+
+pub(crate) mod apply;
+pub(crate) mod clock;
+pub(crate) mod entry;
+pub(crate) mod log;
+pub(crate) mod offline;
+pub(crate) mod plausible;
+pub(crate) mod position;
+pub(crate) mod snapshot;
+#[cfg(test)]
+mod suite;
+pub(crate) mod types;

@@ -1,0 +1,217 @@
+//! Works on the storage of a replica that is not running: reads its status, replays its log, and makes it the
+//! first replica of a new cluster.
+//!
+//! Used by recovery and restore, on directories that no process has open. Guarantees:
+//!
+//! * [`replay`] applies every entry, committed or not: acknowledged writes are among them, and nothing here
+//!   can distinguish them from others.
+//! * [`start_new_cluster`] keeps pairs, sessions, idempotency keys, cluster time and the log position (a
+//!   session's id is a log index). It replaces the cluster id, the membership (one voter, with an id that was
+//!   never used) and the revisions: none of the old cluster is used again. It drops old revisions.
+//! * The new log has no entries. It begins after that position, with a vote of a later term, as if a snapshot
+//!   had just been installed and an election had just begun.
+//!
+//! All functions block on the disk.
+
+use super::apply::Applier;
+use super::clock::ClusterClock;
+use super::log::{decode_opaque, decode_record, encode_log_id};
+use super::position::{decode_position, encode_position};
+use super::types::{Entry, LogId, StoredMembership, Vote};
+use crate::config::Config;
+use crate::error::StorageError;
+use crate::mvcc::{State, Summary};
+use crate::runtime::codec;
+use crate::storage::{LogStore, PurgeMark, StateStore, Storage};
+use crate::types::{ClusterId, LogIndex, Member, NodeId, Revision};
+use futures_util::stream;
+use openraft::storage::RaftStateMachine;
+use openraft::{EntryPayload, Membership};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, mpsc};
+use tokio::sync::watch;
+
+/// Bytes of entries in one read.
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// The status of a replica that is not running.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OfflineStatus {
+    /// The term of its last entry. An election compares it before the index.
+    pub term: u64,
+    /// The index of its last entry.
+    pub last_index: LogIndex,
+    /// The last index that it knew to be committed. More entries may be committed.
+    pub committed_index: LogIndex,
+    /// The index of its checkpoint.
+    pub checkpoint_index: LogIndex,
+    /// The store's revision as of the checkpoint.
+    pub revision: Revision,
+    /// The members as of its last membership entry, each with whether it is a voter.
+    pub members: Vec<(NodeId, Member, bool)>,
+    /// The sets of voters: two while a change of membership is in progress.
+    pub configs: Vec<BTreeSet<NodeId>>,
+}
+
+/// Reads the status of a replica. Verifies its whole state, and reads its log.
+pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
+    let summary = Summary::verified(&*storage.state.view()?)?.unwrap_or_default();
+    let (applied, mut membership) = decode_position(&summary.position)?;
+    let opened = storage.log.opened();
+    let mut last = applied;
+    let mut run = unapplied(&*storage.log, applied)?;
+    loop {
+        let entries = read(&*storage.log, &run)?;
+        let Some(newest) = entries.last() else { break };
+        run.start = newest.log_id.index + 1;
+        last = Some(newest.log_id);
+        for entry in entries {
+            if let EntryPayload::Membership(changed) = entry.payload {
+                membership = StoredMembership::new(Some(entry.log_id), changed);
+            }
+        }
+    }
+    let last = last.ok_or_else(|| mismatch("it has no entries and was never a member"))?;
+    let committed: Option<LogId> = opened.committed.as_deref().map(decode_opaque).transpose()?;
+    let membership = membership.membership();
+    let voters: BTreeSet<u64> = membership.voter_ids().collect();
+    let ids = |config: &BTreeSet<u64>| config.iter().copied().map(NodeId).collect();
+    Ok(OfflineStatus {
+        term: **last.committed_leader_id(),
+        last_index: LogIndex(last.index),
+        committed_index: LogIndex(committed.min(Some(last)).max(applied).map_or(0, |id| id.index)),
+        checkpoint_index: summary.position.index,
+        revision: summary.registers.revision,
+        members: membership
+            .nodes()
+            .map(|(id, member)| (NodeId(*id), member.clone(), voters.contains(id)))
+            .collect(),
+        configs: membership.get_joint_config().iter().map(ids).collect(),
+    })
+}
+
+/// Returns the range of entries after `applied`.
+fn unapplied(log: &dyn LogStore, applied: Option<LogId>) -> Result<Range<u64>, StorageError> {
+    let opened = log.opened();
+    let next = applied.map_or(0, |applied| applied.index + 1);
+    let first = opened.purged.as_ref().map_or(0, |mark| mark.upto.0 + 1);
+    if next < first {
+        return Err(mismatch(format!(
+            "its state ends before entry {next}, but its log begins with entry {first}, so entries are \
+             missing"
+        )));
+    }
+    Ok(next..opened.last.map_or(next, |last| last.0 + 1).max(next))
+}
+
+fn read(log: &dyn LogStore, range: &Range<u64>) -> Result<Vec<Entry>, StorageError> {
+    if range.is_empty() {
+        return Ok(Vec::new());
+    }
+    let records = log.read(LogIndex(range.start)..LogIndex(range.end), READ_BYTES_MAX)?;
+    if records.first().map(|record| record.index.0) != Some(range.start) {
+        return Err(mismatch(format!("entry {} is missing in its log", range.start)));
+    }
+    records.into_iter().map(decode_record).collect()
+}
+
+fn mismatch(reason: impl Into<String>) -> StorageError {
+    StorageError::mismatch("the replica", reason)
+}
+
+/// Applies all entries of `log` that the state in `store` lacks, and makes a checkpoint. Returns the last
+/// revision that is known to be committed.
+pub(crate) async fn replay(
+    log: &dyn LogStore,
+    store: Arc<dyn StateStore>,
+) -> Result<Revision, StorageError> {
+    // The entries are durable in their source, and an incomplete state is not used.
+    let (_log, durable) = watch::channel(LogIndex(u64::MAX));
+    let state = State::open(store.clone(), durable, Config::default())?;
+    let (checkpointer, reader) = (state.checkpointer(), state.reader());
+    let (applied, _) = decode_position(&state.position())?;
+    let committed: Option<LogId> =
+        log.opened().committed.as_deref().map(decode_opaque).transpose()?;
+    let committed = committed.map_or(0, |committed| committed.index);
+    let clock = Arc::new(ClusterClock::new(0));
+    let mut machine = Applier::new(state, store, clock, Arc::default())?;
+    let all = unapplied(log, applied)?;
+    let split = (committed + 1).clamp(all.start, all.end);
+    let mut committed_revision = Revision(0);
+    for (mut run, is_committed) in [(all.start..split, true), (split..all.end, false)] {
+        loop {
+            let entries = read(log, &run)?;
+            let Some(newest) = entries.last() else { break };
+            run.start = newest.log_id.index + 1;
+            let entries = stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
+            machine.apply(entries).await.map_err(cause)?;
+        }
+        if is_committed {
+            committed_revision = reader.view().revision();
+        }
+    }
+    checkpointer.checkpoint_now().await?;
+    Ok(committed_revision)
+}
+
+/// Returns the storage error inside an error of the Raft core.
+fn cause(error: io::Error) -> StorageError {
+    error.downcast().unwrap_or_else(|error| mismatch(error.to_string()))
+}
+
+/// The first replica of a new cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NewCluster {
+    pub(crate) node_id: NodeId,
+    pub(crate) revision: Revision,
+    pub(crate) keys: u64,
+}
+
+/// Turns `storage`, whose log must be empty, into the first replica of a new cluster. Its id is higher than
+/// all ids in the state, and higher than `ids_used`. The old cluster had committed the state up to the
+/// revision `certain`.
+pub(crate) fn start_new_cluster(
+    storage: &Storage,
+    cluster_id: ClusterId,
+    member: Member,
+    ids_used: NodeId,
+    certain: Revision,
+) -> Result<NewCluster, StorageError> {
+    let (cluster, applied) = Summary::start_new_cluster(&*storage.state, certain, |summary| {
+        let (applied, former) = decode_position(&summary.position)?;
+        let applied = applied.ok_or_else(|| mismatch("its state is empty"))?;
+        let known = former.membership().nodes().map(|(id, _)| NodeId(*id)).max();
+        let registers = &mut summary.registers;
+        let used = registers.last_node_id.max(ids_used).max(known.unwrap_or_default());
+        let node_id = used.next();
+        registers.last_node_id = node_id;
+        registers.cluster_id = Some(cluster_id);
+        // A joining node that got an id from the old cluster needs a new one.
+        summary.joiners = <_>::default();
+        let members = Membership::from(BTreeMap::from([(node_id.0, member)]));
+        let members = StoredMembership::new(Some(applied), members);
+        summary.position = encode_position(&applied, &members);
+        let [keys, ..] = summary.totals.rows;
+        Ok((NewCluster { node_id, revision: registers.revision, keys }, applied))
+    })?;
+    initialize_log(&*storage.log, applied, cluster.node_id)?;
+    Ok(cluster)
+}
+
+fn initialize_log(log: &dyn LogStore, applied: LogId, id: NodeId) -> Result<(), StorageError> {
+    let term = **applied.committed_leader_id() + 1;
+    let (done, written) = mpsc::channel();
+    let vote_done = done.clone();
+    let vote = codec::encode(&Vote::new(term, id.0));
+    log.save_vote(vote, Box::new(move |result| drop(vote_done.send(result))));
+    let mark = PurgeMark { upto: LogIndex(applied.index), mark: encode_log_id(&applied) };
+    log.purge(mark, Box::new(move |result| drop(done.send(result))));
+    let closed = || mismatch("its new log was closed before it was written");
+    // One result for the vote, one for the purge.
+    for _ in 0..2 {
+        written.recv().map_err(|_| closed())??;
+    }
+    Ok(())
+}

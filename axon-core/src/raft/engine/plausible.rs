@@ -1,0 +1,132 @@
+//! Rejects terms and log indexes that no cluster reaches, before Raft sees them.
+//!
+//! Raft adopts the highest term that it hears of, stores it, and has no way back: after a single message with the
+//! highest possible term, no replica could be elected again. Nobody but a member can send such a message, but a bug or a
+//! damaged memory is enough.
+//!
+//! * A term may exceed the known one by [`TERM_LEAP_MAX`], a log index by [`INDEX_LEAP_MAX`].
+//! * No entry has a higher term than the vote of its leader.
+//! * A member votes and leads only under its own id.
+
+use super::types::{LogId, TypeConfig, Vote};
+use crate::types::NodeId;
+use openraft::raft::AppendEntriesRequest;
+
+/// More elections than a replica can miss: one each second for 136 years.
+const TERM_LEAP_MAX: u64 = 1 << 32;
+/// More entries than a replica can miss: a million a second for nine years.
+const INDEX_LEAP_MAX: u64 = 1 << 48;
+
+/// What a replica knows, and messages are compared with.
+pub(crate) struct Known {
+    pub(crate) term: u64,
+    pub(crate) last_index: u64,
+}
+
+impl Known {
+    /// Checks the vote of `sender`, and the log ids that come with it.
+    ///
+    /// # Errors
+    /// What is implausible.
+    pub(crate) fn check<'a>(
+        &self,
+        sender: Option<NodeId>,
+        vote: &Vote,
+        log_ids: impl IntoIterator<Item = &'a LogId>,
+    ) -> Result<(), String> {
+        let id = NodeId(vote.leader_id.voted_for);
+        if sender != Some(id) {
+            return Err(format!("it has the vote of id {id}"));
+        }
+        check_term(self.term, vote)?;
+        let term = vote.leader_id.term;
+        for log_id in log_ids {
+            if log_id.index > self.last_index.saturating_add(INDEX_LEAP_MAX) {
+                return Err(format!("no log has an entry {}", log_id.index));
+            }
+            if log_id.leader_id.term > term {
+                return Err(format!("entry {} is of a later term than {term}", log_id.index));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_append(
+        &self,
+        sender: Option<NodeId>,
+        append: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), String> {
+        let entries = append.entries.iter().map(|entry| &entry.log_id);
+        let others = append.prev_log_id.iter().chain(&append.leader_commit);
+        self.check(sender, &append.vote, entries.chain(others))
+    }
+}
+
+/// Checks the term of `vote` against a `known` one.
+///
+/// # Errors
+/// If no election can have led there.
+pub(crate) fn check_term(known: u64, vote: &Vote) -> Result<(), String> {
+    let term = vote.leader_id.term;
+    if term > known.saturating_add(TERM_LEAP_MAX) {
+        return Err(format!("no election can have led from term {known} to {term}"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::raft::engine::entry::log_id;
+    use crate::raft::peers::message::{Reply, Request, encode_heartbeat};
+    use crate::raft::replica::change::tests::start_alone;
+    use crate::runtime::codec;
+    use crate::transport::Lane;
+    use crate::transport::rpc::{Handler, Hello};
+    use crate::types::ClusterId;
+    use openraft::raft::{TransferLeaderRequest, VoteRequest};
+
+    #[test]
+    fn rejects_what_no_cluster_reaches() {
+        let known = Known { term: 7, last_index: 100 };
+        let check = |sender: u64, term: u64, entry: (u64, u64)| {
+            known
+                .check(Some(NodeId(sender)), &Vote::new(term, 2), &[log_id(entry.0, entry.1)])
+                .is_ok()
+        };
+        assert!(check(2, 7, (7, 100)));
+        assert!(check(2, 1_000_000, (900_000, 1 << 40)), "it was away for long");
+        assert!(!check(3, 7, (7, 100)), "the vote of another member");
+        assert!(!check(2, u64::MAX, (7, 100)));
+        assert!(!check(2, 7, (7, u64::MAX)));
+        assert!(!check(2, 7, (8, 100)), "an entry of a later term");
+        assert!(known.check(None, &Vote::new(7, 2), []).is_err(), "a joining node has no vote");
+    }
+
+    #[tokio::test]
+    async fn one_message_with_the_highest_term_changes_nothing() {
+        let replica = start_alone().await;
+        let term = replica.known().term;
+        let peer = Hello::new(Some(ClusterId(1)), Some(NodeId(2)), "two", Lane::Control);
+        let vote = Vote::new(u64::MAX, 2);
+        let append = AppendEntriesRequest {
+            vote: Vote::new_committed(u64::MAX, 2),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        for message in [
+            Request::Vote(VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX)))).encode(),
+            Request::PreVote(VoteRequest::new(vote, None)).encode(),
+            Request::TransferLeader(TransferLeaderRequest::new(vote, 1, None)).encode(),
+            encode_heartbeat(&append),
+        ] {
+            let reply: Reply = codec::decode(&replica.handle(&peer, message).await).unwrap();
+            assert!(matches!(reply, Reply::Refused { .. }), "{reply:?}");
+        }
+        assert!(replica.is_leader());
+        assert_eq!(replica.known().term, term);
+        replica.stop(true).await.unwrap();
+    }
+}

@@ -1,0 +1,104 @@
+//! Allows one incoming snapshot at a time.
+//!
+//! A snapshot is loaded beside the state and then replaces it. There is space for only one: with two at a
+//! time, one would be installed under the other's name while incomplete. Two do arrive: a leader that was
+//! deposed while it sent a snapshot continues until it learns of that, and its successor sends another. So
+//! each incoming snapshot needs a permit, and a snapshot from a newer leader, or a second one from the same
+//! leader, makes the current one give up.
+
+use crate::raft::engine::types::Vote;
+use std::sync::Arc;
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+
+/// The number of the newest transfer, and the vote of its sender.
+type NewestTransfer = Option<(u64, Vote)>;
+
+/// The incoming snapshots of a replica.
+pub(crate) struct IncomingSnapshots {
+    lock: Arc<Mutex<()>>,
+    newest: watch::Sender<NewestTransfer>,
+}
+
+/// The permit to receive a snapshot. Loaded data must be dropped before its permit, so the two travel
+/// together.
+pub(crate) struct ReceivePermit {
+    number: u64,
+    newest: watch::Receiver<NewestTransfer>,
+    _guard: OwnedMutexGuard<()>,
+}
+
+impl IncomingSnapshots {
+    pub(crate) fn new() -> Self {
+        Self { lock: Arc::default(), newest: watch::Sender::new(None) }
+    }
+
+    /// Waits until the previous snapshot is installed or given up. Returns `None` when a newer leader already
+    /// sends one.
+    ///
+    /// Cancel safe.
+    pub(crate) async fn begin(&self, vote: Vote) -> Option<ReceivePermit> {
+        let mut number = 0;
+        let is_newest = self.newest.send_if_modified(|newest| {
+            if newest.as_ref().is_some_and(|(_, known)| *known > vote) {
+                return false;
+            }
+            number = newest.as_ref().map_or(0, |(last, _)| last + 1);
+            *newest = Some((number, vote));
+            true
+        });
+        if !is_newest {
+            return None;
+        }
+        let newest = self.newest.subscribe();
+        Some(ReceivePermit { number, newest, _guard: self.lock.clone().lock_owned().await })
+    }
+}
+
+impl ReceivePermit {
+    /// Returns when a newer transfer waits for this one to give up.
+    pub(crate) async fn superseded(&mut self) {
+        let number = self.number;
+        let another =
+            |newest: &NewestTransfer| newest.as_ref().is_some_and(|(last, _)| *last > number);
+        if self.newest.wait_for(another).await.is_err() {
+            // The replica has stopped, so no other transfer can wait.
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use futures_util::FutureExt;
+
+    fn vote(term: u64) -> Vote {
+        Vote::new_committed(term, 1)
+    }
+
+    #[test]
+    fn a_transfer_gives_up_before_the_next_begins() {
+        let incoming_snapshots = IncomingSnapshots::new();
+        let mut first = incoming_snapshots.begin(vote(1)).now_or_never().unwrap().unwrap();
+        assert!(first.superseded().now_or_never().is_none());
+        for term in [1, 2] {
+            let mut next = Box::pin(incoming_snapshots.begin(vote(term)));
+            assert!(next.as_mut().now_or_never().is_none(), "the first one still holds its permit");
+            assert!(first.superseded().now_or_never().is_some());
+            drop(first);
+            first = next.now_or_never().unwrap().unwrap();
+            assert!(first.superseded().now_or_never().is_none());
+        }
+    }
+
+    #[test]
+    fn a_deposed_leader_supersedes_nothing() {
+        let incoming_snapshots = IncomingSnapshots::new();
+        let mut newer = incoming_snapshots.begin(vote(2)).now_or_never().unwrap().unwrap();
+        assert!(incoming_snapshots.begin(vote(1)).now_or_never().unwrap().is_none());
+        assert!(newer.superseded().now_or_never().is_none());
+        drop(newer);
+        assert!(incoming_snapshots.begin(vote(1)).now_or_never().unwrap().is_none());
+    }
+}

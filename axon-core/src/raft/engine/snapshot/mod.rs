@@ -1,0 +1,171 @@
+//! Snapshots: the last checkpoint is the snapshot, so building one is O(1). Sending it streams its rows.
+//!
+//! Each transfer has its own channel: one frame with the leader's vote and the snapshot's position, then the
+//! chunks of [`transfer`](crate::mvcc::transfer), an empty frame at the end, and one frame back. Both
+//! replicas continue to serve reads and writes until the follower has verified the complete new state and
+//! replaces its own with it.
+
+pub(crate) mod incoming;
+
+use super::position::decode_position;
+use super::types::{TypeConfig, Vote};
+use crate::error::{StorageError, TransportError};
+use crate::mvcc::transfer::{SnapshotSource, VerifiedSnapshot};
+use crate::mvcc::{Checkpointer, Position};
+use crate::raft::engine::snapshot::incoming::ReceivePermit;
+use crate::runtime::codec;
+use crate::runtime::{self, lock};
+use crate::status::Transfers;
+use crate::status::events::{EventKind, Events};
+use crate::storage::StateStore;
+use crate::transport::Channel;
+use crate::types::{LogIndex, NodeId};
+use bytes::Bytes;
+use futures_util::{SinkExt, StreamExt};
+use openraft::alias::{SnapshotMetaOf, SnapshotOf};
+use openraft::raft::SnapshotResponse;
+use openraft::storage::RaftSnapshotBuilder;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// How long a chunk may take to arrive, and the receiver to install the snapshot.
+const STEP_DEADLINE: Duration = Duration::from_mins(1);
+
+/// A snapshot that is sent or received.
+pub(crate) enum SnapshotData {
+    /// To be sent.
+    Source(Box<SnapshotSource>),
+    /// Received and verified, to be installed. Holds its permit until then.
+    Verified(Box<VerifiedSnapshot>, Option<ReceivePermit>),
+}
+
+/// Counts the snapshots sent and installed since the start, and records them as events.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotCounters {
+    pub(crate) sent: Mutex<Transfers>,
+    pub(crate) installed: Mutex<Transfers>,
+    events: Arc<Events>,
+}
+
+impl SnapshotCounters {
+    pub(crate) fn new(events: Arc<Events>) -> Self {
+        Self { events, ..Self::default() }
+    }
+
+    pub(crate) fn sent(&self, to: NodeId, bytes: u64, took: Duration) {
+        count_transfer(&self.sent, bytes, took);
+        self.record(EventKind::SnapshotSent, format!("a snapshot was sent to id {to}"));
+    }
+
+    pub(crate) fn received(&self, bytes: u64, took: Duration) {
+        count_transfer(&self.installed, bytes, took);
+    }
+
+    pub(crate) fn installed(&self, index: LogIndex) {
+        let text = format!("a snapshot was installed: everything up to entry {index}");
+        self.record(EventKind::SnapshotInstalled, text);
+    }
+
+    /// Records an event in its own task: the callers run in openraft's tasks, which do not log.
+    fn record(&self, kind: EventKind, text: String) {
+        let events = self.events.clone();
+        runtime::spawn(async move { events.record(kind, text) });
+    }
+}
+
+fn count_transfer(transfers: &Mutex<Transfers>, bytes: u64, took: Duration) {
+    let mut transfers = lock(transfers);
+    transfers.bytes += bytes;
+    transfers.micros.record(took.as_micros() as u64);
+}
+
+/// Builds a snapshot from the last checkpoint; makes the first checkpoint if there is none.
+pub(crate) struct SnapshotBuilder {
+    pub(crate) checkpointer: Checkpointer,
+    pub(crate) store: Arc<dyn StateStore>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
+        if self.checkpointer.position().is_start() {
+            self.checkpointer.checkpoint_now().await?;
+        }
+        open(self.store.clone()).await
+    }
+}
+
+/// Opens the last checkpoint in `store` as a snapshot.
+pub(crate) async fn open(
+    store: Arc<dyn StateStore>,
+) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
+    let source = runtime::blocking(move || SnapshotSource::open(&*store)).await?;
+    let meta = meta(source.position())?;
+    Ok(SnapshotOf::<TypeConfig, _> { meta, snapshot: SnapshotData::Source(Box::new(source)) })
+}
+
+/// Returns openraft's metadata for the snapshot at `position`.
+pub(crate) fn meta(position: &Position) -> Result<SnapshotMetaOf<TypeConfig>, StorageError> {
+    let (last_log_id, last_membership) = decode_position(position)?;
+    Ok(SnapshotMetaOf::<TypeConfig> { last_log_id, last_membership })
+}
+
+/// The first frame of a transfer.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SnapshotHeader {
+    pub(crate) vote: Vote,
+    pub(crate) position: Position,
+}
+
+/// The follower's reply.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum SnapshotReply {
+    Installed(SnapshotResponse<TypeConfig>),
+    Failed(String),
+}
+
+/// Sends a snapshot over a new channel and waits until the follower has installed it. Also returns its size
+/// in bytes.
+pub(crate) async fn send(
+    mut channel: Channel,
+    vote: Vote,
+    snapshot: SnapshotOf<TypeConfig, SnapshotData>,
+) -> Result<(SnapshotResponse<TypeConfig>, u64), TransportError> {
+    let SnapshotData::Source(mut source) = snapshot.snapshot else {
+        return Err(failed("a received snapshot cannot be sent on"));
+    };
+    let position = source.position().clone();
+    channel.sink.send(codec::encode(&SnapshotHeader { vote, position })).await?;
+    let mut bytes = 0;
+    loop {
+        let (returned, chunk) = runtime::paced(move || {
+            let chunk = source.next_chunk();
+            (source, chunk)
+        })
+        .await;
+        source = returned;
+        let Some(chunk) = chunk.map_err(failed)? else { break };
+        bytes += chunk.len() as u64;
+        within(channel.sink.send(chunk)).await??;
+    }
+    channel.sink.send(Bytes::new()).await?;
+    let reply = within(channel.stream.next())
+        .await?
+        .ok_or_else(|| failed("the follower closed the channel"))??;
+    match codec::decode(&reply).map_err(failed)? {
+        SnapshotReply::Installed(response) => Ok((response, bytes)),
+        SnapshotReply::Failed(reason) => Err(failed(reason)),
+    }
+}
+
+pub(crate) async fn within<T>(step: impl Future<Output = T>) -> Result<T, TransportError> {
+    let timeout = TransportError::Timeout { waited: STEP_DEADLINE };
+    tokio::time::timeout(STEP_DEADLINE, step).await.map_err(|_| timeout)
+}
+
+pub(crate) fn failed(reason: impl std::fmt::Display) -> TransportError {
+    TransportError::Closed { message: format!("{reason}") }
+}

@@ -1,0 +1,151 @@
+//! The types for openraft, and its runtime.
+
+use crate::machine::commands::Outcome;
+use crate::runtime;
+use crate::types::Member;
+use bytes::Bytes;
+use openraft::impls;
+use openraft::vote::RaftLeaderId;
+use openraft::{AnyError, EntryPayload, OptionalSend, RaftTypeConfig};
+use openraft_rt::AsyncRuntime;
+use openraft_rt_tokio::TokioRuntime;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::future::Future;
+use std::time::Duration;
+use tracing::instrument::{WithDispatch, WithSubscriber};
+
+/// The commands of a log entry, with the leader's time stamp.
+///
+/// The replica that the client called encodes the command; each replica decodes it when it applies it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Proposal {
+    /// Cluster time at the leader when it was proposed.
+    pub(crate) stamp_millis: u64,
+    /// One encoded command, or several [packed](crate::machine::commands::packed) ones.
+    pub(crate) command: Bytes,
+}
+
+impl fmt::Debug for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes at {} ms", self.command.len(), self.stamp_millis)
+    }
+}
+
+/// The types for openraft.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TypeConfig;
+
+impl RaftTypeConfig for TypeConfig {
+    type D = Proposal;
+    type R = Vec<Outcome>;
+    type NodeId = u64;
+    type Node = Member;
+    type Term = u64;
+    type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
+    type Vote = impls::Vote<Self::LeaderId>;
+    type Payload = EntryPayload<Proposal, u64, Member>;
+    type Entry = impls::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
+    type AsyncRuntime = RaftRuntime;
+    type Responder<T>
+        = impls::OneshotResponder<Self, T>
+    where
+        T: OptionalSend + 'static;
+    type Batch<T>
+        = impls::InlineBatch<T>
+    where
+        T: OptionalSend + 'static;
+    type ErrorSource = AnyError;
+}
+
+pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
+pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
+pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
+
+/// openraft's runtime: tokio's, but tasks and random numbers come from [`runtime`].
+#[derive(Debug)]
+pub(crate) struct RaftRuntime(TokioRuntime);
+
+/// Runs a task or a call of openraft without its log, unless the filter has `openraft=debug`.
+///
+/// openraft logs a warning for each heartbeat that a peer misses, and an error for each call after it stopped.
+/// Axon reports an unreachable peer once, and returns errors to the caller.
+pub(crate) fn without_log<F: Future>(future: F) -> WithDispatch<F> {
+    let log = if tracing::enabled!(target: "openraft", tracing::Level::DEBUG) {
+        tracing::dispatcher::get_default(Clone::clone)
+    } else {
+        tracing::Dispatch::none()
+    };
+    future.with_subscriber(log)
+}
+
+impl AsyncRuntime for RaftRuntime {
+    type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
+    type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
+    type Instant = <TokioRuntime as AsyncRuntime>::Instant;
+    type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> =
+        <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type ThreadLocalRng = rand::rngs::SmallRng;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        runtime::spawn(without_log(future))
+    }
+
+    fn sleep(duration: Duration) -> Self::Sleep {
+        TokioRuntime::sleep(duration)
+    }
+
+    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
+        TokioRuntime::sleep_until(deadline)
+    }
+
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
+        TokioRuntime::timeout(duration, future)
+    }
+
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Self::Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
+        TokioRuntime::timeout_at(deadline, future)
+    }
+
+    fn is_panic(join_error: &Self::JoinError) -> bool {
+        TokioRuntime::is_panic(join_error)
+    }
+
+    fn thread_rng() -> Self::ThreadLocalRng {
+        runtime::rng()
+    }
+
+    fn new(threads: usize) -> Self {
+        Self(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F, T>(&mut self, future: F) -> T
+    where
+        F: Future<Output = T>,
+    {
+        self.0.block_on(future)
+    }
+}

@@ -1,0 +1,5 @@
+//! Whether this replica can serve: the space on its disk, its lag behind the leader, and the integrity of its state.
+
+pub(crate) mod admission;
+pub(crate) mod lag;
+pub(crate) mod state_health;

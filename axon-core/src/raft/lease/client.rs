@@ -1,0 +1,148 @@
+//! Sends questions about leases to the leader, in batches. A question may keep its lease alive.
+//!
+//! Only the leader knows how much time a lease has left. One batch is in flight at a time, and the next one
+//! has everything that arrived meanwhile. A batch without an answer is sent again: to keep a lease alive twice
+//! is harmless.
+
+use crate::error::{Error, ErrorOutcome};
+use crate::raft::leader::{Leader, LeaderClient};
+use crate::raft::peers::message::{LeaseQuery, LeaseTimes, Reply, Request};
+use crate::runtime;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// Questions in one batch.
+pub(crate) const QUERIES_MAX: usize = 4_096;
+/// Questions of one call.
+pub(crate) const CALL_QUERIES_MAX: usize = 256;
+/// Calls that wait for the next batch.
+const WAITING_MAX: usize = 4 * QUERIES_MAX;
+/// What further callers are asked to wait.
+const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
+/// How long the leader may take to answer a batch.
+const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
+/// The pause before a batch without an answer is sent again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A batch of questions for this replica's lessor. The reply is dropped if this replica is not the leader.
+pub(crate) struct LeaseCall {
+    pub(crate) queries: Vec<LeaseQuery>,
+    pub(crate) reply: oneshot::Sender<Vec<Option<LeaseTimes>>>,
+}
+
+/// Sends questions about leases to the leader, whichever replica that is.
+pub(crate) struct LeaseClient {
+    queue: mpsc::Sender<PendingQuery>,
+    leader_client: Arc<LeaderClient>,
+    /// The lessor of this replica.
+    lessor: mpsc::Sender<LeaseCall>,
+}
+
+struct PendingQuery {
+    queries: Vec<LeaseQuery>,
+    done: oneshot::Sender<Result<Vec<Option<LeaseTimes>>, Error>>,
+}
+
+impl LeaseClient {
+    pub(crate) fn start(leader_client: Arc<LeaderClient>, lessor: mpsc::Sender<LeaseCall>) -> Self {
+        let (queue, queries) = mpsc::channel(WAITING_MAX);
+        runtime::spawn(run(leader_client.clone(), lessor.clone(), queries));
+        Self { queue, leader_client, lessor }
+    }
+
+    /// Returns the times of each lease, after it was kept alive if the query says so; `None` if it does not exist.
+    ///
+    /// Cancel safe: the lease may be kept alive, or not.
+    pub(crate) async fn ask(
+        &self,
+        queries: Vec<LeaseQuery>,
+        timeout: Duration,
+    ) -> Result<Vec<Option<LeaseTimes>>, Error> {
+        assert!(queries.len() <= CALL_QUERIES_MAX);
+        let begun = runtime::now();
+        let (done, answer) = oneshot::channel();
+        self.queue
+            .try_send(PendingQuery { queries, done })
+            .map_err(|_| Error::Overloaded { retry_after: OVERLOAD_RETRY })?;
+        match tokio::time::timeout(timeout, answer).await {
+            Ok(answer) => answer.unwrap_or(Err(Error::ShutDown)),
+            Err(_) => Err(self.leader_client.unavailable(begun, ErrorOutcome::NotApplied)),
+        }
+    }
+
+    /// Answers the questions of another replica; `None` if this one is not the leader.
+    pub(crate) async fn answer(&self, queries: Vec<LeaseQuery>) -> Option<Vec<Option<LeaseTimes>>> {
+        if queries.len() > QUERIES_MAX {
+            return None;
+        }
+        ask_lessor(&self.lessor, queries).await
+    }
+}
+
+async fn run(
+    leader_client: Arc<LeaderClient>,
+    lessor: mpsc::Sender<LeaseCall>,
+    mut queue: mpsc::Receiver<PendingQuery>,
+) {
+    let mut waiting: Vec<PendingQuery> = Vec::new();
+    loop {
+        if waiting.is_empty() && queue.recv_many(&mut waiting, 1).await == 0 {
+            return;
+        }
+        let mut count: usize = waiting.iter().map(|pending| pending.queries.len()).sum();
+        while count + CALL_QUERIES_MAX <= QUERIES_MAX
+            && let Ok(pending) = queue.try_recv()
+        {
+            count += pending.queries.len();
+            waiting.push(pending);
+        }
+        waiting.retain(|pending| !pending.done.is_closed());
+        if waiting.is_empty() {
+            continue;
+        }
+        let queries: Vec<LeaseQuery> =
+            waiting.iter().flat_map(|pending| &pending.queries).copied().collect();
+        let count = queries.len();
+        let answers = ask_leader(&leader_client, &lessor, queries).await;
+        if let Some(answers) = answers.filter(|answers| answers.len() == count) {
+            let mut answers = answers.into_iter();
+            for PendingQuery { queries, done } in waiting.drain(..) {
+                let _ = done.send(Ok(answers.by_ref().take(queries.len()).collect()));
+            }
+        } else if leader_client.peers.quorum().lost {
+            for pending in waiting.drain(..) {
+                let error = leader_client.unavailable(runtime::now(), ErrorOutcome::NotApplied);
+                let _ = pending.done.send(Err(error));
+            }
+        } else {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+async fn ask_leader(
+    leader_client: &LeaderClient,
+    lessor: &mpsc::Sender<LeaseCall>,
+    queries: Vec<LeaseQuery>,
+) -> Option<Vec<Option<LeaseTimes>>> {
+    match leader_client.leader()? {
+        Leader::Here => ask_lessor(lessor, queries).await,
+        Leader::At(id, address) => {
+            let request = Request::Leases(queries);
+            match leader_client.peers.ask(id, &address, &request, ANSWER_DEADLINE).await {
+                Ok(Reply::Leases(answers)) => Some(answers),
+                _ => None,
+            }
+        }
+    }
+}
+
+async fn ask_lessor(
+    lessor: &mpsc::Sender<LeaseCall>,
+    queries: Vec<LeaseQuery>,
+) -> Option<Vec<Option<LeaseTimes>>> {
+    let (reply, answers) = oneshot::channel();
+    lessor.try_send(LeaseCall { queries, reply }).ok()?;
+    tokio::time::timeout(ANSWER_DEADLINE, answers).await.ok()?.ok()
+}

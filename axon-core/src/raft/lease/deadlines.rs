@@ -1,0 +1,247 @@
+//! When the leases of a leader end: its memory of them, in its own time.
+//!
+//! A lease takes about 100 bytes. Keeping one alive changes only its deadline. The queue has one position for
+//! each lease, which moves when it is reached.
+
+use crate::machine::leases::Lease;
+use crate::raft::peers::message::LeaseTimes;
+use crate::runtime;
+use crate::runtime::bug::{self, Bug};
+use crate::types::LeaseId;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How much longer a lease may last according to the log than according to the leader, before the log is
+/// corrected.
+const CHECKPOINT_MILLIS: u64 = 5 * 60 * 1_000;
+/// After this time an expired lease is returned again, if it still exists.
+const RETRY_MILLIS: u64 = 1_000;
+/// Obsolete positions in the queue that are tolerated, besides one for each lease.
+const OBSOLETE_MAX: usize = 1_000;
+
+/// The time of a leader's leases.
+///
+/// It stops while the process does: nobody could keep a lease alive then.
+pub(crate) struct LeaseClock {
+    passed: Duration,
+    read: Instant,
+}
+
+impl LeaseClock {
+    /// The longest time that passes between two calls.
+    const STEP_MAX: Duration = Duration::from_secs(1);
+
+    pub(crate) fn start() -> Self {
+        Self { passed: Duration::ZERO, read: runtime::now() }
+    }
+
+    /// Returns the milliseconds since the start.
+    pub(crate) fn now(&mut self) -> u64 {
+        let now = runtime::now();
+        self.passed += now.duration_since(self.read).min(Self::STEP_MAX);
+        self.read = now;
+        self.passed.as_millis() as u64
+    }
+}
+
+/// The deadlines of all leases.
+#[derive(Default)]
+pub(crate) struct LeaseDeadlines {
+    leases: HashMap<LeaseId, Deadline>,
+    queue: BinaryHeap<Reverse<(u64, LeaseId)>>,
+}
+
+struct Deadline {
+    ttl: u64,
+    ends: u64,
+    /// Its position in the queue; others of the same lease are obsolete.
+    queued: u64,
+    /// The remaining time in the log, which the next leader gives it.
+    logged: u64,
+    /// It was returned as expired, and cannot be kept alive any more.
+    expired: bool,
+}
+
+impl LeaseDeadlines {
+    pub(crate) fn with_capacity(leases: usize) -> Self {
+        Self { leases: HashMap::with_capacity(leases), queue: BinaryHeap::with_capacity(leases) }
+    }
+
+    /// Adopts the row of a lease; `None`: it does not exist any more. A known deadline stays: only the leader
+    /// changes it.
+    pub(crate) fn update(&mut self, lease: LeaseId, row: Option<Lease>, now: u64) {
+        let Some(row) = row else {
+            self.leases.remove(&lease);
+            // The position of a revoked lease would stay for the rest of its time, which may be years.
+            if self.queue.len() > 2 * self.leases.len() + OBSOLETE_MAX {
+                self.queue = self
+                    .leases
+                    .iter()
+                    .map(|(lease, known)| Reverse((known.queued, *lease)))
+                    .collect();
+            }
+            return;
+        };
+        if self.leases.contains_key(&lease) && !row.is_ending() {
+            return;
+        }
+        let ends = now.saturating_add(row.remaining_millis);
+        let deadline = Deadline {
+            ttl: row.ttl_millis,
+            ends,
+            queued: ends,
+            logged: row.remaining_millis,
+            expired: row.is_ending(),
+        };
+        self.leases.insert(lease, deadline);
+        self.queue.push(Reverse((ends, lease)));
+    }
+
+    /// Returns the times of a lease; `None` if it does not exist or has expired.
+    pub(crate) fn times(&self, lease: LeaseId, now: u64) -> Option<LeaseTimes> {
+        let known = self.leases.get(&lease).filter(|known| !known.expired)?;
+        let remaining_millis = known.ends.saturating_sub(now);
+        Some(LeaseTimes { ttl_millis: known.ttl, remaining_millis })
+    }
+
+    /// Reports whether the log must have the full time of a lease again before it is kept alive: the next
+    /// leader would end it too early.
+    pub(crate) fn is_checkpointed(&self, lease: LeaseId) -> bool {
+        self.leases.get(&lease).is_some_and(|known| known.logged < known.ttl && !known.expired)
+    }
+
+    /// Records that the log has the full time of a lease.
+    pub(crate) fn restored(&mut self, lease: LeaseId) {
+        if let Some(known) = self.leases.get_mut(&lease) {
+            known.logged = known.ttl;
+        }
+    }
+
+    /// Gives a lease its full time, counted from `at`. Has no effect on one that has expired.
+    pub(crate) fn renew(&mut self, lease: LeaseId, at: u64) {
+        if let Some(known) = self.leases.get_mut(&lease).filter(|known| !known.expired) {
+            let ttl = if bug::on(Bug::EarlyExpiry) { known.ttl / 2 } else { known.ttl };
+            let ttl = if bug::on(Bug::LateExpiry) { ttl + 60_000 } else { ttl };
+            known.ends = known.ends.max(at.saturating_add(ttl));
+        }
+    }
+
+    /// Reports whether [`take_expired`](Self::take_expired) has something to do.
+    pub(crate) fn has_expired(&self, now: u64) -> bool {
+        self.queue.peek().is_some_and(|Reverse((queued, _))| *queued <= now)
+    }
+
+    /// Returns up to `count` expired leases in ascending order.
+    pub(crate) fn take_expired(&mut self, now: u64, count: usize) -> Vec<LeaseId> {
+        let mut expired = Vec::new();
+        while expired.len() < count
+            && let Some(&Reverse((queued, lease))) = self.queue.peek()
+            && queued <= now
+        {
+            self.queue.pop();
+            let known = self.leases.get_mut(&lease).filter(|known| known.queued == queued);
+            let Some(known) = known else { continue };
+            if known.expired || known.ends <= now {
+                known.expired = true;
+                known.queued = now + RETRY_MILLIS;
+                expired.push(lease);
+            } else {
+                known.queued = known.ends;
+            }
+            self.queue.push(Reverse((known.queued, lease)));
+        }
+        expired.sort_unstable();
+        expired
+    }
+
+    /// Returns the leases whose time in the log is out of date, each with its remaining time, which the caller
+    /// must write to the log.
+    pub(crate) fn take_checkpoint(&mut self, now: u64) -> Vec<(LeaseId, u64)> {
+        let leases = self.leases.iter_mut().filter(|(_, known)| !known.expired);
+        let outdated = leases.filter_map(|(lease, known)| {
+            let remaining = known.ends.saturating_sub(now).max(1);
+            (known.logged.saturating_sub(remaining) >= CHECKPOINT_MILLIS).then(|| {
+                known.logged = remaining;
+                (*lease, remaining)
+            })
+        });
+        let mut outdated: Vec<_> = outdated.collect();
+        outdated.sort_unstable();
+        outdated
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: LeaseId = LeaseId(1);
+    const B: LeaseId = LeaseId(2);
+
+    fn lease(ttl_millis: u64, remaining_millis: u64) -> Lease {
+        Lease { ttl_millis, remaining_millis, owner: bytes::Bytes::new() }
+    }
+
+    #[test]
+    fn a_lease_expires_after_its_last_renewal_and_only_once() {
+        let mut leases = LeaseDeadlines::default();
+        leases.update(A, Some(lease(1_000, 1_000)), 0);
+        leases.update(B, Some(lease(5_000, 2_000)), 0);
+        leases.renew(A, 900);
+        assert_eq!(leases.take_expired(1_899, 9), []);
+        assert_eq!(leases.times(A, 1_899).map(|times| times.remaining_millis), Some(1));
+        assert_eq!(leases.take_expired(2_000, 1), [A]);
+        assert_eq!(leases.times(A, 2_000), None, "too late to keep it alive");
+        assert_eq!(leases.take_expired(2_000, 9), [B]);
+        assert_eq!(leases.take_expired(2_999, 9), []);
+        assert_eq!(leases.take_expired(3_000, 9), [A, B], "again, if they still exist");
+        leases.update(A, None, 3_000);
+        leases.update(A, Some(lease(1_000, 1_000)), 3_000);
+        leases.update(B, None, 3_000);
+        assert_eq!(leases.take_expired(3_999, 9), [], "a new lease with the id of an old one");
+        assert_eq!(leases.take_expired(4_000, 9), [A]);
+    }
+
+    #[test]
+    fn revoked_leases_take_no_memory() {
+        let mut leases = LeaseDeadlines::default();
+        leases.update(A, Some(lease(1_000, 1_000)), 0);
+        for id in (2..10_000).map(LeaseId) {
+            leases.update(id, Some(lease(u64::MAX, u64::MAX)), 0);
+            leases.update(id, None, 0);
+        }
+        assert!(leases.queue.len() <= 2 + OBSOLETE_MAX);
+        assert_eq!(leases.take_expired(1_000, 9), [A]);
+    }
+
+    #[test]
+    fn an_ending_lease_is_returned_immediately() {
+        let mut leases = LeaseDeadlines::default();
+        leases.update(A, Some(lease(60_000, 60_000)), 0);
+        leases.update(A, Some(lease(60_000, 0)), 5);
+        assert_eq!(leases.times(A, 5), None);
+        assert_eq!(leases.take_expired(5, 9), [A]);
+    }
+
+    #[test]
+    fn only_a_long_lease_that_is_not_kept_alive_is_checkpointed() {
+        let mut leases = LeaseDeadlines::default();
+        let long = 10 * CHECKPOINT_MILLIS;
+        leases.update(A, Some(lease(long, long)), 0);
+        leases.update(B, Some(lease(CHECKPOINT_MILLIS - 1, CHECKPOINT_MILLIS - 1)), 0);
+        assert_eq!(leases.take_checkpoint(CHECKPOINT_MILLIS - 1), []);
+        assert!(!leases.is_checkpointed(A));
+        assert_eq!(leases.take_checkpoint(CHECKPOINT_MILLIS), [(A, long - CHECKPOINT_MILLIS)]);
+        assert!(
+            leases.is_checkpointed(A),
+            "the log must have its full time before it is kept alive"
+        );
+        assert_eq!(leases.take_checkpoint(2 * CHECKPOINT_MILLIS - 1), [], "the log is recent");
+        leases.restored(A);
+        leases.renew(A, CHECKPOINT_MILLIS);
+        assert_eq!(leases.take_checkpoint(2 * CHECKPOINT_MILLIS - 1), []);
+        assert!(!leases.is_checkpointed(A));
+    }
+}

@@ -1,0 +1,228 @@
+//! The lessor: decides on the leader when leases end, and keeps them alive.
+//!
+//! * **Never early.** A lease lasts at least its time to live, counted from the last time that somebody was told
+//!   that it is kept alive, whichever replicas lead meanwhile.
+//!   - To keep a lease alive needs no log entry. But before the lessor says so, it confirms with a quorum that it
+//!     is still the leader of its term. So the next leader begins later, and gives each lease its full time.
+//!   - A decision to end a lease is written in the term in which it was made, or never.
+//! * **Long leases end** however often leaders change: every few minutes the log gets the remaining time of those
+//!   that are not kept alive. Before such a lease is kept alive again, the log gets its full time.
+//! * Time is [`LeaseClock`]'s: the leader's monotonic clock, without the time in which its process was stopped.
+//! * Many leases that end together are removed in steps, with other writes in between.
+
+use super::client::LeaseCall;
+use super::deadlines::{LeaseClock, LeaseDeadlines};
+use crate::error::Error;
+use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
+use crate::machine::leases::{self, Lease};
+use crate::mvcc::View;
+use crate::raft::peers::message::LeaseQuery;
+use crate::raft::replica::Replica;
+use crate::runtime;
+use crate::runtime::bug::{self, Bug};
+use crate::storage::{self, Space};
+use crate::types::LeaseId;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// Batches of questions that wait for the lessor.
+pub(crate) const CALLS_MAX: usize = 256;
+/// How often a replica checks whether it is the leader, and a leader checks for expired leases.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a round of answers, for each question in it. A few questions are answered at once, and many share
+/// one confirmation by a quorum.
+const PAUSE_PER_QUERY: Duration = Duration::from_millis(1);
+/// The longest such pause.
+const PAUSE_MAX: Duration = Duration::from_millis(25);
+/// How long a quorum may take to confirm the leader.
+const CONFIRM_DEADLINE: Duration = Duration::from_millis(500);
+/// How long a new leader may take to apply what its predecessors wrote, before it tries again.
+const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
+/// Leases in one command: a put behind it in the log waits for all of them.
+const EXPIRED_PER_COMMAND: usize = 100;
+/// How often the remaining times in the log are checked.
+const CHECKPOINT_INTERVAL_MILLIS: u64 = 60_000;
+/// Leases in one checkpoint.
+const CHECKPOINTED_PER_COMMAND: usize = 1_000;
+
+/// Why the lessor stops: this replica may not be the leader of its term any more.
+struct TermEnded;
+
+/// Runs the lessor whenever this replica is the leader, until the replica stops.
+pub(crate) async fn run(replica: Arc<Replica>, mut calls: mpsc::Receiver<LeaseCall>) {
+    loop {
+        if replica.is_leader()
+            && let Ok(Some(mut lessor)) = Lessor::start(&replica).await
+        {
+            while lessor.step(&mut calls).await.is_ok() {}
+            replica.reader.unfollow_leases();
+        }
+        // Dropping a call tells its sender to ask again.
+        while calls.try_recv().is_ok() {}
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// The lessor of one term.
+struct Lessor<'a> {
+    replica: &'a Replica,
+    term: u64,
+    clock: LeaseClock,
+    deadlines: LeaseDeadlines,
+    /// When the next checkpoint is due.
+    checkpoint_at: u64,
+    /// When the next round of answers may begin.
+    answer_at: Instant,
+}
+
+impl<'a> Lessor<'a> {
+    /// Reads all leases, once this replica has applied everything from earlier terms. Returns `None` if it is
+    /// not the leader.
+    async fn start(replica: &'a Replica) -> Result<Option<Self>, Error> {
+        let confirming = replica.leader_client.confirm();
+        let Ok(confirmed) = tokio::time::timeout(CONFIRM_DEADLINE, confirming).await else {
+            return Ok(None);
+        };
+        let Some((term, index)) = confirmed? else { return Ok(None) };
+        let mut applied = replica.reader.applied();
+        let catching_up = applied.wait_for(|applied| *applied >= index);
+        if !matches!(tokio::time::timeout(CATCH_UP_DEADLINE, catching_up).await, Ok(Ok(_))) {
+            return Ok(None);
+        }
+        let view = replica.reader.follow_leases();
+        let deadlines = runtime::blocking(move || read_leases(&view)).await?;
+        let clock = LeaseClock::start();
+        let checkpoint_at = CHECKPOINT_INTERVAL_MILLIS;
+        Ok(Some(Self { replica, term, clock, deadlines, checkpoint_at, answer_at: runtime::now() }))
+    }
+
+    /// Answers the calls that wait, and ends leases that have expired.
+    async fn step(&mut self, calls: &mut mpsc::Receiver<LeaseCall>) -> Result<(), TermEnded> {
+        let rejects_writes = self.replica.leader_client.admission.policy().rejects_writes;
+        // With more to do, the next calls are only answered in between.
+        let has_expired = !rejects_writes && self.deadlines.has_expired(self.clock.now());
+        let idle = if has_expired { Duration::ZERO } else { INTERVAL };
+        let pauses = has_expired && runtime::now() < self.answer_at;
+        if !pauses && let Ok(Some(first)) = tokio::time::timeout(idle, calls.recv()).await {
+            tokio::time::sleep_until(self.answer_at).await;
+            let mut batch = vec![first];
+            while let Ok(call) = calls.try_recv() {
+                batch.push(call);
+            }
+            let queries: usize = batch.iter().map(|call| call.queries.len()).sum();
+            self.answer_at = runtime::now() + PAUSE_MAX.min(PAUSE_PER_QUERY * queries as u32);
+            self.answer(batch).await?;
+        }
+        if !self.replica.is_leader() {
+            return Err(TermEnded);
+        }
+        self.update()?;
+        let now = self.clock.now();
+        if rejects_writes {
+            return Ok(());
+        }
+        let leases = self.deadlines.take_expired(now, EXPIRED_PER_COMMAND);
+        if !leases.is_empty() {
+            self.write(ExpireLeases { leases }).await?;
+        }
+        if now >= self.checkpoint_at {
+            self.checkpoint_at = now + CHECKPOINT_INTERVAL_MILLIS;
+            let remaining = self.deadlines.take_checkpoint(now);
+            self.checkpoint(&remaining).await?;
+        }
+        Ok(())
+    }
+
+    async fn answer(&mut self, calls: Vec<LeaseCall>) -> Result<(), TermEnded> {
+        // A lease that is kept alive lasts from here: the next leader cannot have begun earlier.
+        let received = self.clock.now();
+        let confirming = self.replica.leader_client.confirm();
+        match tokio::time::timeout(CONFIRM_DEADLINE, confirming).await {
+            Ok(Ok(Some((term, _)))) if term == self.term => {}
+            Ok(Ok(Some(_)) | Err(_)) => return Err(TermEnded),
+            // The senders ask again.
+            Ok(Ok(None)) | Err(_) => return Ok(()),
+        }
+        self.update()?;
+        let queries = calls.iter().flat_map(|call| &call.queries);
+        let renewed: Vec<LeaseId> =
+            queries.filter(|query| query.renew).map(|query| query.lease).collect();
+        self.restore_checkpointed(&renewed).await?;
+        for lease in renewed {
+            self.deadlines.renew(lease, received);
+        }
+        let now = self.clock.now();
+        for LeaseCall { queries, reply } in calls {
+            let times = |query: &LeaseQuery| self.deadlines.times(query.lease, now);
+            let _ = reply.send(queries.iter().map(times).collect());
+        }
+        Ok(())
+    }
+
+    /// Gives the leases that were checkpointed their full time in the log.
+    async fn restore_checkpointed(&mut self, leases: &[LeaseId]) -> Result<(), TermEnded> {
+        let mut full = Vec::new();
+        for lease in leases.iter().filter(|lease| self.deadlines.is_checkpointed(**lease)) {
+            if let Some(times) = self.deadlines.times(*lease, 0) {
+                full.push((*lease, times.ttl_millis));
+            }
+        }
+        full.sort_unstable();
+        full.dedup();
+        self.checkpoint(&full).await?;
+        for (lease, _) in full {
+            self.deadlines.restored(lease);
+        }
+        Ok(())
+    }
+
+    async fn checkpoint(&mut self, remaining: &[(LeaseId, u64)]) -> Result<(), TermEnded> {
+        for remaining in remaining.chunks(CHECKPOINTED_PER_COMMAND) {
+            self.write(CheckpointLeases { remaining: remaining.to_vec() }).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes a decision, and waits until it is applied or the term has ended. Another lessor of the same term
+    /// must not begin before: it could keep a lease alive that this decision ends.
+    async fn write(&mut self, command: impl Into<Command>) -> Result<(), TermEnded> {
+        let command = LoggedCommand::repeatable(command);
+        let leader_client = &self.replica.leader_client;
+        let mut writing = std::pin::pin!(leader_client.write_in_term(self.term, &command));
+        loop {
+            match tokio::time::timeout(INTERVAL, &mut writing).await {
+                Ok(Ok(Some(_))) => return Ok(()),
+                Ok(_) => return Err(TermEnded),
+                Err(_) if leader_client.term() > self.term => return Err(TermEnded),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Adopts leases that were granted or have ended.
+    fn update(&mut self) -> Result<(), TermEnded> {
+        let changes = self.replica.reader.take_lease_changes().ok_or(TermEnded)?;
+        let now = self.clock.now();
+        for (lease, row) in changes {
+            let row = row.as_ref().map(Lease::decode).transpose().map_err(|_| TermEnded)?;
+            self.deadlines.update(lease, row, now);
+        }
+        Ok(())
+    }
+}
+
+/// Gives each lease its time in the log, counted from the start of a [`LeaseClock`].
+fn read_leases(view: &View) -> storage::Result<LeaseDeadlines> {
+    let mut deadlines = LeaseDeadlines::with_capacity(view.moment.registers.leases as usize);
+    let (start, end) = leases::rows_after(None);
+    for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
+        let (key, row) = row?;
+        if let Some(lease) = leases::lease_of(&key).filter(|_| !bug::on(Bug::ForgottenLeases)) {
+            deadlines.update(lease, Some(Lease::decode(&row)?), 0);
+        }
+    }
+    Ok(deadlines)
+}

@@ -1,0 +1,462 @@
+//! The messages between replicas on the control and replication lanes.
+//!
+//! A control request is one frame: a tag byte, then the body. The two frequent kinds (forwarded commands
+//! and heartbeats) have a hand-written body that is sliced instead of copied; the others use the codec. The
+//! reply to an unknown tag or a newer encoding is [`Reply::Unsupported`], so that a newer replica never
+//! breaks an older one.
+
+use crate::config::Promotion;
+use crate::machine::commands::{Noted, Outcome};
+use crate::raft::engine::entry;
+use crate::raft::engine::types::{Entry, LogId, TypeConfig, Vote};
+use crate::runtime::codec;
+use crate::runtime::trace::Trace;
+use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
+};
+use serde::{Deserialize, Serialize};
+
+/// Commands in one forwarded batch. The limit matters because a frame of empty commands would take many times
+/// its size in memory.
+pub(crate) const FORWARDED_MAX: usize = 1024;
+
+/// No log gets this long, and counting from here does not overflow.
+const INDEX_MAX: u64 = 1 << 62;
+
+const TAG_REQUEST: u8 = 0;
+const TAG_FORWARD: u8 = 1;
+const TAG_HEARTBEAT: u8 = 2;
+const TAG_FORWARD_TRACED: u8 = 3;
+
+/// A request over the control lane. Append only.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Request {
+    Vote(VoteRequest<TypeConfig>),
+    PreVote(VoteRequest<TypeConfig>),
+    TransferLeader(TransferLeaderRequest<TypeConfig>),
+    /// The index that a linearizable read must wait for.
+    ReadIndex,
+    /// Checks that the peer is alive; returns a [`Pong`].
+    Ping,
+    /// A joining node asks for an id.
+    Join(JoinRequest),
+    /// A member reports its identity and address; a joining node thereby confirms that its identity is on
+    /// disk.
+    Announce(Announcement),
+    /// A caught-up learner, or an operator, asks for promotion.
+    Promote(NodeId),
+    /// Removes a member.
+    Remove(NodeId),
+    /// Transfers leadership, to this member if given.
+    Transfer(Option<NodeId>),
+    /// Gossip of the replica at the address `from`.
+    Gossip {
+        from: String,
+        message: Bytes,
+    },
+    /// Asks for the hash of the peer's state at this entry; the entry makes all replicas store it.
+    NotedHash(LogIndex),
+    /// To a replica of another cluster: this cluster expects one of its members at that address.
+    Claim(Claim),
+    /// Asks which replica runs at this address.
+    Identify,
+    /// As [`Join`](Self::Join), but replaces a silent member of the same name, even at another address.
+    Replace(JoinRequest),
+    /// Asks the leader for the remaining time of leases, and keeps some of them alive.
+    Leases(Vec<LeaseQuery>),
+}
+
+/// A question about a lease.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct LeaseQuery {
+    pub(crate) lease: LeaseId,
+    /// Whether to keep it alive.
+    pub(crate) renew: bool,
+}
+
+/// The times of a lease, in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeaseTimes {
+    pub(crate) ttl_millis: u64,
+    pub(crate) remaining_millis: u64,
+}
+
+/// The member that a cluster expects at an address where a replica of another cluster answers.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    /// The cluster of the sender.
+    pub(crate) cluster_id: ClusterId,
+    /// The member's name.
+    pub(crate) name: String,
+    /// Whether that cluster has a quorum without the member.
+    pub(crate) quorum: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct JoinRequest {
+    pub(crate) nonce: u128,
+    pub(crate) member: Member,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Announcement {
+    pub(crate) id: NodeId,
+    /// The nonce of its join request; 0 for the node that created the cluster.
+    pub(crate) nonce: u128,
+    pub(crate) member: Member,
+}
+
+/// The reply to a [`Request`]. Append only.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    Vote(VoteResponse<TypeConfig>),
+    /// The result of a heartbeat, encoded as on the replication lane.
+    Appended(Bytes),
+    Transferred(openraft::raft::TransferLeaderResponse<TypeConfig>),
+    ReadIndex(u64),
+    Pong(Pong),
+    Joined {
+        cluster_id: ClusterId,
+        id: NodeId,
+    },
+    Done,
+    /// This node is the leader now.
+    Leader(NodeId),
+    /// This replica is not the leader; names the leader, if known.
+    NotLeader(Option<(NodeId, String)>),
+    /// The id was removed from the cluster. To a join request: the certificate was used already.
+    Removed,
+    /// The request is rejected; the text says why and what to do.
+    Refused {
+        reason: String,
+    },
+    /// The request cannot be served now, but may succeed later.
+    Unavailable(String),
+    /// This replica does not support the request, for example because it is too old.
+    Unsupported(String),
+    /// The change would leave `voters` voters; `alive` of them are alive, `needed` are needed.
+    WouldLoseQuorum {
+        reason: String,
+        alive: usize,
+        needed: usize,
+        voters: usize,
+    },
+    /// From a member that is not the leader to a joining node: the address of the leader, if known, and
+    /// those of other members.
+    Elsewhere {
+        leader: Option<String>,
+        members: Vec<String>,
+    },
+    Noted(Noted),
+    /// From a replica that itself sends join requests to a joining node.
+    NoCluster {
+        /// Identifies the replica's directory until it joins a cluster.
+        nonce: u128,
+        /// The address of the node that creates the cluster, if this replica has a list of members.
+        creator: Option<String>,
+    },
+    /// The id of this replica, and the peer address that it announces.
+    Identity {
+        id: NodeId,
+        peer_address: String,
+    },
+    /// To a member that announces itself: another process with the same id answers at this address.
+    Duplicate(String),
+    /// One for each question about a lease; `None`: the lease does not exist.
+    Leases(Vec<Option<LeaseTimes>>),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Pong {
+    pub(crate) id: NodeId,
+    pub(crate) version: String,
+    pub(crate) applied_index: u64,
+    /// When it asks for promotion to voter.
+    pub(crate) promotion: Promotion,
+    /// Its disk has too little space left for writes.
+    pub(crate) disk_low: bool,
+    /// The 99th percentile of its log's latest syncs, in microseconds.
+    pub(crate) sync_p99_micros: u64,
+    /// Its wall clock, in milliseconds since 1970.
+    pub(crate) clock_millis: u64,
+}
+
+/// The result of one proposed command.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Proposed {
+    Done(Outcome),
+    /// Not appended to the log: this replica is not the leader.
+    NotLeader,
+    /// Possibly appended to the log, but its outcome is unknown.
+    Unknown,
+    /// The leader has halted or is stopping.
+    Stopped,
+    /// Not appended to the log: the leader rejects it, for this reason.
+    Refused(String),
+    /// Not appended to the log: no majority has disk space.
+    DiskFull,
+}
+
+/// The trace ids of the commands in a batch that have one, each with the command's position in the batch.
+pub(crate) type BatchTraces = Vec<(usize, Trace)>;
+
+/// A decoded control frame.
+pub(crate) enum Control {
+    Request(Box<Request>),
+    Forward(Vec<Bytes>, BatchTraces),
+    Heartbeat(AppendEntriesRequest<TypeConfig>),
+}
+
+impl Request {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = vec![TAG_REQUEST, codec::VERSION];
+        codec::encode_into(self, &mut out);
+        out.into()
+    }
+}
+
+impl Control {
+    pub(crate) fn decode(mut frame: Bytes) -> Result<Self, String> {
+        if frame.is_empty() {
+            return Err("an empty request".into());
+        }
+        match frame.get_u8() {
+            TAG_REQUEST => codec::decode(&frame)
+                .map(|request| Self::Request(Box::new(request)))
+                .map_err(|error| error.to_string()),
+            TAG_FORWARD => split(frame, FORWARDED_MAX)
+                .map(|commands| Self::Forward(commands, BatchTraces::new())),
+            TAG_FORWARD_TRACED => {
+                let traces = decode_traces(&take_part(&mut frame)?)?;
+                split(frame, FORWARDED_MAX).map(|commands| Self::Forward(commands, traces))
+            }
+            TAG_HEARTBEAT => decode_append(frame).map(Self::Heartbeat),
+            tag => {
+                Err(format!("request tag {tag} is unknown to Axon {}", env!("CARGO_PKG_VERSION")))
+            }
+        }
+    }
+}
+
+/// Encodes a batch of commands to be forwarded. Trace ids take no space if there are none.
+pub(crate) fn encode_forward<'a>(
+    commands: impl Iterator<Item = &'a Bytes> + Clone,
+    traces: &BatchTraces,
+) -> Bytes {
+    let size: usize = commands.clone().map(|command| command.len() + 4).sum();
+    let mut out = BytesMut::with_capacity(5 + traces.len() * (5 + Trace::BYTES_MAX) + size);
+    if traces.is_empty() {
+        out.put_u8(TAG_FORWARD);
+    } else {
+        out.put_u8(TAG_FORWARD_TRACED);
+        let bytes: usize = traces.iter().map(|(_, trace)| 5 + trace.as_str().len()).sum();
+        out.put_u32_le(bytes as u32);
+        for (position, trace) in traces {
+            out.put_u32_le(*position as u32);
+            out.put_u8(trace.as_str().len() as u8);
+            out.put_slice(trace.as_str().as_bytes());
+        }
+    }
+    for command in commands {
+        out.put_u32_le(command.len() as u32);
+        out.put_slice(command);
+    }
+    out.freeze()
+}
+
+fn decode_traces(mut bytes: &[u8]) -> Result<BatchTraces, String> {
+    let mut traces = BatchTraces::new();
+    while bytes.has_remaining() {
+        if traces.len() == FORWARDED_MAX {
+            return Err(format!("more than {FORWARDED_MAX} trace ids"));
+        }
+        let cut = || "a trace id is cut short".to_owned();
+        let position = bytes.try_get_u32_le().map_err(|_| cut())? as usize;
+        let len = usize::from(bytes.try_get_u8().map_err(|_| cut())?);
+        let (trace, rest) = bytes.split_at_checked(len).ok_or_else(cut)?;
+        bytes = rest;
+        let trace = std::str::from_utf8(trace).ok().and_then(Trace::new);
+        traces.push((position, trace.ok_or("a trace id has invalid characters")?));
+    }
+    Ok(traces)
+}
+
+fn split(mut bytes: Bytes, parts_max: usize) -> Result<Vec<Bytes>, String> {
+    let mut parts = Vec::new();
+    while bytes.has_remaining() {
+        if parts.len() == parts_max {
+            return Err(format!("a batch of more than {parts_max}"));
+        }
+        parts.push(take_part(&mut bytes)?);
+    }
+    Ok(parts)
+}
+
+fn take_part(bytes: &mut Bytes) -> Result<Bytes, String> {
+    if bytes.len() < 4 {
+        return Err("a length is cut short".into());
+    }
+    let len = bytes.get_u32_le() as usize;
+    if bytes.len() < len {
+        return Err(format!("a part of {len} bytes is cut short at {}", bytes.len()));
+    }
+    Ok(bytes.split_to(len))
+}
+
+/// Everything in an append except its entries: the vote, the previous entry, and the last committed one.
+type AppendHeader = (Vote, Option<LogId>, Option<LogId>);
+
+/// Encodes an append for the replication lane.
+pub(crate) fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
+    let size: usize = request.entries.iter().map(|entry| entry::encoded_len(entry) + 4).sum();
+    let mut out = Vec::with_capacity(128 + size);
+    put_append(request, &mut out);
+    out.into()
+}
+
+/// Encodes an append without entries for the control lane.
+pub(crate) fn encode_heartbeat(request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
+    let mut out = vec![TAG_HEARTBEAT];
+    put_append(request, &mut out);
+    out.into()
+}
+
+fn put_append(request: &AppendEntriesRequest<TypeConfig>, out: &mut Vec<u8>) {
+    let header: AppendHeader = (request.vote, request.prev_log_id, request.leader_commit);
+    put_part(out, |out| codec::encode_into(&header, out));
+    for entry in &request.entries {
+        put_part(out, |out| entry::encode_into(entry, out));
+    }
+}
+
+fn put_part(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
+    let at = out.len();
+    out.extend_from_slice(&[0; 4]);
+    put(out);
+    let len = (out.len() - at - 4) as u32;
+    out[at..at + 4].copy_from_slice(&len.to_le_bytes());
+}
+
+/// Decodes an append; its commands are slices of the frame.
+pub(crate) fn decode_append(mut frame: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+    let header = take_part(&mut frame)?;
+    let (vote, prev_log_id, leader_commit): AppendHeader =
+        codec::decode_from(&header).map_err(|error| error.to_string())?;
+    let first = prev_log_id.map_or(0, |prev| prev.index.saturating_add(1));
+    if first > INDEX_MAX {
+        return Err(format!("entries after {first}"));
+    }
+    let entries = split(frame, usize::MAX)?
+        .into_iter()
+        .zip(first..)
+        .map(|(bytes, index)| entry::decode(index, bytes))
+        .collect::<Result<Vec<Entry>, String>>()?;
+    Ok(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries })
+}
+
+/// Encodes the result of one append.
+pub(crate) fn encode_appended(result: &StreamAppendResult<TypeConfig>) -> Bytes {
+    let result = match result {
+        Ok(log_id) => Appended::Matched(*log_id),
+        Err(StreamAppendError::Conflict(log_id)) => Appended::Conflict(*log_id),
+        Err(StreamAppendError::HigherVote(vote)) => Appended::HigherVote(*vote),
+    };
+    codec::encode(&result)
+}
+
+/// Decodes the result of one append.
+pub(crate) fn decode_appended(frame: &[u8]) -> Result<StreamAppendResult<TypeConfig>, String> {
+    let result = codec::decode(frame).map_err(|error| error.to_string())?;
+    Ok(match result {
+        Appended::Matched(log_id) => Ok(log_id),
+        Appended::Conflict(log_id) => Err(StreamAppendError::Conflict(log_id)),
+        Appended::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+    })
+}
+
+#[derive(Serialize, Deserialize)]
+enum Appended {
+    Matched(Option<LogId>),
+    Conflict(LogId),
+    HigherVote(Vote),
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::raft::engine::types::Proposal;
+    use openraft::EntryPayload;
+    use proptest::prelude::*;
+
+    fn append(prev: Option<u64>, commands: Vec<Vec<u8>>) -> AppendEntriesRequest<TypeConfig> {
+        let first = prev.map_or(0, |prev| prev + 1);
+        let entries = (first..).zip(commands).map(|(index, command)| Entry {
+            log_id: entry::log_id(2, index),
+            payload: EntryPayload::Normal(Proposal { stamp_millis: 5, command: command.into() }),
+        });
+        AppendEntriesRequest {
+            vote: Vote::new(2, 1),
+            prev_log_id: prev.map(|index| entry::log_id(1, index)),
+            entries: entries.collect(),
+            leader_commit: None,
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn an_append_round_trips(
+            prev in prop::option::of(0..1_000_000u64),
+            commands in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..100), 0..20),
+        ) {
+            let request = append(prev, commands);
+            let decoded = decode_append(encode_append(&request)).unwrap();
+            prop_assert_eq!(decoded.entries, request.entries);
+            prop_assert_eq!(decoded.prev_log_id, request.prev_log_id);
+            prop_assert_eq!(decoded.vote, request.vote);
+        }
+
+        #[test]
+        fn forwarded_commands_round_trip(
+            commands in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..100), 0..20),
+            traces in prop::collection::vec((0..1024_usize, "[!-~]{1,64}"), 0..20),
+        ) {
+            let commands: Vec<Bytes> = commands.into_iter().map(Bytes::from).collect();
+            let traces = traces.iter().map(|(position, trace)| (*position, Trace::new(trace).unwrap()));
+            let traces: BatchTraces = traces.collect();
+            let frame = encode_forward(commands.iter(), &traces);
+            let bare: usize = commands.iter().map(|command| command.len() + 4).sum();
+            prop_assert!(!traces.is_empty() || frame.len() == 1 + bare, "no bytes without trace ids");
+            let Control::Forward(decoded, decoded_traces) = Control::decode(frame).unwrap()
+            else { panic!("a batch of commands is decoded as something else") };
+            prop_assert_eq!((decoded, decoded_traces), (commands, traces));
+        }
+
+        #[test]
+        fn decoding_any_frame_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+            let bytes = Bytes::from(bytes);
+            let _ = Control::decode(bytes.clone());
+            let _ = decode_append(bytes.clone());
+            let _ = decode_appended(&bytes);
+        }
+    }
+
+    #[test]
+    fn rejects_a_batch_of_too_many_commands() {
+        let batch = |count| vec![Bytes::new(); count];
+        for (count, accepted) in [(FORWARDED_MAX, true), (FORWARDED_MAX + 1, false)] {
+            assert_eq!(
+                Control::decode(encode_forward(batch(count).iter(), &BatchTraces::new())).is_ok(),
+                accepted
+            );
+        }
+    }
+
+    #[test]
+    fn an_unknown_tag_is_an_error() {
+        assert!(Control::decode(Bytes::from_static(&[99, 1, 2])).is_err());
+    }
+}

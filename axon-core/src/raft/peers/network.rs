@@ -1,0 +1,357 @@
+//! openraft's network, implemented on a transport: pipelined appends, votes, snapshots.
+//!
+//! Each follower has its own replication channel. Appends are sent on it without waiting for their replies,
+//! which arrive in order. Heartbeats and votes use the control lane, so that they never wait behind a batch.
+
+use super::Peers;
+use super::message::{self, Reply, Request};
+use crate::error::TransportError;
+use crate::raft::engine::plausible::check_term;
+use crate::raft::engine::snapshot::{self, SnapshotCounters};
+use crate::raft::engine::types::{TypeConfig, Vote};
+use crate::runtime;
+use crate::runtime::bug::{self, Bug};
+use crate::transport::{Channel, Lane, rpc};
+use crate::types::{Member, NodeId};
+use futures_util::{FutureExt, SinkExt, Stream, StreamExt, stream};
+use openraft::alias::SnapshotOf;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{
+    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
+};
+use openraft::raft::{
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::{OptionalSend, RaftNetworkFactory};
+use std::collections::VecDeque;
+use std::future::Future;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Bytes of unacknowledged appends to one follower.
+const PIPELINE_BYTES_MAX: usize = 8 << 20;
+/// Unacknowledged appends to one follower; the receiver queues as many.
+const PIPELINE_APPENDS_MAX: usize = 64;
+/// How long the oldest append may stay unacknowledged. It has to cover the sync of a slow disk.
+const APPEND_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a vote request may take; an election is over by then.
+const VOTE_DEADLINE: Duration = Duration::from_millis(500);
+
+type Result<T> = std::result::Result<T, RPCError<TypeConfig>>;
+type Appends<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>>>;
+
+/// Creates the connections of one replica for openraft.
+pub(crate) struct NetworkFactory {
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) snapshots: Arc<SnapshotCounters>,
+}
+
+impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
+    type Network = PeerConnection;
+
+    async fn new_client(&mut self, target: u64, node: &Member) -> PeerConnection {
+        PeerConnection::new(self, target, node, Lane::Replication)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> PeerConnection {
+        PeerConnection::new(self, target, node, Lane::Control)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &Member) -> PeerConnection {
+        PeerConnection::new(self, target, node, Lane::Snapshot)
+    }
+}
+
+/// The connection to one peer on one lane.
+pub(crate) struct PeerConnection {
+    peers: Arc<Peers>,
+    snapshots: Arc<SnapshotCounters>,
+    id: NodeId,
+    /// The peer's address when openraft created this connection.
+    original_address: String,
+    lane: Lane,
+    /// Reused by the next stream of appends; dropped after any error. The lock only makes the type `Sync`, as
+    /// openraft requires.
+    channel: Mutex<Option<Channel>>,
+}
+
+impl PeerConnection {
+    fn new(factory: &NetworkFactory, target: u64, node: &Member, lane: Lane) -> Self {
+        let (id, original_address) = (NodeId(target), node.peer_address.clone());
+        let (peers, snapshots) = (factory.peers.clone(), factory.snapshots.clone());
+        Self { peers, snapshots, id, original_address, lane, channel: Mutex::default() }
+    }
+
+    /// Returns the peer's current address. openraft keeps the connection of a member that moved, with its old
+    /// address.
+    fn address(&self) -> String {
+        self.peers.address(self.id).unwrap_or_else(|| self.original_address.clone())
+    }
+
+    fn channel(&mut self) -> &mut Option<Channel> {
+        self.channel.get_mut().expect("nobody holds the lock")
+    }
+
+    async fn ask(&self, request: &Request, deadline: Duration) -> Result<Reply> {
+        self.peers.ask(self.id, &self.address(), request, deadline).await.map_err(rpc_error)
+    }
+
+    async fn ask_for_vote(
+        &self,
+        vote: Vote,
+        request: &Request,
+    ) -> Result<VoteResponse<TypeConfig>> {
+        let answer = self.ask(request, VOTE_DEADLINE).await;
+        if answer.is_err() && bug::on(Bug::QuorumHalf) {
+            return Ok(VoteResponse::new(vote, None, true));
+        }
+        match answer? {
+            Reply::Vote(response) => {
+                check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
+                Ok(response)
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        deadline: Duration,
+    ) -> Result<StreamAppendResult<TypeConfig>> {
+        let client = self.peers.client(self.id, &self.address());
+        let frame = message::encode_heartbeat(&request);
+        let reply = client.request(frame, deadline).await.map_err(rpc_error)?;
+        match rpc::decode(&reply).map_err(rpc_error)? {
+            Reply::Appended(bytes) => appended(request.vote.leader_id.term, &bytes),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+fn rpc_error(error: TransportError) -> RPCError<TypeConfig> {
+    match error {
+        TransportError::Unreachable { .. } | TransportError::Refused { .. } => {
+            Unreachable::from_string(error).into()
+        }
+        other => NetworkError::from_string(other).into(),
+    }
+}
+
+fn malformed(reason: String) -> RPCError<TypeConfig> {
+    rpc_error(TransportError::Malformed { reason })
+}
+
+fn unexpected(reply: &Reply) -> RPCError<TypeConfig> {
+    NetworkError::from_string(format!("unexpected reply: {reply:?}")).into()
+}
+
+/// Decodes the result of an append of the leader of `term`.
+fn appended(term: u64, frame: &[u8]) -> Result<StreamAppendResult<TypeConfig>> {
+    let result = message::decode_appended(frame).map_err(malformed)?;
+    if let Err(StreamAppendError::HigherVote(vote)) = &result {
+        check_term(term, vote).map_err(malformed)?;
+    }
+    Ok(result)
+}
+
+/// A stream of appends on one channel.
+struct Pipeline<'n, S> {
+    connection: &'n mut PeerConnection,
+    channel: Option<Channel>,
+    input: S,
+    ended: bool,
+    /// The sizes of the unacknowledged appends.
+    unacknowledged: VecDeque<usize>,
+    bytes: usize,
+    /// The leader's term.
+    term: u64,
+}
+
+impl<S> Pipeline<'_, S>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+{
+    /// Sends waiting appends, and returns the next reply; `None` at the end.
+    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>>> {
+        let answer = match self.advance().await {
+            Ok(answer) => answer?,
+            Err(error) => Err(error),
+        };
+        if !matches!(answer, Ok(Ok(_))) {
+            // The receiver also closes the channel after an error: the next stream dials again.
+            self.channel = None;
+            self.ended = true;
+            self.unacknowledged.clear();
+        }
+        Some(answer)
+    }
+
+    async fn advance(&mut self) -> Result<Option<Result<StreamAppendResult<TypeConfig>>>> {
+        loop {
+            if self.ended && self.unacknowledged.is_empty() {
+                *self.connection.channel() = self.channel.take();
+                return Ok(None);
+            }
+            let may_send = !self.ended
+                && self.unacknowledged.len() < PIPELINE_APPENDS_MAX
+                && (self.unacknowledged.is_empty() || self.bytes < PIPELINE_BYTES_MAX);
+            let Self { channel, input, unacknowledged, bytes, term, .. } = self;
+            let answer = async {
+                match channel.as_mut().filter(|_| !unacknowledged.is_empty()) {
+                    Some(channel) => {
+                        tokio::time::timeout(APPEND_DEADLINE, channel.stream.next()).await
+                    }
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                frame = answer => {
+                    *bytes -= unacknowledged.pop_front().unwrap_or(0);
+                    return Ok(Some(received(*term, frame)));
+                }
+                request = input.next(), if may_send => match request {
+                    Some(request) => self.send(&request).await?,
+                    None => self.ended = true,
+                },
+            }
+        }
+    }
+
+    /// Sends one append. Dials the channel only now: openraft waits for its back-off inside the stream of
+    /// requests, so dialling before taking a request would retry without a pause.
+    async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
+        let channel = if let Some(channel) = &mut self.channel {
+            channel
+        } else {
+            let address = self.connection.address();
+            let dialled =
+                self.connection.peers.dial(self.connection.id, &address, self.connection.lane);
+            self.channel.insert(dialled.await.map_err(rpc_error)?)
+        };
+        let frame = message::encode_append(request);
+        self.term = request.vote.leader_id.term;
+        self.bytes += frame.len();
+        self.unacknowledged.push_back(frame.len());
+        channel.sink.send(frame).await.map_err(rpc_error)
+    }
+}
+
+fn received(
+    term: u64,
+    frame: std::result::Result<
+        Option<std::result::Result<bytes::Bytes, TransportError>>,
+        tokio::time::error::Elapsed,
+    >,
+) -> Result<StreamAppendResult<TypeConfig>> {
+    let closed = || TransportError::Closed { message: "by the follower".into() };
+    let frame = frame
+        .map_err(|_| TransportError::Timeout { waited: APPEND_DEADLINE })
+        .and_then(|frame| frame.ok_or_else(closed)?)
+        .map_err(rpc_error)?;
+    appended(term, &frame)
+}
+
+impl NetStreamAppend<TypeConfig> for PeerConnection {
+    fn stream_append<S>(
+        &mut self,
+        mut input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'_, Result<Appends<'_>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        async move {
+            if self.lane == Lane::Control {
+                let Some(request) = input.next().await else { return Ok(stream::empty().boxed()) };
+                let answer = self.heartbeat(request, option.hard_ttl()).await?;
+                return Ok(stream::once(async { Ok(answer) }).boxed());
+            }
+            let pipeline = Pipeline {
+                channel: self.channel().take(),
+                connection: self,
+                input,
+                ended: false,
+                unacknowledged: VecDeque::new(),
+                bytes: 0,
+                term: 0,
+            };
+            let answers = stream::unfold(pipeline, |mut pipeline| async move {
+                pipeline.next().await.map(|answer| (answer, pipeline))
+            });
+            Ok(answers.boxed())
+        }
+        .boxed()
+    }
+}
+
+impl NetVote<TypeConfig> for PeerConnection {
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>> {
+        self.ask_for_vote(rpc.vote, &Request::Vote(rpc)).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>> {
+        self.ask_for_vote(rpc.vote, &Request::PreVote(rpc)).await
+    }
+}
+
+impl NetTransferLeader<TypeConfig> for PeerConnection {
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>> {
+        match self.ask(&Request::TransferLeader(request), VOTE_DEADLINE).await? {
+            Reply::Transferred(response) => Ok(response),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+impl NetSnapshot<TypeConfig> for PeerConnection {
+    type SnapshotData = snapshot::SnapshotData;
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: SnapshotOf<TypeConfig, snapshot::SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> std::result::Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let channel = self
+            .peers
+            .dial(self.id, &self.address(), Lane::Snapshot)
+            .await
+            .map_err(|error| StreamingError::from(rpc_error(error)))?;
+        let begun = runtime::now();
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            sent = snapshot::send(channel, vote, snapshot) => {
+                let (sent, bytes) =
+                    sent.map_err(|error| StreamingError::from(rpc_error(error)))?;
+                check_term(vote.leader_id.term, &sent.vote)
+                    .map_err(|reason| StreamingError::from(malformed(reason)))?;
+                self.snapshots.sent(self.id, bytes, begun.elapsed());
+                Ok(sent)
+            }
+        }
+    }
+}
+
+impl NetBackoff<TypeConfig> for PeerConnection {
+    fn backoff(&self) -> Option<Backoff> {
+        // Short, so that a restarted peer is found quickly; the dial itself has a deadline.
+        Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
+    }
+}

@@ -1,0 +1,117 @@
+//! Detects two running processes with the same identity, the result of a copied data directory.
+//!
+//! Both would vote, and a term could get two leaders. So one of them halts: always the one that is not at the
+//! address in the membership, as long as the other answers there.
+//!
+//! * A replica that starts at a new address first checks its old address, before it takes part in Raft.
+//! * A leader that learns of a new address of a member also checks the old one first.
+//!
+//! So the two never both halt, and a replica that restarts or moves never halts: its former process is
+//! gone. If the new address is only another name for the old one, the reply shows that it is the same
+//! process.
+//!
+//! Limitation: while there is no leader, a copy that started before the original is not detected.
+
+use super::Replica;
+use crate::error::Error;
+use crate::raft::peers::message::{Reply, Request};
+use crate::raft::peers::{Myself, ask_address};
+use crate::status::events::EventKind;
+use crate::transport::{Lane, Transport};
+use crate::types::{Member, NodeId};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the process at the old address may take to answer.
+const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
+
+/// Fails if another process with this replica's id answers at the address `registered`.
+pub(super) async fn check_single(
+    transport: &Arc<dyn Transport>,
+    myself: &Myself,
+    registered: &str,
+) -> Result<(), Error> {
+    if runs_elsewhere(transport, myself, myself.id, registered, &myself.peer_address).await {
+        return Err(halted(myself, registered));
+    }
+    Ok(())
+}
+
+/// Reports whether a process with `id` answers at `registered` that is not the one at `announced`.
+async fn runs_elsewhere(
+    transport: &Arc<dyn Transport>,
+    myself: &Myself,
+    id: NodeId,
+    registered: &str,
+    announced: &str,
+) -> bool {
+    if registered.is_empty() || registered == announced {
+        return false;
+    }
+    let hello = myself.hello(Lane::Control);
+    let reply = ask_address(transport, registered, hello, &Request::Identify, ANSWER_DEADLINE);
+    match reply.await {
+        Ok(Reply::Identity { id: found, peer_address }) => found == id && peer_address != announced,
+        _ => false,
+    }
+}
+
+fn halted(myself: &Myself, other: &str) -> Error {
+    let Myself { name, id, .. } = myself;
+    let cause = format!(
+        "{name} (id {id}) already runs at {other}: the two data directories are copies of each other, \
+         and only one may be in use. To move the node, stop the other process first; to add a node, \
+         start it with a name of its own and an empty directory"
+    );
+    Error::Halted { cause }
+}
+
+impl Replica {
+    /// Returns the identity of this replica to the node `sender`, unless this replica has stopped: then it
+    /// is not a duplicate.
+    pub(super) fn identify(&self, sender: Option<NodeId>) -> Reply {
+        if self.fault().is_some() {
+            return Reply::Unavailable("this replica has halted".into());
+        }
+        let Myself { id, name, peer_address, .. } = self.peers.myself();
+        if sender == Some(*id) {
+            let text = format!(
+                "a second process was started as {name} (id {id}), from a copy of this replica's data \
+                 directory: it halts"
+            );
+            self.events.record(EventKind::DuplicateIdentity, text);
+        }
+        Reply::Identity { id: *id, peer_address: peer_address.clone() }
+    }
+
+    /// Reports whether the member `known` still runs at its old address, while a process with the same id
+    /// announces itself as `announced`.
+    ///
+    /// # Errors
+    /// When this replica is no longer the leader: only the leader has the current membership.
+    pub(crate) async fn is_duplicate(
+        &self,
+        id: NodeId,
+        known: &Member,
+        announced: &Member,
+    ) -> Result<bool, Error> {
+        let (old, new) = (&known.peer_address, &announced.peer_address);
+        if !runs_elsewhere(&self.transport, self.peers.myself(), id, old, new).await {
+            return Ok(false);
+        }
+        self.linearize(ANSWER_DEADLINE).await?;
+        let text = format!(
+            "{} (id {id}) runs twice, at {old} and at {new}, from copies of one data directory: the one \
+             at {new} halts",
+            known.name
+        );
+        self.events.record(EventKind::DuplicateIdentity, text);
+        Ok(true)
+    }
+
+    /// Stops the Raft core, because another process with the same id runs at `other`.
+    pub(crate) async fn halt_as_duplicate(&self, other: &str) -> Error {
+        self.stop_core().await;
+        halted(self.peers.myself(), other)
+    }
+}

@@ -1,0 +1,455 @@
+//! Turns changes of the Raft status and of the peers into events.
+//!
+//! A task observes the replica 20 times a second, compares the result with the previous one, and records
+//! the differences in [`Events`](crate::status::events::Events). Events that need an explanation (a leadership
+//! transfer, a snapshot) are recorded where they are caused. Guarantees:
+//!
+//! * The state at the start of the replica produces no events.
+//! * Every election is detected, however short, by the vote that it leaves behind.
+//! * Only the leader records changes of membership, once they are committed. So the events of all replicas
+//!   together have each change once, even one that a leader completes for its predecessor.
+//! * A member is reported as unreachable only after it was reachable, or had the time to become so.
+
+use super::Replica;
+use crate::raft::engine::types::StoredMembership;
+use crate::runtime;
+use crate::status::Quorum;
+use crate::status::events::EventKind;
+use crate::types::{Member, NodeId};
+use openraft::rt::WatchReceiver;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a member may take to answer for the first time before it counts as unreachable.
+const FIRST_REPLY_WITHIN: Duration = Duration::from_secs(3);
+/// Purges of the log are recorded at most this often.
+const PURGE_EVENT_INTERVAL: Duration = Duration::from_mins(1);
+/// A wall clock that differs by so many milliseconds is reported. It agrees again at half of that.
+const CLOCK_SKEW_MILLIS: u64 = 2_000;
+
+type NewEvents = Vec<(EventKind, String)>;
+
+/// The members and the voters.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct MemberSet {
+    members: BTreeMap<u64, Member>,
+    voters: BTreeSet<u64>,
+}
+
+/// The state of the replica and its peers at one moment.
+#[derive(Debug, Clone)]
+struct Observation {
+    at: Instant,
+    myself: u64,
+    /// The last term in which this replica voted for itself.
+    campaigned: Option<u64>,
+    /// The leader and its term.
+    leader: Option<(u64, u64)>,
+    quorum: Quorum,
+    /// The committed membership; `None` while a change of it is in progress.
+    membership: Option<MemberSet>,
+    /// The members that have answered since the start, each with whether it is alive.
+    answered: BTreeMap<u64, bool>,
+    /// How far their wall clocks are ahead, in milliseconds.
+    clock_offsets: BTreeMap<u64, i64>,
+    /// The index of the last purged entry.
+    purged: Option<u64>,
+}
+
+#[derive(Debug)]
+struct EventDetector {
+    last: Observation,
+    /// Members that have not answered yet, with the time at which they were first observed.
+    awaited: BTreeMap<u64, Instant>,
+    unreachable: BTreeSet<u64>,
+    /// Members whose wall clock was reported to differ.
+    skewed: BTreeSet<u64>,
+    purge_recorded: Option<Instant>,
+}
+
+/// Detects and records events until the replica stops.
+pub(crate) async fn run(replica: Arc<Replica>) {
+    let mut event_detector = EventDetector::new(observe(&replica));
+    loop {
+        tokio::time::sleep(OBSERVE_INTERVAL).await;
+        let now = observe(&replica);
+        // Updates the lag, which must be measured several times a second.
+        replica.lag();
+        let leader = |observation: &Observation| observation.leader.map(|(id, _)| id);
+        if now.leader.is_some() && leader(&now) != leader(&event_detector.last) {
+            replica.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+        for (kind, text) in event_detector.compare(now) {
+            if kind == EventKind::ElectionStarted {
+                replica.elections.fetch_add(1, Ordering::Relaxed);
+            }
+            replica.events.record(kind, text);
+            if kind == EventKind::QuorumLost {
+                log_silent_members(&replica);
+            }
+        }
+    }
+}
+
+/// Logs where the silent members were expected. If all members moved at once, they find each other only
+/// when an operator gives the new address of one of them.
+fn log_silent_members(replica: &Replica) {
+    let silent = replica.members().into_iter().filter(|(id, ..)| !replica.peers.is_alive(*id));
+    let addresses = silent.map(|(id, member, _)| {
+        format!("{} at {}", member.name, replica.peers.address_of(id, &member))
+    });
+    let addresses = addresses.collect::<Vec<_>>().join(", ");
+    tracing::warn!(
+        "no answer from {addresses}; if they have moved, restart this node with --join and the new peer \
+         address of any of them"
+    );
+}
+
+fn observe(replica: &Replica) -> Observation {
+    let (metrics, peers) = (replica.raft.metrics(), &replica.peers);
+    let metrics = metrics.borrow_watched();
+    let vote = &metrics.vote.leader_id;
+    let membership = member_set(&metrics.committed_membership_config);
+    let listed = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
+    let clock_offsets: BTreeMap<u64, i64> =
+        listed.filter_map(|id| Some((id, peers.report(NodeId(id))?.clock_offset_millis))).collect();
+    Observation {
+        at: runtime::now(),
+        myself: metrics.id,
+        campaigned: (vote.voted_for == metrics.id).then_some(vote.term),
+        leader: replica.leader_client.leader_and_term(&metrics),
+        quorum: peers.quorum(),
+        membership,
+        answered: clock_offsets.keys().map(|id| (*id, peers.is_alive(NodeId(*id)))).collect(),
+        clock_offsets,
+        purged: metrics.purged.as_ref().map(|purged| purged.index),
+    }
+}
+
+fn member_set(stored: &StoredMembership) -> Option<MemberSet> {
+    let membership = stored.membership();
+    let [voters] = membership.get_joint_config().as_slice() else { return None };
+    let members = membership.nodes().map(|(id, member)| (*id, member.clone()));
+    Some(MemberSet { members: members.collect(), voters: voters.clone() })
+}
+
+impl EventDetector {
+    fn new(first: Observation) -> Self {
+        let mut event_detector = Self {
+            last: first,
+            awaited: BTreeMap::new(),
+            unreachable: BTreeSet::new(),
+            skewed: BTreeSet::new(),
+            purge_recorded: None,
+        };
+        event_detector.compare(event_detector.last.clone());
+        event_detector.skewed.clear();
+        event_detector
+    }
+
+    /// Returns the events between the last observation and `now`.
+    fn compare(&mut self, mut now: Observation) -> NewEvents {
+        let mut events = Vec::new();
+        self.elections(&now, &mut events);
+        self.quorum(&now, &mut events);
+        if now.membership.is_none() {
+            now.membership.clone_from(&self.last.membership);
+        }
+        self.memberships(&now, &mut events);
+        self.reachability(&now, &mut events);
+        self.clocks(&now, &mut events);
+        self.purges(&mut now, &mut events);
+        self.last = now;
+        events
+    }
+
+    fn name(&self, now: &Observation, id: u64) -> String {
+        let memberships = [&now.membership, &self.last.membership].into_iter().flatten();
+        let mut members = memberships.filter_map(|membership| membership.members.get(&id));
+        members.next().map_or_else(|| format!("id {id}"), |member| name_and_id(id, member))
+    }
+
+    fn elections(&self, now: &Observation, events: &mut NewEvents) {
+        if let Some(term) = now.campaigned.filter(|term| Some(*term) > self.last.campaigned) {
+            let text = format!("this replica started an election in term {term}");
+            events.push((EventKind::ElectionStarted, text));
+        }
+        if now.leader == self.last.leader {
+            return;
+        }
+        let own = self.last.leader.filter(|(leader, _)| *leader == now.myself);
+        if let Some((_, term)) = own {
+            let text = format!("this replica is no longer the leader; it led in term {term}");
+            events.push((EventKind::LeadershipLost, text));
+        }
+        if let Some((leader, term)) = now.leader {
+            let text = format!("{} became leader in term {term}", self.name(now, leader));
+            events.push((EventKind::LeaderElected, text));
+        }
+    }
+
+    fn quorum(&self, now: &Observation, events: &mut NewEvents) {
+        let Quorum { alive, needed, voters, lost } = now.quorum;
+        if lost == self.last.quorum.lost {
+            return;
+        }
+        let text = format!("{alive} of {voters} voters can be reached, {needed} are needed");
+        events.push((if lost { EventKind::QuorumLost } else { EventKind::QuorumBack }, text));
+    }
+
+    fn memberships(&self, now: &Observation, events: &mut NewEvents) {
+        let is_leader = now.leader.is_some_and(|(leader, _)| leader == now.myself);
+        let (Some(before), Some(after)) = (&self.last.membership, &now.membership) else { return };
+        // The first membership of a new cluster contains its first node, which did not join.
+        if is_leader && !before.members.is_empty() {
+            membership_events(before, after, events);
+        }
+    }
+
+    fn reachability(&mut self, now: &Observation, events: &mut NewEvents) {
+        let none = MemberSet::default();
+        let members = &now.membership.as_ref().unwrap_or(&none).members;
+        self.awaited.retain(|id, _| members.contains_key(id));
+        self.unreachable.retain(|id| members.contains_key(id));
+        for (id, member) in members {
+            if *id == now.myself {
+                continue;
+            }
+            let alive = if let Some(alive) = now.answered.get(id) {
+                self.awaited.remove(id);
+                *alive
+            } else {
+                // A member that moved also has to answer again; until then it keeps its previous state.
+                let since = *self.awaited.entry(*id).or_insert(now.at);
+                now.at - since < FIRST_REPLY_WITHIN && !self.unreachable.contains(id)
+            };
+            if !alive && self.unreachable.insert(*id) {
+                let text = format!("{} is unreachable", name_and_id(*id, member));
+                events.push((EventKind::MemberUnreachable, text));
+            } else if alive && self.unreachable.remove(id) {
+                let text = format!("{} is reachable again", name_and_id(*id, member));
+                events.push((EventKind::MemberBack, text));
+            }
+        }
+    }
+
+    fn clocks(&mut self, now: &Observation, events: &mut NewEvents) {
+        for (&id, offset) in &now.clock_offsets {
+            let millis = offset.unsigned_abs();
+            if millis >= CLOCK_SKEW_MILLIS && self.skewed.insert(id) {
+                let (name, seconds) = (self.name(now, id), millis / 1_000);
+                let direction = if *offset > 0 { "ahead of" } else { "behind" };
+                let text = format!("the clock of {name} is {seconds} s {direction} this replica's");
+                events.push((EventKind::ClockSkew, text));
+            } else if millis < CLOCK_SKEW_MILLIS / 2 && self.skewed.remove(&id) {
+                let text = format!("the clock of {} is in sync again", self.name(now, id));
+                events.push((EventKind::ClockBack, text));
+            }
+        }
+    }
+
+    fn purges(&mut self, now: &mut Observation, events: &mut NewEvents) {
+        if now.purged <= self.last.purged {
+            return;
+        }
+        if self.purge_recorded.is_some_and(|last| now.at - last < PURGE_EVENT_INTERVAL) {
+            now.purged = self.last.purged;
+            return;
+        }
+        self.purge_recorded = Some(now.at);
+        let upto = now.purged.unwrap_or_default();
+        events.push((EventKind::LogPurged, format!("the log begins after entry {upto}")));
+    }
+}
+
+fn name_and_id(id: u64, member: &Member) -> String {
+    format!("{} (id {id})", member.name)
+}
+
+/// Adds the events for the change of the membership from `before` to `after`.
+fn membership_events(before: &MemberSet, after: &MemberSet, events: &mut NewEvents) {
+    let removed: Vec<(&u64, &Member)> =
+        before.members.iter().filter(|(id, _)| !after.members.contains_key(id)).collect();
+    let mut replaced = BTreeSet::new();
+    for (id, member) in &after.members {
+        let known = before.members.get(id);
+        let promoted = after.voters.contains(id) && !before.voters.contains(id);
+        if known.is_none() || promoted {
+            let (kind, what) = if promoted {
+                (EventKind::MemberPromoted, "was promoted to voter")
+            } else {
+                (EventKind::MemberJoined, "joined as a learner")
+            };
+            let mut text = format!("{} {what}", name_and_id(*id, member));
+            for (former, _) in removed.iter().filter(|(_, removed)| removed.name == member.name) {
+                text = format!("{text}, in place of id {former}");
+                replaced.insert(**former);
+            }
+            events.push((kind, text));
+        } else if let Some(known) = known {
+            let peer_address = (&known.peer_address, &member.peer_address);
+            let addresses = [peer_address, (&known.address, &member.address)];
+            if let Some((from, to)) = addresses.into_iter().find(|(from, to)| from != to) {
+                let text = format!("{} moved from {from:?} to {to:?}", name_and_id(*id, member));
+                events.push((EventKind::MemberMoved, text));
+            }
+        }
+    }
+    for (id, member) in removed {
+        if !replaced.contains(id) {
+            events.push((
+                EventKind::MemberRemoved,
+                format!("{} was removed", name_and_id(*id, member)),
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    fn member(name: &str, peer_address: &str) -> Member {
+        Member {
+            name: name.into(),
+            address: String::new(),
+            peer_address: peer_address.into(),
+            vocabulary: 2,
+        }
+    }
+
+    fn member_set(members: &[(u64, &str)], voters: &[u64]) -> MemberSet {
+        let members = members.iter().map(|(id, name)| (*id, member(name, &format!("n{id}"))));
+        MemberSet { members: members.collect(), voters: voters.iter().copied().collect() }
+    }
+
+    fn start() -> Observation {
+        Observation {
+            at: runtime::now(),
+            myself: 1,
+            campaigned: Some(4),
+            leader: None,
+            quorum: Quorum { alive: 2, needed: 2, voters: 3, lost: false },
+            membership: Some(member_set(&[(1, "a"), (2, "b"), (3, "c")], &[1, 2, 3])),
+            answered: BTreeMap::from([(2, true)]),
+            clock_offsets: BTreeMap::new(),
+            purged: Some(7),
+        }
+    }
+
+    fn texts(events: NewEvents) -> Vec<String> {
+        events.into_iter().map(|(kind, text)| format!("{}: {text}", kind.as_str())).collect()
+    }
+
+    #[test]
+    fn the_initial_state_and_unchanged_states_produce_no_events() {
+        let mut event_detector = EventDetector::new(start());
+        assert_eq!(texts(event_detector.compare(start())), [""; 0]);
+        let led = Observation { campaigned: Some(5), leader: Some((1, 5)), ..start() };
+        let elected = [
+            "election_started: this replica started an election in term 5",
+            "leader_elected: a (id 1) became leader in term 5",
+        ];
+        assert_eq!(texts(event_detector.compare(led.clone())), elected);
+        assert_eq!(texts(event_detector.compare(led)), [""; 0]);
+        let lost = Observation { campaigned: None, leader: Some((2, 6)), ..start() };
+        let deposed = [
+            "leadership_lost: this replica is no longer the leader; it led in term 5",
+            "leader_elected: b (id 2) became leader in term 6",
+        ];
+        assert_eq!(texts(event_detector.compare(lost)), deposed);
+    }
+
+    #[test]
+    fn a_member_is_unreachable_after_it_answered_or_had_time_to() {
+        let mut event_detector = EventDetector::new(start());
+        let silent = Observation { answered: BTreeMap::from([(2, false)]), ..start() };
+        let gone = ["node_unreachable: b (id 2) is unreachable"];
+        assert_eq!(texts(event_detector.compare(silent.clone())), gone);
+        assert_eq!(texts(event_detector.compare(silent.clone())), [""; 0]);
+        let later = Observation { at: start().at + FIRST_REPLY_WITHIN, ..silent };
+        assert_eq!(
+            texts(event_detector.compare(later)),
+            ["node_unreachable: c (id 3) is unreachable"]
+        );
+        let back = Observation { answered: BTreeMap::from([(2, true), (3, true)]), ..start() };
+        let back = texts(event_detector.compare(back));
+        assert_eq!(
+            back,
+            ["node_back: b (id 2) is reachable again", "node_back: c (id 3) is reachable again"]
+        );
+    }
+
+    #[test]
+    fn a_clock_that_differs_is_reported_once() {
+        let mut event_detector = EventDetector::new(start());
+        let mut offset = |millis| {
+            let clock_offsets = BTreeMap::from([(2, millis)]);
+            texts(event_detector.compare(Observation { clock_offsets, ..start() }))
+        };
+        assert_eq!(offset(1_500), [""; 0]);
+        assert_eq!(
+            offset(-9_000),
+            ["clock_skew: the clock of b (id 2) is 9 s behind this replica's"]
+        );
+        assert_eq!(offset(1_500), [""; 0]);
+        assert_eq!(offset(0), ["clock_back: the clock of b (id 2) is in sync again"]);
+    }
+
+    #[test]
+    fn the_leader_records_changes_of_membership() {
+        let steps = [
+            (
+                member_set(&[(1, "a"), (2, "b"), (3, "c"), (4, "b")], &[1, 2, 3]),
+                "joined: b (id 4) joined as a learner",
+            ),
+            (
+                member_set(&[(1, "a"), (3, "c"), (4, "b")], &[1, 3, 4]),
+                "promoted: b (id 4) was promoted to voter, in place of id 2",
+            ),
+            (member_set(&[(1, "a"), (4, "b")], &[1, 4]), "removed: c (id 3) was removed"),
+        ];
+        let mut leader = EventDetector::new(Observation { leader: Some((1, 5)), ..start() });
+        let mut follower = EventDetector::new(Observation { leader: Some((2, 5)), ..start() });
+        let mut last = start();
+        for (membership, expected) in steps {
+            let now = Observation { membership: Some(membership), ..start() };
+            let in_progress = Observation { membership: None, leader: Some((1, 5)), ..start() };
+            assert_eq!(texts(leader.compare(in_progress)), [""; 0]);
+            last = Observation { leader: Some((1, 5)), ..now.clone() };
+            assert_eq!(texts(leader.compare(last.clone())), [expected]);
+            assert_eq!(
+                texts(follower.compare(Observation { leader: Some((2, 5)), ..now })),
+                [""; 0]
+            );
+        }
+        let mut moved = last.membership.clone().unwrap();
+        moved.members.insert(4, member("b", "n9"));
+        let moved = Observation { membership: Some(moved), ..last };
+        assert_eq!(texts(leader.compare(moved)), [r#"moved: b (id 4) moved from "n4" to "n9""#]);
+    }
+
+    #[test]
+    fn a_lost_quorum_has_the_numbers_and_purges_are_recorded_once_a_minute() {
+        let mut event_detector = EventDetector::new(start());
+        let lost = Quorum { alive: 1, needed: 2, voters: 3, lost: true };
+        let gone = texts(event_detector.compare(Observation { quorum: lost, ..start() }));
+        assert_eq!(gone, ["quorum_lost: 1 of 3 voters can be reached, 2 are needed"]);
+        let back = texts(event_detector.compare(start()));
+        assert_eq!(back, ["quorum_back: 2 of 3 voters can be reached, 2 are needed"]);
+        let purged = |index, after| {
+            let answered = BTreeMap::from([(2, true), (3, true)]);
+            Observation { purged: Some(index), at: start().at + after, answered, ..start() }
+        };
+        let first = texts(event_detector.compare(purged(20, Duration::ZERO)));
+        assert_eq!(first, ["purged: the log begins after entry 20"]);
+        assert_eq!(texts(event_detector.compare(purged(30, PURGE_EVENT_INTERVAL / 2))), [""; 0]);
+        let second = texts(event_detector.compare(purged(30, PURGE_EVENT_INTERVAL * 2)));
+        assert_eq!(second, ["purged: the log begins after entry 30"]);
+    }
+}

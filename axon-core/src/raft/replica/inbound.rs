@@ -1,0 +1,341 @@
+//! Accepts channels from peers and serves their requests.
+//!
+//! * The transport connects only replicas that are trusted. They introduce themselves first, and the number of
+//!   channels that have not is limited.
+//! * A peer of another cluster is rejected, with the reason, before any other frame.
+//! * A joining node without an identity may only send join requests, a removed member only ask whether it still is
+//!   one. A certificate admits one join, under its id.
+//! * Votes and log ids that no cluster reaches are rejected before Raft sees them.
+//! * Every channel has its own task; an error ends only that channel.
+
+use super::Replica;
+use super::receive_snapshot::receive;
+use crate::error::{RefusalCode, TransportError};
+use crate::raft::engine::types::{TypeConfig, without_log};
+use crate::raft::health::admission::HoldBypass;
+use crate::raft::peers::message::{self, Control, Reply, Request};
+use crate::runtime::codec;
+use crate::transport::rpc::{self, Handler, Hello, Refusal};
+use crate::transport::unauthenticated::Unauthenticated;
+use crate::transport::{Channel, Lane};
+use crate::types::NodeId;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{SinkExt, StreamExt, stream};
+use openraft::raft::AppendEntriesRequest;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a peer may take to introduce itself.
+const HELLO_DEADLINE: Duration = Duration::from_secs(5);
+/// Channels without an introduction. A replica has at most a few dozen peers.
+const UNAUTHENTICATED_MAX: usize = 128;
+/// Concurrent requests of one peer.
+const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
+/// How long the Raft core may take to process a heartbeat. The sender gives up sooner.
+const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
+/// How long the leader may take to determine a read index. The peer then asks again.
+const READ_INDEX_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Addresses of members in the reply to a join request.
+const ADDRESSES_MAX: usize = 16;
+
+/// Accepts channels until the transport is closed.
+pub(crate) async fn accept(replica: Arc<Replica>) {
+    let mut unauthenticated = Unauthenticated::new(UNAUTHENTICATED_MAX);
+    while let Ok(channel) = replica.transport.accept().await {
+        unauthenticated.admit((), greet(replica.clone(), channel));
+    }
+}
+
+/// Receives the introduction of a member or a joining node, and spawns a task that serves it. The replica ends that
+/// task when it stops, so that a stopped replica replies to nobody.
+async fn greet(replica: Arc<Replica>, channel: Channel) {
+    match welcome(&replica, channel).await {
+        Ok((peer, channel)) => {
+            let served = replica.clone();
+            replica.spawn(async move {
+                if let Err(error) = serve(&served, peer, channel).await {
+                    tracing::debug!("a channel from a peer ended: {error}");
+                }
+            });
+        }
+        Err(
+            error @ TransportError::Refused {
+                code: RefusalCode::Removed | RefusalCode::WrongKey,
+                ..
+            },
+        ) => {
+            tracing::info!("a peer was rejected: {error}");
+        }
+        Err(error) => tracing::debug!("a peer was rejected: {error}"),
+    }
+}
+
+async fn welcome(
+    replica: &Arc<Replica>,
+    channel: Channel,
+) -> Result<(Hello, Channel), TransportError> {
+    let myself = replica.peers.myself();
+    rpc::welcome(channel, HELLO_DEADLINE, |hello| match hello.cluster_id {
+        Some(id) if id != myself.cluster_id => {
+            let reason = format!("it belongs to cluster {id}, this is {}", myself.cluster_id);
+            Err(Refusal { code: RefusalCode::WrongCluster, reason })
+        }
+        _ if hello.lane != Lane::Control && hello.cluster_id.and(hello.node_id).is_none() => {
+            let reason = "a joining node may only send join requests".into();
+            Err(Refusal { code: RefusalCode::NotMember, reason })
+        }
+        _ => match replica.removed_id(hello) {
+            Some(id) if hello.lane != Lane::Control => {
+                let reason = format!("id {id} was removed from this cluster");
+                Err(Refusal { code: RefusalCode::Removed, reason })
+            }
+            Some(id) => {
+                let name = &hello.name;
+                tracing::info!(
+                    "{name} (id {id}) was removed from this cluster: its requests are rejected"
+                );
+                Ok(myself.hello(hello.lane))
+            }
+            None => Ok(myself.hello(hello.lane)),
+        },
+    })
+    .await
+}
+
+async fn serve(
+    replica: &Arc<Replica>,
+    peer: Hello,
+    channel: Channel,
+) -> Result<(), TransportError> {
+    match peer.lane {
+        Lane::Control => rpc::serve(peer, channel, replica.clone(), REQUESTS_IN_FLIGHT_MAX).await,
+        Lane::Replication => append_entries(replica, peer.node_id, channel).await,
+        Lane::Snapshot => receive(replica, peer.node_id, channel).await,
+    }
+}
+
+/// Passes a leader's stream of appends to the Raft core, and sends the results back in order.
+async fn append_entries(
+    replica: &Arc<Replica>,
+    leader: Option<NodeId>,
+    channel: Channel,
+) -> Result<(), TransportError> {
+    let Channel { mut sink, stream, .. } = channel;
+    let start = (stream, HoldBypass::default());
+    let receiver = replica.clone();
+    let appends = stream::unfold(start, move |(mut stream, mut bypass)| {
+        let replica = receiver.clone();
+        async move {
+            let decoded = message::decode_append(stream.next().await?.ok()?);
+            let checked = decoded.and_then(|append| replica.check_append(leader, append));
+            let append = checked
+                .inspect_err(|reason| tracing::warn!("rejected an append of a peer: {reason}"))
+                .ok()?;
+            let admission = &replica.leader_client.admission;
+            let admitted = admission.wait_to_append(&append, &mut bypass).await;
+            admitted.then_some((append, (stream, bypass)))
+        }
+    });
+    let mut results = std::pin::pin!(replica.raft.stream_append(appends));
+    while let Some(result) = results.next().await {
+        let Ok(result) = result else { break };
+        tracing::trace!(target: "axon_steps", "append acknowledged");
+        let failed = result.is_err();
+        sink.send(message::encode_appended(&result)).await?;
+        if failed {
+            // The leader continues on a new channel, from the last entry that both logs have.
+            break;
+        }
+    }
+    Ok(())
+}
+
+#[async_trait]
+impl Handler for Replica {
+    async fn handle(&self, peer: &Hello, body: Bytes) -> Bytes {
+        let message = match Control::decode(body) {
+            Ok(message) => message,
+            Err(reason) => return codec::encode(&Reply::Unsupported(reason)),
+        };
+        if let Err(refusal) = self.authorize(peer, &message) {
+            return codec::encode(&refusal);
+        }
+        match message {
+            Control::Forward(commands, traces) => {
+                self.leader_client.serve_forwarded(commands, &traces, &peer.name).await
+            }
+            Control::Heartbeat(append) => {
+                codec::encode(&match self.check_append(peer.node_id, append) {
+                    Ok(append) => self.heartbeat(append).await,
+                    Err(reason) => implausible(peer, reason),
+                })
+            }
+            Control::Request(request) => codec::encode(&self.reply(peer, *request).await),
+        }
+    }
+}
+
+fn implausible(peer: &Hello, reason: String) -> Reply {
+    tracing::warn!("rejected a message of {}: {reason}", peer.name);
+    Reply::Refused { reason }
+}
+
+fn halted(fatal: impl std::fmt::Display) -> Reply {
+    Reply::Unavailable(format!("this replica has halted: {fatal}"))
+}
+
+impl Replica {
+    /// Returns the id of a peer that was removed.
+    fn removed_id(&self, peer: &Hello) -> Option<NodeId> {
+        peer.node_id.or(peer.certified).filter(|id| self.is_removed(*id))
+    }
+
+    /// Decides whether `peer` may send `message`.
+    #[allow(clippy::result_large_err, reason = "it is the reply")]
+    fn authorize(&self, peer: &Hello, message: &Control) -> Result<(), Reply> {
+        let request = if let Control::Request(request) = message { Some(&**request) } else { None };
+        match request {
+            // Also from a removed member, which halts on the reply: only the leader is certain.
+            Some(Request::Announce(own)) if peer.node_id == Some(own.id) => Ok(()),
+            _ if self.removed_id(peer).is_some() => Err(Reply::Removed),
+            Some(Request::Announce(_)) => {
+                Err(Reply::Unsupported("a member may only announce itself".into()))
+            }
+            Some(Request::Join(_) | Request::Replace(_) | Request::Claim(_)) => Ok(()),
+            _ if peer.node_id.is_some() => Ok(()),
+            _ => Err(Reply::Unsupported("a joining node may only send join requests".into())),
+        }
+    }
+
+    /// Returns the refusal of a join request with the certificate for `id`, unless that is unused. A member that
+    /// has lost its log must not get its id again, and a certificate is valid for no other.
+    async fn refuse_certified_join(&self, id: NodeId, nonce: u128) -> Option<Reply> {
+        if let Err(error) = self.linearize(READ_INDEX_DEADLINE).await {
+            return Some(Reply::Unavailable(error.to_string()));
+        }
+        let is_unused = self.reader.joined_with(id, nonce) && self.member(id).is_none();
+        (!is_unused).then_some(Reply::Removed)
+    }
+
+    /// Checks that `leader` may send this append.
+    fn check_append(
+        &self,
+        leader: Option<NodeId>,
+        append: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+        self.check_not_removed(leader)?;
+        self.known().check_append(leader, &append).map(|()| append)
+    }
+
+    async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>) -> Reply {
+        self.leader_client.admission.record_heartbeat(&append);
+        self.leader_client.lag.record_heartbeat(&append);
+        let previous = append.prev_log_id;
+        let last = append.entries.last().map(|entry| entry.log_id).or(previous);
+        let appended = without_log(self.raft.append_entries(append));
+        // A core whose disk hangs returns nothing: requests must not pile up.
+        match tokio::time::timeout(HEARTBEAT_DEADLINE, appended).await {
+            Ok(Ok(response)) => Reply::Appended(message::encode_appended(
+                &response.into_stream_result(previous, last),
+            )),
+            Ok(Err(_)) => Reply::Unavailable("this replica has halted".into()),
+            Err(_) => Reply::Unavailable("this replica's disk does not answer".into()),
+        }
+    }
+
+    async fn reply(&self, peer: &Hello, request: Request) -> Reply {
+        if let (Request::Join(join) | Request::Replace(join), Some(id)) = (&request, peer.certified)
+            && let Some(refusal) = Box::pin(self.refuse_certified_join(id, join.nonce)).await
+        {
+            return refusal;
+        }
+        let checked = match &request {
+            Request::Vote(vote) | Request::PreVote(vote) => {
+                self.known().check(peer.node_id, &vote.vote, &vote.last_log_id)
+            }
+            Request::TransferLeader(transfer) => {
+                self.known().check(peer.node_id, transfer.from_leader(), transfer.last_log_id())
+            }
+            _ => Ok(()),
+        };
+        if let Err(reason) = checked {
+            return implausible(peer, reason);
+        }
+        match request {
+            Request::Vote(vote) => {
+                without_log(self.raft.vote(vote)).await.map_or_else(halted, Reply::Vote)
+            }
+            Request::PreVote(vote) => {
+                without_log(self.raft.pre_vote(vote)).await.map_or_else(halted, Reply::Vote)
+            }
+            Request::TransferLeader(transfer) => {
+                let transferred = without_log(self.raft.handle_transfer_leader(transfer)).await;
+                transferred.map_or_else(halted, Reply::Transferred)
+            }
+            Request::ReadIndex if self.is_leader() => {
+                let index = self.read_index.index(READ_INDEX_DEADLINE).await;
+                index.map_or_else(
+                    |error| Reply::Unavailable(error.to_string()),
+                    |index| Reply::ReadIndex(index.0),
+                )
+            }
+            Request::ReadIndex => self.not_leader(),
+            Request::Leases(queries) => {
+                let answers = self.lease_client.answer(queries).await;
+                answers.map_or_else(|| self.not_leader(), Reply::Leases)
+            }
+            Request::Ping => Reply::Pong(self.pong()),
+            Request::NotedHash(index) => Reply::Noted(self.state_hash_at(index).await),
+            Request::Join(_) | Request::Replace(_) => self.answer_join_request(request).await,
+            Request::Identify => self.identify(peer.node_id),
+            Request::Claim(claim) => {
+                self.claims.send_replace(Some((claim, peer.name.clone())));
+                Reply::Done
+            }
+            Request::Gossip { from, message } => {
+                self.join_requests.forward_gossip(from, message);
+                Reply::Done
+            }
+            Request::Announce(_)
+            | Request::Promote(_)
+            | Request::Remove(_)
+            | Request::Transfer(_) => self.submit_change(request).await,
+        }
+    }
+
+    /// Returns the reply of a replica that is not the leader.
+    pub(crate) fn not_leader(&self) -> Reply {
+        // A leader without an address has no network yet, so it cannot be dialled.
+        let leader = self.leader().filter(|(_, member)| !member.peer_address.is_empty());
+        Reply::NotLeader(leader.map(|(id, member)| (id, self.peers.address_of(id, &member))))
+    }
+
+    /// Returns the reply to a join request. The leader assigns an id; any other member returns the
+    /// addresses of the others, which a joining node that knows only one member could not know.
+    pub(crate) async fn answer_join_request(&self, request: Request) -> Reply {
+        if let Request::Join(join) | Request::Replace(join) = &request {
+            self.join_requests.record(&join.member);
+        }
+        match self.submit_change(request).await {
+            Reply::NotLeader(leader) => Reply::Elsewhere {
+                leader: leader.map(|(_, address)| address),
+                members: self.other_addresses(),
+            },
+            reply => reply,
+        }
+    }
+
+    /// Returns the addresses of the other members; those of alive members come first.
+    fn other_addresses(&self) -> Vec<String> {
+        let others = self.members().into_iter().filter(|(id, ..)| *id != self.id());
+        let mut addresses: Vec<(bool, String)> = others
+            .map(|(id, member, _)| (!self.peers.is_alive(id), self.peers.address_of(id, &member)))
+            .filter(|(_, address)| !address.is_empty())
+            .collect();
+        addresses.sort();
+        addresses.truncate(ADDRESSES_MAX);
+        addresses.into_iter().map(|(_, address)| address).collect()
+    }
+}

@@ -1,0 +1,484 @@
+//! A running Raft replica: its parts, and its interface for the layers above.
+//!
+//! They use [`Replica::propose`], [`Replica::linearize`], the state's reader, the leader and the members.
+//! Changes of membership from peers and from local callers wait in one queue; `membership.rs` makes them
+//! one at a time.
+
+pub(crate) mod change;
+mod duplicate;
+pub(crate) mod event_detector;
+mod inbound;
+mod receive_snapshot;
+mod start;
+mod status;
+
+pub(crate) use start::{Parts, start};
+
+use super::engine::apply::Raft;
+use super::engine::log::Log;
+use super::engine::plausible::Known;
+use super::engine::position::decode_position;
+use super::engine::snapshot::SnapshotCounters;
+use super::engine::snapshot::incoming::IncomingSnapshots;
+use super::engine::types::TypeConfig;
+use super::health::state_health::StateHealth;
+use super::leader::{Leader, LeaderClient, SLOW_AFTER, halted};
+use super::lease::client::LeaseClient;
+use super::peers::Peers;
+use super::peers::claims::{self, Claims};
+use super::peers::join_requests::JoinRequests;
+use super::peers::message::{Reply, Request};
+use super::proposer::Proposer;
+use super::read_index::ReadIndex;
+use crate::config::Config;
+use crate::error::Error;
+use crate::machine::commands::{Command, LoggedCommand, Outcome, Put, PutOutcome};
+use crate::mvcc::{Checkpointer, StateReader};
+use crate::runtime::bug::{self, Bug};
+use crate::runtime::codec;
+use crate::runtime::trace::Trace;
+use crate::runtime::{self, lock};
+use crate::status::events::Events;
+use crate::status::{DiskStatus, RaftState};
+use crate::storage::disk::DiskSpace;
+use crate::storage::{LogMetrics, LogStore, StateStore};
+use crate::transport::Transport;
+use crate::types::{Limits, LogIndex, Member, NodeId};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use openraft::errors::{Fatal, InitializeError, RaftError};
+use openraft::rt::WatchReceiver;
+use openraft::{RaftMetrics, ServerState};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+
+/// How long the Raft core may take to stop. It takes longer only if its log waits for space.
+const CORE_STOP_DEADLINE: Duration = Duration::from_secs(3);
+/// How long the tasks may take to end after they were aborted.
+const TASKS_STOP_DEADLINE: Duration = Duration::from_secs(1);
+/// How long the last checkpoint may take.
+const LAST_CHECKPOINT_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a read may wait on a replica that accepts no commands: either it already has the index, or it may
+/// never get it.
+const PAUSED_READ_DEADLINE: Duration = Duration::from_secs(1);
+/// How long a leader may take to hand over before it stops.
+const HAND_OVER_DEADLINE: Duration = Duration::from_secs(3);
+/// How often the Raft core is checked for a fault.
+const FAULT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A queued change of membership or leadership.
+pub(crate) struct MembershipChange {
+    pub(crate) request: Request,
+    /// Why leadership is transferred, unless an operator requested it.
+    pub(crate) why: Option<String>,
+    pub(crate) reply: oneshot::Sender<Reply>,
+}
+
+/// A running replica.
+pub(crate) struct Replica {
+    pub(crate) raft: Raft,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) leader_client: Arc<LeaderClient>,
+    pub(crate) read_index: ReadIndex,
+    pub(crate) lease_client: LeaseClient,
+    pub(crate) reader: StateReader,
+    pub(crate) checkpointer: Checkpointer,
+    pub(crate) state_store: Arc<dyn StateStore>,
+    pub(crate) snapshots: Arc<SnapshotCounters>,
+    pub(crate) incoming_snapshots: IncomingSnapshots,
+    pub(crate) join_requests: JoinRequests,
+    /// Claims of other clusters that this replica is their member.
+    pub(super) claims: Claims,
+    pub(crate) events: Arc<Events>,
+    pub(crate) state_health: StateHealth,
+    pub(super) proposer: Proposer,
+    pub(super) log: Log,
+    pub(super) log_store: Arc<dyn LogStore>,
+    pub(super) config: Arc<Config>,
+    pub(super) changes: mpsc::Sender<MembershipChange>,
+    pub(super) tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// Elections that this replica has started.
+    pub(crate) elections: AtomicU64,
+    /// Changes of the leader that this replica has seen.
+    pub(crate) leader_changes: AtomicU64,
+    /// Caches [`has_joined`](Self::has_joined).
+    pub(super) joined: AtomicBool,
+}
+
+impl Replica {
+    /// Spawns `task`, which is aborted when the replica stops.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let handle = runtime::spawn(task);
+        let mut tasks = lock(&self.tasks);
+        tasks.retain(|task| !task.is_finished());
+        tasks.push(handle);
+    }
+
+    /// Makes this replica the first and only voter of its cluster.
+    pub(crate) async fn initialize(&self, member: Member) -> Result<(), Error> {
+        let members = BTreeMap::from([(self.id().0, member)]);
+        match self.raft.initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(RaftError::APIError(error)) => Err(Error::Halted { cause: error.to_string() }),
+            Err(RaftError::Fatal(fatal)) => Err(halted(&fatal)),
+        }
+    }
+
+    /// Returns an error with the reason once this replica has to halt because another cluster claims it.
+    pub(crate) async fn claimed_elsewhere(&self) -> Error {
+        claims::claimed_elsewhere(&self.claims, &self.peers, || self.members().len()).await
+    }
+
+    /// Reports whether this replica was never initialised.
+    pub(crate) fn is_pristine(&self) -> bool {
+        self.log.is_pristine()
+    }
+
+    /// Proposes a command to the leader, whichever replica that is, and returns its outcome.
+    ///
+    /// Rejects a command that some member is too old to understand: that member would halt.
+    ///
+    /// Not cancel safe: the command may still be applied after this future is dropped.
+    pub(crate) async fn propose(
+        &self,
+        command: &LoggedCommand,
+        timeout: Duration,
+    ) -> Result<Outcome, Error> {
+        let needed = command.command.vocabulary();
+        if needed > 1
+            && let Some(member) = self.member_below(needed)
+        {
+            return Err(Error::UpgradeNeeded { member });
+        }
+        let encoded = codec::encode(command);
+        let (limit, got) = (Limits::COMMAND_BYTES_MAX, encoded.len());
+        if got > limit {
+            return Err(Error::TooLarge { what: "command", limit, got });
+        }
+        if bug::on(Bug::AckBeforeCommit)
+            && self.is_leader()
+            && let Command::Put(Put { key, .. }) = &command.command
+        {
+            return Box::pin(self.acknowledge_early(key, encoded, timeout)).await;
+        }
+        let Some(trace) = Trace::current() else {
+            return self.proposer.propose(encoded, timeout, None).await;
+        };
+        let begun = runtime::now();
+        let result = self.proposer.propose(encoded, timeout, Some(trace.clone())).await;
+        log_result(&self.peers.myself().name, &trace, begun.elapsed(), &result);
+        result
+    }
+
+    /// [`Bug::AckBeforeCommit`]: returns a guessed outcome once the put is in the local log.
+    async fn acknowledge_early(
+        &self,
+        key: &Bytes,
+        command: Bytes,
+        timeout: Duration,
+    ) -> Result<Outcome, Error> {
+        let view = self.reader.view();
+        let previous = view.get(key)?.map(|pair| pair.mod_revision);
+        let guess = Outcome::Put(PutOutcome { revision: view.revision().next(), previous });
+        let proposed = self.proposer.propose(command, timeout, None);
+        tokio::time::timeout(Duration::from_millis(1), proposed).await.unwrap_or(Ok(guess))
+    }
+
+    /// Returns the name of a member that does not understand `vocabulary`.
+    fn member_below(&self, vocabulary: u16) -> Option<String> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let mut members = metrics.membership_config.membership().nodes();
+        let older = members.find(|(_, member)| member.vocabulary < vocabulary);
+        older.map(|(_, member)| member.name.clone())
+    }
+
+    /// Returns once this replica has applied every write that was acknowledged before the call. A replica
+    /// that accepts no commands, because its disk is full or hangs, may never get there: it fails early, so
+    /// that the caller can use another replica.
+    pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
+        if bug::on(Bug::LocalReads) {
+            return Ok(self.reader.view().position().index);
+        }
+        let Some(paused) = self.paused() else { return self.read_index.linearize(timeout).await };
+        match self.read_index.linearize(timeout.min(PAUSED_READ_DEADLINE)).await {
+            Err(Error::Timeout { .. } | Error::NoLeader { .. }) => Err(paused),
+            answer => answer,
+        }
+    }
+
+    /// Returns an error with the reason if this replica accepts no commands because of its disk.
+    pub(crate) fn paused(&self) -> Option<Error> {
+        let reason = match () {
+            () if self.leader_client.admission.hangs() => {
+                "its disk does not answer: use another replica"
+            }
+            () if self.leader_client.admission.policy().pauses_replication => {
+                "its disk is full, and it accepts no writes until space is freed: use another replica"
+            }
+            () => return None,
+        };
+        Some(Error::NotReady { reason: reason.into() })
+    }
+
+    /// Queues a change of membership and waits for the reply.
+    pub(crate) async fn submit_change(&self, request: Request) -> Reply {
+        self.queue(request, None).await
+    }
+
+    /// Transfers leadership to the voter with the shortest lag, if this replica is the leader and there is
+    /// another one; `why` is the reason in the event.
+    pub(crate) async fn hand_over(&self, why: &str) {
+        if self.is_leader() && self.members().len() > 1 {
+            let handed = self.queue(Request::Transfer(None), Some(why.into()));
+            let _ = tokio::time::timeout(HAND_OVER_DEADLINE, handed).await;
+        }
+    }
+
+    async fn queue(&self, request: Request, why: Option<String>) -> Reply {
+        let (reply, received) = oneshot::channel();
+        match self.changes.try_send(MembershipChange { request, why, reply }) {
+            Ok(()) => received
+                .await
+                .unwrap_or_else(|_| Reply::Unavailable("this replica is stopping".into())),
+            Err(_) => Reply::Unavailable("too many changes of membership are waiting".into()),
+        }
+    }
+
+    pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.peers.myself().id
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        matches!(self.leader_client.leader(), Some(Leader::Here))
+    }
+
+    /// Returns the leader, if known, with its entry in the membership.
+    pub(crate) fn leader(&self) -> Option<(NodeId, Member)> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (leader, _) = self.leader_client.leader_and_term(&metrics)?;
+        let member = metrics.membership_config.membership().get_node(&leader)?.clone();
+        Some((NodeId(leader), member))
+    }
+
+    /// Returns the members of the effective membership, each with whether it is a voter.
+    pub(crate) fn members(&self) -> Vec<(NodeId, Member, bool)> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        membership
+            .nodes()
+            .map(|(id, member)| (NodeId(*id), member.clone(), voters.contains(id)))
+            .collect()
+    }
+
+    /// Returns the entry of `id` in the membership, and whether it is a voter.
+    pub(crate) fn member(&self, id: NodeId) -> Option<(Member, bool)> {
+        let found = self.members().into_iter().find(|(member, ..)| *member == id);
+        found.map(|(_, member, voter)| (member, voter))
+    }
+
+    /// Reports whether this replica has applied the entry that made it a member. Before, its state is empty, or one
+    /// that the cluster had long ago.
+    pub(crate) fn has_joined(&self) -> bool {
+        if self.joined.load(Ordering::Acquire) {
+            return true;
+        }
+        let applied = decode_position(self.reader.view().position());
+        let joined = applied.is_ok_and(|(_, it)| it.membership().get_node(&self.id().0).is_some());
+        self.joined.fetch_or(joined, Ordering::Release);
+        joined
+    }
+
+    /// Reports whether `id` was removed from the cluster, as far as this replica knows. Ids are never reused, so this
+    /// is final. A higher id than it knows belongs to a member that joined later.
+    pub(crate) fn is_removed(&self, id: NodeId) -> bool {
+        let is_member = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let membership = metrics.membership_config.membership();
+            // Without any member, the membership is not known yet.
+            membership.get_node(&id.0).is_some() || membership.nodes().next().is_none()
+        };
+        !is_member && id <= self.reader.registers().last_node_id && !self.reader.is_joining(id)
+    }
+
+    /// Rejects the sender of a message if it was removed.
+    pub(super) fn check_not_removed(&self, sender: Option<NodeId>) -> Result<(), String> {
+        match sender.filter(|id| self.is_removed(*id)) {
+            Some(id) => Err(format!("id {id} was removed from this cluster")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns what implausible messages are recognized by.
+    pub(super) fn known(&self) -> Known {
+        let term = self.raft.metrics().borrow_watched().current_term;
+        Known { term, last_index: self.log.last_index() }
+    }
+
+    /// Returns the sets of voters: two while a change of membership is in progress.
+    pub(crate) fn configs(&self) -> Vec<BTreeSet<u64>> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.membership().get_joint_config().clone()
+    }
+
+    pub(crate) fn raft_state(&self) -> RaftState {
+        let state = self.raft.metrics().borrow_watched().state;
+        match state {
+            ServerState::Leader if !self.is_leader() => RaftState::Follower,
+            ServerState::Leader => RaftState::Leader,
+            ServerState::Candidate => RaftState::Candidate,
+            ServerState::Learner => RaftState::Learner,
+            ServerState::Follower | ServerState::Shutdown => RaftState::Follower,
+        }
+    }
+
+    /// Returns the error that halted the replica, if any.
+    pub(crate) fn fault(&self) -> Option<Error> {
+        if let Some(error) = self.reader.faults().borrow().as_ref() {
+            return Some(Error::Halted { cause: error.to_string() });
+        }
+        // The core notices a failed log only with its next write. The log is closed after the core has stopped, so
+        // in this order a closed log is never taken for a failed one.
+        let log_failure = self.log_store.failure();
+        match &self.raft.metrics().borrow_watched().running_state {
+            Ok(()) => log_failure.map(|error| Error::Halted { cause: error.to_string() }),
+            Err(fatal) => Some(halted(fatal)),
+        }
+    }
+
+    /// Waits until the replica halts; returns the first cause.
+    pub(crate) async fn faulted(&self) -> Error {
+        let mut faults = self.reader.faults();
+        let mut metrics = self.raft.metrics();
+        loop {
+            // A core that panics reports no error but closes its metrics. That is checked first, because a
+            // core that ends in any other way has reported its error before.
+            let ended = loop {
+                match metrics.changed().now_or_never() {
+                    Some(Ok(())) => {}
+                    Some(Err(_)) => break true,
+                    None => break false,
+                }
+            };
+            if let Some(fault) = self.fault() {
+                return fault;
+            }
+            if ended {
+                return halted(&Fatal::Panicked);
+            }
+            // Polling is cheaper than waiting for the metrics, which change with every entry.
+            let _ = tokio::time::timeout(FAULT_INTERVAL, faults.changed()).await;
+        }
+    }
+
+    /// Returns the space of the disk, if it is monitored.
+    pub(crate) fn disk_status(&self) -> Option<DiskStatus> {
+        let policy = self.leader_client.admission.policy();
+        let low = policy.is_low();
+        policy.space.map(|DiskSpace { free, total }| DiskStatus { free, total, low })
+    }
+
+    pub(crate) fn log_metrics(&self) -> LogMetrics {
+        self.log_store.metrics()
+    }
+
+    pub(crate) fn last_log_index(&self) -> LogIndex {
+        LogIndex(self.log.last_index())
+    }
+
+    /// Adds the replica's counters to `metrics`.
+    pub(crate) fn add_metrics(&self, metrics: &mut crate::status::Metrics) {
+        let state = self.reader.metrics();
+        metrics.log = self.log_metrics();
+        metrics.applied_entries = state.applied_entries;
+        metrics.checkpoints = state.checkpoints;
+        metrics.checkpoint_micros = state.checkpoint_micros;
+        metrics.overlay_bytes = state.overlay_bytes;
+        metrics.state_disk_bytes = state.disk_bytes;
+        let view = self.reader.view();
+        metrics.state_row_bytes = view.totals().all_bytes();
+        metrics.history_bytes = view.totals().history_bytes();
+        metrics.compacted_revision = view.compacted_revision();
+        metrics.swept_revision = view.swept_revision();
+        metrics.snapshot_sends = *lock(&self.snapshots.sent);
+        metrics.snapshot_receipts = *lock(&self.snapshots.installed);
+        metrics.snapshots_sent = metrics.snapshot_sends.micros.count();
+        metrics.snapshots_installed = metrics.snapshot_receipts.micros.count();
+        self.state_health.add_metrics(metrics);
+        metrics.elections = self.elections.load(Ordering::Relaxed);
+        metrics.leader_changes = self.leader_changes.load(Ordering::Relaxed);
+        let counters = &self.leader_client.counters;
+        metrics.proposals = counters.proposals.load(Ordering::Relaxed);
+        metrics.forwarded_out = counters.forwarded_out.load(Ordering::Relaxed);
+        metrics.forwarded_in = counters.forwarded_in.load(Ordering::Relaxed);
+        metrics.read_index_rounds = counters.read_index_rounds.load(Ordering::Relaxed);
+        metrics.linearizable_reads = counters.linearizable_reads.load(Ordering::Relaxed);
+    }
+
+    /// Stops only the Raft core: this replica takes no further part in its cluster.
+    pub(crate) async fn stop_core(&self) {
+        let _ = tokio::time::timeout(CORE_STOP_DEADLINE, self.raft.shutdown()).await;
+    }
+
+    /// Stops the replica: its core, then its tasks. In between it makes a last `checkpoint`, unless the disk
+    /// has no space for one: the log has everything anyway. Then nothing writes to its files.
+    pub(crate) async fn stop(&self, checkpoint: bool) -> Result<(), Error> {
+        self.stop_core().await;
+        let writable = checkpoint
+            && self.reader.faults().borrow().is_none()
+            && self.checkpointer.has_disk_space();
+        let checkpointed = if writable {
+            let checkpoint = self.checkpointer.checkpoint_now();
+            // A disk that hangs must not keep the process running.
+            let in_time = tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, checkpoint).await;
+            in_time.map_or(Ok(()), |checkpointed| checkpointed.map(drop))
+        } else {
+            Ok(())
+        };
+        let _ = tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, self.checkpointer.close()).await;
+        let tasks = std::mem::take(&mut *lock(&self.tasks));
+        tasks.iter().for_each(JoinHandle::abort);
+        let ended = async {
+            for task in tasks {
+                let _ = task.await;
+            }
+        };
+        let _ = tokio::time::timeout(TASKS_STOP_DEADLINE, ended).await;
+        let _ = tokio::time::timeout(TASKS_STOP_DEADLINE, self.transport.close()).await;
+        let (log, state) = (self.log_store.clone(), self.state_store.clone());
+        let closing = move || {
+            log.close();
+            state.close();
+        };
+        runtime::blocking(closing).await;
+        checkpointed.map_err(Error::from)
+    }
+}
+
+/// Logs the result of a write that has a trace id.
+fn log_result(node: &str, trace: &Trace, took: Duration, result: &Result<Outcome, Error>) {
+    let millis = took.as_millis() as u64;
+    match result {
+        Ok(_) if took < SLOW_AFTER => {
+            tracing::debug!(node, request_id = %trace, millis, "a write completed");
+        }
+        Ok(_) => tracing::warn!(node, request_id = %trace, millis, "a write was slow"),
+        Err(error) => {
+            tracing::warn!(node, request_id = %trace, millis, %error, "a write failed");
+        }
+    }
+}

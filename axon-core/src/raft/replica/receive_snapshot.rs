@@ -1,0 +1,115 @@
+//! Receives a snapshot from a leader and installs it.
+
+use crate::error::TransportError;
+use crate::mvcc::Position;
+use crate::mvcc::transfer::{SnapshotSink, VerifiedSnapshot};
+use crate::raft::engine::apply::Raft;
+use crate::raft::engine::snapshot::incoming::ReceivePermit;
+use crate::raft::engine::snapshot::{
+    SnapshotData, SnapshotHeader, SnapshotReply, failed, meta, within,
+};
+use crate::raft::engine::types::{TypeConfig, Vote};
+use crate::raft::replica::Replica;
+use crate::runtime;
+use crate::runtime::codec;
+use crate::transport::Channel;
+use crate::types::NodeId;
+use bytes::Bytes;
+use futures_util::{SinkExt, StreamExt};
+use openraft::alias::SnapshotOf;
+use openraft::raft::SnapshotResponse;
+use openraft::rt::WatchReceiver;
+use std::sync::Arc;
+
+/// Receives a snapshot, installs it, and sends the result back.
+pub(crate) async fn receive(
+    replica: &Arc<Replica>,
+    leader: Option<NodeId>,
+    mut channel: Channel,
+) -> Result<(), TransportError> {
+    let reply = match receive_and_install(replica, leader, &mut channel).await {
+        Ok(response) => SnapshotReply::Installed(response),
+        Err(error) => {
+            tracing::warn!("a snapshot was not installed: {error}");
+            SnapshotReply::Failed(error.to_string())
+        }
+    };
+    channel.sink.send(codec::encode(&reply)).await
+}
+
+async fn receive_and_install(
+    replica: &Replica,
+    leader: Option<NodeId>,
+    channel: &mut Channel,
+) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
+    let (begun, mut bytes) = (runtime::now(), 0);
+    let first = next(replica, leader, channel).await?;
+    let SnapshotHeader { vote, position } = codec::decode(&first).map_err(failed)?;
+    let last_log_id = meta(&position).map_err(failed)?.last_log_id;
+    replica.known().check(leader, &vote, &last_log_id).map_err(failed)?;
+    let (store, cluster_id) = (replica.state_store.clone(), replica.peers.myself().cluster_id);
+    check_disk_space(replica)?;
+    let permit = within(replica.incoming_snapshots.begin(vote)).await?;
+    let permit = permit.ok_or_else(|| failed("a newer leader already sends a snapshot"))?;
+    let open = move || SnapshotSink::begin(&*store, Some(cluster_id)).map(|sink| (sink, permit));
+    let (mut sink, mut permit) = runtime::blocking(open).await.map_err(failed)?;
+    loop {
+        let chunk = tokio::select! {
+            biased;
+            () = permit.superseded() => return Err(failed("a newer snapshot replaces it")),
+            chunk = next(replica, leader, channel) => chunk?,
+        };
+        if chunk.is_empty() {
+            break;
+        }
+        check_disk_space(replica)?;
+        bytes += chunk.len() as u64;
+        let take = move || sink.take_chunk(&chunk).map(|()| (sink, permit));
+        (sink, permit) = runtime::paced(take).await.map_err(failed)?;
+    }
+    let verify = move || sink.verify().map(|verified| (verified, permit));
+    let (verified, permit) = runtime::blocking(verify).await.map_err(failed)?;
+    if *verified.position() != position {
+        return Err(failed("its rows are not at the announced position"));
+    }
+    let installed = install(&replica.raft, vote, &position, verified, permit).await?;
+    replica.snapshots.received(bytes, begun.elapsed());
+    Ok(installed)
+}
+
+/// Fails while the disk is low: until it is installed, a snapshot takes space in addition to the state.
+fn check_disk_space(replica: &Replica) -> Result<(), TransportError> {
+    let low = replica.leader_client.admission.policy().is_low();
+    if low { Err(failed("the disk is low on space")) } else { Ok(()) }
+}
+
+/// Installs a verified snapshot, unless it is older than what is committed here: openraft panics on that.
+async fn install(
+    raft: &Raft,
+    vote: Vote,
+    position: &Position,
+    verified: VerifiedSnapshot,
+    permit: ReceivePermit,
+) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
+    let meta = meta(position).map_err(failed)?;
+    let committed = raft.metrics().borrow_watched().local_committed;
+    let stale = committed >= meta.last_log_id
+        || committed.as_ref().map(|id| id.index) >= meta.last_log_id.as_ref().map(|id| id.index);
+    if stale {
+        return Err(failed("it is older than what is committed here"));
+    }
+    let snapshot = SnapshotData::Verified(Box::new(verified), Some(permit));
+    let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
+    raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
+}
+
+/// Returns the next frame, unless its sender was removed from the cluster meanwhile.
+async fn next(
+    replica: &Replica,
+    leader: Option<NodeId>,
+    channel: &mut Channel,
+) -> Result<Bytes, TransportError> {
+    let frame = within(channel.stream.next()).await?;
+    replica.check_not_removed(leader).map_err(failed)?;
+    frame.ok_or_else(|| failed("the leader closed the channel"))?
+}

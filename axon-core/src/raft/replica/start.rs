@@ -1,0 +1,195 @@
+//! Starts a replica: opens its log and state, connects its parts, and spawns its tasks.
+
+use super::{MembershipChange, Replica};
+use super::{duplicate, event_detector, inbound};
+use crate::config::Config;
+use crate::error::{Error, StorageError};
+use crate::mvcc::{State, StateReader};
+use crate::raft::engine::apply::{Applier, Raft};
+use crate::raft::engine::clock::ClusterClock;
+use crate::raft::engine::log::Log;
+use crate::raft::engine::snapshot::SnapshotCounters;
+use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
+use crate::raft::engine::types::without_log;
+use crate::raft::health::admission::SpaceLevel;
+use crate::raft::health::lag::Lag;
+use crate::raft::health::state_health::StateHealth;
+use crate::raft::leader::{LeaderClient, RequestCounters, halted};
+use crate::raft::lease::client::LeaseClient;
+use crate::raft::lease::lessor;
+use crate::raft::peers::claims::Claims;
+use crate::raft::peers::join_requests::JoinRequests;
+use crate::raft::peers::network::NetworkFactory;
+use crate::raft::peers::{Myself, Peers};
+use crate::raft::proposer::Proposer;
+use crate::raft::read_index::ReadIndex;
+use crate::runtime;
+use crate::status::events::Events;
+use crate::storage::Storage;
+use crate::transport::Transport;
+use crate::types::LogIndex;
+use openraft::SnapshotPolicy;
+use openraft::rt::WatchReceiver;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+
+/// Queued changes of membership.
+const CHANGES_MAX: usize = 256;
+/// How often the size of the log is checked.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a replica is started from.
+pub(crate) struct Parts {
+    pub(crate) myself: Myself,
+    pub(crate) storage: Storage,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) config: Arc<Config>,
+}
+
+/// Starts a replica from its storage. Also returns the queue of changes of membership, which `membership.rs`
+/// serves.
+pub(crate) async fn start(
+    parts: Parts,
+) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
+    let Parts { myself, storage, transport, config } = parts;
+    let (durable, durable_receiver) = watch::channel(LogIndex(0));
+    let (state_store, state_config) = (storage.state.clone(), config.clone());
+    let state =
+        runtime::blocking(move || State::open(state_store, durable_receiver, state_config)).await?;
+    let (reader, checkpointer) = (state.reader(), state.checkpointer());
+    let log = Log::open(storage.log.clone(), reader.clone(), durable, config.log_cache_bytes)?;
+    check_state_reaches_log(&log, &reader)?;
+    let clock = Arc::new(ClusterClock::new(reader.registers().clock.millis()));
+    let events = Arc::new(Events::default());
+    let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
+    let machine = Applier::new(state, storage.state.clone(), clock.clone(), snapshots.clone())?;
+    if let Some(registered) = machine.peer_address_of(myself.id) {
+        duplicate::check_single(&transport, &myself, &registered).await?;
+    }
+    let peers = Arc::new(Peers::new(myself.clone(), transport.clone()));
+    let network = NetworkFactory { peers: peers.clone(), snapshots: snapshots.clone() };
+    let raft_config = Arc::new(openraft_config(&config));
+    let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), machine)
+        .await
+        .map_err(|fatal| halted(&fatal))?;
+    let leader_client = Arc::new(LeaderClient {
+        raft: raft.clone(),
+        peers: peers.clone(),
+        clock,
+        limits: config.limits,
+        admission: Arc::default(),
+        lag: Lag::new(2 * config.election_timeout_max),
+        counters: RequestCounters::default(),
+    });
+    let proposer = Proposer::start(leader_client.clone(), config.inflight_bytes_max);
+    let read_index = ReadIndex::start(leader_client.clone(), reader.applied());
+    let (lease_calls, waiting_lease_calls) = mpsc::channel(lessor::CALLS_MAX);
+    let lease_client = LeaseClient::start(leader_client.clone(), lease_calls);
+    let (changes, queue) = mpsc::channel(CHANGES_MAX);
+    let replica = Arc::new(Replica {
+        raft,
+        transport,
+        peers,
+        leader_client,
+        read_index,
+        lease_client,
+        reader,
+        checkpointer,
+        state_store: storage.state,
+        snapshots,
+        incoming_snapshots: IncomingSnapshots::new(),
+        events,
+        join_requests: JoinRequests::default(),
+        claims: Claims::default(),
+        state_health: StateHealth::default(),
+        proposer,
+        log,
+        log_store: storage.log,
+        config,
+        changes,
+        tasks: Mutex::default(),
+        elections: AtomicU64::new(0),
+        leader_changes: AtomicU64::new(0),
+        joined: AtomicBool::new(false),
+    });
+    replica.spawn(inbound::accept(replica.clone()));
+    let members = replica.clone();
+    replica.spawn(replica.peers.clone().monitor(move || (members.members(), members.configs())));
+    replica.spawn(purge_log(replica.clone()));
+    replica.spawn(lessor::run(replica.clone(), waiting_lease_calls));
+    replica.spawn(event_detector::run(replica.clone()));
+    Ok((replica, queue))
+}
+
+fn openraft_config(config: &Config) -> openraft::Config {
+    let millis = |duration: Duration| duration.as_millis() as u64;
+    let election_max = millis(config.election_timeout_max);
+    openraft::Config {
+        cluster_name: "axon".into(),
+        heartbeat_interval: millis(config.heartbeat_interval),
+        election_timeout_min: millis(config.election_timeout_min),
+        election_timeout_max: election_max,
+        enable_pre_vote: Some(true),
+        // Without it, a partial partition can leave a leader that no follower can reach.
+        quorum_loss_probe_interval: Some(2 * election_max),
+        // A restarted leader must win an election first: it could serve reads older than what it
+        // acknowledged.
+        enable_leader_restore: Some(false),
+        max_payload_entries: 1024,
+        max_append_entries: Some(4096),
+        replication_lag_threshold: 1_000_000,
+        // Snapshots are checkpoints; `purge_log` reports the last one to openraft before it purges.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        purge_batch_size: 4096,
+        // The core must continue while apply waits for a checkpoint that does not fit on the disk yet.
+        state_machine_channel_size: Some(65_536),
+        install_snapshot_timeout: 120_000,
+        ..openraft::Config::default()
+    }
+}
+
+/// Checks that no entry is missing between the state and the log. The log begins at a former checkpoint; an
+/// older state is the result of corruption or of a restored copy.
+fn check_state_reaches_log(log: &Log, reader: &StateReader) -> Result<(), StorageError> {
+    let state = reader.checkpoint_position();
+    match log.purged_index() {
+        Some(purged) if state.is_start() || state.index.0 < purged => Err(StorageError::mismatch(
+            "the data directory",
+            format!(
+                "its state ends at entry {}, but its log begins after entry {purged}, so entries are \
+                 missing; remove this replica from the cluster, empty its directory, and let it join \
+                 again",
+                state.index
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Purges the log down to its retention, but never beyond the last checkpoint.
+async fn purge_log(replica: Arc<Replica>) {
+    loop {
+        tokio::time::sleep(PURGE_INTERVAL).await;
+        let mut retention = replica.config.log_retention_bytes;
+        if replica.leader_client.admission.policy().level >= SpaceLevel::Scarce {
+            retention = retention.min(replica.config.checkpoint_bytes as u64);
+        }
+        let upto = replica.log.purgeable(retention);
+        // Does not make a checkpoint for this: the next one is soon enough, and each costs as much as many
+        // writes.
+        let upto = upto.min(replica.reader.checkpoint_position().index.0);
+        let known =
+            replica.raft.metrics().borrow_watched().snapshot.as_ref().map_or(0, |id| id.index);
+        let raft = replica.raft.trigger();
+        // openraft purges only what a snapshot that it knows covers; this reports the last checkpoint to it.
+        if upto > known && without_log(raft.snapshot()).await.is_err() {
+            return;
+        }
+        if upto > 0 && without_log(raft.purge_log(upto)).await.is_err() {
+            return;
+        }
+    }
+}

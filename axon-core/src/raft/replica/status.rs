@@ -1,0 +1,171 @@
+//! The Raft status of a replica, and how it sees the other members. Reading it never waits.
+
+use super::Replica;
+use crate::machine::commands::Noted;
+use crate::raft::engine::types::TypeConfig;
+use crate::raft::peers::PeerReport;
+use crate::raft::peers::message::Pong;
+use crate::runtime;
+use crate::status::{Integrity, MemberStatus, Membership, PeerStatus, Quorum, Status};
+use crate::types::{LogIndex, NodeId};
+use openraft::rt::WatchReceiver;
+use openraft::{Instant, RaftMetrics};
+use std::time::Duration;
+
+/// How long a replica may take to apply the entry whose hash a peer asks for.
+const APPLY_DEADLINE: Duration = Duration::from_millis(500);
+
+impl Replica {
+    /// Returns this replica's view of itself and its cluster.
+    pub(crate) fn status(&self) -> Status {
+        let metrics = self.metrics();
+        let members = metrics.membership_config.membership();
+        let voters: Vec<NodeId> = members.voter_ids().map(NodeId).collect();
+        let learners: Vec<NodeId> = members.learner_ids().map(NodeId).collect();
+        let (id, view, vote) = (self.id(), self.reader.view(), &metrics.vote.leader_id);
+        let lost = self.peers.quorum().lost;
+        let acked = metrics.last_quorum_acked.as_ref();
+        let others = members.nodes().map(|(other, _)| NodeId(*other)).filter(|other| *other != id);
+        Status {
+            cluster_id: self.peers.myself().cluster_id,
+            node_id: id,
+            name: self.peers.myself().name.clone(),
+            raft_state: self.raft_state(),
+            membership: match () {
+                () if voters.contains(&id) => Membership::Voter,
+                () if learners.contains(&id) => Membership::Learner,
+                () => Membership::None,
+            },
+            // Raft remembers the last leader; without a quorum there is none.
+            leader: self.leader().filter(|_| !lost),
+            term: metrics.current_term,
+            revision: view.revision(),
+            compacted_revision: view.compacted_revision(),
+            last_log_index: self.last_log_index(),
+            committed_index: LogIndex(metrics.local_committed.map_or(0, |id| id.index)),
+            applied_index: view.position().index,
+            checkpoint_index: self.reader.checkpoint_position().index,
+            purged_index: LogIndex(metrics.purged.map_or(0, |purged| purged.index)),
+            vote: (vote.term > 0).then_some(NodeId(vote.voted_for)),
+            quorum_ack_age: acked.filter(|_| is_leader(&metrics)).map(|at| at.elapsed()),
+            joint: members.get_joint_config().len() > 1,
+            // Counted for the membership of this moment; `lost` is reported with a delay.
+            quorum: Quorum { lost, ..self.peers.weakest_quorum(members.get_joint_config()) },
+            peers: others.map(|id| self.peer_status(&metrics, id)).collect(),
+            voters,
+            learners,
+            state_hash: view.totals().hash,
+            integrity: self.integrity(),
+            sync_p99: Duration::from_micros(self.log_metrics().sync_p99_micros),
+            disk: self.disk_status(),
+            halted: self.fault().map(|fault| fault.to_string()),
+        }
+    }
+
+    fn peer_status(&self, metrics: &RaftMetrics<TypeConfig>, id: NodeId) -> PeerStatus {
+        // Unknown until the member has replied to an append of this leader: a new leader has not compared
+        // its log with theirs yet.
+        let replication = metrics.replication.as_ref().filter(|_| is_leader(metrics));
+        let matched = replication.and_then(|all| all.get(&id.0)?.as_ref()).map(|id| id.index);
+        let last = metrics.last_log_index.unwrap_or(0);
+        let report = self.peers.report(id);
+        PeerStatus {
+            id,
+            matched: matched.map(LogIndex),
+            lag: matched.map(|matched| last.saturating_sub(matched)),
+            alive: report.as_ref().is_some_and(PeerReport::is_alive),
+            clock_offset_millis: report.as_ref().map(|report| report.clock_offset_millis),
+            last_contact: report.map(|report| report.received.elapsed()),
+        }
+    }
+
+    /// Returns the members as this replica sees them.
+    pub(crate) fn member_statuses(&self) -> Vec<MemberStatus> {
+        let leader = self.leader().map(|(id, _)| id);
+        let members = self.members().into_iter().map(|(id, member, voter)| {
+            let report = self.report(id);
+            MemberStatus {
+                id,
+                member,
+                membership: if voter { Membership::Voter } else { Membership::Learner },
+                leader: leader == Some(id),
+                alive: self.peers.is_alive(id),
+                version: report.as_ref().map(|report| report.pong.version.clone()),
+                applied_index: report.as_ref().map(|report| LogIndex(report.pong.applied_index)),
+                last_contact: report.map(|report| report.received.elapsed()),
+            }
+        });
+        members.collect()
+    }
+
+    /// Returns the last reply of a member to a ping; for this replica, its reply now.
+    pub(crate) fn report(&self, id: NodeId) -> Option<PeerReport> {
+        if id != self.id() {
+            return self.peers.report(id);
+        }
+        Some(PeerReport {
+            received: runtime::now(),
+            alive: true,
+            clock_offset_millis: 0,
+            pong: self.pong(),
+        })
+    }
+
+    /// Returns the reply to a ping.
+    pub(super) fn pong(&self) -> Pong {
+        Pong {
+            id: self.id(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            applied_index: self.reader.applied().borrow().0,
+            promotion: self.config.promotion,
+            disk_low: self.leader_client.admission.policy().is_low(),
+            sync_p99_micros: self.log_metrics().sync_p99_micros,
+            clock_millis: runtime::wall_clock_millis(),
+        }
+    }
+
+    /// Returns the hash that this replica stored at entry `index`; waits until that entry is applied.
+    pub(crate) async fn state_hash_at(&self, index: LogIndex) -> Noted {
+        let mut applied = self.reader.applied();
+        let caught_up = applied.wait_for(|applied| *applied >= index);
+        let _ = tokio::time::timeout(APPLY_DEADLINE, caught_up).await;
+        if self.state_health.corrupt.get().is_some() {
+            return Noted::Damaged;
+        }
+        self.reader.note_at(index).map_or(Noted::Nothing, |note| Noted::Hash(note.hash))
+    }
+
+    /// Returns the results of the checks of this replica's state.
+    pub(crate) fn integrity(&self) -> Integrity {
+        let scrubbed = self.state_health.last_scrub();
+        Integrity {
+            noted_index: self.reader.last_note().map(|note| note.index),
+            scrubbed_index: scrubbed.map(|(index, _)| index),
+            scrubbed_age: scrubbed.map(|(_, at)| at.elapsed()),
+            doubt: self.state_health.corrupt.get().cloned(),
+        }
+    }
+
+    /// Returns why this replica could not serve a linearizable read immediately; `None` when it could. Must
+    /// be called several times a second.
+    pub(crate) fn lag(&self) -> Option<String> {
+        let lag = &self.leader_client.lag;
+        let (term, own) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.current_term, metrics.cluster_committed)
+        };
+        let committed = if self.is_leader() {
+            let quorum = self.peers.weakest_quorum(&self.configs());
+            let own = own.filter(|id| *id.leader_id == term && quorum.alive >= quorum.needed);
+            own.map(|id| id.index)
+        } else {
+            lag.committed(term)
+        };
+        lag.reason_behind(committed, *self.reader.applied().borrow())
+    }
+}
+
+fn is_leader(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    metrics.current_leader == Some(metrics.id)
+}

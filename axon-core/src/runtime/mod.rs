@@ -1,0 +1,484 @@
+//! The interface to the environment: tasks, threads, clocks and random numbers. The only file that uses them
+//! directly.
+//!
+//! In production, tasks run on tokio, workers are threads, the wall clock is the system's, and random numbers
+//! come from the operating system. Under [`simulation`], everything runs on one thread with a paused clock,
+//! workers are tasks, and every random number is derived from a seed. The calling code does not notice.
+//!
+//! * No other file calls `tokio::spawn`, `std::thread`, `Instant::now`, `SystemTime::now` or `rand`.
+//! * Decisions use only `tokio::time::Instant`, from [`now`].
+
+pub(crate) mod bug;
+#[doc(hidden)]
+pub mod codec;
+pub(crate) mod histogram;
+mod pacing;
+mod scan_pool;
+pub(crate) mod system;
+pub(crate) mod trace;
+
+pub use pacing::give_way;
+pub(crate) use pacing::{Pace, Pacer, pace};
+pub(crate) use scan_pool::{ScanPool, in_task};
+
+use futures_util::FutureExt;
+use pin_project_lite::pin_project;
+use rand::rngs::SmallRng;
+use rand::{Rng, RngExt, SeedableRng};
+use std::any::Any;
+use std::cell::Cell;
+use std::fmt;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+/// Spawns a task on the caller's runtime; under simulation, on the caller's node.
+pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
+where
+    F: Future<Output: Send + 'static> + Send + 'static,
+{
+    // Boxed: tokio's code for a task would be compiled for each type of future, over a megabyte in all.
+    simulation::spawn(future.boxed())
+}
+
+/// The runtime of a replica's tasks. Cheap to clone; threads of its own end with the last clone.
+#[derive(Debug, Clone)]
+pub struct TaskRuntime {
+    handle: Handle,
+    _own: Option<Arc<OwnRuntime>>,
+}
+
+#[derive(Debug)]
+struct OwnRuntime(Option<Runtime>);
+
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        // This may be one of its own threads, or a task of another runtime: neither may block.
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl TaskRuntime {
+    /// Starts a runtime with `threads` threads.
+    pub fn start(threads: usize) -> io::Result<Self> {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.worker_threads(threads).thread_name("axon").enable_all().build()?;
+        let handle = runtime.handle().clone();
+        Ok(Self { handle, _own: Some(Arc::new(OwnRuntime(Some(runtime)))) })
+    }
+
+    /// Returns the caller's runtime, if there is one.
+    #[must_use]
+    pub fn current() -> Option<Self> {
+        Some(Self { handle: Handle::try_current().ok()?, _own: None })
+    }
+
+    /// Spawns a task on it; under simulation, on the caller's node.
+    pub fn spawn<F>(&self, future: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let future = future.boxed();
+        if simulation::active() { simulation::spawn(future) } else { self.handle.spawn(future) }
+    }
+
+    /// Runs `future` in the caller's task, but with the timers, tasks and blocking reads of this runtime. So
+    /// the caller needs no runtime, and may have paused the clock of its own.
+    pub fn run<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
+        InRuntime { runtime: self, future }
+    }
+
+    /// Like [`run`](Self::run), for one poll.
+    pub fn poll<T>(&self, poll: impl FnOnce() -> T) -> T {
+        let _entered = self.handle.enter();
+        poll()
+    }
+}
+
+pin_project! {
+    /// Not an `async fn`, which would store `future` twice: nested calls would have huge futures.
+    struct InRuntime<'a, F> {
+        runtime: &'a TaskRuntime,
+        #[pin]
+        future: F,
+    }
+}
+
+impl<F: Future> Future for InRuntime<'_, F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let this = self.project();
+        this.runtime.poll(|| this.future.poll(context))
+    }
+}
+
+/// Runs `future` on this thread, and blocks it until the result is there. For threads without a runtime: an
+/// async task would block all others of its thread.
+///
+/// ```
+/// # let dir = tempfile::tempdir().expect("a directory");
+/// use axon_core::{Cluster, runtime::block_on};
+///
+/// let cluster = block_on(Cluster::open(dir.path()))?;
+/// cluster.store().blocking().put("greeting", "hello")?;
+/// block_on(cluster.shutdown())?;
+/// # Ok::<(), axon_core::Error>(())
+/// ```
+pub fn block_on<F: Future>(future: F) -> F::Output {
+    struct Unpark(Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+
+    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    let mut future = std::pin::pin!(future);
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => std::thread::park(),
+        }
+    }
+}
+
+/// Locks a mutex whose data is consistent even after a panic.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Like [`lock`], to read.
+pub(crate) fn read_lock<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+    lock.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Like [`lock`], to write.
+pub(crate) fn write_lock<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+    lock.write().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A task that is aborted when this is dropped.
+pub(crate) struct AbortOnDrop<T = ()>(pub(crate) JoinHandle<T>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Returns the time for decisions: monotonic, and paused under simulation.
+#[must_use]
+pub fn now() -> Instant {
+    Instant::now()
+}
+
+/// Returns the wall clock in milliseconds since 1970. It is shown to people, and decides only where the
+/// revisions of a restored cluster start.
+#[must_use]
+pub fn wall_clock_millis() -> u64 {
+    if simulation::active() {
+        return simulation::wall_clock_millis();
+    }
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_millis() as u64
+}
+
+/// Returns a random number generator, seeded by the operating system or by the simulation.
+#[must_use]
+pub fn rng() -> SmallRng {
+    match simulation::next_seed() {
+        Some(seed) => SmallRng::seed_from_u64(seed),
+        None => SmallRng::from_rng(&mut rand::rng()),
+    }
+}
+
+/// Returns 128 random bits.
+#[must_use]
+pub fn random_u128() -> u128 {
+    let mut rng = rng();
+    u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())
+}
+
+/// Returns `N` random bytes, which are never repeated.
+#[must_use]
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    rng().fill_bytes(&mut bytes);
+    bytes
+}
+
+/// Returns a random duration between zero and `span`.
+#[must_use]
+pub fn jitter(span: Duration) -> Duration {
+    span.mul_f64(rng().random::<f64>())
+}
+
+/// The queue of a worker. Cheap to clone. The worker ends when the last clone is dropped.
+pub struct WorkerQueue<T> {
+    sender: mpsc::UnboundedSender<T>,
+}
+
+impl<T> Clone for WorkerQueue<T> {
+    fn clone(&self) -> Self {
+        Self { sender: self.sender.clone() }
+    }
+}
+
+impl<T> fmt::Debug for WorkerQueue<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WorkerQueue").finish_non_exhaustive()
+    }
+}
+
+impl<T> WorkerQueue<T> {
+    /// Queues `item`, or returns it if the worker has ended.
+    ///
+    /// The queue is unbounded, so that any code can call this without waiting. The admission limit in front
+    /// of the log bounds it.
+    pub fn push(&self, item: T) -> Result<(), T> {
+        self.sender.send(item).map_err(|rejected| rejected.0)
+    }
+}
+
+/// Starts a worker: a synchronous function that is called with all queued items.
+///
+/// `work` may block. To process only a part of a batch, it must store the rest itself. In production it runs
+/// on a thread called `name`; under simulation in a task that sleeps for a seeded time before each call, as a
+/// disk would.
+pub fn worker<T, W>(name: &str, work: W) -> WorkerQueue<T>
+where
+    T: Send + 'static,
+    W: FnMut(Vec<T>) + Send + 'static,
+{
+    start_worker(name, || {}, work)
+}
+
+/// Starts a [`worker`] with low priority: when processors are busy, its thread gets a third of the time of
+/// another one. `pacer` controls its pauses.
+pub(crate) fn background_worker<T, W>(name: &str, pacer: Pacer, mut work: W) -> WorkerQueue<T>
+where
+    T: Send + 'static,
+    W: FnMut(Vec<T>) + Send + 'static,
+{
+    const NICE: i32 = 5;
+    start_worker(name, || system::lower_priority(NICE), move |items| pacer.run(|| work(items)))
+}
+
+fn start_worker<T, W>(name: &str, prepare: fn(), mut work: W) -> WorkerQueue<T>
+where
+    T: Send + 'static,
+    W: FnMut(Vec<T>) + Send + 'static,
+{
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    if simulation::active() {
+        spawn(async move {
+            let mut batch = Vec::new();
+            while receiver.recv_many(&mut batch, usize::MAX).await > 0 {
+                tokio::time::sleep(simulation::disk_delay()).await;
+                work(std::mem::take(&mut batch));
+            }
+        });
+    } else {
+        let body = move || {
+            prepare();
+            let mut batch = Vec::new();
+            while receiver.blocking_recv_many(&mut batch, usize::MAX) > 0 {
+                work(std::mem::take(&mut batch));
+            }
+        };
+        std::thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(body)
+            .expect("the operating system can start a thread when a replica opens");
+    }
+    WorkerQueue { sender }
+}
+
+/// Runs `work`, which may block on the disk, without blocking other tasks. Must be called inside a runtime.
+pub async fn blocking<T, W>(work: W) -> T
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
+    if simulation::active() {
+        tokio::time::sleep(simulation::disk_delay()).await;
+        return work();
+    }
+    // One type of task for all callers, as in `spawn`.
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
+    match tokio::task::spawn_blocking(work).await {
+        Ok(value) => *value.downcast().expect("it is what `work` returned"),
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime shuts down, and ends this task at its next await.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Like [`blocking`], for background work: it pauses in [`give_way`].
+pub(crate) async fn paced<T, W>(work: W) -> T
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
+    blocking(move || Pacer::default().run(work)).await
+}
+
+/// Blocks this thread, which must be a worker's or [`blocking`]'s, for `time`. Under simulation, it returns
+/// `false` immediately: all tasks share one thread, so nothing could happen meanwhile.
+#[must_use]
+pub fn rest(time: Duration) -> bool {
+    let can_sleep = !simulation::active();
+    if can_sleep {
+        std::thread::sleep(time);
+    }
+    can_sleep
+}
+
+/// Runs many replicas on one thread, from one seed. See the module documentation.
+pub mod simulation {
+    use super::{Cell, Duration, Future, FutureExt, JoinHandle, SeedableRng, SmallRng};
+    use rand::{Rng, RngExt};
+    use std::cell::RefCell;
+    use std::collections::BTreeMap;
+    use std::task::{Poll, Waker};
+    use tokio::task::AbortHandle;
+
+    thread_local! {
+        static SEED: Cell<Option<u64>> = const { Cell::new(None) };
+        static BEGUN: Cell<Option<super::Instant>> = const { Cell::new(None) };
+        static NODE: Cell<u64> = const { Cell::new(0) };
+        static TASKS: RefCell<BTreeMap<u64, Vec<AbortHandle>>> = const { RefCell::new(BTreeMap::new()) };
+        static PAUSED: RefCell<BTreeMap<u64, Vec<Waker>>> = const { RefCell::new(BTreeMap::new()) };
+        static SLOW: RefCell<BTreeMap<u64, Duration>> = const { RefCell::new(BTreeMap::new()) };
+        static CLOCKS: RefCell<BTreeMap<u64, i64>> = const { RefCell::new(BTreeMap::new()) };
+    }
+
+    /// Turns this thread into a simulation with `seed`, until [`end`]. Call it inside a current-thread
+    /// runtime with a paused clock.
+    pub fn begin(seed: u64) {
+        SEED.set(Some(seed));
+        BEGUN.set(Some(super::now()));
+        NODE.set(0);
+        TASKS.with_borrow_mut(BTreeMap::clear);
+        PAUSED.with_borrow_mut(BTreeMap::clear);
+        SLOW.with_borrow_mut(BTreeMap::clear);
+        CLOCKS.with_borrow_mut(BTreeMap::clear);
+    }
+
+    /// Ends the simulation on this thread.
+    pub fn end() {
+        SEED.set(None);
+    }
+
+    /// Reports whether this thread is a simulation.
+    #[must_use]
+    pub fn active() -> bool {
+        SEED.get().is_some()
+    }
+
+    /// Runs `future` as a part of `node`: [`pause`] stops it, and [`kill`] ends the tasks that it spawns.
+    pub async fn on_node<F: Future>(node: u64, future: F) -> F::Output {
+        let mut future = std::pin::pin!(future);
+        std::future::poll_fn(move |context| {
+            if waits_for_resume(node, context.waker()) {
+                return Poll::Pending;
+            }
+            let outer = NODE.replace(node);
+            let polled = future.as_mut().poll(context);
+            NODE.set(outer);
+            polled
+        })
+        .await
+    }
+
+    /// Aborts all tasks of `node`, as a crash would.
+    pub fn kill(node: u64) {
+        let tasks = TASKS.with_borrow_mut(|tasks| tasks.remove(&node)).unwrap_or_default();
+        tasks.iter().for_each(AbortHandle::abort);
+    }
+
+    /// Pauses `node` as a debugger would: its tasks stop, while time continues and messages for it
+    /// accumulate.
+    pub fn pause(node: u64) {
+        PAUSED.with_borrow_mut(|paused| {
+            paused.entry(node).or_default();
+        });
+    }
+
+    /// Resumes `node`: everything that happened meanwhile reaches it immediately.
+    pub fn resume(node: u64) {
+        let waiting = PAUSED.with_borrow_mut(|paused| paused.remove(&node)).unwrap_or_default();
+        waiting.into_iter().for_each(Waker::wake);
+    }
+
+    /// Sets the longest delay of the disk of `node`; zero restores the default.
+    pub fn slow_disk(node: u64, longest: Duration) {
+        SLOW.with_borrow_mut(|slow| slow.insert(node, longest));
+    }
+
+    /// Moves the wall clock of `node` forwards or backwards.
+    pub fn shift_wall_clock(node: u64, millis: i64) {
+        CLOCKS.with_borrow_mut(|clocks| *clocks.entry(node).or_default() += millis);
+    }
+
+    fn waits_for_resume(node: u64, waker: &Waker) -> bool {
+        PAUSED.with_borrow_mut(|paused| match paused.get_mut(&node) {
+            Some(waiting) => {
+                if !waiting.iter().any(|known| known.will_wake(waker)) {
+                    waiting.push(waker.clone());
+                }
+                true
+            }
+            None => false,
+        })
+    }
+
+    pub(super) fn spawn<F>(future: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        if !active() {
+            return tokio::spawn(future);
+        }
+        let node = NODE.get();
+        let handle = tokio::spawn(on_node(node, future).boxed());
+        TASKS.with_borrow_mut(|tasks| {
+            let tasks = tasks.entry(node).or_default();
+            tasks.retain(|task| !task.is_finished());
+            tasks.push(handle.abort_handle());
+        });
+        handle
+    }
+
+    pub(super) fn next_seed() -> Option<u64> {
+        let seed = SEED.get()?;
+        let next = SmallRng::seed_from_u64(seed).next_u64();
+        SEED.set(Some(next));
+        Some(next)
+    }
+
+    pub(super) fn disk_delay() -> Duration {
+        let longest = SLOW.with_borrow(|slow| slow.get(&NODE.get()).map(Duration::as_micros));
+        let longest = longest.unwrap_or_default().max(4_000) as u64;
+        Duration::from_micros(super::rng().random_range(200..longest))
+    }
+
+    pub(super) fn wall_clock_millis() -> u64 {
+        // A fixed date plus the simulated time, so that runs show the same dates.
+        let simulated = BEGUN.get().map_or(Duration::ZERO, |begun| begun.elapsed());
+        let shown = 1_700_000_000_000 + simulated.as_millis() as u64;
+        let shift = CLOCKS.with_borrow(|clocks| clocks.get(&NODE.get()).copied());
+        shown.saturating_add_signed(shift.unwrap_or_default())
+    }
+}

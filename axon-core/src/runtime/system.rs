@@ -1,0 +1,138 @@
+//! What differs between operating systems.
+//!
+//! On Unix, and so on Linux and macOS, everything works. Windows is for development: names of files are not synced
+//! there, and the space of the disk is not monitored.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// Free and all bytes of a disk.
+pub(crate) type Space = (u64, u64);
+
+#[cfg(unix)]
+pub(crate) use unix::*;
+#[cfg(windows)]
+pub(crate) use windows::*;
+
+#[cfg(unix)]
+mod unix {
+    use super::{File, Path, Space, io};
+    use rustix::io::Errno;
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+
+    pub(crate) fn read_exact_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        file.read_exact_at(buffer, offset)
+    }
+
+    pub(crate) fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+        file.write_all_at(bytes, offset)
+    }
+
+    /// Allocates `len` bytes. Returns `false` if the file system cannot.
+    pub(crate) fn allocate(file: &File, len: u64) -> io::Result<bool> {
+        match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len) {
+            Ok(()) => Ok(true),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the bytes of the blocks of a file.
+    pub(crate) fn allocated(file: &File) -> io::Result<u64> {
+        Ok(file.metadata()?.blocks() * 512)
+    }
+
+    pub(crate) fn space(directory: &Path) -> io::Result<Space> {
+        let found = rustix::fs::statvfs(directory)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        Ok((bytes(found.f_bavail), bytes(found.f_blocks)))
+    }
+
+    /// Makes the names in `directory` durable.
+    pub(crate) fn sync_names(directory: &Path) -> io::Result<()> {
+        File::open(directory)?.sync_all()
+    }
+
+    /// Closes a directory to other users.
+    pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
+        let mode = fs::metadata(directory)?.permissions().mode();
+        if mode & 0o077 != 0 {
+            fs::set_permissions(directory, Permissions::from_mode(mode & 0o700))?;
+        }
+        Ok(())
+    }
+
+    /// Reports whether the process or the system has too many open files.
+    pub(crate) fn lacks_descriptor(error: &io::Error) -> bool {
+        matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+    }
+
+    /// Lowers the priority of this thread. Only on Linux: elsewhere it would affect the whole process. If it
+    /// fails, the thread keeps its priority.
+    pub(crate) fn lower_priority(nice: i32) {
+        if cfg!(target_os = "linux") {
+            let _ = rustix::process::setpriority_process(None, nice);
+        }
+    }
+}
+
+#[cfg(windows)]
+mod windows {
+    use crate::{File, Path, Space, io};
+    use std::os::windows::fs::FileExt;
+
+    pub(crate) fn read_exact_at(file: &File, mut rest: &mut [u8], mut at: u64) -> io::Result<()> {
+        while !rest.is_empty() {
+            let read = file.seek_read(rest, at)?;
+            if read == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            rest = &mut rest[read..];
+            at += read as u64;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn write_all_at(file: &File, mut rest: &[u8], mut at: u64) -> io::Result<()> {
+        while !rest.is_empty() {
+            let written = file.seek_write(rest, at)?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            rest = &rest[written..];
+            at += written as u64;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn allocate(_: &File, _: u64) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// Files have no holes there, unless they are marked as sparse.
+    pub(crate) fn allocated(file: &File) -> io::Result<u64> {
+        Ok(file.metadata()?.len())
+    }
+
+    /// Returns a size that is never scarce.
+    pub(crate) fn space(_: &Path) -> io::Result<Space> {
+        Ok((u64::MAX / 2, u64::MAX / 2))
+    }
+
+    pub(crate) fn sync_names(_: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Directories of a user are private there.
+    pub(crate) fn make_private(_: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(crate) fn lacks_descriptor(_: &io::Error) -> bool {
+        false
+    }
+
+    pub(crate) fn lower_priority(_: i32) {}
+}

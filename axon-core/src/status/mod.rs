@@ -1,0 +1,324 @@
+//! The status of a replica and its cluster. Plain data, created by `cluster.rs`.
+
+pub(crate) mod events;
+
+pub use crate::runtime::histogram::Histogram;
+pub use crate::status::events::{Event, EventKind};
+
+use crate::types::{ClusterId, LogIndex, Member, NodeId, Revision};
+use std::time::Duration;
+
+/// A replica's role in the Raft protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RaftState {
+    /// It decides what is appended to the log.
+    Leader,
+    /// It votes and follows a leader, or waits for one.
+    Follower,
+    /// It asks for votes in an election.
+    Candidate,
+    /// It follows without voting.
+    Learner,
+}
+
+impl RaftState {
+    /// Reports whether this is the leader's role.
+    #[must_use]
+    pub const fn is_leader(self) -> bool {
+        matches!(self, Self::Leader)
+    }
+
+    /// Returns the name shown to people and programs.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Learner => "learner",
+        }
+    }
+}
+
+/// A replica's role in the membership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Membership {
+    /// It votes.
+    Voter,
+    /// It receives the log without voting.
+    Learner,
+    /// It is not a member yet, or no longer.
+    None,
+}
+
+impl Membership {
+    /// Returns the name shown to people and programs.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Voter => "voter",
+            Self::Learner => "learner",
+            Self::None => "none",
+        }
+    }
+}
+
+/// A replica's view of itself and its cluster at one moment.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Status {
+    /// Its cluster.
+    pub cluster_id: ClusterId,
+    /// Its id.
+    pub node_id: NodeId,
+    /// Its name.
+    pub name: String,
+    /// Its role in the Raft protocol.
+    pub raft_state: RaftState,
+    /// Its role in the membership, as far as it knows.
+    pub membership: Membership,
+    /// The leader that it follows, and the leader's entry in the membership.
+    pub leader: Option<(NodeId, Member)>,
+    /// Its Raft term.
+    pub term: u64,
+    /// The last revision applied here.
+    pub revision: Revision,
+    /// History up to this revision is compacted.
+    pub compacted_revision: Revision,
+    /// The last entry in its log.
+    pub last_log_index: LogIndex,
+    /// The last entry it knows to be committed.
+    pub committed_index: LogIndex,
+    /// The last entry it has applied.
+    pub applied_index: LogIndex,
+    /// The last entry in its checkpoint.
+    pub checkpoint_index: LogIndex,
+    /// Log entries up to this one are purged.
+    pub purged_index: LogIndex,
+    /// The candidate it last voted for; `None` before its first term.
+    pub vote: Option<NodeId>,
+    /// How long ago a quorum last answered it, if it is the leader.
+    pub quorum_ack_age: Option<Duration>,
+    /// Whether a membership change is in progress.
+    pub joint: bool,
+    /// How many voters are reachable from here.
+    pub quorum: Quorum,
+    /// The other members, by id.
+    pub peers: Vec<PeerStatus>,
+    /// The voters, sorted.
+    pub voters: Vec<NodeId>,
+    /// The learners, sorted.
+    pub learners: Vec<NodeId>,
+    /// The hash of the whole state as of `applied_index`.
+    pub state_hash: u128,
+    /// The results of the checks of its state.
+    pub integrity: Integrity,
+    /// The 99th percentile of its log's latest syncs.
+    pub sync_p99: Duration,
+    /// The space on its disk; `None` if it is not monitored, as in memory.
+    pub disk: Option<DiskStatus>,
+    /// Why it has halted, if it has.
+    pub halted: Option<String>,
+}
+
+/// The space on the disk of a replica's data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskStatus {
+    /// Free bytes.
+    pub free: u64,
+    /// The size of the disk in bytes.
+    pub total: u64,
+    /// Whether it has too little free space: the replica accepts no writes until there is more.
+    pub low: bool,
+}
+
+/// The results of the checks of a replica's state.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Integrity {
+    /// The last entry at which it noted the hash of its state for a comparison; `None` if it has not since it
+    /// started.
+    pub noted_index: Option<LogIndex>,
+    /// The entry of the last checkpoint that was verified by a background scrub.
+    pub scrubbed_index: Option<LogIndex>,
+    /// How long ago that scrub ended.
+    pub scrubbed_age: Option<Duration>,
+    /// Why it no longer serves requests, if its state is damaged or differs.
+    pub doubt: Option<String>,
+}
+
+/// The reachable voters and the number needed. During a membership change, of the configuration that is worse
+/// off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Quorum {
+    /// Reachable voters, including this replica if it votes.
+    pub alive: usize,
+    /// Voters needed for a decision.
+    pub needed: usize,
+    /// All voters.
+    pub voters: usize,
+    /// Whether too few voters have been reachable for longer than a restart or an election takes.
+    pub lost: bool,
+}
+
+/// Another member, as seen by this replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeerStatus {
+    /// Its id.
+    pub id: NodeId,
+    /// The last entry that its log shares with the leader's; known only to the leader.
+    pub matched: Option<LogIndex>,
+    /// The number of entries in the leader's log after that.
+    pub lag: Option<u64>,
+    /// Whether it answered recently.
+    pub alive: bool,
+    /// How long ago it last answered; `None` if it has not since this replica started.
+    pub last_contact: Option<Duration>,
+    /// How far its wall clock was ahead of this replica's then, in milliseconds; negative if it was behind.
+    pub clock_offset_millis: Option<i64>,
+}
+
+/// A member, as seen by this replica.
+#[derive(Debug, Clone, PartialEq)]
+pub struct MemberStatus {
+    /// Its id.
+    pub id: NodeId,
+    /// Its entry in the membership.
+    pub member: Member,
+    /// Voter or learner.
+    pub membership: Membership,
+    /// Whether this replica considers it the leader.
+    pub leader: bool,
+    /// Whether it answered recently.
+    pub alive: bool,
+    /// The Axon version it runs, once it has answered.
+    pub version: Option<String>,
+    /// The last entry that it had applied when it last answered.
+    pub applied_index: Option<LogIndex>,
+    /// How long ago it last answered; `None` if it has not since this replica started.
+    pub last_contact: Option<Duration>,
+}
+
+/// A node known by gossip, with or without a leader.
+///
+/// It may be a member, a joining node, or a former member that is not forgotten yet.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct SeenNode {
+    /// Its id; `None` for a node that asked to join here and has none yet.
+    pub id: Option<NodeId>,
+    /// Its name.
+    pub name: String,
+    /// The address of its API; empty if it has none.
+    pub address: String,
+    /// Its current address for peers, which may not be in the membership yet.
+    pub peer_address: String,
+    /// The version of Axon that it runs; `None` if it was never heard from.
+    pub version: Option<String>,
+    /// Its role in the protocol, as returned by [`RaftState::as_str`]; `None` if it was never heard from.
+    pub raft_state: Option<String>,
+    /// The last applied entry that it reported, which may be slightly out of date; `None` if it was never
+    /// heard from.
+    pub applied_index: Option<LogIndex>,
+    /// Whether this replica or others heard from it recently.
+    pub alive: bool,
+    /// How long ago it was last heard from, as far as known here; `None` if never.
+    pub last_heard: Option<Duration>,
+}
+
+/// Snapshots transferred in one direction.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Transfers {
+    /// The duration of each, in microseconds.
+    pub micros: Histogram,
+    /// The total number of bytes.
+    pub bytes: u64,
+}
+
+/// Counters and gauges of a replica, for monitoring. Counters start at zero when the replica starts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Metrics {
+    /// The log's counters.
+    pub log: crate::storage::LogMetrics,
+    /// Applied entries.
+    pub applied_entries: u64,
+    /// Checkpoints written.
+    pub checkpoints: u64,
+    /// The duration of each checkpoint, in microseconds.
+    pub checkpoint_micros: Histogram,
+    /// Bytes in the overlays.
+    pub overlay_bytes: u64,
+    /// Bytes of the state's base on disk.
+    pub state_disk_bytes: u64,
+    /// Bytes of the state's rows with their keys. The rest of the base is mostly free space.
+    pub state_row_bytes: u64,
+    /// Bytes of the history: superseded versions and change records.
+    pub history_bytes: u64,
+    /// History up to this revision is compacted.
+    pub compacted_revision: Revision,
+    /// The remains of history up to this revision are deleted, too.
+    pub swept_revision: Revision,
+    /// Comparisons of the members' states that this replica made as the leader.
+    pub state_comparisons: u64,
+    /// Comparisons that found a difference.
+    pub state_differences: u64,
+    /// Successful background scrubs of the base.
+    pub scrubs: u64,
+    /// Bytes of rows read by background scrubs.
+    pub scrubbed_bytes: u64,
+    /// Elections started by this replica.
+    pub elections: u64,
+    /// Leadership changes.
+    pub leader_changes: u64,
+    /// Snapshots sent to other members.
+    pub snapshots_sent: u64,
+    /// Their durations and bytes.
+    pub snapshot_sends: Transfers,
+    /// Snapshots installed on this replica.
+    pub snapshots_installed: u64,
+    /// The durations of receiving and installing them, and their bytes.
+    pub snapshot_receipts: Transfers,
+    /// Writes proposed through this replica.
+    pub proposals: u64,
+    /// Proposals forwarded to a leader on another replica, including each retry.
+    pub forwarded_out: u64,
+    /// Proposals forwarded to this replica by others.
+    pub forwarded_in: u64,
+    /// `ReadIndex` rounds that this replica requested from the leader.
+    pub read_index_rounds: u64,
+    /// Linearizable reads served by those rounds.
+    pub linearizable_reads: u64,
+    /// Current watchers.
+    pub watchers: u64,
+    /// Events delivered to watchers.
+    pub watch_events: u64,
+    /// Watchers that fell behind the compacted history.
+    pub watch_resyncs: u64,
+}
+
+/// A metric with its value now. Returned by [`Cluster::measurements`](crate::Cluster::measurements).
+#[derive(Debug, Clone, PartialEq)]
+pub struct Measurement {
+    /// Its name, such as `axon_log_syncs_total`.
+    pub name: &'static str,
+    /// What it measures.
+    pub help: &'static str,
+    /// The names and values of its labels.
+    pub labels: Vec<(&'static str, String)>,
+    /// Its value.
+    pub value: MeasuredValue,
+}
+
+/// The value of a metric.
+#[derive(Debug, Clone, PartialEq)]
+pub enum MeasuredValue {
+    /// A number that only grows.
+    Counter(f64),
+    /// A number that grows and falls.
+    Gauge(f64),
+    /// Values by size.
+    Histogram {
+        /// The values.
+        values: Box<Histogram>,
+        /// How many of their units are one unit of the metric: 1,000,000 for microseconds in a metric in
+        /// seconds.
+        per_unit: f64,
+    },
+}

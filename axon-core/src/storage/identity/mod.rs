@@ -1,0 +1,434 @@
+//! The identity of a replica, and the data directory that stores it.
+//!
+//! ```text
+//! lock       locked while a process uses the directory; names that process
+//! joining    the nonce of a joining node, from before its first join request until it has an id
+//! making     exists while log and state are being created, until the identity is written
+//! identity   cluster id, node id, name, log id, origin
+//! reserve    bytes reserved on the disk, without meaning (see `storage/space.rs`)
+//! recovery   exists while a recovery swaps the files of the old replica for those of the new one
+//! quarantine says that the other files must not be used (see `quarantine.rs`)
+//! ```
+//!
+//! The storage engine stores the log and the state next to them. The log contains the log id.
+//!
+//! The identity is written last, when its log and state are durable. So an identity proves that its log
+//! existed, and a missing or different log is an error. A directory without an identity is one of:
+//!
+//! * interrupted during creation, which the file `making` proves: creation starts again;
+//! * empty;
+//! * not Axon's: it is rejected and left unchanged.
+
+pub(crate) mod quarantine;
+
+use crate::error::StorageError;
+use crate::runtime::codec::{self, DecodeError};
+use crate::runtime::system;
+use crate::storage::StorageEngine;
+use crate::storage::disk;
+use crate::storage::space::RESERVE_NAME;
+use crate::types::{ClusterId, NodeId, Revision};
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDv1";
+const JOINING_MAGIC: [u8; 8] = *b"AXONJOv1";
+const RECOVERY_MAGIC: [u8; 8] = *b"AXONREv1";
+/// The files that a directory without a replica may contain.
+const VACANT_FILES: [&str; 8] = [
+    "lock",
+    "joining",
+    "joining.new",
+    "identity.new",
+    RESERVE_NAME,
+    "lost+found",
+    // `axon-server` writes the key of an invited node before there is a replica.
+    "credentials",
+    "credentials.new",
+];
+/// The newest format of these files.
+const FORMAT: u32 = 1;
+
+/// How a replica got into its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum IdentityOrigin {
+    /// It created the cluster. If its log is empty, it finishes the creation.
+    Init,
+    /// It joined with this nonce.
+    Join(u128),
+}
+
+/// The identity of a replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) node_id: NodeId,
+    pub(crate) name: String,
+    /// Stored in each segment of its log as well.
+    pub(crate) log_id: u128,
+    pub(crate) origin: IdentityOrigin,
+}
+
+/// The swap of files that completes a recovery, stored in the file `recovery` meanwhile.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileSwap {
+    /// The cluster that lost its quorum.
+    pub(crate) lost: ClusterId,
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) node_id: NodeId,
+    pub(crate) name: String,
+    pub(crate) revision: Revision,
+    pub(crate) keys: u64,
+    /// The directory for the old files.
+    pub(crate) keep: String,
+    /// The old files were moved away: the remaining ones are new.
+    pub(crate) old_files_moved: bool,
+}
+
+/// A data directory locked by this process.
+#[derive(Debug)]
+pub(crate) struct DataDir {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl DataDir {
+    /// Reports whether `path` contains a replica. Changes nothing.
+    pub(crate) fn holds_replica(path: &Path) -> bool {
+        path.join("identity").exists()
+    }
+
+    /// Checks that a replica can be created in `path`: it is missing, empty, or an earlier creation was
+    /// interrupted. Changes nothing.
+    pub(crate) fn check_vacant(
+        path: &Path,
+        engine: &dyn StorageEngine,
+    ) -> Result<(), StorageError> {
+        let names = match fs::read_dir(path) {
+            Ok(entries) => entries
+                .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()))
+                .collect::<io::Result<Vec<_>>>(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => Err(error),
+        };
+        let names = names.map_err(failed("cannot read", path))?;
+        if names.iter().any(|name| name == "recovery") {
+            return Err(recovery_unfinished(path));
+        }
+        if names.iter().any(|name| name == "making" || name == quarantine::NAME) {
+            return Ok(());
+        }
+        if engine.exists(path)? {
+            return Err(StorageError::mismatch(
+                path,
+                "it holds a replica's log or state but not its identity: restore the file \
+                 `identity`, or empty the directory and let the replica join as a new one",
+            ));
+        }
+        match names.iter().find(|name| !VACANT_FILES.contains(&name.as_str())) {
+            Some(name) => {
+                let reason = format!("it is not empty, it holds {name}: choose an empty directory");
+                Err(StorageError::mismatch(path, reason))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Reports whether `path` contains a replica or an interrupted recovery.
+    pub(crate) fn holds_replica_or_recovery(path: &Path) -> bool {
+        Self::holds_replica(path) || path.join("recovery").exists()
+    }
+
+    /// Creates `path` if necessary, closes it to other users, and locks it against other processes.
+    pub(crate) fn lock(path: &Path) -> Result<Self, StorageError> {
+        let missing = !path.exists();
+        fs::create_dir_all(path).map_err(failed("cannot create", path))?;
+        if missing && let Some(parent) = path.parent().filter(|parent| parent.is_dir()) {
+            sync_dir(parent)?;
+        }
+        // The directory may belong to somebody else, such as the mount of a container.
+        if let Err(error) = system::make_private(path) {
+            tracing::warn!(%error, "other users can read {}", path.display());
+        }
+        let file = path.join("lock");
+        let mut lock = OpenOptions::new()
+            .create(true)
+            .truncate(false)
+            .read(true)
+            .write(true)
+            .open(&file)
+            .map_err(failed("cannot open", &file))?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => {
+                let mut holder = String::new();
+                let _ = lock.read_to_string(&mut holder);
+                let holder = if holder.is_empty() { "another process".into() } else { holder };
+                return Err(StorageError::Locked { path: path.display().to_string(), holder });
+            }
+            Err(TryLockError::Error(error)) => {
+                return Err(StorageError::io("cannot lock", &file, &error));
+            }
+        }
+        let holder = format!("process {}", std::process::id());
+        let written = lock.set_len(0).and_then(|()| lock.write_all(holder.as_bytes()));
+        match written {
+            // The holder is only informative: with the lock held, a full disk must not prevent the start.
+            Err(error) if !disk::is_full(&error) => {
+                return Err(StorageError::io("cannot write", &file, &error));
+            }
+            _ => {}
+        }
+        Ok(Self { path: path.to_path_buf(), _lock: lock })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Reads the identity; `None` if there is none yet. Fails during a recovery.
+    pub(crate) fn identity(&self) -> Result<Option<Identity>, StorageError> {
+        if self.path.join("recovery").exists() {
+            return Err(recovery_unfinished(&self.path));
+        }
+        self.read("identity", IDENTITY_MAGIC)
+    }
+
+    /// Reads the file swap in progress, if any.
+    pub(crate) fn swap(&self) -> Result<Option<FileSwap>, StorageError> {
+        self.read("recovery", RECOVERY_MAGIC)
+    }
+
+    /// Records a file swap in progress. Durable when it returns.
+    pub(crate) fn write_swap(&self, swap: &FileSwap) -> Result<(), StorageError> {
+        self.write("recovery", RECOVERY_MAGIC, swap)
+    }
+
+    /// Records the end of the file swap. Durable when it returns.
+    pub(crate) fn end_swap(&self) -> Result<(), StorageError> {
+        let path = self.path.join("recovery");
+        fs::remove_file(&path).map_err(failed("cannot remove", &path))?;
+        sync_dir(&self.path)
+    }
+
+    /// Writes the identity, once. Durable when it returns.
+    pub(crate) fn write_identity(&self, identity: &Identity) -> Result<(), StorageError> {
+        self.write("identity", IDENTITY_MAGIC, identity)?;
+        for done in ["joining", "making"].map(|name| self.path.join(name)) {
+            if done.exists() {
+                fs::remove_file(&done).map_err(failed("cannot remove", &done))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the nonce for join requests: the stored one, or `fresh`, which it stores.
+    pub(crate) fn nonce(&self, fresh: u128) -> Result<u128, StorageError> {
+        if let Some(nonce) = self.read("joining", JOINING_MAGIC)? {
+            return Ok(nonce);
+        }
+        self.write("joining", JOINING_MAGIC, &fresh)?;
+        Ok(fresh)
+    }
+
+    /// Records that log and state are being created. Durable when it returns.
+    pub(crate) fn begin_creation(&self) -> Result<(), StorageError> {
+        let making = self.path.join("making");
+        File::create(&making).map_err(failed("cannot create", &making))?;
+        sync_dir(&self.path)
+    }
+
+    fn read<T>(&self, name: &str, magic: [u8; 8]) -> Result<Option<T>, StorageError>
+    where
+        T: for<'de> Deserialize<'de>,
+    {
+        let path = self.path.join(name);
+        let bytes = match fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(StorageError::io("cannot read", &path, &error)),
+        };
+        parse(&bytes, magic, &path).map(Some)
+    }
+
+    fn write<T: Serialize>(
+        &self,
+        name: &str,
+        magic: [u8; 8],
+        value: &T,
+    ) -> Result<(), StorageError> {
+        let mut bytes = magic.to_vec();
+        bytes.extend_from_slice(&FORMAT.to_le_bytes());
+        bytes.extend_from_slice(&codec::encode(value));
+        bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
+        let (path, new) = (self.path.join(name), self.path.join(format!("{name}.new")));
+        let written = File::create(&new)
+            .and_then(|mut file| file.write_all(&bytes).and_then(|()| file.sync_all()))
+            .and_then(|()| fs::rename(&new, &path));
+        written.map_err(failed("cannot write", &path))?;
+        sync_dir(&self.path)
+    }
+}
+
+/// Parses a file: magic, format, encoded value, and a checksum of all of them.
+fn parse<T>(bytes: &[u8], magic: [u8; 8], path: &Path) -> Result<T, StorageError>
+where
+    T: for<'de> Deserialize<'de>,
+{
+    let corrupt = |reason: &str| StorageError::corrupt(path, reason);
+    let newer = |found: u32| StorageError::NewerFormat {
+        path: path.display().to_string(),
+        found,
+        supported: FORMAT,
+    };
+    let (head, body) = bytes.split_at_checked(12).ok_or_else(|| corrupt("it is cut short"))?;
+    let (body, sum) = body.split_last_chunk::<4>().ok_or_else(|| corrupt("it is cut short"))?;
+    if crc32c::crc32c(&bytes[..bytes.len() - 4]) != u32::from_le_bytes(*sum) {
+        return Err(corrupt("its checksum does not match"));
+    }
+    if !head.starts_with(&magic) {
+        return Err(corrupt("it is another kind of file"));
+    }
+    let format = head.last_chunk::<4>().map_or(0, |format| u32::from_le_bytes(*format));
+    if format > FORMAT {
+        return Err(newer(format));
+    }
+    codec::decode(body).map_err(|error| match error {
+        DecodeError::Newer { found } => newer(u32::from(found)),
+        DecodeError::Malformed(reason) => corrupt(&reason),
+    })
+}
+
+/// Returns the error for a directory with an interrupted recovery.
+pub(crate) fn recovery_unfinished(path: &Path) -> StorageError {
+    let reason = "a recovery was interrupted here, and the directory contains the files of two replicas: run \
+                  `axon-server recover` on it again to finish it";
+    StorageError::mismatch(path, reason)
+}
+
+/// Returns what turns an error of the operating system into ours, for `map_err`.
+pub(crate) fn failed<'a>(
+    what: &'static str,
+    path: &'a Path,
+) -> impl Fn(io::Error) -> StorageError + 'a {
+    move |error| StorageError::io(what, path, &error)
+}
+
+/// Makes changes of the names in a directory durable.
+pub(crate) fn sync_dir(path: &Path) -> Result<(), StorageError> {
+    system::sync_names(path).map_err(failed("cannot sync", path))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::storage::builtin::DiskEngine;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
+    fn identity() -> Identity {
+        Identity {
+            cluster_id: ClusterId(7),
+            node_id: NodeId(3),
+            name: "node3".into(),
+            log_id: 9,
+            origin: IdentityOrigin::Join(11),
+        }
+    }
+
+    #[test]
+    fn writes_the_identity_and_removes_the_nonce() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = DataDir::lock(dir.path()).unwrap();
+        assert_eq!(data.identity().unwrap(), None);
+        assert_eq!(data.nonce(5).unwrap(), 5);
+        assert_eq!(data.nonce(6).unwrap(), 5, "the stored nonce is reused");
+        data.write_identity(&identity()).unwrap();
+        assert_eq!(data.identity().unwrap(), Some(identity()));
+        assert!(!dir.path().join("joining").exists());
+    }
+
+    #[test]
+    fn other_users_cannot_enter_the_directory() {
+        let root = tempfile::tempdir().unwrap();
+        for name in ["created here", "existed"] {
+            let path = root.path().join(name);
+            if name == "existed" {
+                fs::create_dir(&path).unwrap();
+                fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
+            }
+            let _held = DataDir::lock(&path).unwrap();
+            assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_locked_directory_names_its_holder() {
+        let dir = tempfile::tempdir().unwrap();
+        let held = DataDir::lock(dir.path()).unwrap();
+        let refused = DataDir::lock(dir.path()).unwrap_err().to_string();
+        assert!(refused.contains(&format!("process {}", std::process::id())), "{refused}");
+        drop(held);
+        DataDir::lock(dir.path()).unwrap();
+    }
+
+    #[test]
+    fn rejects_a_damaged_identity() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = DataDir::lock(dir.path()).unwrap();
+        data.write_identity(&identity()).unwrap();
+        let path = dir.path().join("identity");
+        let good = fs::read(&path).unwrap();
+        for bit in 0..good.len() * 8 {
+            let mut bad = good.clone();
+            bad[bit / 8] ^= 1 << (bit % 8);
+            fs::write(&path, bad).unwrap();
+            assert!(data.identity().is_err(), "bit {bit} was not detected");
+        }
+        for len in 0..good.len() {
+            fs::write(&path, &good[..len]).unwrap();
+            assert!(data.identity().is_err(), "cut at {len} was not detected");
+        }
+    }
+
+    #[test]
+    fn only_an_empty_or_interrupted_directory_is_vacant() {
+        let engine = DiskEngine::new(1 << 20);
+        let vacant = |path: &Path| DataDir::check_vacant(path, &engine);
+        let dir = tempfile::tempdir().unwrap();
+        vacant(&dir.path().join("missing")).unwrap();
+        let data = DataDir::lock(dir.path()).unwrap();
+        data.nonce(5).unwrap();
+        vacant(dir.path()).unwrap();
+
+        fs::create_dir(dir.path().join("log")).unwrap();
+        let refused = vacant(dir.path()).unwrap_err().to_string();
+        assert!(refused.contains("identity"), "a log is never deleted: {refused}");
+
+        data.begin_creation().unwrap();
+        vacant(dir.path()).unwrap();
+        data.write_identity(&identity()).unwrap();
+        assert!(!dir.path().join("making").exists());
+
+        let emptied = tempfile::tempdir().unwrap();
+        fs::write(emptied.path().join("reserve"), "").unwrap();
+        vacant(emptied.path()).unwrap();
+
+        let foreign = tempfile::tempdir().unwrap();
+        fs::write(foreign.path().join("thesis.tex"), "").unwrap();
+        let refused = vacant(foreign.path()).unwrap_err().to_string();
+        assert!(refused.contains("thesis.tex"), "{refused}");
+    }
+
+    #[test]
+    fn reports_a_newer_format() {
+        let mut bytes = IDENTITY_MAGIC.to_vec();
+        bytes.extend_from_slice(&2u32.to_le_bytes());
+        bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
+        let refused = parse::<Identity>(&bytes, IDENTITY_MAGIC, Path::new("identity")).unwrap_err();
+        assert!(matches!(refused, StorageError::NewerFormat { found: 2, supported: 1, .. }));
+    }
+}

@@ -1,0 +1,207 @@
+//! Keeps the history within its limits of age and size.
+//!
+//! Every replica runs this task, but only the leader's does anything. It proposes two commands:
+//! [`Compact`] raises the compacted revision, then [`Sweep`] deletes the rows in steps of a few hundred
+//! revisions.
+//!
+//! * The task has no state that matters: the compacted and the swept revision are in the store, so that
+//!   the next leader continues where this one stopped.
+//! * It waits for each step before it proposes the next, so that writes are applied in between.
+//! * Nothing is compacted before its age. Age is cluster time: the stamps of the log and, since the
+//!   last of them, the leader's monotonic clock. Wall clocks are not used.
+//! * Once the history exceeds its bytes, the oldest revisions are compacted until it is a tenth below
+//!   the limit. Their number is estimated from the average size. Since the oldest may be larger than
+//!   that, at most [`REVISIONS_PER_COMPACT`] are compacted before it checks again.
+//!
+//! Its commands are safe to apply twice, so that they need no request id. After an error, such as an
+//! election or a member that does not know these commands, it tries again later.
+
+use crate::config::History;
+use crate::error::Error;
+use crate::machine::clock::ClusterTime;
+use crate::machine::commands::{Command, Compact, LoggedCommand, SWEEP_REVISIONS_MAX, Sweep};
+use crate::mvcc::View;
+use crate::raft::replica::Replica;
+use crate::types::Revision;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the history is compared with its limits.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// The same when the store keeps only the latest versions.
+const LATEST_ONLY_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest pause after an error; it doubles up to here.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The longest time for a step.
+const STEP_DEADLINE: Duration = Duration::from_secs(5);
+/// Revisions swept in one step. A put behind a step in the log waits for all of it: some hundreds take
+/// apply a millisecond or two, and a hundred steps a second delete more than a disk can write.
+const STEP_REVISIONS: u64 = 250;
+/// Revisions that one command compacts when the history is too large.
+const REVISIONS_PER_COMPACT: u64 = 1_000;
+/// With more revisions than this to sweep, or a sixteenth over its bytes, steps are larger.
+const BACKLOG_MAX: u64 = 50_000;
+
+/// Keeps the history within `history` while this replica is the leader. Runs until the replica stops.
+pub(crate) async fn run(replica: Arc<Replica>, history: History) {
+    let interval = match history {
+        History::Keep { .. } => INTERVAL,
+        History::LatestOnly => LATEST_ONLY_INTERVAL,
+    };
+    let mut pause = interval;
+    let mut draining = false;
+    loop {
+        tokio::time::sleep(pause).await;
+        match round(&replica, history, &mut draining).await {
+            Ok(()) => pause = interval,
+            Err(error) => {
+                tracing::debug!("history is not compacted now: {error}");
+                pause = (pause * 2).min(PAUSE_MAX);
+            }
+        }
+    }
+}
+
+/// Compacts and sweeps until there is nothing left to do, or this replica is not the leader.
+async fn round(replica: &Replica, history: History, draining: &mut bool) -> Result<(), Error> {
+    if !replica.is_leader() {
+        return Ok(());
+    }
+    let due = due(replica, history);
+    while replica.is_leader() {
+        let extent = HistoryExtent::of(&replica.reader.view());
+        let Some(command) = extent.next(due, history, draining) else { break };
+        replica.propose(&LoggedCommand::repeatable(command), STEP_DEADLINE).await?;
+    }
+    Ok(())
+}
+
+/// Returns the newest revision that is old enough to be compacted.
+fn due(replica: &Replica, history: History) -> Revision {
+    match history {
+        History::LatestOnly => replica.reader.view().revision(),
+        History::Keep { age, .. } => {
+            let now = ClusterTime::at(replica.leader_client.clock.now_millis());
+            replica.reader.registers().older_than(age, now).unwrap_or_default()
+        }
+    }
+}
+
+/// The extent of the history.
+#[derive(Debug, Clone, Copy)]
+struct HistoryExtent {
+    revision: Revision,
+    compacted: Revision,
+    swept: Revision,
+    bytes: u64,
+}
+
+impl HistoryExtent {
+    fn of(view: &View) -> Self {
+        Self {
+            revision: view.revision(),
+            compacted: view.compacted_revision(),
+            swept: view.swept_revision(),
+            bytes: view.totals().history_bytes(),
+        }
+    }
+
+    /// Returns the next command; `None` when the history is within its limits. `draining` is set while
+    /// the history, once over its bytes, is not yet a tenth below them.
+    fn next(self, due: Revision, history: History, draining: &mut bool) -> Option<Command> {
+        let Self { compacted, swept, bytes, .. } = self;
+        let budget = match history {
+            History::Keep { bytes, .. } => bytes,
+            History::LatestOnly => u64::MAX,
+        };
+        let backlog = compacted.0 - swept.0;
+        if backlog > 0 {
+            let behind = backlog > BACKLOG_MAX || bytes > budget.saturating_add(budget / 16);
+            let limit = if behind { SWEEP_REVISIONS_MAX } else { STEP_REVISIONS };
+            return Some(Command::Sweep(Sweep { limit }));
+        }
+        let target = budget - budget / 10;
+        *draining = bytes > if *draining { target } else { budget };
+        let too_many = if *draining { self.oldest(bytes - target) } else { Revision(0) };
+        let upto = due.max(too_many);
+        (upto > compacted).then_some(Command::Compact(Compact { upto }))
+    }
+
+    /// Returns the last of the oldest revisions that hold about `bytes`, or of the first
+    /// [`REVISIONS_PER_COMPACT`] of them.
+    fn oldest(self, bytes: u64) -> Revision {
+        let revisions = u128::from(self.revision.0 - self.swept.0);
+        let average_share = (u128::from(bytes) * revisions).div_ceil(u128::from(self.bytes.max(1)));
+        Revision(self.swept.0 + (average_share as u64).min(REVISIONS_PER_COMPACT))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BUDGET: History = History::Keep { bytes: 1_000_000, age: Duration::from_secs(1) };
+
+    fn extent(revision: u64, compacted: u64, swept: u64, bytes: u64) -> HistoryExtent {
+        let (revision, compacted, swept) =
+            (Revision(revision), Revision(compacted), Revision(swept));
+        HistoryExtent { revision, compacted, swept, bytes }
+    }
+
+    fn compact(upto: u64) -> Command {
+        Command::Compact(Compact { upto: Revision(upto) })
+    }
+
+    #[test]
+    fn sweeps_before_it_compacts_more_and_in_larger_steps_when_behind() {
+        let next = |extent: HistoryExtent| extent.next(Revision(900), BUDGET, &mut false);
+        let steps = Some(Command::Sweep(Sweep { limit: STEP_REVISIONS }));
+        let large_steps = Some(Command::Sweep(Sweep { limit: SWEEP_REVISIONS_MAX }));
+        assert_eq!(next(extent(1_000, 500, 499, 5)), steps);
+        assert_eq!(next(extent(1_000, 500, 0, 1_062_500)), steps);
+        assert_eq!(next(extent(1_000, 500, 0, 1_062_501)), large_steps);
+        assert_eq!(next(extent(100_000, BACKLOG_MAX + 1, 0, 5)), large_steps);
+        assert_eq!(next(extent(1_000, 500, 500, 5)), Some(compact(900)));
+        assert_eq!(next(extent(1_000, 900, 900, 5)), None);
+    }
+
+    #[test]
+    fn a_history_over_its_bytes_is_compacted_to_a_tenth_below_them() {
+        let mut draining = false;
+        let mut next = |extent: HistoryExtent| extent.next(Revision(0), BUDGET, &mut draining);
+        assert_eq!(next(extent(5_000, 0, 0, 1_000_000)), None);
+        // 101 KB too many, of 200.2 B a revision: 505 revisions.
+        assert_eq!(next(extent(5_000, 0, 0, 1_001_000)), Some(compact(505)));
+        assert_eq!(next(extent(5_000, 505, 505, 950_000)), Some(compact(505 + 237)));
+        assert_eq!(next(extent(5_000, 742, 742, 900_000)), None);
+        assert_eq!(
+            next(extent(5_000, 742, 742, 950_000)),
+            None,
+            "over the target, but not over the limit"
+        );
+    }
+
+    #[test]
+    fn compacts_a_bounded_number_of_revisions_for_their_bytes() {
+        let tiny = extent(1_000_000, 10, 10, 2_000_000);
+        assert_eq!(
+            tiny.next(Revision(0), BUDGET, &mut false),
+            Some(compact(10 + REVISIONS_PER_COMPACT))
+        );
+        let huge = extent(12, 10, 10, u64::MAX);
+        assert_eq!(huge.next(Revision(0), BUDGET, &mut false), Some(compact(12)));
+    }
+
+    #[test]
+    fn latest_only_ignores_bytes() {
+        let next = |extent: HistoryExtent, due| {
+            extent.next(Revision(due), History::LatestOnly, &mut false)
+        };
+        assert_eq!(next(extent(100, 90, 90, u64::MAX), 100), Some(compact(100)));
+        assert_eq!(next(extent(100, 100, 100, 0), 100), None);
+        assert_eq!(
+            next(extent(100, 100, 90, 5), 100),
+            Some(Command::Sweep(Sweep { limit: STEP_REVISIONS }))
+        );
+    }
+}

@@ -1,0 +1,283 @@
+//! The shared secret from which the members of a cluster derive their keys.
+//!
+//! Whoever has the secret is trusted like a member: every key of the cluster follows from it, on each replica
+//! alike, so that no key is ever sent or stored.
+//!
+//! * The secret itself is neither shown nor kept: a [`Secret`] holds what was derived from it.
+//! * Keys for different purposes are independent of each other.
+//! * To replace the secret of a running cluster, its members accept two of them for a while.
+//! * A node that must not have the secret gets a [`Certificate`] for a key of its own.
+//!
+//! Everyone who can connect to a replica can see its public key, and try secrets against it offline. Each attempt
+//! costs [`STRETCH_ROUNDS`] hashes, and secrets that are obviously not random are rejected. Use 32 random bytes.
+
+use super::certificate::{AuthorityKey, Certificate, Subject};
+use crate::error::ConfigError;
+use crate::runtime::codec;
+use ring::rand::SystemRandom;
+use ring::signature::{
+    ECDSA_P256_SHA256_ASN1_SIGNING, ED25519, EcdsaKeyPair, Ed25519KeyPair, KeyPair,
+    UnparsedPublicKey,
+};
+use ring::{hmac, pbkdf2};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::num::NonZeroU32;
+
+/// The cost of trying one secret: tens of milliseconds, spent once when a replica starts.
+const STRETCH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("it is not zero");
+/// The fewest different steps from one byte to the next. Sixteen random digits have about twelve; a row of
+/// equal or consecutive characters has one.
+const STEPS_MIN: usize = 6;
+/// What the key is derived for that peers show, and that signs certificates.
+const PEERS: &str = "axon peers";
+/// What precedes the 32 bytes of a private key in PKCS #8 (RFC 8410).
+const ED25519_PREFIX: [u8; 16] =
+    [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+
+/// What a replica authenticates with: the cluster's secret, or a key of its own with a certificate.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(Kind);
+
+#[derive(Clone, PartialEq, Eq)]
+enum Kind {
+    /// The cluster's secret, then another one that is accepted while it is replaced.
+    Shared(Vec<[u8; 32]>),
+    Certified {
+        private_key: Vec<u8>,
+        certificate: Box<Certificate>,
+    },
+}
+
+impl Secret {
+    /// The shortest secret, in bytes.
+    pub const BYTES_MIN: usize = 16;
+    /// The longest secret, in bytes.
+    pub const BYTES_MAX: usize = 1024;
+
+    /// Creates a secret from a line of text, such as `openssl rand -hex 32` prints.
+    ///
+    /// With two lines, a replica uses the first secret and accepts both. So a running cluster gets a new secret
+    /// in three steps, each on all members: add the new one as the second line, swap the lines, remove the old
+    /// one.
+    ///
+    /// # Errors
+    /// If a line is too short, too long or not random, or if there are more than two.
+    ///
+    /// ```
+    /// use axon_core::config::Secret;
+    ///
+    /// assert!(Secret::new("86a3f7d0c1e95b24").is_ok());
+    /// assert!(Secret::new("86a3f7d0c1e95b24\nd1e0937ab5c2f846").is_ok(), "while the secret is replaced");
+    /// assert!(Secret::new("too short").is_err());
+    /// assert!(Secret::new("aaaaaaaaaaaaaaaa").is_err());
+    /// ```
+    pub fn new(text: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
+        let text = text.as_ref();
+        let text = text.strip_suffix(b"\n").unwrap_or(text);
+        let mut keys = Vec::new();
+        for line in text.split(|byte| *byte == b'\n') {
+            let line = line.strip_suffix(b"\r").unwrap_or(line);
+            check(line).map_err(|reason| ConfigError { setting: "secret", reason })?;
+            keys.push(stretch(line));
+        }
+        if keys.len() > 2 {
+            let reason =
+                "has more than two lines: the secret, and at most one other that is accepted";
+            return Err(ConfigError { setting: "secret", reason: reason.into() });
+        }
+        Ok(Self(Kind::Shared(keys)))
+    }
+
+    /// Uses a node's own key (PKCS #8, on the curve P-256) instead of the cluster's secret.
+    /// [`Cluster::issue_certificate`](crate::Cluster::issue_certificate) returns the certificate.
+    ///
+    /// # Errors
+    /// If the certificate is damaged, or for another key.
+    pub fn certified(private_key: &[u8], certificate: Certificate) -> Result<Self, ConfigError> {
+        let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
+        let key = EcdsaKeyPair::from_pkcs8(algorithm, private_key, &SystemRandom::new());
+        let matches =
+            key.is_ok_and(|key| certificate.public_key().ends_with(key.public_key().as_ref()));
+        if !matches || signer(&certificate).is_none() {
+            let reason = "the certificate is damaged, or for another key".into();
+            return Err(ConfigError { setting: "secret", reason });
+        }
+        Ok(Self(Kind::Certified {
+            private_key: private_key.into(),
+            certificate: certificate.into(),
+        }))
+    }
+
+    /// Returns what replicas without a secret use. Everybody knows it.
+    pub(crate) fn public() -> Self {
+        Self(Kind::Shared(vec![[0; 32]]))
+    }
+
+    /// Returns the keys for `purpose`: the one to use, and the others to accept. A
+    /// [`certified`](Self::certified) node has none.
+    #[must_use]
+    pub fn keys(&self, purpose: &str) -> Vec<[u8; 32]> {
+        let derive = |from: &[u8; 32]| {
+            let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, from), purpose.as_bytes());
+            tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
+        };
+        match &self.0 {
+            Kind::Shared(secrets) => secrets.iter().map(derive).collect(),
+            Kind::Certified { .. } => Vec::new(),
+        }
+    }
+
+    pub(crate) fn certificate(&self) -> Option<&Certificate> {
+        match &self.0 {
+            Kind::Shared(_) => None,
+            Kind::Certified { certificate, .. } => Some(certificate),
+        }
+    }
+
+    /// Returns the key that this replica proves to its peers, in PKCS #8.
+    pub(crate) fn private_key(&self) -> Vec<u8> {
+        match &self.0 {
+            Kind::Shared(_) => [&ED25519_PREFIX[..], &self.keys(PEERS)[0]].concat(),
+            Kind::Certified { private_key, .. } => private_key.clone(),
+        }
+    }
+
+    /// Returns the accepted keys: a peer shows one of them, or a certificate that one has signed.
+    pub(crate) fn authorities(&self) -> Vec<AuthorityKey> {
+        let public =
+            |seed| key_pair(seed).public_key().as_ref().try_into().expect("it has 32 bytes");
+        match self.certificate() {
+            Some(certificate) => certificate.authorities.clone(),
+            None => self.keys(PEERS).into_iter().map(public).collect(),
+        }
+    }
+
+    /// Signs a certificate; `None` without the cluster's secret.
+    pub(crate) fn sign(&self, subject: Subject) -> Option<Certificate> {
+        let (key, authorities) = (key_pair(*self.keys(PEERS).first()?), self.authorities());
+        let signature = key.sign(&signed_bytes(&subject, &authorities)).as_ref().to_vec();
+        Some(Certificate { subject, authorities, signature })
+    }
+}
+
+/// Returns the authority that has signed a certificate; `None` if the signature is wrong.
+pub(crate) fn signer(certificate: &Certificate) -> Option<AuthorityKey> {
+    let Certificate { subject, authorities, signature } = certificate;
+    let authority = authorities.first()?;
+    let key = UnparsedPublicKey::new(&ED25519, authority);
+    key.verify(&signed_bytes(subject, authorities), signature).ok().map(|()| *authority)
+}
+
+fn signed_bytes(subject: &Subject, authorities: &[AuthorityKey]) -> Vec<u8> {
+    // The same key signs TLS handshakes, whose messages begin with spaces.
+    let mut bytes = b"axon certificate".to_vec();
+    codec::encode_into(&(subject, authorities), &mut bytes);
+    bytes
+}
+
+fn key_pair(seed: [u8; 32]) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&seed).expect("any 32 bytes are a private key")
+}
+
+/// Rejects a secret that can be guessed.
+fn check(line: &[u8]) -> Result<(), String> {
+    const ADVICE: &str = "create it with openssl rand -hex 32";
+    let (got, min, max) = (line.len(), Secret::BYTES_MIN, Secret::BYTES_MAX);
+    if got < min {
+        return Err(format!("has {got} bytes, at least {min} are needed: {ADVICE}"));
+    }
+    if got > max {
+        return Err(format!("has {got} bytes, at most {max} are allowed: is it the right one?"));
+    }
+    let steps: BTreeSet<u8> = line.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
+    let repeats = (1..=got / 2).any(|length| line[length..] == line[..got - length]);
+    if repeats || steps.len() < STEPS_MIN {
+        return Err(format!("is easy to guess, because it follows a pattern: {ADVICE}"));
+    }
+    Ok(())
+}
+
+fn stretch(line: &[u8]) -> [u8; 32] {
+    let mut key = [0; 32];
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA256,
+        STRETCH_ROUNDS,
+        b"axon cluster secret",
+        line,
+        &mut key,
+    );
+    key
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    const ONE: &str = "86a3f7d0c1e95b24";
+    const TWO: &str = "d1e0937ab5c2f846";
+
+    #[test]
+    fn keys_depend_on_the_secret_and_the_purpose() {
+        let secret = Secret::new(ONE).unwrap();
+        assert_eq!(secret.keys("a"), Secret::new(format!("{ONE}\r\n")).unwrap().keys("a"));
+        assert_ne!(secret.keys("a"), secret.keys("b"));
+        assert_ne!(secret.keys("a"), Secret::new(TWO).unwrap().keys("a"));
+        assert_ne!(secret.keys("a"), Secret::public().keys("a"));
+    }
+
+    #[test]
+    fn two_lines_are_two_secrets_of_which_the_first_is_used() {
+        let [one, two] = [ONE, TWO].map(|text| Secret::new(text).unwrap().keys("a")[0]);
+        let both = Secret::new(format!("{ONE}\n{TWO}\n")).unwrap();
+        assert_eq!(both.keys("a"), [one, two]);
+        assert!(Secret::new(format!("{ONE}\n{TWO}\n{ONE}x")).is_err());
+        assert!(Secret::new(format!("{ONE}\n\n")).is_err(), "an empty line is no secret");
+    }
+
+    #[test]
+    fn rejects_what_can_be_guessed() {
+        for guessable in [
+            "aaaaaaaaaaaaaaaa",
+            "abababababababab",
+            "0123456789abcdef",
+            "abcdefghijklmnop",
+            "0123456789abcdef0123456789abcdef",
+            "passwordpassword",
+            "aaaaaaaaaaaaaaab",
+            "0000000000000000000000000000000000000000",
+        ] {
+            let error = Secret::new(guessable).unwrap_err().to_string();
+            assert!(error.contains("openssl"), "{guessable}: {error}");
+            assert!(!error.contains(guessable), "the error quotes the secret");
+        }
+        for number in 0..2_000_u64 {
+            let digits =
+                format!("{:016x}", number.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+            assert_eq!(check(digits.as_bytes()), Ok(()), "{digits} is random");
+        }
+    }
+
+    #[test]
+    fn limits_the_length_and_never_shows_the_secret() {
+        let random = |length: usize| -> Vec<u8> {
+            let mut state = 1_u64;
+            let mut next = || {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                b'a' + (state >> 60) as u8
+            };
+            (0..length).map(|_| next()).collect()
+        };
+        for (length, fits) in [(0, false), (15, false), (16, true), (1024, true), (1025, false)] {
+            assert_eq!(Secret::new(random(length)).is_ok(), fits, "{length} bytes");
+        }
+        assert_eq!(format!("{:?}", Secret::new(ONE).unwrap()), "Secret(..)");
+    }
+}
