@@ -276,7 +276,7 @@ impl Config {
         check(
             key_bytes_max + value_bytes_max <= Limits::COMMAND_BYTES_MAX - 1024,
             "value_bytes_max",
-            "a key and a value must fit into a command of 16 MiB",
+            "a key and a value together must fit into a command of 16 MiB",
         )?;
         check(
             self.heartbeat_interval * 2 < self.election_timeout_min,
@@ -313,7 +313,7 @@ impl Config {
         check(
             self.sync_p99_max >= Duration::from_millis(1),
             "sync_p99_max",
-            "must be at least 1ms: every disk is slower at times",
+            "must be at least 1ms",
         )?;
         check(
             self.scrub_interval >= Self::SCRUB_INTERVAL_MIN,
@@ -323,7 +323,7 @@ impl Config {
         check(
             self.scrub_bytes_per_second >= Self::SCRUB_BYTES_PER_SECOND_MIN,
             "scrub_bytes_per_second",
-            "must be at least 65536 (64 KiB): a scrub must end",
+            "must be at least 65536 (64 KiB)",
         )?;
         self.history.validate()?;
         let joins = matches!(&self.origin, Origin::Join(_));
@@ -337,7 +337,8 @@ impl Config {
         if self.data_dir.is_none() && self.origin == Origin::Resume {
             return invalid(
                 "data_dir",
-                "a replica in memory has nothing to resume: set `data_dir`, or create a cluster with `init`",
+                "an in-memory replica has nothing to resume: set `data_dir`, or create a cluster \
+                 with `init`",
             );
         }
         let dialed = self.advertise.as_ref().or(self.listen.as_ref());
@@ -346,8 +347,8 @@ impl Config {
         if address.is_ok_and(|address| address.is_unspecified()) {
             return invalid(
                 "advertise",
-                "peers cannot connect to a wildcard such as 0.0.0.0: set `advertise` to the address at \
-                 which they reach this replica",
+                "peers cannot connect to a wildcard such as 0.0.0.0: set `advertise` to a \
+                 routable address of this replica",
             );
         }
         Ok(())
@@ -361,8 +362,8 @@ impl Config {
         };
         if !members.contains(own) {
             return invalid(format!(
-                "this replica's own address, {own}, is not among them: list it, or set `advertise` to \
-                 its listed address"
+                "this replica's own address, {own}, is not listed: add it, or set `advertise` to \
+                 a listed address"
             ));
         }
         let distinct = members.iter().collect::<BTreeSet<_>>().len();

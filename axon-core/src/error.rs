@@ -45,7 +45,7 @@ pub enum Error {
         outcome: ErrorOutcome,
     },
     /// The deadline passed. A write may still be applied.
-    #[error("no answer within {}", humanized(*waited))]
+    #[error("timed out after {}", humanized(*waited))]
     Timeout {
         /// How long the call waited.
         waited: Duration,
@@ -116,13 +116,13 @@ pub enum Error {
     #[error("this idempotency key was used for another request; use a new one")]
     IdempotencyMismatch,
     /// The lease does not exist: it has expired, was revoked, or never existed.
-    #[error("there is no lease {lease}: it has expired or was revoked")]
+    #[error("lease {lease} not found: expired or revoked")]
     LeaseNotFound {
         /// Its id.
         lease: LeaseId,
     },
     /// The id of the new lease is in use.
-    #[error("lease {lease} exists already; choose another id, or none")]
+    #[error("lease {lease} already exists; choose another id, or none")]
     LeaseExists {
         /// The id.
         lease: LeaseId,
@@ -142,10 +142,10 @@ pub enum Error {
         token: Revision,
     },
     /// The time to live of a lease is out of range.
-    #[error("a lease lasts from one second to 9,000,000,000 seconds")]
+    #[error("the TTL of a lease must be from 1 to 9,000,000,000 seconds")]
     InvalidTtl,
     /// The write keeps the value or the lease of a key that does not exist.
-    #[error("the key does not exist, so it has no value or lease to keep")]
+    #[error("key not found: there is no value or lease to keep")]
     KeyNotFound,
     /// The state machine rejects the write.
     #[error("rejected: {reason}")]
@@ -179,10 +179,7 @@ pub enum Error {
         retry_after: Duration,
     },
     /// No majority has disk space for more writes. Reads still work.
-    #[error(
-        "the disk has too little free space for more writes and the checkpoint that follows them: \
-         free space, then retry"
-    )]
+    #[error("not enough disk space for more writes and their checkpoint: free space, then retry")]
     DiskFull,
     /// The request's session is unknown or expired, so it is not known whether the write was applied.
     #[error(
@@ -211,7 +208,7 @@ pub enum Error {
         reason: String,
     },
     /// No member has the requested id or name.
-    #[error("no member is called {member}")]
+    #[error("member {member} not found")]
     UnknownMember {
         /// The requested id or name.
         member: String,
@@ -427,13 +424,13 @@ pub enum TransportError {
         message: String,
     },
     /// The channel broke or was closed.
-    #[error("the channel is closed: {message}")]
+    #[error("channel closed: {message}")]
     Closed {
         /// The reason, as far as known.
         message: String,
     },
     /// A frame exceeds the limit.
-    #[error("a frame of {got} bytes is over the limit of {limit}")]
+    #[error("a frame of {got} bytes exceeds the limit of {limit}")]
     FrameTooLarge {
         /// The limit in bytes.
         limit: usize,
@@ -449,7 +446,7 @@ pub enum TransportError {
         reason: String,
     },
     /// The peer did not answer in time.
-    #[error("no answer from the peer within {}", humanized(*.waited))]
+    #[error("request to the peer timed out after {}", humanized(*.waited))]
     Timeout {
         /// How long the request waited.
         waited: Duration,

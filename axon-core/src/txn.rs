@@ -241,8 +241,8 @@ pub enum TxnFault {
     DuplicateKey(Bytes),
     /// A limit is exceeded.
     TooMany {
-        /// `operations in a transaction`, `compares in a transaction` or `transactions inside each
-        /// other`.
+        /// `operations in a transaction`, `compares in a transaction` or `levels of nested
+        /// transactions`.
         what: &'static str,
         /// The limit.
         limit: u64,
@@ -264,7 +264,7 @@ impl Txn {
     }
 
     fn count(&self, depth: usize, ops: &mut usize, compares: &mut usize) -> Result<(), TxnFault> {
-        at_most("transactions inside each other", depth, DEPTH_MAX)?;
+        at_most("levels of nested transactions", depth, DEPTH_MAX)?;
         *ops += self.then.len() + self.or_else.len();
         *compares += self.when.len();
         self.then.iter().chain(&self.or_else).try_for_each(|op| match op {

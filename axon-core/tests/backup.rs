@@ -249,7 +249,7 @@ async fn a_restore_needs_an_empty_directory_and_a_new_cluster_id() {
     let id = cluster.status().unwrap().cluster_id;
     let restore_error =
         |options: &RestoreOptions| backup::restore(&file[..], options).unwrap_err().to_string();
-    assert!(restore_error(&options(&old)).contains("already holds a replica"));
+    assert!(restore_error(&options(&old)).contains("already contains a replica"));
     assert!(cluster.store().get("k").await.unwrap().is_some(), "the replica keeps running");
 
     let full = dir.path().join("full");
@@ -259,7 +259,7 @@ async fn a_restore_needs_an_empty_directory_and_a_new_cluster_id() {
 
     let new = options(&dir.path().join("new"));
     let same = RestoreOptions { cluster_id: Some(id), ..new.clone() };
-    assert!(restore_error(&same).contains("needs an id of its own"));
+    assert!(restore_error(&same).contains("needs a new id"));
     assert!(listing(&new.data_dir).is_none());
     let nameless = RestoreOptions { name: "No Name".into(), ..new.clone() };
     assert!(restore_error(&nameless).contains("name"));

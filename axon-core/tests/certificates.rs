@@ -59,7 +59,7 @@ async fn refusal(to: &Cluster, key: &Secret, id: NodeId) -> Option<RefusalCode> 
 async fn cannot_join(first: &Cluster, key: &Secret) {
     let node = join(first, "again", key).await;
     let refused = async {
-        while !node.readiness().unwrap_err().to_string().contains("invite it again") {
+        while !node.readiness().unwrap_err().to_string().contains("invite the node again") {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };

@@ -186,7 +186,7 @@ async fn a_joining_node_tries_the_members_that_it_learned_about() {
     // The joining node has its answer before this. The only address that it was started with then becomes
     // unavailable.
     until("it has an answer", async || match joining.status() {
-        Err(Error::NotReady { reason }) => reason.contains("asks to join").then_some(()),
+        Err(Error::NotReady { reason }) => reason.contains("joining: ").then_some(()),
         other => panic!("{other:?}"),
     })
     .await;

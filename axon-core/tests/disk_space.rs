@@ -155,7 +155,7 @@ async fn a_leader_without_space_transfers_leadership_pauses_and_recovers() {
     })
     .await;
     let name = nodes[next].status().name;
-    assert!(reason.contains(&name) && reason.contains("its disk runs full"), "{reason}");
+    assert!(reason.contains(&name) && reason.contains("low on disk space"), "{reason}");
     assert_eq!(nodes[full].event_texts(EventKind::DiskLow).len(), 1);
 
     // The cluster continues, and nothing reaches the full disk.
@@ -283,7 +283,7 @@ async fn a_replica_whose_disk_hangs_gives_up_leadership_and_is_not_ready() {
     })
     .await;
     assert!(reason.contains(&nodes[next].status().name), "{reason}");
-    assert!(reason.contains("does not answer"), "{reason}");
+    assert!(reason.contains("disk I/O is stalled"), "{reason}");
     assert_eq!(nodes[hanging].event_texts(EventKind::DiskSlow).len(), 1);
     assert!(nodes[hanging].status().sync_p99 >= Duration::from_secs(2));
 

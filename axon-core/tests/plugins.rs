@@ -156,7 +156,7 @@ async fn an_interrupted_creation_is_repeated() {
     fs::remove_file(dir.path().join("identity")).unwrap();
     let before = contents(dir.path());
     let rejected = expect_storage_error(start(dir.path(), OwnEngine::new(0)).await);
-    assert!(rejected.to_string().contains("not its identity"), "{rejected}");
+    assert!(rejected.to_string().contains("but no identity"), "{rejected}");
     let rejected = expect_storage_error(Cluster::open(dir.path()).await);
     assert!(rejected.to_string().contains("own"), "{rejected}");
     assert_eq!(contents(dir.path()), before);

@@ -204,10 +204,10 @@ async fn rejects_a_running_replica_another_cluster_and_an_empty_directory() {
         (!error.contains("in use")).then_some(error)
     })
     .await;
-    assert!(mixed.contains("recover one at a time"), "{mixed}");
+    assert!(mixed.contains("recover one cluster at a time"), "{mixed}");
     let empty = root.path().join("empty");
     fs::create_dir(&empty).unwrap();
-    assert!(survey_error(std::slice::from_ref(&empty)).contains("it holds no replica"));
+    assert!(survey_error(std::slice::from_ref(&empty)).contains("contains no replica"));
     assert!(fs::read_dir(empty).unwrap().next().is_none());
     assert!(survey_error(&[root.path().join("missing")]).contains("missing"));
 }

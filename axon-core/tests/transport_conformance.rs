@@ -126,7 +126,7 @@ async fn a_server_that_is_not_a_replica_is_unreachable() {
     let (dialed, _socket) = tokio::join!(a.connect(&address, Lane::Control), server);
     let error = dialed.err().unwrap();
     assert!(matches!(&error, TransportError::Unreachable { .. }), "{error}");
-    assert!(error.to_string().contains("does not speak the peer protocol"), "{error}");
+    assert!(error.to_string().contains("not an Axon peer"), "{error}");
 }
 
 // Memory only: faults.

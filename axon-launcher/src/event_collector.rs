@@ -218,24 +218,24 @@ mod tests {
 
     #[test]
     fn a_state_that_differs_is_recorded_once() {
-        let differs = "node3 (id 3) holds another state than a majority as of entry 9: it halts";
+        let differs = "node3 (id 3) has a state hash that differs from the majority as of entry 9";
         let got = recorded(&[
             ("node1", "state_differs", differs, 1_000),
             ("node2", "state_differs", differs, 1_100),
             ("node3", "state_differs", differs, 1_100),
-            ("node3", "quarantined", "this replica halts: it is quarantined", 1_200),
-            ("node3", "quarantined", "node3 was quarantined as id 3, and is back as id 4", 3_000),
+            ("node3", "quarantined", "this replica halts: quarantined", 1_200),
+            ("node3", "quarantined", "node3 was quarantined as id 3, and rejoined as id 4", 3_000),
         ]);
-        let back = "node3 was quarantined as id 3, and is back as id 4";
-        let halts = pair("node3", "node3 halts: it is quarantined");
+        let back = "node3 was quarantined as id 3, and rejoined as id 4";
+        let halts = pair("node3", "node3 halts: quarantined");
         assert_eq!(got, [pair("node1", differs), halts, pair("node3", back)]);
     }
 
     #[test]
     fn a_lost_quorum_is_recorded_once_and_an_election_for_each_node() {
         let got = recorded(&[
-            ("node1", "quorum_lost", "1 of 3 voters can be reached, 2 are needed", 1_000),
-            ("node2", "quorum_lost", "1 of 3 voters can be reached, 2 are needed", 2_000),
+            ("node1", "quorum_lost", "1 of 3 voters are reachable, 2 are needed", 1_000),
+            ("node2", "quorum_lost", "1 of 3 voters are reachable, 2 are needed", 2_000),
             ("node1", "election_started", "this replica started an election in term 7", 2_000),
             ("node2", "election_started", "this replica started an election in term 7", 2_000),
             ("node2", "warp_drive", "this replica is new", 2_000),
@@ -260,9 +260,12 @@ mod tests {
         let lost =
             event("leadership_lost", "this replica is no longer the leader; it led in term 3");
         assert_eq!(lost, (node("node1"), Some(3), warning));
-        let quorum = event("quorum_lost", "1 of 3 voters can be reached, 2 are needed");
+        let quorum = event("quorum_lost", "1 of 3 voters are reachable, 2 are needed");
         assert_eq!(quorum, (None, None, error));
-        assert_eq!(event("purged", "the log begins after entry 9"), (node("node1"), None, info));
+        assert_eq!(
+            event("purged", "the log was purged up to entry 9"),
+            (node("node1"), None, info)
+        );
     }
 
     #[tokio::test]

@@ -64,7 +64,7 @@ async fn a_node_whose_state_differs_halts_and_joins_again_as_a_new_one() {
     })
     .await;
 
-    let back = format!("node3 was quarantined as id {id}, and is back as id");
+    let back = format!("node3 was quarantined as id {id}, and rejoined as id");
     site.until("its return is recorded", async || {
         let found = events(&launcher, "quarantined").await;
         found.iter().any(|event| event["text"].as_str().unwrap().starts_with(&back)).then_some(())
@@ -75,6 +75,9 @@ async fn a_node_whose_state_differs_halts_and_joins_again_as_a_new_one() {
     assert_eq!(differs[0]["severity"], "error");
     let crashed = events(&launcher, "crashed").await;
     assert_eq!(crashed[0]["exit"]["code"], 3, "{crashed:#?}");
-    assert!(crashed[0]["text"].as_str().unwrap().contains("it is quarantined"), "{crashed:#?}");
+    assert!(
+        crashed[0]["text"].as_str().unwrap().contains("quarantined: the state hash"),
+        "{crashed:#?}"
+    );
     assert_eq!(launcher.stop().await.code(), Some(0));
 }

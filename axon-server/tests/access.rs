@@ -181,7 +181,7 @@ async fn only_nodes_with_the_secret_can_join() {
         node.logged("the secrets differ: give every member the same one (--secret-file)");
         assert_eq!(node.request("GET", "/readyz", "", PATIENCE).unwrap().0, 503);
     }
-    first.logged("did not prove this cluster's secret");
+    first.logged("peer authentication failed");
     let second = start("n4", &["--join", &member, "--secret-file", &secret]);
     second.call("GET", "/readyz", "");
     let members = first.get_json("/v1/members").unwrap();

@@ -91,9 +91,10 @@ fn check_old_member(
         (agreed && one["leader"]["id"] != json!(null)).then_some(one)
     });
     let old = node.start_in(old_directory);
-    old.logged(&format!("rejects this replica: it belongs to cluster {lost}, this is {found}"));
-    running[0]
-        .logged(&format!("rejects this replica: it belongs to cluster {found}, this is {lost}"));
+    old.logged(&format!("rejects this replica: cluster id mismatch: got {lost}, expected {found}"));
+    running[0].logged(&format!(
+        "rejects this replica: cluster id mismatch: got {found}, expected {lost}"
+    ));
     within(PATIENCE, "it rejects requests", || {
         let (status, _) = old.request("GET", "/kv/k0", "", PATIENCE)?;
         (status == 503).then_some(())

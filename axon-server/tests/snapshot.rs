@@ -103,9 +103,9 @@ async fn restore_rejects_incomplete_and_invalid_files() {
     let dir = tempfile::tempdir().unwrap();
     let (file, to) = (dir.path().join("file"), dir.path().join("data"));
     for (bad, words) in [
-        (&whole[..whole.len() - 1], "cut short"),
+        (&whole[..whole.len() - 1], "truncated"),
         (&b"<html>not found</html>"[..], "not a backup"),
-        (&[][..], "cut short"),
+        (&[][..], "truncated"),
     ] {
         fs::write(&file, bad).unwrap();
         let (code, out, err) = restore(&file, &to);

@@ -20,9 +20,7 @@ impl Cluster {
             Ok(_) | Err(Error::NotReady { .. }) if self.inner.config.admits_any_peer() => {
                 Ok(Arc::default())
             }
-            Ok(_) => {
-                Err(Error::NotReady { reason: "it has not caught up with its cluster".into() })
-            }
+            Ok(_) => Err(Error::NotReady { reason: "still catching up with the cluster".into() }),
             Err(error) => Err(error),
         }
     }
@@ -88,7 +86,7 @@ impl Cluster {
             matches!(edit, Edit::SetUser { .. } | Edit::Amend(Amendment::AddUser { .. }));
         if adds_user && self.inner.config.admits_any_peer() {
             return Err(Error::Refused {
-                reason: format!("users need a secret: {WITHOUT_SECRET}"),
+                reason: format!("users require a cluster secret: {WITHOUT_SECRET}"),
             });
         }
         let store = self.store();

@@ -98,7 +98,7 @@ impl Cluster {
         }
         match self.ask_leader(Request::Transfer(to)).await? {
             Reply::Leader(leader) => Ok(leader),
-            other => Err(Error::Conflict { reason: format!("an unexpected answer: {other:?}") }),
+            other => Err(Error::Conflict { reason: format!("unexpected reply: {other:?}") }),
         }
     }
 

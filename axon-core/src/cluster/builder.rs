@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// Builds a replica. Created by [`Cluster::builder`].
 #[derive(Clone, Default)]
-#[must_use = "nothing happens before `start`"]
+#[must_use = "a builder does nothing until `start` is called"]
 pub struct Builder {
     config: Config,
     plugins: Plugins,
@@ -153,7 +153,7 @@ impl Builder {
     fn check_origin(&self) -> Result<(), ConfigError> {
         let mut methods = self.origins.iter();
         let (Some(setting), Some(other)) = (methods.next(), methods.next()) else { return Ok(()) };
-        let reason = format!("excludes `{other}`: use one of them");
+        let reason = format!("conflicts with `{other}`: use only one of them");
         Err(ConfigError { setting, reason })
     }
 
@@ -259,7 +259,7 @@ impl Builder {
         }
         if plugins.storage.is_some() && config.data_dir.is_none() {
             let reason =
-                "is required by a storage engine of your own: it stores the replica's identity";
+                "is required with a custom storage engine: the replica's identity is stored there";
             return Err(ConfigError { setting: "data_dir", reason: reason.into() }.into());
         }
         Ok(Cluster { inner: Handle::launch(config, plugins).await? })

@@ -85,7 +85,7 @@ impl Cluster {
         let signer = signer(old).filter(|signer| authorities.contains(signer));
         if signer.is_none() || !old.is_for(replica.peers.myself().cluster_id, id) {
             return Err(conflict(
-                "the certificate is not of this cluster, or its secret was replaced",
+                "the certificate was not issued by this cluster, or the cluster secret was rotated",
             ));
         }
         let (keeps_signer, subject) = (signer == Some(authorities[0]), old.subject.clone());
@@ -100,7 +100,7 @@ impl Cluster {
             let channel = replica.peers.dial(id, &member.peer_address, Lane::Control).await;
             match channel.ok().and_then(|channel| channel.certificate) {
                 Some(shown) if shown.subject == subject => Ok(()),
-                _ => Err(conflict("the member does not answer with this key at its address")),
+                _ => Err(conflict("the member at the registered address did not present this key")),
             }
         };
         self.inner.run(checking).await?;
@@ -109,7 +109,9 @@ impl Cluster {
 }
 
 fn sign(secret: &Secret, subject: Subject) -> Result<Certificate, Error> {
-    secret.sign(subject).ok_or_else(|| conflict("only the cluster's secret signs certificates"))
+    secret
+        .sign(subject)
+        .ok_or_else(|| conflict("signing a certificate requires the cluster secret"))
 }
 
 fn conflict(reason: &str) -> Error {

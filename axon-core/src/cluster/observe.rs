@@ -183,18 +183,18 @@ impl Cluster {
                 .unavailable(runtime::now(), ErrorOutcome::NotApplied));
         }
         if status.membership == Membership::None {
-            return Err(Error::NotReady { reason: "it is not a member yet".into() });
+            return Err(Error::NotReady { reason: "not a member yet".into() });
         }
         // Otherwise the first restart could take away the only voter of a new cluster.
         let promotes = self.inner.config.promotion == Promotion::Auto;
         if promotes && status.membership == Membership::Learner {
-            return Err(Error::NotReady { reason: "it does not vote yet".into() });
+            return Err(Error::NotReady { reason: "not promoted to voter yet".into() });
         }
         // Others would be sent to its old address.
         let registered = replica.member(status.node_id);
         if registered.is_some_and(|(registered, _)| registered != running.member) {
             return Err(Error::NotReady {
-                reason: "the others do not know its address yet".into(),
+                reason: "the membership does not have this replica's current address yet".into(),
             });
         }
         replica.lag().map_or(Ok(()), |reason| Err(Error::NotReady { reason }))

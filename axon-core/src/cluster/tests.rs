@@ -214,7 +214,7 @@ fn a_leader_that_is_removed_hands_over_before_the_second_half() {
         assert_eq!(cluster.members(2), [2, 3, 4]);
         let handed = cluster.events(1, &["leadership_handed_over"]);
         assert_eq!(handed.len(), 1, "{handed:?}");
-        assert!(handed[0].ends_with("it is leaving the cluster"), "{handed:?}");
+        assert!(handed[0].ends_with("leader is leaving the cluster"), "{handed:?}");
         let stopped = simulation::on_node(1, cluster.replicas[&1].stopped()).await;
         assert_eq!(stopped, Error::Removed { id: NodeId(1) });
     });

@@ -202,7 +202,7 @@ impl Discovery {
             generation = match end {
                 SessionEnd::Superseded(by) => by + 1,
                 SessionEnd::Failed => {
-                    tracing::warn!("gossip has failed, and starts again");
+                    tracing::warn!("gossip failed; restarting");
                     generation.max(runtime::wall_clock_millis()) + 1
                 }
             };

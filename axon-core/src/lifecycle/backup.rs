@@ -197,7 +197,8 @@ pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restor
     config::validate_name(name)?;
     let engine = DiskEngine::new(CACHE_BYTES);
     if DataDir::holds_replica(data_dir) {
-        let reason = "it already holds a replica; nothing was changed: choose an empty directory";
+        let reason = "the directory already contains a replica; nothing was changed: choose an empty \
+             directory";
         return Err(Error::mismatch(data_dir, reason));
     }
     DataDir::check_vacant(data_dir, &engine)?;
@@ -222,7 +223,7 @@ fn backup_error(error: StorageError) -> Error {
 
 fn read_error(error: &io::Error) -> Error {
     if error.kind() == io::ErrorKind::UnexpectedEof {
-        return unusable("it is cut short");
+        return unusable("backup is truncated");
     }
     StorageError::io("cannot read", "the backup", error).into()
 }
@@ -234,7 +235,7 @@ fn check_head(source: &mut impl Read) -> Result<(), Error> {
     match u16::from_le_bytes([low, high]) {
         _ if magic != *MAGIC => Err(unusable("this is not a backup")),
         FORMAT => Ok(()),
-        0 => Err(unusable("its header is damaged")),
+        0 => Err(unusable("header is corrupt")),
         found => Err(StorageError::NewerFormat {
             path: "the backup".into(),
             found: found.into(),
@@ -258,16 +259,20 @@ fn next_chunk(source: &mut impl Read) -> Result<Option<Vec<u8>>, Error> {
             padding.len() < PADDING_ALIGNMENT && padding.iter().all(|byte| *byte == 0)
         });
         let is_end = rest.is_empty() || is_padded;
-        return if is_end { Ok(None) } else { Err(unusable("it has trailing bytes")) };
+        return if is_end {
+            Ok(None)
+        } else {
+            Err(unusable("trailing bytes after the last chunk"))
+        };
     }
     if bytes > CHUNK_FRAME_BYTES_MAX {
-        return Err(unusable(format_args!("a chunk claims {bytes} bytes")));
+        return Err(unusable(format_args!("invalid chunk length: {bytes} bytes")));
     }
     let mut chunk = Vec::new();
     // Grows with the bytes that arrive, so that a damaged length allocates nothing.
     let found =
         source.take(bytes as u64).read_to_end(&mut chunk).map_err(|error| read_error(&error))?;
-    if found < bytes { Err(unusable("it is cut short")) } else { Ok(Some(chunk)) }
+    if found < bytes { Err(unusable("backup is truncated")) } else { Ok(Some(chunk)) }
 }
 
 /// A restore in progress. If it is dropped before it is done, it removes everything it created.
@@ -294,7 +299,8 @@ impl PendingRestore {
         name: &str,
         cluster_id: Option<ClusterId>,
     ) -> Result<Restored, Error> {
-        let directory = self.directory.as_ref().expect("it is locked until it is dropped");
+        let directory =
+            self.directory.as_ref().expect("the directory is locked until the restore is dropped");
         let log_id = runtime::random_u128();
         directory.begin_creation()?;
         engine.create(&self.path, log_id)?;
@@ -305,8 +311,8 @@ impl PendingRestore {
             return Err(Error::mismatch(
                 &self.path,
                 format!(
-                    "{cluster_id} is the cluster of the backup: the restored cluster is a new one \
-                     and needs an id of its own"
+                    "{cluster_id} is the cluster id of the backup: a restore creates a new \
+                     cluster, which needs a new id"
                 ),
             ));
         }

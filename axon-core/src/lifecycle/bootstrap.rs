@@ -89,7 +89,7 @@ impl JoiningNode {
         let more = |denials| (denials != DECIDED).then(|| denials + u64::from(counts));
         match self.denials.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more) {
             Ok(_) => Reply::NoCluster { nonce: self.nonce, creator: self.creator.clone() },
-            Err(_) => Reply::Unavailable("it is about to join or to create a cluster".into()),
+            Err(_) => Reply::Unavailable("about to join or create a cluster".into()),
         }
     }
 }
@@ -188,7 +188,7 @@ impl BootstrapPoll {
             others.filter(|one| !without.contains_key(*one)).map(String::as_str).collect();
         if !missing.is_empty() {
             return RoundResult::Wait(format!(
-                "no cluster was found, and none is created before all listed members have answered; \
+                "no cluster was found, and bootstrap needs an answer from all listed members; \
                  waiting for {} ({reason})",
                 missing.join(", ")
             ));
@@ -198,7 +198,7 @@ impl BootstrapPoll {
         };
         if without.values().any(|answer| differs(&answer)) {
             return RoundResult::Wait(
-                "the lists of members differ: use the same list for all replicas".into(),
+                "the member lists differ: use the same list for all replicas".into(),
             );
         }
         let nonces: BTreeSet<u128> = without.values().map(|(nonce, _)| *nonce).collect();

@@ -60,7 +60,7 @@ impl Handle {
             }
             let runtime = task_runtime(config.runtime)?;
             let resources = Resources::new(&config, plugins.transport.is_none());
-            let (phase, _) = watch::channel(Phase::Joining("it is starting".into()));
+            let (phase, _) = watch::channel(Phase::Joining("starting".into()));
             let (stop, stop_receiver) = watch::channel(None);
             let inner = Self {
                 config: Arc::new(config),
@@ -80,7 +80,7 @@ impl Handle {
                 life.run(plugins, started).await;
                 drop(runtime);
             });
-            let crashed = "its start was interrupted: the log has the reason";
+            let crashed = "startup was interrupted: see the log";
             let started = result.await;
             let transport =
                 started.unwrap_or_else(|_| Err(Error::Halted { cause: crashed.into() }))?;
@@ -174,7 +174,8 @@ pub(crate) fn task_runtime(choice: RuntimeChoice) -> Result<TaskRuntime, Error> 
     }
     TaskRuntime::current().ok_or_else(|| {
         let reason =
-            "there is no tokio runtime on this thread: start the replica in one, or choose `Own`";
+            "no tokio runtime on this thread: start the replica inside a runtime, or choose \
+             `RuntimeChoice::Own`";
         ConfigError { setting: "runtime", reason: reason.into() }.into()
     })
 }

@@ -104,7 +104,7 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
         if !DataDir::holds_replica_or_recovery(&path) {
             return Err(Error::mismatch(
                 &path,
-                "it holds no replica: pass the data directories of replicas",
+                "the directory contains no replica: pass the data directories of replicas",
             ));
         }
         if !paths.contains(&path) {
@@ -128,7 +128,8 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
         return Err(Error::mismatch(
             path,
             format!(
-                "it belongs to cluster {other}, and {first} to {cluster_id}: recover one at a time"
+                "the directory belongs to cluster {other}, and {first} to {cluster_id}: recover \
+                 one cluster at a time"
             ),
         ));
     }
@@ -166,7 +167,7 @@ fn inspect(directory: &DataDir, swap: Option<&FileSwap>) -> Replica {
 }
 
 fn existing_identity(directory: &DataDir) -> Result<Identity, StorageError> {
-    let missing = || StorageError::mismatch(directory.path(), "its identity is missing");
+    let missing = || StorageError::mismatch(directory.path(), "the identity file is missing");
     directory.identity()?.ok_or_else(missing)
 }
 
@@ -320,7 +321,7 @@ async fn build(
     let NewCluster { node_id, revision, keys } = begun;
     let free = |name: &String| !path.join(name).exists();
     let mut names = (1_u64..).map(|number| format!("before-recovery-{number}"));
-    let keep = names.find(free).expect("there are enough numbers");
+    let keep = names.find(free).expect("an unbounded range has an unused number");
     let (lost, name) = (old.cluster_id, old.name);
     Ok(FileSwap { lost, cluster_id, node_id, name, revision, keys, keep, old_files_moved: false })
 }

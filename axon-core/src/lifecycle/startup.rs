@@ -91,13 +91,16 @@ pub(crate) fn init(config: &Config, engine: &dyn StorageEngine) -> Result<Cluste
         let held = held.map_or_else(String::new, |held| {
             format!("{} of cluster {}", held.name, held.cluster_id)
         });
-        return Err(Error::mismatch(path, format!("it already holds {held}; nothing was changed")));
+        return Err(Error::mismatch(
+            path,
+            format!("the directory already contains {held}; nothing was changed"),
+        ));
     }
     DataDir::check_vacant(path, engine)?;
     if DataDir::is_quarantined(path) {
         return Err(Error::mismatch(
             path,
-            "a quarantined replica is about to rejoin its cluster from here",
+            "the directory contains a quarantined replica that is about to rejoin its cluster",
         ));
     }
     let directory = DataDir::lock(path)?;
@@ -143,15 +146,15 @@ pub(crate) fn check_before_changes(
         _ if DataDir::is_quarantined(path) => Ok(()),
         Origin::Resume => Err(Error::mismatch(
             path,
-            "it holds no replica: list all replicas in `members`, set some to `join`, or create a cluster \
-             with `init`, once",
+            "the directory contains no replica: list all replicas in `members`, set some to \
+             `join`, or create a cluster with `init`, once",
         )),
         // The same call runs at every start, and this one may be the first after the disk was lost.
         Origin::Init(_) if config.listen.is_some() => Err(Error::mismatch(
             path,
-            "it is empty, and a replica that others can reach does not create a cluster when it starts: \
-             if its disk was lost, there would be two. List all replicas in `members`, or create the \
-             cluster once with `Cluster::init`",
+            "the directory is empty, and a replica that listens for peers does not create a \
+             cluster at startup: after a lost disk, that would cause a split brain. List all \
+             replicas in `members`, or create the cluster once with `Cluster::init`",
         )),
         _ => Ok(()),
     }
@@ -216,7 +219,10 @@ pub(crate) fn open_or_create(
             identity
         }
         (None, Origin::Resume, Some(directory)) => {
-            return Err(Error::mismatch(directory.path(), "its replica has disappeared"));
+            return Err(Error::mismatch(
+                directory.path(),
+                "the directory no longer contains a replica",
+            ));
         }
         _ => return Ok(None),
     };
@@ -228,14 +234,18 @@ fn check_identity(identity: &Identity, config: &Config, origin: &Origin) -> Resu
     let reason = match origin {
         _ if *name != config.name => {
             let asked = &config.name;
-            format!("it belongs to {name}, not to {asked}: use that name, or another directory")
+            format!(
+                "the directory belongs to {name}, not to {asked}: use that name, or another \
+                 directory"
+            )
         }
         Origin::Init(Some(requested)) if requested != cluster_id => {
-            format!("it belongs to cluster {cluster_id}, not to {requested}")
+            format!("the directory belongs to cluster {cluster_id}, not to {requested}")
         }
         _ if config.certificate().is_some_and(|own| !own.is_for(*cluster_id, *node_id)) => {
             format!(
-                "its certificate is not for id {node_id} of cluster {cluster_id}: start it with the cluster's secret"
+                "the certificate was not issued for id {node_id} of cluster {cluster_id}: start \
+                 the replica with the cluster secret"
             )
         }
         _ => return Ok(()),
@@ -282,7 +292,9 @@ pub(crate) async fn join(
     let configured = config.origin.addresses();
     let known = quarantine.as_ref().map_or(&[][..], Quarantine::addresses);
     if configured.is_empty() && known.is_empty() {
-        return Err(Error::NotReady { reason: "it has no address of a member to join".into() });
+        return Err(Error::NotReady {
+            reason: "no member address to join: set `join` or `members`".into(),
+        });
     }
     let mut targets = JoinTargets::new(configured.iter().chain(known), member);
     let joining_node = Arc::new(JoiningNode::new(config, nonce, quarantine.is_some()));
@@ -295,8 +307,11 @@ pub(crate) async fn join(
     };
     let cluster_id = identity.cluster_id;
     if let Some(former) = quarantine.as_ref().filter(|former| former.cluster_id != cluster_id) {
-        let reason =
-            format!("it belongs to cluster {}, but {cluster_id} accepted it", former.cluster_id);
+        let reason = format!(
+            "the directory belongs to cluster {}, but cluster {cluster_id} accepted the join \
+                 request",
+            former.cluster_id
+        );
         return Err(Error::mismatch(config.data_dir.clone().unwrap_or_default(), reason));
     }
     let engine = engine.clone();
@@ -331,12 +346,10 @@ async fn obtain_identity(
             Ok((cluster, id))
                 if config.certificate().is_some_and(|own| !own.is_for(cluster, id)) =>
             {
-                RoundResult::Wait(format!(
-                    "it was offered id {id}, which its certificate does not name"
-                ))
+                RoundResult::Wait(format!("the assigned id {id} does not match the certificate"))
             }
             Ok((cluster_id, node_id)) => {
-                tracing::info!("joins cluster {cluster_id} with id {node_id}");
+                tracing::info!("joining cluster {cluster_id} with id {node_id}");
                 let origin = identity::IdentityOrigin::Join(nonce);
                 let (name, log_id) = (member.name.clone(), runtime::random_u128());
                 return Ok(Identity { cluster_id, node_id, name, log_id, origin });
@@ -346,10 +359,13 @@ async fn obtain_identity(
         let reason = match round {
             RoundResult::Create if joining_node.may_create_cluster() => {
                 let identity = first_identity(config, None);
-                tracing::info!("creates cluster {}: no listed member has one", identity.cluster_id);
+                tracing::info!(
+                    "creating cluster {}: no listed member has one",
+                    identity.cluster_id
+                );
                 return Ok(identity);
             }
-            RoundResult::Create => "its former cluster was not found".into(),
+            RoundResult::Create => "the cluster to rejoin was not found".into(),
             RoundResult::RetrySoon(reason) => {
                 pause = JOIN_PAUSE_MIN;
                 reason
@@ -357,7 +373,7 @@ async fn obtain_identity(
             RoundResult::Wait(reason) => reason,
         };
         tracing::info!("not a member yet: {reason}");
-        on_wait(format!("it asks to join: {reason}"));
+        on_wait(format!("joining: {reason}"));
         tokio::time::sleep(pause + runtime::jitter(pause)).await;
         pause = (pause * 2).min(JOIN_PAUSE_MAX);
     }
@@ -402,7 +418,7 @@ async fn ask_each(
     joining_node: &JoiningNode,
     poll: &mut BootstrapPoll,
 ) -> Result<(ClusterId, NodeId), String> {
-    let mut reason = String::from("it has no address of a member");
+    let mut reason = String::from("no member address is known");
     // From a leader, so it is more informative than later answers.
     let mut rejection = None;
     let mut tried: Vec<String> = Vec::new();
@@ -419,12 +435,12 @@ async fn ask_each(
             Ok(Reply::Joined { cluster_id, id }) if joining_node.may_accept_id(denials) => {
                 return Ok((cluster_id, id));
             }
-            Ok(Reply::Joined { .. }) => reason = format!("{address} is asked again"),
+            Ok(Reply::Joined { .. }) => reason = format!("retrying the join request to {address}"),
             Ok(Reply::NoCluster { .. }) if !tried.is_empty() => {}
             Ok(Reply::NoCluster { .. }) => reason = format!("{address} has no cluster yet"),
             Ok(Reply::Elsewhere { leader: named, members }) => {
                 reason = match &named {
-                    Some(leader) => format!("{address} names {leader} as the leader"),
+                    Some(leader) => format!("{address} redirects to the leader at {leader}"),
                     None => format!("{address} knows no leader"),
                 };
                 members.into_iter().rev().for_each(|address| targets.add(address));
@@ -435,12 +451,12 @@ async fn ask_each(
             }
             Ok(Reply::Removed) => {
                 rejection = Some(format!(
-                    "{address}: its certificate was used or revoked: delete the file `credentials`, if there \
-                     is one, and invite it again"
+                    "{address}: this node's certificate was used or revoked: delete the file \
+                     `credentials`, if there is one, and invite the node again"
                 ));
             }
             Ok(Reply::Unavailable(text)) => reason = format!("{address}: {text}"),
-            Ok(other) => reason = format!("{address}: an unexpected answer: {other:?}"),
+            Ok(other) => reason = format!("{address}: unexpected reply: {other:?}"),
             Err(error) => reason = error.to_string(),
         }
         tried.push(address);

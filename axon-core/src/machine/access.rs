@@ -48,12 +48,12 @@ pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
         [PREFIX, kind, name @ ..] => (*kind, name),
         _ => return Err(broken("an unknown key")),
     };
-    let text = || String::from_utf8(name.to_vec()).map_err(|_| broken("a name is not text"));
+    let text = || String::from_utf8(name.to_vec()).map_err(|_| broken("a name is not UTF-8"));
     match kind {
         USER => drop(access.users.insert(text()?, codec::decode(row).map_err(malformed)?)),
         ROLE => drop(access.roles.insert(text()?, codec::decode(row).map_err(malformed)?)),
         TOKEN => {
-            let digest = name.try_into().map_err(|_| broken("a hash has 32 bytes"))?;
+            let digest = name.try_into().map_err(|_| broken("a hash is not 32 bytes long"))?;
             let token = codec::decode(row).map_err(malformed)?;
             access.tokens.insert(TokenDigest(digest), token);
         }

@@ -191,7 +191,7 @@ pub fn step(
 fn decode(registers: &Registers, row: Bytes) -> Result<Current> {
     let version = rows::version(&row)?;
     if version.mod_revision > registers.revision {
-        return Err(corrupt("a version", "it is newer than the store's revision"));
+        return Err(corrupt("a version", "newer than the store's revision"));
     }
     Ok(Current { row, version })
 }

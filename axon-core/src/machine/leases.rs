@@ -105,7 +105,7 @@ pub fn key_rows_after(lease: LeaseId, after: Option<&[u8]>) -> (Bound<Bytes>, Bo
 /// Returns the key in the key of such a row.
 pub fn leased_key(mut row_key: Bytes) -> Result<Bytes> {
     if row_key.len() <= KEY_PREFIX_BYTES {
-        return Err(corrupt("a leased key", "it is empty"));
+        return Err(corrupt("a leased key", "empty key"));
     }
     Ok(row_key.split_off(KEY_PREFIX_BYTES))
 }
@@ -204,7 +204,7 @@ pub fn end<R: ReadRows>(context: &mut Context<'_, R>, lease: LeaseId) -> Result<
     let removals = keys.map(|found| {
         let key = leased_key(found?.0)?;
         let before = kv::current(registers, *store, &key)?;
-        let before = before.ok_or_else(|| corrupt("a leased key", "it does not exist"))?;
+        let before = before.ok_or_else(|| corrupt("a leased key", "the key does not exist"))?;
         Ok(Edit::removal(key, before))
     });
     let (edits, more) = kv::step(removals, RANGE_KEYS_MAX)?;

@@ -81,7 +81,7 @@ impl Reader {
     /// Reads `N` bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         let Some(array) = self.rest.first_chunk::<N>().copied() else {
-            return Err(corrupt(self.what, "it ends too early"));
+            return Err(corrupt(self.what, "truncated"));
         };
         self.rest.advance(N);
         Ok(array)
@@ -90,7 +90,7 @@ impl Reader {
     /// Reads `len` bytes, which share the row's memory.
     pub fn bytes(&mut self, len: u64) -> Result<Bytes> {
         if len > self.rest.len() as u64 {
-            return Err(corrupt(self.what, "it ends too early"));
+            return Err(corrupt(self.what, "truncated"));
         }
         Ok(self.rest.split_to(len as usize))
     }

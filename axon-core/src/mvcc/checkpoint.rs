@@ -160,13 +160,13 @@ async fn wait_for_log(job: CheckpointJob) {
     let index = job.summary.position.index;
     let mut durable = job.inner.durable.clone();
     if durable.wait_for(|durable| *durable >= index).await.is_err() {
-        let reason = format!("the log closed before entry {index} was durable");
+        let reason = format!("the log was closed before entry {index} was durable");
         job.inner.faults.latch(&StorageError::mismatch("the state", reason));
     } else if job.wait_for_space().await {
         let queue = job.inner.queue.clone();
         if queue.push(job).is_err() {
             // Unreachable: the worker lives as long as a handle on its queue, and this is one.
-            tracing::error!("the checkpoint worker has ended");
+            tracing::error!("the checkpoint worker has stopped");
         }
     }
 }

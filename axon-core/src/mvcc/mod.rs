@@ -198,7 +198,8 @@ impl Core {
             return Ok(());
         }
         let (at, count) = (applied.index, entries.len());
-        let reason = format!("it is at entry {at} and cannot apply {count} entries up to {last}");
+        let reason =
+            format!("cannot apply {count} entries up to {last}: the applied index is {at}");
         Err(StorageError::mismatch("the state", reason))
     }
 
@@ -257,7 +258,7 @@ impl Inner {
     fn core(&self) -> MutexGuard<'_, Core> {
         self.core.lock().unwrap_or_else(|poisoned| {
             // The thread that panicked may have applied half a batch.
-            self.faults.latch(&corrupt("apply", "a panic interrupted a change"));
+            self.faults.latch(&corrupt("apply", "a panic interrupted a batch"));
             poisoned.into_inner()
         })
     }
@@ -396,7 +397,8 @@ impl State {
         let applied = self.position();
         if !snapshot.position().covers(&applied) {
             let (at, applied) = (snapshot.position().index, applied.index);
-            let reason = format!("it is at entry {at}, but this replica has applied {applied}");
+            let reason =
+                format!("stale: ends at entry {at}, but this replica has applied {applied}");
             return Err(StorageError::mismatch("the snapshot", reason));
         }
         // The rows of a checkpoint would be mixed with the snapshot's.

@@ -112,7 +112,8 @@ impl Overlay {
         let Table { keys, superseded } = &mut *write_lock(&self.spaces[space.place()].table);
         match keys.entry(key) {
             Entry::Occupied(mut known) => {
-                let older = u32::try_from(superseded.len()).expect("it is written long before");
+                let older = u32::try_from(superseded.len())
+                    .expect("an overlay is checkpointed long before it has 2^32 versions");
                 let mut before =
                     known.insert(RowVersion { sequence, row: new, older: Some(older) });
                 if space == Space::Kv {

@@ -36,7 +36,7 @@ pub(crate) fn unseal(space: Space, key: &[u8], mut sealed: Bytes) -> Result<Byte
     let matches = stored == Some(checksum(space, key, &sealed[..row_bytes]));
     if !matches && !bug::on(Bug::IgnoreChecksum) {
         let key = key.escape_ascii();
-        return Err(corrupt("a row's checksum does not match", format_args!("{space:?} {key}")));
+        return Err(corrupt("row checksum mismatch", format_args!("{space:?} {key}")));
     }
     sealed.truncate(row_bytes);
     Ok(sealed)

@@ -66,7 +66,7 @@ fn compare(found: Totals, expected: Totals) -> Result<()> {
         return Ok(());
     }
     let reason = format!("found {found:x?}, expected {expected:x?}");
-    Err(corrupt("the state's hash does not match", reason))
+    Err(corrupt("state hash mismatch", reason))
 }
 
 /// Reads every row of a base, and returns their totals.
@@ -101,7 +101,7 @@ impl Scrub {
         compare(self.sum.found, *totals)?;
         let summary = Summary::read(&**view)?.unwrap_or_default();
         if summary.position != *position || (!summary.uncounted && summary.totals != *totals) {
-            return Err(corrupt("meta", "it differs from what the last checkpoint wrote"));
+            return Err(corrupt("meta", "does not match the last checkpoint"));
         }
         Ok(true)
     }

@@ -175,11 +175,11 @@ fn unframe(seed: u32, number: u32, chunk: &[u8]) -> Result<(u8, Bytes)> {
     let kind = rest.get_u8();
     let bytes = rest.get_u32_le() as usize;
     if bytes > CHUNK_BYTES_MAX {
-        return Err(broken(format_args!("chunk {number} claims {bytes} bytes")));
+        return Err(broken(format_args!("chunk {number} has an invalid length: {bytes} bytes")));
     }
     let content = lz4_flex::block::decompress(rest, bytes).map_err(broken)?;
     if content.len() != bytes {
-        return Err(broken(format_args!("chunk {number} has a different size than it claims")));
+        return Err(broken(format_args!("chunk {number} does not match its declared size")));
     }
     Ok((kind, content.into()))
 }
@@ -279,7 +279,7 @@ impl SnapshotSink {
         if let (Some(ours), Some(theirs)) = (self.cluster_id, cluster_id)
             && ours != theirs
         {
-            let reason = format!("it belongs to cluster {theirs}, this replica to {ours}");
+            let reason = format!("cluster id mismatch: got {theirs}, expected {ours}");
             return Err(StorageError::mismatch("the snapshot", reason));
         }
         Ok(Header { position: Position { index, log_id, membership: rest }, cluster_id, hash })
@@ -336,7 +336,9 @@ impl SnapshotSink {
             && expected == self.totals
             && header.hash == self.totals.hash;
         if !consistent {
-            return Err(broken("its hash, its position or its cluster does not match its rows"));
+            return Err(broken(
+                "the hash, position or cluster id in the header does not match the rows",
+            ));
         }
         Ok(VerifiedSnapshot { replacement: self.replacement, position: header.position })
     }

@@ -139,7 +139,7 @@ impl View {
             let changes = match rows.next() {
                 Some(Ok((key, row))) if key == rows::number_key(due.0) => rows::changes(&row),
                 Some(Err(error)) => Err(error),
-                _ => Err(corrupt("changes", format_args!("those of revision {due} are missing"))),
+                _ => Err(corrupt("changes", format_args!("the row of revision {due} is missing"))),
             };
             let changes = changes.inspect_err(|error| self.faults.latch(error));
             let next = if changes.is_ok() { due.next() } else { Revision(u64::MAX) };

@@ -262,7 +262,7 @@ fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Pr
             tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write arrived, but this replica is not the leader");
         }
         _ => {
-            tracing::warn!(node, from, request_id = %trace, millis, "a forwarded write has no known outcome");
+            tracing::warn!(node, from, request_id = %trace, millis, "a forwarded write has an unknown outcome");
         }
     }
 }

@@ -61,7 +61,7 @@ pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
 /// Decodes the output of [`encode`]. Trailing bytes are an error.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (&version, rest) =
-        bytes.split_first().ok_or_else(|| DecodeError::Malformed("no bytes".into()))?;
+        bytes.split_first().ok_or_else(|| DecodeError::Malformed("empty input".into()))?;
     match version {
         VERSION => decode_from(rest),
         0 => Err(DecodeError::Malformed("version 0".into())),

@@ -318,7 +318,7 @@ where
     // One type of task for all callers, as in `spawn`.
     let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
     match tokio::task::spawn_blocking(work).await {
-        Ok(value) => *value.downcast().expect("it is what `work` returned"),
+        Ok(value) => *value.downcast().expect("the value has the type that `work` returns"),
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime shuts down, and ends this task at its next await.
         Err(_) => std::future::pending().await,

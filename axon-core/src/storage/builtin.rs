@@ -124,8 +124,8 @@ impl StorageEngine for MemoryEngine {
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage> {
         let mut created = lock(&self.created);
         if created.get(directory) != Some(&log_id) {
-            let reason = "its data was in memory and is lost: remove the replica from the cluster, \
-                          empty the directory and let it join again";
+            let reason = "the in-memory data is lost: remove the replica from the cluster, empty the \
+                 directory and let it join again";
             return Err(StorageError::mismatch(directory, reason));
         }
         created.remove(directory);

@@ -132,7 +132,8 @@ pub(crate) fn retry_on_shortage<T>(
             return result;
         }
         if !std::mem::replace(&mut warned, true) {
-            tracing::warn!(%error, "the system is short of resources: writes wait");
+            tracing::warn!(%error, "out of disk space, memory or file descriptors: writes are blocked until some are \
+                 freed");
         }
     }
 }

@@ -72,8 +72,12 @@ impl Reserve {
         let short = self.space().is_ok_and(|space| space.free < START_BYTES);
         if short && self.bytes().is_ok_and(|bytes| bytes > 0) {
             match self.release() {
-                Ok(()) => tracing::warn!("the disk is full: released the reserve for the start"),
-                Err(error) => tracing::warn!("the disk is full, and the reserve remains: {error}"),
+                Ok(()) => {
+                    tracing::warn!("the disk is full: released the reserve to start");
+                }
+                Err(error) => tracing::warn!(
+                    "the disk is full, and the disk reserve cannot be released: {error}"
+                ),
             }
         }
     }

@@ -122,10 +122,10 @@ impl Cursor {
         range: &KeyRange,
     ) -> Result<(), Error> {
         if self.cluster != cluster {
-            return Err(bad_cursor("it belongs to another cluster"));
+            return Err(bad_cursor("issued by another cluster"));
         }
         if self.query != query || !range.contains(self.place.bytes()) {
-            return Err(bad_cursor("it belongs to another query"));
+            return Err(bad_cursor("issued for another query"));
         }
         Ok(())
     }
@@ -158,9 +158,9 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         if text.len() > TEXT_BYTES_MAX {
-            return Err(bad_cursor("it is too long"));
+            return Err(bad_cursor("too long"));
         }
-        let damaged = || bad_cursor("it is damaged");
+        let damaged = || bad_cursor("malformed");
         let decoded = URL_SAFE_NO_PAD.decode(text).map_err(|_| damaged())?;
         let (content, checksum) =
             decoded.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(damaged)?;
@@ -169,7 +169,7 @@ impl FromStr for Cursor {
         }
         // Before anything else: a newer version may have any layout.
         if content[0] != FORMAT {
-            return Err(bad_cursor("it was made by another version of Axon"));
+            return Err(bad_cursor("issued by another version of Axon"));
         }
         if content.len() < HEAD_BYTES {
             return Err(damaged());

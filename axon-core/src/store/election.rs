@@ -158,7 +158,7 @@ impl Observer {
 /// The leadership that this process has. Dropping it resigns in the background. If the process dies instead, the
 /// next candidate leads after its [`ttl`](Election::ttl).
 #[derive(Debug)]
-#[must_use = "dropping it resigns"]
+#[must_use = "dropping the leadership resigns"]
 pub struct Leadership(Place);
 
 impl Leadership {

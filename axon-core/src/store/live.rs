@@ -227,7 +227,7 @@ impl<T: Send + Sync + 'static> Source<T> {
                     return view.position.send_modify(|now| now.ended = Some(cause.clone()));
                 }
                 let former = |key: &Bytes, error| {
-                    tracing::warn!("{error}; the former value stays");
+                    tracing::warn!("{error}; keeping the previous value");
                     Ok(view.read().get(key).cloned())
                 };
                 match self.read(former).await {
@@ -278,7 +278,7 @@ impl<T: Send + Sync + 'static> Source<T> {
         match (self.decode)(pair) {
             Ok(value) => Some((key, Some(Arc::new(value)))),
             Err(error) => {
-                tracing::warn!("{error}; the former value stays");
+                tracing::warn!("{error}; keeping the previous value");
                 None
             }
         }

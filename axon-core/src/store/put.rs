@@ -89,7 +89,7 @@ impl Future for PutRequest {
                 Box::pin(applying) as BoxFuture<_>
             }
             PutState::Running(running) => running,
-            PutState::Done => panic!("a put was polled after it had ended"),
+            PutState::Done => panic!("a put was polled after completion"),
         };
         let polled = running.as_mut().poll(context);
         if polled.is_pending() {

@@ -473,7 +473,7 @@ impl Query {
             Some(cursor) => {
                 cursor.check(cluster, query, range)?;
                 if at.is_some_and(|at| at != cursor.revision) {
-                    return Err(bad_cursor("it belongs to another revision"));
+                    return Err(bad_cursor("issued for another revision"));
                 }
                 (Some(cursor.revision), cursor.place.rest(range, *reverse))
             }

@@ -55,7 +55,7 @@ pub(crate) async fn run(replica: Arc<Replica>, history: History) {
         match round(&replica, history, &mut draining).await {
             Ok(()) => pause = interval,
             Err(error) => {
-                tracing::debug!("history is not compacted now: {error}");
+                tracing::debug!("compaction postponed: {error}");
                 pause = (pause * 2).min(PAUSE_MAX);
             }
         }

@@ -145,13 +145,12 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
 fn record_change(events: &Events, marks: Watermarks, space: DiskSpace, low: bool, postponed: bool) {
     let space_text = format!("{} MiB of {} MiB are free", space.free >> 20, space.total >> 20);
     if !low {
-        events.record(EventKind::DiskBack, format!("{space_text}: it accepts writes again"));
+        events.record(EventKind::DiskBack, format!("{space_text}: writes are accepted again"));
     } else if postponed {
-        let text = format!("{space_text}, too few for a checkpoint: it accepts no writes");
+        let text = format!("{space_text}, not enough for a checkpoint: writes are paused");
         events.record(EventKind::DiskLow, text);
     } else {
-        let text =
-            format!("{space_text}, fewer than {} MiB: it accepts no writes", marks.low >> 20);
+        let text = format!("{space_text}, less than {} MiB: writes are paused", marks.low >> 20);
         events.record(EventKind::DiskLow, text);
     }
 }
@@ -214,11 +213,8 @@ pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Durati
             && runtime::now() >= unfit_retry_at
         {
             unfit_retry_at = runtime::now() + RETRY_INTERVAL;
-            let reason = if hung_now {
-                "its disk does not answer"
-            } else {
-                "its disk runs full, that one has space"
-            };
+            let reason =
+                if hung_now { "disk I/O is stalled" } else { "leader is low on disk space" };
             if let Some(target) = most_complete(&replica) {
                 hand_over(&replica, target, reason).await;
             }
@@ -226,7 +222,7 @@ pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Durati
             let Some((target, theirs)) = fastest(&replica, p99 / 2) else { continue };
             slow_retry_at = runtime::now() + SLOW_RETRY_INTERVAL;
             let reason = format!(
-                "its fsync p99 is {} ms, there it is {} ms",
+                "fsync p99 is {} ms on the old leader, {} ms on the new one",
                 p99.as_millis(),
                 theirs.as_millis()
             );
@@ -241,19 +237,19 @@ fn check_hang(replica: &Replica, pending: Duration, sync_p99_max: Duration) -> b
     let hung = replica.leader_client.admission.set_hangs(hung_now);
     if hung_now && !hung {
         let text = format!(
-            "its disk does not answer: a write to its log has taken {} ms so far",
+            "disk I/O is stalled: a log write has been pending for {} ms",
             pending.as_millis()
         );
         replica.events.record(EventKind::DiskSlow, text);
     } else if hung && !hung_now {
-        replica.events.record(EventKind::DiskBack, "its disk answers again");
+        replica.events.record(EventKind::DiskBack, "disk I/O has resumed");
     }
     hung_now
 }
 
 async fn hand_over(replica: &Replica, target: NodeId, reason: &str) {
     if let Err(error) = replica.transfer_leadership_to(target, reason).await {
-        tracing::warn!("leadership did not move to id {target} ({reason}): {error}");
+        tracing::warn!("leadership transfer to id {target} failed ({reason}): {error}");
     }
 }
 

@@ -168,7 +168,7 @@ async fn compare(replica: Arc<Replica>, revisions: u64) {
         } else if due()
             && let Err(error) = propose(&replica, NoteHash).await
         {
-            tracing::debug!("cannot compare states now: {error}");
+            tracing::debug!("cannot compare state hashes now: {error}");
             tokio::time::sleep(RETRY_AFTER).await;
         }
     }
@@ -198,8 +198,7 @@ async fn round(replica: &Replica, note: Note, first: bool) -> bool {
     replica.state_health.differences.fetch_add(1, Ordering::Relaxed);
     if finding == ComparisonResult::Open {
         let index = note.index;
-        let text =
-            format!("states differ as of entry {index}, and it is not known yet which is correct");
+        let text = format!("state hashes differ as of entry {index}, and there is no majority yet");
         if first {
             replica.events.record(EventKind::StateDiffers, text);
         }
@@ -274,16 +273,17 @@ fn check_comparison(
         ComparisonResult::Equal | ComparisonResult::Open => None,
         ComparisonResult::Differ(differ) => {
             for id in &differ {
-                let what = format!("holds another state than a majority as of entry {index}");
-                record(format!("{} {what}: it halts, and rejoins as a new node", named(*id)));
+                let what =
+                    format!("has a state hash that differs from the majority as of entry {index}");
+                record(format!("{} {what}, so it halts and rejoins as a new node", named(*id)));
             }
             let others = members.iter().filter(|(id, ..)| *id != myself && !differ.contains(id));
             let addresses = others.map(|(id, member, _)| replica.peers.address_of(*id, member));
             let addresses = addresses.filter(|address| !address.is_empty()).collect();
             differ.contains(&myself).then(|| HaltOrder {
                 reason: format!(
-                    "it is quarantined: a majority holds another state than this replica (id \
-                     {myself}) as of entry {index}. When restarted, it joins as a new node"
+                    "quarantined: the state hash of id {myself} differs from the majority as of \
+                     entry {index}. Restart the node to rejoin as a new member"
                 ),
                 resolution: Resolution::Rejoin { addresses, cleared: false },
             })
@@ -291,13 +291,12 @@ fn check_comparison(
         ComparisonResult::Contradiction => {
             let among = reports.iter().any(|report| report.id == myself);
             record(format!(
-                "the voters hold different states as of entry {index}, and no majority agrees: \
-                 all halt"
+                "state hashes differ as of entry {index}, and no majority agrees: all voters halt"
             ));
             among.then(|| HaltOrder {
                 reason: format!(
-                    "the voters hold different states as of entry {index}, and no majority \
-                     agrees: it is unknown which is correct, so all halt"
+                    "state hashes differ as of entry {index}, and no majority agrees: the correct \
+                     state is unknown, so all voters halt"
                 ),
                 resolution: Resolution::Manual,
             })
@@ -320,11 +319,11 @@ pub(crate) async fn quarantine(
     if let Some(directory) = directory {
         let written = runtime::blocking(move || directory.write_quarantine(&quarantine)).await;
         if let Err(error) = written {
-            tracing::error!("cannot record the quarantine of its files: {error}");
+            tracing::error!("cannot write the quarantine file: {error}");
         }
     }
     if rejoins {
-        replica.hand_over("its state differs from a majority's").await;
+        replica.hand_over("state hash differs from the majority").await;
     } else {
         tokio::time::sleep(HALT_DELAY).await;
     }
@@ -369,8 +368,7 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, St
             replica.state_health.scrubbed(index);
             let seconds = begun.elapsed().as_secs();
             let text = format!(
-                "the state as of entry {index} was read and verified: {rows} rows, \
-                 {} MiB, in {seconds} s",
+                "scrub verified the state as of entry {index}: {rows} rows, {} MiB, in {seconds} s",
                 bytes >> 20
             );
             replica.events.record(EventKind::Scrubbed, text);
@@ -384,17 +382,17 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, St
 /// Handles damage of this replica's state: it stops serving requests, and asks for a comparison.
 async fn handle_damage(replica: &Replica, error: &StorageError) {
     replica.state_health.mark_corrupt(format!(
-        "its state is damaged, and it compares it with the others': {error}"
+        "the state is corrupt; comparing state hashes with the other members: {error}"
     ));
     replica
         .events
-        .record(EventKind::StateDiffers, format!("this replica's state is damaged: {error}"));
+        .record(EventKind::StateDiffers, format!("this replica's state is corrupt: {error}"));
     if replica.members().len() > 1 {
-        replica.hand_over("its state differs from a majority's").await;
+        replica.hand_over("state hash differs from the majority").await;
         let deadline = runtime::now() + MAJORITY_DEADLINE;
         while runtime::now() < deadline {
             if let Err(error) = propose(replica, NoteHash).await {
-                tracing::warn!("cannot compare states now: {error}");
+                tracing::warn!("cannot compare state hashes now: {error}");
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }

@@ -93,7 +93,7 @@ pub(crate) async fn serve(
                 let decision = decide(&replica, &mut repair, request, why);
                 // A change that times out may be half done: the repair completes it.
                 let answer = tokio::time::timeout(CHANGE_DEADLINE, decision).await;
-                let late = || Reply::Unavailable("the membership change took too long".into());
+                let late = || Reply::Unavailable("the membership change timed out".into());
                 let _ = reply.send(answer.unwrap_or_else(|_| late()));
             }
         }
@@ -113,7 +113,7 @@ async fn decide(
     if !matches!(request, Request::Transfer(_))
         && let Err(error) = repair.run(replica).await
     {
-        return unavailable(format!("this leader was just elected, or is cut off: {error}"));
+        return unavailable(format!("this leader was just elected, or is partitioned: {error}"));
     }
     let decided = match request {
         Request::Join(join) => admit(replica, repair, join, false).await,
@@ -187,10 +187,10 @@ impl MembershipRepair {
             let leaves = |voters: &BTreeSet<u64>| !voters.contains(&replica.id().0);
             let done = match change {
                 ChangeMembers::ReplaceAllVoters(voters) if leaves(&voters) => {
-                    transfer(replica, None, "it is leaving the cluster").await.map(drop)
+                    transfer(replica, None, "leader is leaving the cluster").await.map(drop)
                 }
                 change => {
-                    tracing::info!("repairs the membership: {change:?}");
+                    tracing::info!("repairing the membership: {change:?}");
                     change_membership(replica, change).await
                 }
             };
@@ -235,7 +235,8 @@ async fn admit(
     let ids: Vec<NodeId> = namesakes.clone().map(|(id, ..)| *id).collect();
     if let Some(id) = alive_of(replica, &ids, 1).await.first() {
         return Err(rejected(format!(
-            "{} (id {id}) is a member and answers at {}: choose another name, or stop it first",
+            "{} (id {id}) is a member and is running at {}: choose another name, or stop that \
+             node first",
             member.name,
             replica.peers.address(*id).unwrap_or_default()
         )));
@@ -262,7 +263,7 @@ async fn admit(
             Ok(Reply::Joined { cluster_id: replica.peers.myself().cluster_id, id })
         }
         Outcome::Refused(reason) => Err(Reply::Unavailable(reason)),
-        other => Err(unavailable(format!("an unexpected outcome: {other:?}"))),
+        other => Err(unavailable(format!("unexpected outcome: {other:?}"))),
     }
 }
 
@@ -289,7 +290,7 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
                 replaced.insert(other.0);
             }
             tracing::info!(
-                "{} (id {id}) joins as a learner; replaced ids: {replaced:?}",
+                "adding {} (id {id}) as a learner; replaced ids: {replaced:?}",
                 member.name
             );
             ChangeMembers::Batch(vec![
@@ -302,7 +303,11 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
             let index = replica.linearize(CHANGE_DEADLINE).await.map_err(unavailable)?;
             replica.wait_until_applied(index).await;
             let gone = replica.member(id).is_none() && !replica.reader.joined_with(id, nonce);
-            return if gone { Err(Reply::Removed) } else { Err(unavailable("ask again")) };
+            return if gone {
+                Err(Reply::Removed)
+            } else {
+                Err(unavailable("the membership has changed: retry"))
+            };
         }
     };
     change_membership(replica, change).await.map(|()| Reply::Done)
@@ -324,7 +329,7 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
         .collect();
     if let Some(other) = alive_of(replica, &namesakes, 1).await.first() {
         return Err(rejected(format!(
-            "{} (id {other}) has the same name and answers: remove one of the two first",
+            "{} (id {other}) has the same name and is running: remove one of the two first",
             member.name
         )));
     }
@@ -338,7 +343,7 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
     let voters: BTreeSet<u64> = voters.map(|(voter, ..)| voter.0).collect();
     let learners = members.iter().filter(|(other, _, votes)| !votes && namesakes.contains(other));
     let learners: BTreeSet<u64> = learners.map(|(learner, ..)| learner.0).collect();
-    tracing::info!("{} (id {id}) becomes a voter: the voters are {voters:?}", member.name);
+    tracing::info!("promoting {} (id {id}) to voter; new voters: {voters:?}", member.name);
     let change = ChangeMembers::Batch(vec![
         ChangeMembers::RemoveNodes(learners),
         ChangeMembers::ReplaceAllVoters(voters),
@@ -350,7 +355,7 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
 fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<(), Reply> {
     let name = &member.name;
     let Some(report) = replica.peers.report(id) else {
-        return Err(unavailable(format!("{name} has not answered yet")));
+        return Err(unavailable(format!("{name} has not been reachable yet")));
     };
     if report.pong.promotion == Promotion::Never {
         return Err(rejected(format!(
@@ -364,7 +369,7 @@ fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<()
         return Err(unavailable(format!("{name} is {lag} commands behind and is catching up")));
     }
     if !report.is_alive() {
-        return Err(unavailable(format!("{name} does not answer")));
+        return Err(unavailable(format!("{name} is unreachable")));
     }
     Ok(())
 }
@@ -389,11 +394,11 @@ async fn remove(replica: &Replica, id: NodeId) -> Decided {
     if voter {
         check_quorum_without(replica, &member.name, &rest).await?;
         if id == replica.id() {
-            let Reply::Leader(leader) = transfer(replica, None, "it is being removed").await?
+            let Reply::Leader(leader) = transfer(replica, None, "leader is being removed").await?
             else {
-                return Err(unavailable("leadership did not move"));
+                return Err(unavailable("leadership transfer failed"));
             };
-            tracing::info!("leadership moved to {leader} before this replica's removal");
+            tracing::info!("transferred leadership to {leader} before removing this replica");
             // The new leader handles the removal.
             return Err(replica.not_leader());
         }
@@ -424,7 +429,7 @@ async fn check_quorum_without(
         return Ok(());
     }
     let reason = format!(
-        "without {name} the cluster has {voters} voters of which {alive} answer, and {needed} are needed"
+        "without {name}, {alive} of {voters} voters are reachable, and {needed} are needed"
     );
     Err(Reply::WouldLoseQuorum { reason, alive, needed, voters })
 }
@@ -473,8 +478,8 @@ async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Decided {
             let alive = voters.iter().filter(|id| replica.peers.is_alive(NodeId(**id))).count();
             let (voters, needed) = (voters.len(), voters.len() / 2 + 1);
             rejected(format!(
-                "no other voter answers: {alive} of {voters} voters are reachable, \
-                 {needed} are needed"
+                "no other voter can take over: {alive} of {voters} voters are reachable, {needed} \
+                 are needed"
             ))
         }
     })?;
@@ -559,7 +564,7 @@ async fn ask_peers(replica: &Replica, request: &Request, join_addresses: &[Strin
     targets.retain(|(id, address)| {
         *id != Some(replica.id()) && !address.is_empty() && known.insert(address.clone())
     });
-    let mut last = Reply::Unavailable("no member can be reached".into());
+    let mut last = Reply::Unavailable("no member is reachable".into());
     for (id, address) in targets {
         match replica.ask(id, &address, request).await {
             Some(Reply::NotLeader(Some((leader, address))))

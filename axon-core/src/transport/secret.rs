@@ -25,7 +25,8 @@ use std::fmt;
 use std::num::NonZeroU32;
 
 /// The cost of trying one secret: tens of milliseconds, spent once when a replica starts.
-const STRETCH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("it is not zero");
+const STRETCH_ROUNDS: NonZeroU32 =
+    NonZeroU32::new(100_000).expect("the number of rounds is not zero");
 /// The fewest different steps from one byte to the next. Sixteen random digits have about twelve; a row of
 /// equal or consecutive characters has one.
 const STEPS_MIN: usize = 6;
@@ -82,8 +83,8 @@ impl Secret {
             keys.push(stretch(line));
         }
         if keys.len() > 2 {
-            let reason =
-                "has more than two lines: the secret, and at most one other that is accepted";
+            let reason = "has more than two lines: expected the secret, and at most one more during a \
+                 rotation";
             return Err(ConfigError { setting: "secret", reason: reason.into() });
         }
         Ok(Self(Kind::Shared(keys)))
@@ -100,7 +101,7 @@ impl Secret {
         let matches =
             key.is_ok_and(|key| certificate.public_key().ends_with(key.public_key().as_ref()));
         if !matches || signer(&certificate).is_none() {
-            let reason = "the certificate is damaged, or for another key".into();
+            let reason = "the certificate is invalid, or does not match the private key".into();
             return Err(ConfigError { setting: "secret", reason });
         }
         Ok(Self(Kind::Certified {
@@ -145,8 +146,13 @@ impl Secret {
 
     /// Returns the accepted keys: a peer shows one of them, or a certificate that one has signed.
     pub(crate) fn authorities(&self) -> Vec<AuthorityKey> {
-        let public =
-            |seed| key_pair(seed).public_key().as_ref().try_into().expect("it has 32 bytes");
+        let public = |seed| {
+            key_pair(seed)
+                .public_key()
+                .as_ref()
+                .try_into()
+                .expect("an Ed25519 public key has 32 bytes")
+        };
         match self.certificate() {
             Some(certificate) => certificate.authorities.clone(),
             None => self.keys(PEERS).into_iter().map(public).collect(),
@@ -182,13 +188,15 @@ fn key_pair(seed: [u8; 32]) -> Ed25519KeyPair {
 
 /// Rejects a secret that can be guessed.
 fn check(line: &[u8]) -> Result<(), String> {
-    const ADVICE: &str = "create it with openssl rand -hex 32";
+    const ADVICE: &str = "generate one with openssl rand -hex 32";
     let (got, min, max) = (line.len(), Secret::BYTES_MIN, Secret::BYTES_MAX);
     if got < min {
         return Err(format!("has {got} bytes, at least {min} are needed: {ADVICE}"));
     }
     if got > max {
-        return Err(format!("has {got} bytes, at most {max} are allowed: is it the right one?"));
+        return Err(format!(
+            "has {got} bytes, at most {max} are allowed: check that this is the right file"
+        ));
     }
     let steps: BTreeSet<u8> = line.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
     let repeats = (1..=got / 2).any(|length| line[length..] == line[..got - length]);

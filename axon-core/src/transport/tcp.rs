@@ -151,16 +151,17 @@ impl Transport for TcpTransport {
 fn advice(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "another process listens there: stop it, or choose another port".into()
+            "address in use by another process: stop that process, or choose another port".into()
         }
         io::ErrorKind::AddrNotAvailable => {
-            "this machine has no such address: use one of its own, or 0.0.0.0 for all of them"
+            "address not available on this machine: use a local address, or 0.0.0.0 for all \
+             interfaces"
                 .into()
         }
         io::ErrorKind::PermissionDenied => {
-            "not permitted: choose a port of 1024 or more, or grant the privilege".into()
+            "permission denied: choose a port of 1024 or more, or grant the privilege".into()
         }
-        io::ErrorKind::InvalidInput => format!("{error}: give it as host:port"),
+        io::ErrorKind::InvalidInput => format!("{error}: expected host:port"),
         _ => error.to_string(),
     }
 }
@@ -170,9 +171,9 @@ fn check_preamble(theirs: [u8; PREAMBLE.len()]) -> io::Result<()> {
     match theirs {
         PREAMBLE => Ok(()),
         [b'A', b'X', b'N', found] => Err(io::Error::other(format!(
-            "it frames by version {found} of the peer protocol, this replica by {version}"
+            "peer protocol mismatch: got {found}, expected {version}"
         ))),
-        _ => Err(io::Error::other("it does not speak the peer protocol")),
+        _ => Err(io::Error::other("not an Axon peer: invalid preamble")),
     }
 }
 
@@ -185,7 +186,7 @@ async fn accept_all(listener: TcpListener, greeter: Arc<Greeter>) {
                 half_open.admit(peer.ip(), async move { greeter.greet(socket, peer).await });
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a peer; trying again");
+                tracing::warn!(%error, "cannot accept a peer connection; retrying");
                 tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }
@@ -203,7 +204,7 @@ impl Greeter {
     async fn greet(&self, socket: TcpStream, peer: SocketAddr) {
         let greeted = tokio::time::timeout(GREETING_TIMEOUT, self.authenticate(socket, peer)).await;
         if let Err(reason) = greeted.unwrap_or_else(|late| Err(late.into())) {
-            tracing::debug!(%peer, %reason, "closed a connection that is not a peer's");
+            tracing::debug!(%peer, %reason, "closed a connection whose handshake failed");
         }
     }
 
@@ -236,7 +237,7 @@ impl Greeter {
         let mut last_logged = lock(&self.last_logged);
         if last_logged.is_none_or(|last| last.elapsed() >= REJECTION_LOG_INTERVAL) {
             *last_logged = Some(runtime::now());
-            tracing::warn!(%peer, "a connection did not prove this cluster's secret: {reason}");
+            tracing::warn!(%peer, "peer authentication failed: {reason}");
         }
     }
 }
@@ -267,7 +268,7 @@ fn channel(socket: Socket, keys: watch::Receiver<Arc<Keys>>) -> Channel {
                 return Ok(None);
             }
             if ended {
-                return Err(TransportError::closed("the peer broke off within a frame"));
+                return Err(TransportError::closed("unexpected EOF in frame"));
             }
         }
     });

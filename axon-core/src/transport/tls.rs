@@ -51,7 +51,7 @@ impl Keys {
     pub(super) fn new(secret: &Secret) -> Self {
         #[allow(
             deprecated,
-            reason = "it lacks post-quantum algorithms; the provider that has them needs cmake"
+            reason = "no post-quantum key exchange: the provider that has one needs cmake"
         )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let authorities = secret.authorities();
@@ -60,7 +60,8 @@ impl Keys {
             None => [&ED25519_PREFIX[..], &authorities[0]].concat(),
         };
         let key = PrivatePkcs8KeyDer::from(secret.private_key()).into();
-        let key = provider.key_provider.load_private_key(key).expect("`Secret` has checked it");
+        let key =
+            provider.key_provider.load_private_key(key).expect("`Secret` has validated the key");
         let shown = Arc::new(CertifiedKey::new(vec![shown.into()], key));
         let accepted = Arc::new(AcceptedKeys { authorities, provider: provider.clone() });
         let supported = "the provider supports TLS 1.3";
@@ -91,7 +92,7 @@ impl Keys {
     /// Encrypts a connection that this replica has opened.
     pub(super) async fn connect(&self, socket: TcpStream) -> io::Result<Socket> {
         // It is neither sent nor compared.
-        let name = ServerName::try_from("axon").expect("it is a valid name");
+        let name = ServerName::try_from("axon").expect("the server name is valid");
         self.connector.connect(name, socket).await.map(Into::into)
     }
 
@@ -121,7 +122,7 @@ pub(super) struct Trust {
 impl Trust {
     pub(super) fn new(socket: &Socket, keys: watch::Receiver<Arc<Keys>>) -> Self {
         let shown = socket.get_ref().1.peer_certificates().and_then(|shown| parse(shown.first()?));
-        let (authority, certificate) = shown.expect("the handshake has verified it");
+        let (authority, certificate) = shown.expect("the handshake has verified the peer's key");
         // The keys may have been replaced since the handshake.
         let mut trust = Self { authority, certificate: certificate.map(Arc::new), keys };
         trust.keys.mark_changed();
@@ -139,7 +140,7 @@ impl Trust {
         }
         self.keys.mark_changed();
         // The peer may have the new secret: the next handshake tells.
-        Err(TransportError::closed("the secret was replaced"))
+        Err(TransportError::closed("the cluster secret was rotated"))
     }
 }
 

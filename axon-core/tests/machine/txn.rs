@@ -202,10 +202,10 @@ fn a_transaction_is_bounded() {
     assert_eq!(too_many(&txn), Some(("compares in a transaction", COMPARES_MAX)));
 
     assert_eq!(too_many(&nested(DEPTH_MAX)), None);
-    let depth = Some(("transactions inside each other", DEPTH_MAX));
+    let depth = Some(("levels of nested transactions", DEPTH_MAX));
     assert_eq!(too_many(&nested(DEPTH_MAX + 1)), depth);
     let outcome = Replica::default().apply(None, Command::Txn(nested(DEPTH_MAX + 1)));
-    assert_eq!(outcome, Outcome::Refused("more than 8 transactions inside each other".into()));
+    assert_eq!(outcome, Outcome::Refused("more than 8 levels of nested transactions".into()));
 }
 
 #[test]
@@ -380,7 +380,7 @@ fn stored_outcomes_keep_their_layout() {
     replica.apply(request(session, 3, 1), Command::Txn(nested(DEPTH_MAX + 1)));
     replica.end_batch();
     let row = &replica.store.0[&(Space::Sessions, rows::number_key(SessionId(1).0))];
-    let reason = hex(b"more than 8 transactions inside each other");
+    let reason = hex(b"more than 8 levels of nested transactions");
     // Format, floor, last active; of the transaction: sequence, tag, succeeded, revision, results:
     // got at 0, put of version 1, deleted nothing, deleted none, a transaction without results.
     let txn = "0007010105010002010003000400050100";

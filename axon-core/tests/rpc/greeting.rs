@@ -39,7 +39,7 @@ async fn a_newer_dialer_is_rejected_with_advice_to_upgrade() {
     for error in [dialed.err().unwrap(), accepted.err().unwrap()] {
         let newer = RefusalCode::NewerProtocol;
         assert!(matches!(&error, TransportError::Refused { code, .. } if *code == newer));
-        assert!(error.to_string().contains("upgrade the one that speaks 3"), "{error}");
+        assert!(error.to_string().contains("upgrade the node with version 3"), "{error}");
     }
 }
 
@@ -57,7 +57,7 @@ async fn an_older_dialer_rejects_a_newer_acceptor() {
     let error = dialed.err().unwrap();
     let older = RefusalCode::OlderProtocol;
     assert!(matches!(&error, TransportError::Refused { code, .. } if *code == older), "{error:?}");
-    assert!(error.to_string().contains("upgrade the one that speaks 3"), "{error}");
+    assert!(error.to_string().contains("upgrade the node with version 3"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,7 +66,7 @@ async fn a_different_replica_at_the_address_gets_no_requests() {
     let client = Client::new(a, "b", hello(1), Some(NodeId(3)));
     let error = client.request(body("e"), DEADLINE).await.unwrap_err();
     assert!(matches!(&error, TransportError::Unreachable { .. }), "{error}");
-    assert!(error.to_string().contains("id 2 answers there, not id 3"), "{error}");
+    assert!(error.to_string().contains("got id 2, expected id 3"), "{error}");
     assert!(server.handler.begun.lock().unwrap().is_empty());
 }
 

@@ -89,11 +89,11 @@ impl Socket for GossipTransport {
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
             let gossip = self.queue.lock().await.recv().await;
-            let gossip = gossip.ok_or_else(|| anyhow!("the queue of messages is closed"))?;
+            let gossip = gossip.ok_or_else(|| anyhow!("the gossip queue is closed"))?;
             let admitted = lock(&self.book).admit(&gossip);
             match admitted {
                 Ok(message) => return Ok((pseudo_address(&gossip.from), message)),
-                Err(reason) => tracing::debug!("gossip from {} is rejected: {reason}", gossip.from),
+                Err(reason) => tracing::debug!("rejected gossip from {}: {reason}", gossip.from),
             }
         }
     }
@@ -142,19 +142,19 @@ impl AddressBook {
     /// Checks and decodes a message.
     fn admit(&mut self, gossip: &Gossip) -> anyhow::Result<ChitchatMessage> {
         let Gossip { from, message } = gossip;
-        ensure!(message.len() <= MESSAGE_BYTES_MAX, "it has {} bytes", message.len());
-        ensure!(from.len() <= ADDRESS_BYTES_MAX, "its sender's address is too long");
+        ensure!(message.len() <= MESSAGE_BYTES_MAX, "message too large: {} bytes", message.len());
+        ensure!(from.len() <= ADDRESS_BYTES_MAX, "sender address too long");
         self.accepted_bytes += message.len();
         ensure!(self.accepted_bytes <= ACCEPTED_BYTES_MAX, "too many bytes in this round");
         let named = named_nodes(message)?;
         let unknown = named.iter().filter(|id| !self.nodes.contains(id));
         let (mut count, mut bytes) = (self.nodes.len(), self.nodes_bytes);
         for id in unknown {
-            ensure!(parse_id(id).is_some(), "{} is not the id of a replica", id.node_id);
+            ensure!(parse_id(id).is_some(), "invalid node id {}", id.node_id);
             count += 1;
             bytes += id.serialized_len() + DIGEST_BYTES;
         }
-        ensure!(count <= NODES_MAX && bytes <= NODES_BYTES_MAX, "it names too many nodes");
+        ensure!(count <= NODES_MAX && bytes <= NODES_BYTES_MAX, "too many nodes");
         let decoded = ChitchatMessage::deserialize(&mut &message[..])?;
         self.add(from);
         for id in &named {
@@ -168,28 +168,28 @@ impl AddressBook {
 /// digest and compressed blocks, if the kind has them.
 fn named_nodes(message: &[u8]) -> anyhow::Result<BTreeSet<ChitchatId>> {
     let Some((header, mut rest)) = message.split_first_chunk::<4>() else {
-        bail!("it is too short")
+        bail!("header is truncated")
     };
     let (has_digest, has_blocks) = match header[3] {
         0 => (true, false),
         1 => (true, true),
         2 => (false, true),
         3 => (false, false),
-        kind => bail!("its kind {kind} is unknown"),
+        kind => bail!("unknown message kind {kind}"),
     };
     let mut nodes = BTreeSet::new();
     if has_digest {
         for _ in 0..u16::deserialize(&mut rest)? {
             nodes.insert(ChitchatId::deserialize(&mut rest)?);
-            rest = rest.get(DIGEST_BYTES..).ok_or_else(|| anyhow!("it is cut short"))?;
+            rest = rest.get(DIGEST_BYTES..).ok_or_else(|| anyhow!("message is truncated"))?;
         }
     }
     let mut blocks = 0;
     while has_blocks && u8::deserialize(&mut rest)? != 0 {
         blocks += 1;
-        ensure!(blocks <= BLOCKS_MAX, "it has too many blocks");
+        ensure!(blocks <= BLOCKS_MAX, "too many blocks");
         let bytes = usize::from(u16::deserialize(&mut rest)?);
-        rest = rest.get(bytes..).ok_or_else(|| anyhow!("it is cut short"))?;
+        rest = rest.get(bytes..).ok_or_else(|| anyhow!("message is truncated"))?;
     }
     Ok(nodes)
 }

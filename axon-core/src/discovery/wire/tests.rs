@@ -114,7 +114,7 @@ fn limits_nodes_and_bytes() {
 
     let bomb = [&HEADER[..], &[2], &[2, 1, 0, 0].repeat(BLOCKS_MAX + 1), &[0]].concat();
     let error = admitted(&mut AddressBook::default(), bomb.into()).unwrap_err();
-    assert_eq!(error.to_string(), "it has too many blocks");
+    assert_eq!(error.to_string(), "too many blocks");
 }
 
 #[test]

@@ -282,11 +282,11 @@ mod tests {
             ),
             (ExpireLeases { leases: Vec::new() }.into(), "only a leader"),
             (CheckpointLeases { remaining: Vec::new() }.into(), "only a leader"),
-            (GrantLease { lease: None, ttl_millis: 999 }.into(), "from one second"),
+            (GrantLease { lease: None, ttl_millis: 999 }.into(), "from 1 to 9,000,000,000 seconds"),
             (GrantLease { lease: Some(LeaseId(0)), ttl_millis: 1_000 }.into(), "from 1 to 2^63"),
             (
                 txn(txn::Op::put_leased("k", "v", txn::KeyLease::New { ttl_millis: 0 })),
-                "from one second",
+                "from 1 to 9,000,000,000 seconds",
             ),
         ] {
             let error = checked(command).unwrap_err();

@@ -91,7 +91,7 @@ impl ReplicatedCommand for Sweep {
 }
 
 fn missing(what: &str) -> StorageError {
-    corrupt(what, "it is missing above the swept revision")
+    corrupt(what, "missing above the swept revision")
 }
 
 /// What a step has removed so far.

@@ -74,7 +74,7 @@ pub(crate) fn decode(index: u64, mut bytes: Bytes) -> Result<Entry, String> {
         }
         MEMBERSHIP => EntryPayload::Membership(
             codec::decode_from(&bytes)
-                .map_err(|error| format!("entry {index}: its membership: {error}"))?,
+                .map_err(|error| format!("entry {index} has an invalid membership: {error}"))?,
         ),
         _ => return Err(format!("entry {index} has the unknown kind {kind}")),
     };

@@ -450,7 +450,7 @@ fn read_entry(store: &dyn LogStore, index: LogIndex) -> Result<Entry, StorageErr
     let record = store
         .read(index..index.next(), usize::MAX)?
         .pop()
-        .ok_or_else(|| corrupt(format!("record {index} is the last one but cannot be read")))?;
+        .ok_or_else(|| corrupt(format!("cannot read the last record, {index}")))?;
     decode_record(record)
 }
 

@@ -73,7 +73,7 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
             }
         }
     }
-    let last = last.ok_or_else(|| mismatch("it has no entries and was never a member"))?;
+    let last = last.ok_or_else(|| mismatch("the log is empty: the replica was never a member"))?;
     let committed: Option<LogId> = opened.committed.as_deref().map(decode_opaque).transpose()?;
     let membership = membership.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -99,8 +99,8 @@ fn unapplied(log: &dyn LogStore, applied: Option<LogId>) -> Result<Range<u64>, S
     let first = opened.purged.as_ref().map_or(0, |mark| mark.upto.0 + 1);
     if next < first {
         return Err(mismatch(format!(
-            "its state ends before entry {next}, but its log begins with entry {first}, so entries are \
-             missing"
+            "entries are missing: the state ends before entry {next}, but the log begins with \
+             entry {first}"
         )));
     }
     Ok(next..opened.last.map_or(next, |last| last.0 + 1).max(next))
@@ -112,7 +112,7 @@ fn read(log: &dyn LogStore, range: &Range<u64>) -> Result<Vec<Entry>, StorageErr
     }
     let records = log.read(LogIndex(range.start)..LogIndex(range.end), READ_BYTES_MAX)?;
     if records.first().map(|record| record.index.0) != Some(range.start) {
-        return Err(mismatch(format!("entry {} is missing in its log", range.start)));
+        return Err(mismatch(format!("entry {} is missing from the log", range.start)));
     }
     records.into_iter().map(decode_record).collect()
 }
@@ -181,7 +181,7 @@ pub(crate) fn start_new_cluster(
 ) -> Result<NewCluster, StorageError> {
     let (cluster, applied) = Summary::start_new_cluster(&*storage.state, certain, |summary| {
         let (applied, former) = decode_position(&summary.position)?;
-        let applied = applied.ok_or_else(|| mismatch("its state is empty"))?;
+        let applied = applied.ok_or_else(|| mismatch("the state is empty"))?;
         let known = former.membership().nodes().map(|(id, _)| NodeId(*id)).max();
         let registers = &mut summary.registers;
         let used = registers.last_node_id.max(ids_used).max(known.unwrap_or_default());
@@ -208,7 +208,7 @@ fn initialize_log(log: &dyn LogStore, applied: LogId, id: NodeId) -> Result<(), 
     log.save_vote(vote, Box::new(move |result| drop(vote_done.send(result))));
     let mark = PurgeMark { upto: LogIndex(applied.index), mark: encode_log_id(&applied) };
     log.purge(mark, Box::new(move |result| drop(done.send(result))));
-    let closed = || mismatch("its new log was closed before it was written");
+    let closed = || mismatch("the new log was closed before the first write completed");
     // One result for the vote, one for the purge.
     for _ in 0..2 {
         written.recv().map_err(|_| closed())??;

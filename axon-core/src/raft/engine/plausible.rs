@@ -36,16 +36,19 @@ impl Known {
     ) -> Result<(), String> {
         let id = NodeId(vote.leader_id.voted_for);
         if sender != Some(id) {
-            return Err(format!("it has the vote of id {id}"));
+            return Err(format!("the vote is for id {id}, not for the sender"));
         }
         check_term(self.term, vote)?;
         let term = vote.leader_id.term;
         for log_id in log_ids {
             if log_id.index > self.last_index.saturating_add(INDEX_LEAP_MAX) {
-                return Err(format!("no log has an entry {}", log_id.index));
+                return Err(format!("implausible log index {}", log_id.index));
             }
             if log_id.leader_id.term > term {
-                return Err(format!("entry {} is of a later term than {term}", log_id.index));
+                return Err(format!(
+                    "entry {} has a later term than the vote, {term}",
+                    log_id.index
+                ));
             }
         }
         Ok(())
@@ -69,7 +72,7 @@ impl Known {
 pub(crate) fn check_term(known: u64, vote: &Vote) -> Result<(), String> {
     let term = vote.leader_id.term;
     if term > known.saturating_add(TERM_LEAP_MAX) {
-        return Err(format!("no election can have led from term {known} to {term}"));
+        return Err(format!("implausible jump from term {known} to {term}"));
     }
     Ok(())
 }

@@ -24,7 +24,8 @@ pub(crate) fn decode_position(
     if position.is_start() {
         return Ok((None, StoredMembership::default()));
     }
-    let corrupt = |error| StorageError::corrupt("the state", format!("its position: {error}"));
+    let corrupt =
+        |error| StorageError::corrupt("the state", format!("invalid log position: {error}"));
     let applied = codec::decode(&position.log_id).map_err(corrupt)?;
     let membership = codec::decode(&position.membership).map_err(corrupt)?;
     Ok((Some(applied), membership))

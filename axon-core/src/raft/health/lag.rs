@@ -100,9 +100,9 @@ impl Lag {
             return None;
         }
         Some(match committed {
-            None => "it does not know yet what the leader has committed".into(),
+            None => "the leader's commit index is not known yet".into(),
             Some(committed) => {
-                format!("it has applied entry {applied}, the leader has committed {committed}")
+                format!("catching up: applied index {applied}, leader's commit index {committed}")
             }
         })
     }

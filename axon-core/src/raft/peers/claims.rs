@@ -62,8 +62,9 @@ pub(crate) async fn claimed_elsewhere(
         };
         if let Some((claim, sender)) = claim.filter(|(claim, _)| is_valid(claim)) {
             let cause = format!(
-                "{sender} reports that {} is a member of cluster {}; it must not create another one ({}). If \
-                 its disk was lost, empty its data directory and let it join the others",
+                "{sender} reports that {} is a member of cluster {}, so this replica must not \
+                 create another one ({}). If the disk was lost, empty the data directory and join \
+                 the existing cluster",
                 myself.name, claim.cluster_id, myself.cluster_id
             );
             tracing::error!("this replica halts: {cause}");

@@ -273,7 +273,7 @@ fn decode_traces(mut bytes: &[u8]) -> Result<BatchTraces, String> {
         if traces.len() == FORWARDED_MAX {
             return Err(format!("more than {FORWARDED_MAX} trace ids"));
         }
-        let cut = || "a trace id is cut short".to_owned();
+        let cut = || "a trace id is truncated".to_owned();
         let position = bytes.try_get_u32_le().map_err(|_| cut())? as usize;
         let len = usize::from(bytes.try_get_u8().map_err(|_| cut())?);
         let (trace, rest) = bytes.split_at_checked(len).ok_or_else(cut)?;
@@ -297,11 +297,11 @@ fn split(mut bytes: Bytes, parts_max: usize) -> Result<Vec<Bytes>, String> {
 
 fn take_part(bytes: &mut Bytes) -> Result<Bytes, String> {
     if bytes.len() < 4 {
-        return Err("a length is cut short".into());
+        return Err("a length prefix is truncated".into());
     }
     let len = bytes.get_u32_le() as usize;
     if bytes.len() < len {
-        return Err(format!("a part of {len} bytes is cut short at {}", bytes.len()));
+        return Err(format!("a part of {len} bytes is truncated at {}", bytes.len()));
     }
     Ok(bytes.split_to(len))
 }

@@ -89,7 +89,7 @@ impl Replica {
                 }
                 // When the whole cluster stops, the target stops as well and nobody takes over.
                 if !self.peers.is_alive(target) {
-                    let reason = "it stopped before it became the leader";
+                    let reason = "the target stopped before becoming the leader";
                     return Err(TransportError::unreachable(&target.to_string(), reason).into());
                 }
                 // While the disk hangs, the core publishes nothing, but heartbeats name the new leader.

@@ -76,8 +76,8 @@ impl Replica {
         let Myself { id, name, peer_address, .. } = self.peers.myself();
         if sender == Some(*id) {
             let text = format!(
-                "a second process was started as {name} (id {id}), from a copy of this replica's data \
-                 directory: it halts"
+                "a second process was started as {name} (id {id}), from a copy of this replica's \
+                 data directory: the copy halts"
             );
             self.events.record(EventKind::DuplicateIdentity, text);
         }

@@ -197,7 +197,7 @@ impl EventDetector {
         if lost == self.last.quorum.lost {
             return;
         }
-        let text = format!("{alive} of {voters} voters can be reached, {needed} are needed");
+        let text = format!("{alive} of {voters} voters are reachable, {needed} are needed");
         events.push((if lost { EventKind::QuorumLost } else { EventKind::QuorumBack }, text));
     }
 
@@ -262,7 +262,7 @@ impl EventDetector {
         }
         self.purge_recorded = Some(now.at);
         let upto = now.purged.unwrap_or_default();
-        events.push((EventKind::LogPurged, format!("the log begins after entry {upto}")));
+        events.push((EventKind::LogPurged, format!("the log was purged up to entry {upto}")));
     }
 }
 
@@ -439,17 +439,17 @@ mod tests {
         let mut event_detector = EventDetector::new(start());
         let lost = Quorum { alive: 1, needed: 2, voters: 3, lost: true };
         let gone = texts(event_detector.compare(Observation { quorum: lost, ..start() }));
-        assert_eq!(gone, ["quorum_lost: 1 of 3 voters can be reached, 2 are needed"]);
+        assert_eq!(gone, ["quorum_lost: 1 of 3 voters are reachable, 2 are needed"]);
         let back = texts(event_detector.compare(start()));
-        assert_eq!(back, ["quorum_back: 2 of 3 voters can be reached, 2 are needed"]);
+        assert_eq!(back, ["quorum_back: 2 of 3 voters are reachable, 2 are needed"]);
         let purged = |index, after| {
             let answered = BTreeMap::from([(2, true), (3, true)]);
             Observation { purged: Some(index), at: start().at + after, answered, ..start() }
         };
         let first = texts(event_detector.compare(purged(20, Duration::ZERO)));
-        assert_eq!(first, ["purged: the log begins after entry 20"]);
+        assert_eq!(first, ["purged: the log was purged up to entry 20"]);
         assert_eq!(texts(event_detector.compare(purged(30, PURGE_EVENT_INTERVAL / 2))), [""; 0]);
         let second = texts(event_detector.compare(purged(30, PURGE_EVENT_INTERVAL * 2)));
-        assert_eq!(second, ["purged: the log begins after entry 30"]);
+        assert_eq!(second, ["purged: the log was purged up to entry 30"]);
     }
 }

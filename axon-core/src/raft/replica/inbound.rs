@@ -56,7 +56,7 @@ async fn greet(replica: Arc<Replica>, channel: Channel) {
             let served = replica.clone();
             replica.spawn(async move {
                 if let Err(error) = serve(&served, peer, channel).await {
-                    tracing::debug!("a channel from a peer ended: {error}");
+                    tracing::debug!("peer channel closed: {error}");
                 }
             });
         }
@@ -79,7 +79,7 @@ async fn welcome(
     let myself = replica.peers.myself();
     rpc::welcome(channel, HELLO_DEADLINE, |hello| match hello.cluster_id {
         Some(id) if id != myself.cluster_id => {
-            let reason = format!("it belongs to cluster {id}, this is {}", myself.cluster_id);
+            let reason = format!("cluster id mismatch: got {id}, expected {}", myself.cluster_id);
             Err(Refusal { code: RefusalCode::WrongCluster, reason })
         }
         _ if hello.lane != Lane::Control && hello.cluster_id.and(hello.node_id).is_none() => {
@@ -131,7 +131,7 @@ async fn append_entries(
             let decoded = message::decode_append(stream.next().await?.ok()?);
             let checked = decoded.and_then(|append| replica.check_append(leader, append));
             let append = checked
-                .inspect_err(|reason| tracing::warn!("rejected an append of a peer: {reason}"))
+                .inspect_err(|reason| tracing::warn!("rejected an append from a peer: {reason}"))
                 .ok()?;
             let admission = &replica.leader_client.admission;
             let admitted = admission.wait_to_append(&append, &mut bypass).await;
@@ -178,7 +178,7 @@ impl Handler for Replica {
 }
 
 fn implausible(peer: &Hello, reason: String) -> Reply {
-    tracing::warn!("rejected a message of {}: {reason}", peer.name);
+    tracing::warn!("rejected a message from {}: {reason}", peer.name);
     Reply::Refused { reason }
 }
 
@@ -193,7 +193,7 @@ impl Replica {
     }
 
     /// Decides whether `peer` may send `message`.
-    #[allow(clippy::result_large_err, reason = "it is the reply")]
+    #[allow(clippy::result_large_err, reason = "the error is the reply")]
     fn authorize(&self, peer: &Hello, message: &Control) -> Result<(), Reply> {
         let request = if let Control::Request(request) = message { Some(&**request) } else { None };
         match request {
@@ -241,7 +241,7 @@ impl Replica {
                 &response.into_stream_result(previous, last),
             )),
             Ok(Err(_)) => Reply::Unavailable("this replica has halted".into()),
-            Err(_) => Reply::Unavailable("this replica's disk does not answer".into()),
+            Err(_) => Reply::Unavailable("disk I/O is stalled".into()),
         }
     }
 

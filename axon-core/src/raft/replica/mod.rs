@@ -216,10 +216,10 @@ impl Replica {
     pub(crate) fn paused(&self) -> Option<Error> {
         let reason = match () {
             () if self.leader_client.admission.hangs() => {
-                "its disk does not answer: use another replica"
+                "disk I/O is stalled: use another replica"
             }
             () if self.leader_client.admission.policy().pauses_replication => {
-                "its disk is full, and it accepts no writes until space is freed: use another replica"
+                "the disk is full, and writes are paused until space is freed: use another replica"
             }
             () => return None,
         };
@@ -246,7 +246,7 @@ impl Replica {
             Ok(()) => received
                 .await
                 .unwrap_or_else(|_| Reply::Unavailable("this replica is stopping".into())),
-            Err(_) => Reply::Unavailable("too many changes of membership are waiting".into()),
+            Err(_) => Reply::Unavailable("too many membership changes are queued".into()),
         }
     }
 

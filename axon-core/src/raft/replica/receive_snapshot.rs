@@ -50,13 +50,13 @@ async fn receive_and_install(
     let (store, cluster_id) = (replica.state_store.clone(), replica.peers.myself().cluster_id);
     check_disk_space(replica)?;
     let permit = within(replica.incoming_snapshots.begin(vote)).await?;
-    let permit = permit.ok_or_else(|| failed("a newer leader already sends a snapshot"))?;
+    let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
     let open = move || SnapshotSink::begin(&*store, Some(cluster_id)).map(|sink| (sink, permit));
     let (mut sink, mut permit) = runtime::blocking(open).await.map_err(failed)?;
     loop {
         let chunk = tokio::select! {
             biased;
-            () = permit.superseded() => return Err(failed("a newer snapshot replaces it")),
+            () = permit.superseded() => return Err(failed("superseded by a newer snapshot")),
             chunk = next(replica, leader, channel) => chunk?,
         };
         if chunk.is_empty() {
@@ -70,7 +70,7 @@ async fn receive_and_install(
     let verify = move || sink.verify().map(|verified| (verified, permit));
     let (verified, permit) = runtime::blocking(verify).await.map_err(failed)?;
     if *verified.position() != position {
-        return Err(failed("its rows are not at the announced position"));
+        return Err(failed("the snapshot's log position does not match its header"));
     }
     let installed = install(&replica.raft, vote, &position, verified, permit).await?;
     replica.snapshots.received(bytes, begun.elapsed());
@@ -80,7 +80,7 @@ async fn receive_and_install(
 /// Fails while the disk is low: until it is installed, a snapshot takes space in addition to the state.
 fn check_disk_space(replica: &Replica) -> Result<(), TransportError> {
     let low = replica.leader_client.admission.policy().is_low();
-    if low { Err(failed("the disk is low on space")) } else { Ok(()) }
+    if low { Err(failed("low on disk space")) } else { Ok(()) }
 }
 
 /// Installs a verified snapshot, unless it is older than what is committed here: openraft panics on that.
@@ -96,7 +96,7 @@ async fn install(
     let stale = committed >= meta.last_log_id
         || committed.as_ref().map(|id| id.index) >= meta.last_log_id.as_ref().map(|id| id.index);
     if stale {
-        return Err(failed("it is older than what is committed here"));
+        return Err(failed("the snapshot is older than the commit index"));
     }
     let snapshot = SnapshotData::Verified(Box::new(verified), Some(permit));
     let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };

@@ -159,9 +159,9 @@ fn check_state_reaches_log(log: &Log, reader: &StateReader) -> Result<(), Storag
         Some(purged) if state.is_start() || state.index.0 < purged => Err(StorageError::mismatch(
             "the data directory",
             format!(
-                "its state ends at entry {}, but its log begins after entry {purged}, so entries are \
-                 missing; remove this replica from the cluster, empty its directory, and let it join \
-                 again",
+                "entries are missing: the state ends at entry {}, but the log begins after entry \
+                 {purged}; remove this replica from the cluster, empty its directory, and let it \
+                 join again",
                 state.index
             ),
         )),

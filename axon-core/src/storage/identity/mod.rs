@@ -123,13 +123,14 @@ impl DataDir {
         if engine.exists(path)? {
             return Err(StorageError::mismatch(
                 path,
-                "it holds a replica's log or state but not its identity: restore the file \
+                "the directory contains a log or state but no identity: restore the file \
                  `identity`, or empty the directory and let the replica join as a new one",
             ));
         }
         match names.iter().find(|name| !VACANT_FILES.contains(&name.as_str())) {
             Some(name) => {
-                let reason = format!("it is not empty, it holds {name}: choose an empty directory");
+                let reason =
+                    format!("the directory is not empty (found {name}): choose an empty directory");
                 Err(StorageError::mismatch(path, reason))
             }
             None => Ok(()),
@@ -283,13 +284,13 @@ where
         found,
         supported: FORMAT,
     };
-    let (head, body) = bytes.split_at_checked(12).ok_or_else(|| corrupt("it is cut short"))?;
-    let (body, sum) = body.split_last_chunk::<4>().ok_or_else(|| corrupt("it is cut short"))?;
+    let (head, body) = bytes.split_at_checked(12).ok_or_else(|| corrupt("file is truncated"))?;
+    let (body, sum) = body.split_last_chunk::<4>().ok_or_else(|| corrupt("file is truncated"))?;
     if crc32c::crc32c(&bytes[..bytes.len() - 4]) != u32::from_le_bytes(*sum) {
-        return Err(corrupt("its checksum does not match"));
+        return Err(corrupt("checksum mismatch"));
     }
     if !head.starts_with(&magic) {
-        return Err(corrupt("it is another kind of file"));
+        return Err(corrupt("wrong magic number"));
     }
     let format = head.last_chunk::<4>().map_or(0, |format| u32::from_le_bytes(*format));
     if format > FORMAT {
@@ -303,8 +304,8 @@ where
 
 /// Returns the error for a directory with an interrupted recovery.
 pub(crate) fn recovery_unfinished(path: &Path) -> StorageError {
-    let reason = "a recovery was interrupted here, and the directory contains the files of two replicas: run \
-                  `axon-server recover` on it again to finish it";
+    let reason = "a recovery was interrupted, and the directory contains the files of two replicas: run \
+         `axon-server recover` on this directory again to finish";
     StorageError::mismatch(path, reason)
 }
 

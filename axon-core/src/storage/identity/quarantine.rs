@@ -62,7 +62,8 @@ impl Quarantine {
     /// Returns the event text for the new node `id`.
     pub(crate) fn rejoined_text(&self, name: &str, id: NodeId) -> String {
         format!(
-            "{name} was quarantined as id {}, and is back as id {id}; its former files are kept in {}",
+            "{name} was quarantined as id {}, and rejoined as id {id}; its former files are kept \
+             in {}",
             self.node_id,
             self.old_files_dir()
         )

@@ -63,7 +63,7 @@ impl MemLog {
         drop(inner);
         // The worker has ended with its runtime, and calls no more completions.
         if let Some((done, _)) = rejected {
-            done(Err(failed("the log's worker has ended")));
+            done(Err(failed("the log worker has stopped")));
         }
     }
 }

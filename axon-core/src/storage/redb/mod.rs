@@ -72,7 +72,7 @@ impl<T> Drop for Guarded<T> {
     fn drop(&mut self) {
         let value = self.0.take();
         if catch_unwind(AssertUnwindSafe(|| drop(value))).is_err() {
-            tracing::error!("redb panicked while it closed the state");
+            tracing::error!("redb panicked while closing the state");
         }
     }
 }
@@ -144,7 +144,7 @@ impl Engine {
                 found,
                 supported: FORMAT,
             }),
-            _ => Err(StorageError::corrupt(&self.path, "its format is missing")),
+            _ => Err(StorageError::corrupt(&self.path, "the format version is missing")),
         }
     }
 
@@ -225,7 +225,7 @@ impl RedbState {
     pub fn create(disk: Arc<dyn Disk>, directory: &Path, cache_bytes: usize) -> Result<Self> {
         let path = directory.join(FILE_NAME);
         if disk.exists(&path).map_err(StorageError::wrap("cannot check", &path))? {
-            return Err(StorageError::mismatch(path, "a state exists already"));
+            return Err(StorageError::mismatch(path, "a state already exists"));
         }
         Load::begin(&disk, directory, cache_bytes)?.finish(&disk, directory)?;
         Self::open(disk, directory, cache_bytes)
@@ -262,7 +262,7 @@ fn open_engine(disk: &dyn Disk, directory: &Path, cache_bytes: usize) -> Result<
     }
     let engine = Engine::open(file, path, cache_bytes)?;
     if engine.repaired {
-        tracing::warn!(path = %engine.path.display(), "repaired the state's file, which was not closed");
+        tracing::warn!(path = %engine.path.display(), "repaired the state file after an unclean shutdown");
     }
     engine.check_format()?;
     Ok(engine)

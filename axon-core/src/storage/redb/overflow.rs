@@ -55,7 +55,7 @@ fn encode(chunks: &[Chunk], rest: &[u8]) -> Vec<u8> {
 }
 
 fn decode(mut entry: &[u8]) -> Result<(Vec<Chunk>, &[u8]), Error> {
-    let truncated = |_| Error::Corrupted("the list of a row's chunks is truncated".into());
+    let truncated = |_| Error::Corrupted("the chunk list of a row is truncated".into());
     let mut chunks = Vec::new();
     for _ in 0..entry.try_get_u32_le().map_err(truncated)? {
         let id = entry.try_get_u64_le().map_err(truncated)?;

@@ -88,14 +88,14 @@ impl RedbState {
             Ok(false) => return Ok(()),
             Ok(true) => {
                 reclaim.last_bytes = self.allocated_bytes();
-                tracing::info!(before, after = reclaim.last_bytes, "reduced the state's file");
+                tracing::info!(before, after = reclaim.last_bytes, "shrank the state file");
                 return Ok(());
             }
             // If the new file is renamed already, it is the state: the error is fatal.
             Err(error) if !disk.exists(&directory.join(NEW_FILE_NAME)).unwrap_or(false) => {
                 return Err(error);
             }
-            Err(error) => tracing::warn!(%error, "cannot reduce the state's file now"),
+            Err(error) => tracing::warn!(%error, "cannot shrink the state file now"),
         }
         remove_leftover(&**disk, directory)
     }

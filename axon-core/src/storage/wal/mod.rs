@@ -150,7 +150,7 @@ impl Wal {
     ) -> Result<()> {
         disk.create_dir(directory).map_err(StorageError::wrap("cannot create", directory))?;
         if list_files(&**disk, directory)?.iter().any(|name| matches!(name, FileName::Live(_))) {
-            return Err(StorageError::mismatch(directory, "there is a log already"));
+            return Err(StorageError::mismatch(directory, "a log already exists"));
         }
         let capacity = config.bounded().first_segment_bytes;
         let plan =
@@ -177,7 +177,7 @@ impl Wal {
         let RecoveredLog { replay, end, pool_files, leftovers } = found;
         if let Some((file, offset)) = &replay.torn {
             let file = file.display();
-            tracing::warn!(%file, offset, "removed a torn, unacknowledged group at the end of the log");
+            tracing::warn!(%file, offset, "truncated a torn, unacknowledged write at the end of the log");
         }
         for path in &leftovers {
             disk.remove(path).map_err(StorageError::wrap("cannot remove", path))?;
@@ -313,7 +313,7 @@ impl Shared {
     fn writer(&self) -> MutexGuard<'_, Option<Writer>> {
         self.writer.lock().unwrap_or_else(|poisoned| {
             // Half a group may be staged, and must not reach the disk.
-            let reason = "the log's writer has panicked";
+            let reason = "the log writer panicked";
             self.common.latch(StorageError::mismatch(&self.common.pool.directory, reason));
             poisoned.into_inner()
         })

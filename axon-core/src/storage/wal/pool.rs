@@ -111,7 +111,7 @@ impl SegmentPool {
             };
             self.bytes.store(files.bytes(), Ordering::Relaxed);
             if let Err(error) = result {
-                tracing::warn!(%error, "cannot prepare or recycle a segment of the log yet");
+                tracing::warn!(%error, "cannot prepare or recycle a log segment yet");
             }
         }
     }

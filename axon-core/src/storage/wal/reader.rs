@@ -77,8 +77,8 @@ fn read_chunk(
                 let payload = bytes.slice_ref(payload);
                 records.push(LogRecord { index: LogIndex(index), payload });
             }
-            Ok(_) => return Err(corrupt("another record is stored here")),
-            Err(_) => return Err(corrupt("a checksum does not match")),
+            Ok(_) => return Err(corrupt("unexpected record")),
+            Err(_) => return Err(corrupt("checksum mismatch")),
         }
     }
     Ok(())

@@ -164,17 +164,16 @@ fn mark_payload(mark: &Mark) -> [u8; MARK_PAYLOAD_BYTES] {
 pub(super) fn decode(bytes: &[u8], seed: u32) -> Result<Decoded<'_>, Damage> {
     let broken = Damage::Broken;
     let (Some(checksum), Some(len)) = (u32_at(bytes, 0), u32_at(bytes, CHECKED_FROM)) else {
-        return Err(broken("the file ends within a record"));
+        return Err(broken("unexpected EOF in record"));
     };
     let len = len as usize;
     if !(HEADER_BYTES - COUNTED_FROM..=PAYLOAD_BYTES_MAX).contains(&len) {
-        return Err(broken("the length of a record is invalid"));
+        return Err(broken("invalid record length"));
     }
-    let checked = bytes
-        .get(CHECKED_FROM..COUNTED_FROM + len)
-        .ok_or(broken("the file ends within a record"))?;
+    let checked =
+        bytes.get(CHECKED_FROM..COUNTED_FROM + len).ok_or(broken("unexpected EOF in record"))?;
     if crc32c::crc32c_append(seed, checked) != checksum {
-        return Err(broken("a checksum does not match"));
+        return Err(broken("checksum mismatch"));
     }
     let (kind, version) = (bytes[COUNTED_FROM], bytes[COUNTED_FROM + 1]);
     if version != VERSION {
@@ -320,7 +319,7 @@ pub(super) fn decode_group(
     };
     let (mut at, end) = (offset + MARK_BYTES, offset + MARK_BYTES + mark.group_bytes as usize);
     if end > bytes.len() {
-        return Err(broken(offset, "the file ends within a group"));
+        return Err(broken(offset, "unexpected EOF in group"));
     }
     let (mut records, mut checksum) = (Vec::new(), 0);
     while at < end {
@@ -455,7 +454,7 @@ mod tests {
         encode(&Record::Vote(b"v"), seed(7, 1), &mut bytes);
         assert!(decode(&bytes, seed(7, 1)).is_ok());
         for other in [seed(7, 2), seed(8, 1), seed(7, 1 << 32), seed(7 << 64, 1)] {
-            assert_eq!(decode(&bytes, other), Err(Damage::Broken("a checksum does not match")));
+            assert_eq!(decode(&bytes, other), Err(Damage::Broken("checksum mismatch")));
         }
     }
 

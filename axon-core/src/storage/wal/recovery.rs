@@ -120,7 +120,7 @@ impl LogEnd {
     fn check_is_end(&self, bytes: &[u8], from: usize, seed: u32) -> Result<()> {
         match highest_durable_mark(bytes, from, seed) {
             Some(durable) if durable > self.position() => {
-                Err(self.segment.corrupt(self.offset, "durable data is damaged here"))
+                Err(self.segment.corrupt(self.offset, "synced data is damaged"))
             }
             _ => Ok(()),
         }
@@ -174,7 +174,7 @@ impl Replay {
         self.last_group = bytes[end.last..end.offset as usize].to_vec();
         // The oldest segment has a group, unless it is the very first one.
         if end.offset == HEAD_BYTES && oldest && segment.id != 1 {
-            return Err(segment.corrupt(HEAD_BYTES, "the segment before it is missing"));
+            return Err(segment.corrupt(HEAD_BYTES, "the previous segment is missing"));
         }
         self.end = Some(end);
         Ok(())
@@ -200,7 +200,7 @@ impl Replay {
                 self.index.bounds.next = group.mark.next;
             }
             if group.mark.next != self.index.bounds.next {
-                let reason = "the indexes of its entries do not follow the previous ones";
+                let reason = "log indexes are not contiguous";
                 return Err(segment.corrupt(offset as u64, reason));
             }
             // A mark without records is no group, and is overwritten by the next one. (It is at the start of
@@ -241,7 +241,7 @@ impl Replay {
     fn check_first_entry(&self, newest: &Segment) -> Result<()> {
         let oldest = self.index.segments.front().map_or(newest, |run| &*run.segment);
         let is_complete = oldest.id == 1 || self.index.is_complete();
-        let missing = || oldest.corrupt(0, "the segment before it is missing");
+        let missing = || oldest.corrupt(0, "the previous segment is missing");
         if is_complete { Ok(()) } else { Err(missing()) }
     }
 }

@@ -191,11 +191,11 @@ fn head(log_id: u128, id: u64, capacity: u64) -> [u8; HEAD_USED] {
 /// Checks the header and the length of a segment, and returns its capacity.
 fn check_head(path: &Path, bytes: &[u8], log_id: u128, id: u64) -> Result<u64> {
     let Some(head) = bytes.first_chunk::<HEAD_USED>() else {
-        return Err(corrupt(path, bytes.len() as u64, "the file ends within its header"));
+        return Err(corrupt(path, bytes.len() as u64, "unexpected EOF in header"));
     };
     let (fields, checksum) = head.split_at(HEAD_USED - 4);
     if head[..8] != MAGIC || crc32c::crc32c(fields).to_le_bytes() != checksum {
-        return Err(corrupt(path, 0, "the checksum of its header does not match"));
+        return Err(corrupt(path, 0, "header checksum mismatch"));
     }
     let mut fields = &fields[8..];
     let found = fields.get_u32_le();
@@ -207,17 +207,17 @@ fn check_head(path: &Path, bytes: &[u8], log_id: u128, id: u64) -> Result<u64> {
     let found = fields.get_u128_le();
     if found != log_id {
         let reason = format!(
-            "it belongs to log {found:032x}, but this replica's log is {log_id:032x}: \
+            "the segment belongs to log {found:032x}, but this replica's log is {log_id:032x}: \
              the directories of two replicas were mixed up; restore this replica's own log"
         );
         return Err(StorageError::mismatch(path, reason));
     }
     let (found, capacity) = (fields.get_u64_le(), fields.get_u64_le());
     if found != id {
-        return Err(corrupt(path, 32, &format!("its header is that of segment {found}")));
+        return Err(corrupt(path, 32, &format!("the header belongs to segment {found}")));
     }
     if (bytes.len() as u64) < capacity || capacity < HEAD_BYTES {
-        let reason = format!("it has only {} of {capacity} bytes", bytes.len());
+        let reason = format!("segment is truncated: {} of {capacity} bytes", bytes.len());
         return Err(corrupt(path, bytes.len() as u64, &reason));
     }
     Ok(capacity)

@@ -320,7 +320,7 @@ impl Writer {
                     entries += 1;
                     index
                         .append(at, location)
-                        .expect("the writer has checked it against the same bounds");
+                        .expect("the writer has checked the index against the same bounds");
                 }
                 IndexUpdate::Truncate(last) => index.truncate_after(last),
                 IndexUpdate::Purge(upto) => index.purge(upto),

@@ -231,7 +231,10 @@ impl Transport for MemTransport {
         let (mut rng, mut round_trip) = (runtime::rng(), Duration::ZERO);
         for link in links {
             if link.draw_break(&mut rng) {
-                return Err(TransportError::unreachable(address, "the network lost the dial"));
+                return Err(TransportError::unreachable(
+                    address,
+                    "the network dropped the connection attempt",
+                ));
             }
             round_trip += link.draw_delay(&mut rng);
         }
@@ -239,7 +242,7 @@ impl Transport for MemTransport {
             tokio::time::sleep(round_trip).await;
             self.network.reach(&self.address, address).await?;
         }
-        let nobody = || TransportError::unreachable(address, "nobody listens there");
+        let nobody = || TransportError::unreachable(address, "connection refused");
         let listener = lock(&self.network.state).listeners.get(address).cloned();
         let queue = listener.ok_or_else(nobody)?;
         let place = queue.reserve().await.map_err(|_| nobody())?;

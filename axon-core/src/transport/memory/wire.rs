@@ -20,7 +20,7 @@ const QUEUE_BYTES_MAX: usize = 256 << 10;
 /// What a frame counts in a queue besides its bytes, so that empty frames are bounded, too.
 const FRAME_COST: usize = 64;
 
-const BROKEN: &str = "the network broke it";
+const BROKEN: &str = "connection reset by the network";
 
 /// Both directions of a channel. Side 0 writes to direction 0 and reads direction 1, and side 1 vice versa.
 pub(super) struct Wire {
@@ -122,7 +122,7 @@ impl Direction {
             return Err(TransportError::closed(BROKEN));
         }
         if self.reader_gone && !self.answers_silent {
-            return Err(TransportError::closed("the peer has closed it"));
+            return Err(TransportError::closed("connection closed by the peer"));
         }
         Ok(())
     }

@@ -131,7 +131,7 @@ impl Client {
         let answered = timeout_at(deadline, answered).await;
         match answered {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(TransportError::closed("the connection was given up")),
+            Ok(Err(_)) => Err(TransportError::closed("connection aborted")),
             Err(_) => Err(self.expire(number, submitted, timeout)),
         }
     }
@@ -176,7 +176,7 @@ impl Client {
     fn expire(&self, number: u64, submitted: Instant, waited: Duration) -> TransportError {
         let mut state = lock(&self.shared.state);
         if number >= state.written {
-            let reason = format!("could not be sent within {} ms", waited.as_millis());
+            let reason = format!("request not sent within {} ms", waited.as_millis());
             return self.shared.unreachable(reason);
         }
         if state.last_heard.is_some_and(|last| last <= submitted && last.elapsed() >= SILENCE_MAX) {
@@ -264,7 +264,7 @@ impl ClientShared {
                 let _ = answer.send(Ok(body));
             }
         }
-        Err(TransportError::closed("the peer closed it"))
+        Err(TransportError::closed("connection closed by the peer"))
     }
 
     async fn write(

@@ -128,7 +128,7 @@ pub async fn dial(
             Some(expected) if peer.node_id != Some(expected) => {
                 let found =
                     peer.node_id.map_or("a replica without an id".into(), |id| format!("id {id}"));
-                Err(unreachable(format!("{found} answers there, not id {expected}")))
+                Err(unreachable(format!("wrong peer: got {found}, expected id {expected}")))
             }
             _ => Ok((peer, channel)),
         }
@@ -138,7 +138,9 @@ pub async fn dial(
         Ok(Err(TransportError::Unreachable { message, .. })) => Err(unreachable(message)),
         Ok(Err(error)) => Err(unreachable(error.to_string())),
         Ok(Ok(greeted)) => Ok(greeted),
-        Err(_) => Err(unreachable(format!("no answer within {} ms", deadline.as_millis()))),
+        Err(_) => {
+            Err(unreachable(format!("connection timed out after {} ms", deadline.as_millis())))
+        }
     }
 }
 
@@ -165,7 +167,8 @@ fn check_protocols(dialer: u16, acceptor: u16) -> Result<(), Refusal> {
     };
     let (older, newer) = (dialer.min(acceptor), dialer.max(acceptor));
     let reason = format!(
-        "one speaks protocol {newer}, the other {older}: upgrade the one that speaks {older}"
+        "peer protocol mismatch: versions {newer} and {older}; upgrade the node with version \
+         {older}"
     );
     Err(Refusal::new(code, reason))
 }
@@ -215,11 +218,11 @@ fn frame<T: Serialize>(protocol: u16, body: &T) -> Bytes {
 
 /// Returns the next frame of an introduction: the protocol version, and the rest.
 async fn next_frame(channel: &mut Channel) -> Result<(u16, Bytes), TransportError> {
-    let ended = || TransportError::closed("the peer closed it before it said who it is");
+    let ended = || TransportError::closed("connection closed during handshake");
     let mut frame = channel.stream.next().await.ok_or_else(ended)??;
     let Some(protocol) = frame.first_chunk::<2>().copied() else {
         return Err(TransportError::Malformed {
-            reason: "an introduction without a protocol".into(),
+            reason: "handshake without a protocol version".into(),
         });
     };
     Ok((u16::from_le_bytes(protocol), frame.split_off(2)))

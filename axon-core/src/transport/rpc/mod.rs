@@ -42,7 +42,7 @@ fn frame(number: u64, body: &[u8]) -> Bytes {
 /// Splits a frame into number and body.
 fn unframe(mut frame: Bytes) -> Result<(u64, Bytes), TransportError> {
     if frame.len() < NUMBER_BYTES {
-        let reason = format!("a frame of {} bytes has no number", frame.len());
+        let reason = format!("a frame of {} bytes has no request number", frame.len());
         return Err(TransportError::Malformed { reason });
     }
     Ok((frame.get_u64_le(), frame))

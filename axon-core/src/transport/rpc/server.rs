@@ -105,5 +105,5 @@ pub async fn serve(
 }
 
 fn idle() -> TransportError {
-    TransportError::closed("it was idle for too long")
+    TransportError::closed("idle timeout")
 }

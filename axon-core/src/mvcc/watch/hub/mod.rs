@@ -223,7 +223,7 @@ impl Hub {
         if let Some(cause) = closed {
             return NextAction::Closed(cause.clone());
         }
-        let slot = slots.get_mut(&id).expect("a feed has a slot until it leaves");
+        let slot = slots.get_mut(&id).expect("a feed has a slot until it is unregistered");
         if !slot.has_unread() {
             slot.advance(*position);
             slot.park(waker);

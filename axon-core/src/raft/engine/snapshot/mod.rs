@@ -64,7 +64,7 @@ impl SnapshotCounters {
     }
 
     pub(crate) fn installed(&self, index: LogIndex) {
-        let text = format!("a snapshot was installed: everything up to entry {index}");
+        let text = format!("a snapshot was installed up to entry {index}");
         self.record(EventKind::SnapshotInstalled, text);
     }
 
@@ -135,7 +135,7 @@ pub(crate) async fn send(
     snapshot: SnapshotOf<TypeConfig, SnapshotData>,
 ) -> Result<(SnapshotResponse<TypeConfig>, u64), TransportError> {
     let SnapshotData::Source(mut source) = snapshot.snapshot else {
-        return Err(failed("a received snapshot cannot be sent on"));
+        return Err(failed("a received snapshot cannot be forwarded"));
     };
     let position = source.position().clone();
     channel.sink.send(codec::encode(&SnapshotHeader { vote, position })).await?;
