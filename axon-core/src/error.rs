@@ -437,7 +437,7 @@ pub enum TransportError {
         /// The frame's size in bytes.
         got: usize,
     },
-    /// The peer rejected the connection. Only the greeting was sent.
+    /// The peer rejected the connection. Only the handshake was sent.
     #[error("rejected: {reason}")]
     Refused {
         /// The reason, for programs.

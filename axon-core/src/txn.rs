@@ -29,7 +29,7 @@ pub const RANGE_KEYS_MAX: u64 = 10_000;
 /// The most bytes of keys and rows that they remove. A step of a range delete ends there, after at
 /// least one key; a transaction with more is rejected.
 pub const RANGE_BYTES_MAX: usize = 16 << 20;
-/// The most bytes of pairs in a transaction's outcome. Further values are read at its revision.
+/// The most bytes of key-values in a transaction's outcome. Further values are read at its revision.
 pub const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// A condition on one key, or on each key of a range.

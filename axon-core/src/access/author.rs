@@ -1,4 +1,4 @@
-//! Who makes an edit.
+//! The author of an edit.
 //!
 //! A server checks a request when it arrives, against what its replica has applied. The author may lose its rights
 //! before the edit is in the log. So every replica checks it again, at its place in the log.
@@ -6,7 +6,7 @@
 use super::{Access, Edit, NewToken, Permission, TokenDigest};
 use serde::{Deserialize, Serialize};
 
-/// Who makes an [`Edit`], and how they have proved it.
+/// The author of an [`Edit`], and how it has authenticated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Author {
     /// A process that holds a replica, or a client with the token of its node. May do everything.
@@ -17,7 +17,7 @@ pub enum Author {
     User {
         /// The user's name.
         name: String,
-        /// The token that it has shown; `None` for a client certificate.
+        /// The token that was presented; `None` for a client certificate.
         token: Option<TokenDigest>,
     },
     /// A user who signs in. May only begin a session.

@@ -1,4 +1,4 @@
-//! Users, roles and tokens: who may do what.
+//! Role-based access control: users, roles and tokens.
 //!
 //! Plain data that is replicated like the store, and the function that decides, [`Access::allows`].
 //! `axon-server` authenticates its clients and enforces the decisions. A process that embeds a replica may do
@@ -148,7 +148,7 @@ pub enum Edit {
     },
     /// Removes a role, also from its users.
     RemoveRole(String),
-    /// Adds a token, and removes those whose time is up. The previous token of the same name stays valid for
+    /// Adds a token, and removes those that have expired. The previous token of the same name stays valid for
     /// [`ROTATION_SECONDS`].
     AddToken(NewToken),
     /// Removes the tokens of a user with this name.

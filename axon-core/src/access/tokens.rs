@@ -26,7 +26,7 @@ pub struct NewToken {
     pub seconds: u64,
 }
 
-/// A token, which proves to be a user. Times are in seconds since 1970.
+/// A token, which authenticates a user. Times are in seconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     /// The user.

@@ -9,7 +9,7 @@
 //!
 //! The final zero distinguishes a complete file from a truncated one. After it, a file that `etcdctl` has saved
 //! has zeros up to a multiple of 512 bytes, and a SHA-256, which etcd's tools expect. A backup contains everything except the
-//! log: the pairs, their history, sessions, idempotency keys, the revision and the cluster time.
+//! log: the keys and values, their history, sessions, idempotency keys, the revision and the cluster time.
 //!
 //! * A backup is of one revision, and contains every write that was acknowledged before it began.
 //! * It needs a view of the last checkpoint and memory for one chunk, and blocks nobody.
@@ -100,7 +100,7 @@ impl Backup {
         self.cluster_id
     }
 
-    /// Returns the next part, of about 64 KiB at most unless one pair is larger; `None` after the last. The
+    /// Returns the next part, of about 64 KiB at most unless one key-value is larger; `None` after the last. The
     /// concatenated parts are the backup.
     ///
     /// Not cancel safe: if it is dropped, the backup has ended and is incomplete.
@@ -344,7 +344,7 @@ impl Drop for PendingRestore {
     }
 }
 
-/// Loads the chunks of a snapshot into an empty state. Returns its cluster and revision.
+/// Loads the chunks of a backup into an empty state. Returns its cluster and revision.
 pub(crate) fn load_state<B: AsRef<[u8]>>(
     state: &dyn StateStore,
     mut next: impl FnMut() -> Result<Option<B>, Error>,

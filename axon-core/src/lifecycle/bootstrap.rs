@@ -14,7 +14,7 @@
 //! * Different lists create nothing: an answer names the creator by its own list, and only that replica may
 //!   count it.
 //!
-//! It cannot know about members that are not listed; see `raft/claims.rs`.
+//! It cannot know about members that are not listed; see `raft/peers/claims.rs`.
 
 use crate::config::{Config, Origin};
 use crate::error::RefusalCode;
@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The timeout of a greeting.
+/// The timeout of a handshake.
 const HELLO_DEADLINE: Duration = Duration::from_secs(1);
 /// The most concurrent channels.
 const CHANNELS_MAX: usize = 32;

@@ -21,7 +21,7 @@ const RUNTIME_THREADS: usize = 2;
 /// Threads that scan the state for callers.
 const SCAN_THREADS: usize = 8;
 
-/// A handle on a replica in any phase of its life.
+/// A handle on a replica in any phase of its lifecycle.
 pub(crate) struct Handle {
     pub(crate) config: Arc<Config>,
     session: Session,

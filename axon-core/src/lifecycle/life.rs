@@ -1,4 +1,4 @@
-//! The life of a replica: one task that opens it, lets it join, runs it and stops it.
+//! The lifecycle of a replica: one task that opens it, lets it join, runs it and stops it.
 //!
 //! * Callers of `start` and `shutdown` only wait for it. If they are dropped, it continues to its end.
 //! * It records the first reason why the replica ended: a fault, its removal, or a stop.
@@ -38,7 +38,7 @@ const RELEASE_DEADLINE: Duration = Duration::from_secs(30);
 pub(crate) const WITHOUT_SECRET: &str = "without one, any program on this machine can join the cluster and read all data; \
      restart every member with the same secret (--secret-file)";
 
-/// The phase of a replica's life.
+/// The phase of a replica's lifecycle.
 #[derive(Clone)]
 pub(crate) enum Phase {
     /// It starts or asks to join; the reason why it does not run yet.
@@ -65,7 +65,7 @@ pub(crate) struct RunningReplica {
 /// How a replica stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopMode {
-    /// It hands leadership over and writes a checkpoint first.
+    /// It transfers leadership and writes a checkpoint first.
     Orderly,
     /// As after a crash.
     Immediate,

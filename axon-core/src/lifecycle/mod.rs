@@ -1,4 +1,4 @@
-//! How a replica comes to run, and how it ends.
+//! The lifecycle of a replica: startup and shutdown.
 //!
 //! [`startup`] and [`bootstrap`] find its identity: it resumes, joins or creates a cluster. [`life`] is the task that
 //! starts and stops it, and [`handle`] what callers hold meanwhile. [`backup`] and [`recovery`] make a new cluster from

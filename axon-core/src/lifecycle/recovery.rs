@@ -1,4 +1,4 @@
-//! Recovery of a cluster that has lost its majority for good: inspects the surviving replicas, and creates a
+//! Recovery of a cluster that has lost its majority permanently: inspects the surviving replicas, and creates a
 //! new cluster from the best one.
 //!
 //! It works on the directories of replicas that do not run, and holds their locks while the [`Survey`]

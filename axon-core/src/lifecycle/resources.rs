@@ -1,6 +1,6 @@
 //! The data directories and addresses of the replicas in this process.
 //!
-//! A replica whose last handle is dropped, or whose `shutdown` is given up, stops in the background. The next
+//! A replica whose last handle is dropped, or whose `shutdown` is cancelled, stops in the background. The next
 //! start with its directory or address waits for that.
 
 use crate::config::Config;
@@ -25,7 +25,7 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    /// Returns the data directory, for a short work that a start has to wait for.
+    /// Returns the data directory, for a short operation that a start has to wait for.
     pub(crate) fn released_soon(config: &Config) -> Self {
         let resources = Self::new(config, false);
         release_soon(resources.id);
@@ -35,7 +35,7 @@ impl Resources {
     /// `listens` is whether the replica listens on its address itself.
     pub(crate) fn new(config: &Config, listens: bool) -> Self {
         let directory = config.data_dir.iter().map(|path| path.display().to_string());
-        // The system chooses port 0 anew each time.
+        // Port 0 is an ephemeral port, which never conflicts.
         let address = config.listen.iter().filter(|to| listens && !to.ends_with(":0")).cloned();
         let names: Vec<String> = directory.chain(address).collect();
         let id = LAST_ID.fetch_add(1, Ordering::Relaxed);

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 /// The id of the replica that creates a cluster.
 const FIRST_NODE_ID: NodeId = NodeId(1);
-/// The shortest and the longest pause between two rounds of join requests.
+/// The minimum and maximum backoff between two rounds of join requests.
 const JOIN_PAUSE_MIN: Duration = Duration::from_millis(100);
 const JOIN_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The most addresses from members that a joining node remembers.

@@ -1,7 +1,7 @@
 //! Leases: when one ends, the keys that are attached to it are removed.
 //!
 //! * The state has the time to live of each lease, and its keys. When a lease ends is decided by the leader
-//!   (`raft/lessor.rs`), which proposes that as a command.
+//!   (`raft/lease/lessor.rs`), which proposes that as a command.
 //! * A key has at most one lease, and that exists.
 //! * All keys of a lease are removed under one revision. Only a lease whose keys exceed the limits of
 //!   [`kv::step`] takes several steps. After the first one it is ending, and accepts no more keys.
@@ -33,9 +33,9 @@ const KEY_PREFIX_BYTES: usize = 9;
 /// A lease, as its row has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
-    /// How long it lasts without being kept alive.
+    /// The time to live.
     pub ttl_millis: u64,
-    /// How long it lasts after a change of leader; 0: it is ending.
+    /// The remaining time to live after a change of leader; 0: it is ending.
     pub remaining_millis: u64,
     /// The user who has created it; empty if it was no user.
     pub owner: Bytes,

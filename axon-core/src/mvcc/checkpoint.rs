@@ -36,7 +36,7 @@ const COMMIT_BYTES: u64 = 4 << 20;
 /// Rows with their checksums are allocated from blocks of this size.
 const ARENA_BYTES: usize = 8 << 10;
 
-/// What the running checkpoint does.
+/// The phase of the running checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// It waits for the log or for disk space. To cancel it, remove this from the core.

@@ -58,7 +58,7 @@ impl View {
         Neighbours::search(self, &escaped, at)?.resolve(self, key, current, at)
     }
 
-    /// Reads the pairs of `range` in key order, at most `items_max` of them and, after the first,
+    /// Reads the key-values of `range` in key order, at most `items_max` of them and, after the first,
     /// none that would exceed `bytes_max` (keys and values).
     pub fn page(
         &self,
@@ -97,7 +97,7 @@ impl View {
     }
 
     /// Reads the versions of `key` that are older than `below` (all of them when `None`), newest first:
-    /// each revision that changed the key, with the pair after it; `None`: it removed the key.
+    /// each revision that changed the key, with the key-value after it; `None`: it removed the key.
     ///
     /// These are the changes after the compacted revision, and the version that was current at the
     /// compacted revision. If the key was absent there, its tombstone is omitted.

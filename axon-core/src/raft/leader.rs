@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of pairs in the reply to a forwarded batch. Any single result fits, and most of the frame remains
+/// Bytes of key-values in the reply to a forwarded batch. Any single result fits, and most of the frame remains
 /// for everything else.
 const REPLY_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// How long the leader waits for the results of a forwarded batch.
@@ -268,7 +268,7 @@ fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Pr
 }
 
 /// Drops the results that would make a reply too large for a frame. The sender sends those commands again,
-/// and results of repeated commands come without pairs (see `commands/outcome.rs`).
+/// and results of repeated commands come without key-values (see `machine/commands/outcome.rs`).
 fn drop_large_results(results: &mut [Proposed]) {
     let mut left = REPLY_BYTES_MAX;
     for result in results {

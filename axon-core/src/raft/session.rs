@@ -17,7 +17,7 @@ use tokio::sync::{Notify, Semaphore};
 /// The most requests in flight, and the widest span of their numbers: the window of outcomes that the
 /// state machine stores for a session.
 const IN_FLIGHT_MAX: usize = 4096;
-/// What further callers are asked to wait.
+/// The `retry_after` for further callers.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(50);
 
 /// The session of one replica's clients.

@@ -93,7 +93,7 @@ pub(crate) fn pace() -> Pace {
     STEP.with_borrow(|step| step.as_ref().map_or(Pace::Normal, |step| step.pacer.get()))
 }
 
-/// Pauses background work, such as a checkpoint, if it has run for a while and has time. Returns whether it paused.
+/// Throttles background work, such as a checkpoint, if it has run for a while and has time. Returns whether it paused.
 /// Does nothing in other work.
 pub fn give_way() -> bool {
     STEP.with_borrow_mut(|step| {

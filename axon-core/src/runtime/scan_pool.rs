@@ -13,14 +13,14 @@ impl ScanPool {
         Self(Arc::new(Semaphore::new(threads)))
     }
 
-    /// Runs `work` like [`blocking`], when it is its turn. Cancel safe: work that has begun ends by itself.
+    /// Runs `work` like [`blocking`], once a permit is free. Cancel safe: work that has begun ends by itself.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         let turns = self.0.clone();
-        // A task waits for the turn, and the thread holds it. So a caller that is not polled keeps nobody waiting,
-        // and one that is dropped does not make room for another thread.
+        // A task waits for the permit, and the thread holds it. So a caller that is not polled keeps nobody waiting,
+        // and one that is dropped does not release the permit early.
         in_task(async move {
             let turn = turns.acquire_owned().await;
             blocking(move || {

@@ -1,13 +1,13 @@
-//! What differs between operating systems.
+//! Platform-specific code.
 //!
-//! On Unix, and so on Linux and macOS, everything works. Windows is for development: names of files are not synced
+//! On Unix, and so on Linux and macOS, everything works. Windows is for development: directories are not synced
 //! there, and the space of the disk is not monitored.
 
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Free and all bytes of a disk.
+/// Free and total bytes of a disk.
 pub(crate) type Space = (u64, u64);
 
 #[cfg(unix)]
@@ -50,12 +50,12 @@ mod unix {
         Ok((bytes(found.f_bavail), bytes(found.f_blocks)))
     }
 
-    /// Makes the names in `directory` durable.
+    /// Syncs `directory`, which makes its entries durable.
     pub(crate) fn sync_names(directory: &Path) -> io::Result<()> {
         File::open(directory)?.sync_all()
     }
 
-    /// Closes a directory to other users.
+    /// Restricts the permissions of a directory to its owner.
     pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
         let mode = fs::metadata(directory)?.permissions().mode();
         if mode & 0o077 != 0 {

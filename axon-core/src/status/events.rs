@@ -1,6 +1,6 @@
 //! The latest events of this replica, for people, kept in memory.
 //!
-//! An event is recorded where it happens: an election, a hand-over with its reason, a full disk.
+//! An event is recorded where it happens: an election, a leadership transfer with its reason, a full disk.
 //!
 //! * Numbers start at 1 with each start of the replica and grow by one; `boot` identifies the start.
 //! * Recording never waits for a reader and never fails.
@@ -23,7 +23,7 @@ pub enum EventKind {
     LeaderElected,
     /// This replica is no longer the leader.
     LeadershipLost,
-    /// This replica handed leadership over; the text says why.
+    /// This replica transferred leadership; the text says why.
     LeadershipHandedOver,
     /// Too few voters are reachable for a decision.
     QuorumLost,

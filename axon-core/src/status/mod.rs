@@ -1,4 +1,4 @@
-//! The status of a replica and its cluster. Plain data, created by `cluster.rs`.
+//! The status of a replica and its cluster. Plain data, returned by [`Cluster`](crate::Cluster).
 
 pub(crate) mod events;
 
@@ -309,11 +309,11 @@ pub struct Measurement {
 /// The value of a metric.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MeasuredValue {
-    /// A number that only grows.
+    /// A monotonic counter.
     Counter(f64),
-    /// A number that grows and falls.
+    /// A gauge, which may rise and fall.
     Gauge(f64),
-    /// Values by size.
+    /// A histogram.
     Histogram {
         /// The values.
         values: Box<Histogram>,

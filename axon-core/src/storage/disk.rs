@@ -49,7 +49,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a file. Durable after [`sync_dir`](Self::sync_dir).
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes the names in `directory` durable.
+    /// Syncs `directory`, which makes its entries durable.
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
 
     /// Returns the space of the disk that has `directory`.

@@ -1,4 +1,4 @@
-//! The reserve: disk space that is allocated early, and released when the disk runs full.
+//! The reserve: disk space that is allocated early, and released when the disk fills up.
 //!
 //! It is the file `reserve` in the data directory. Its release lets running work finish: the commit of a
 //! checkpoint, or a new segment of the log.

@@ -43,14 +43,14 @@ struct View<T> {
     position: watch::Sender<Position>,
 }
 
-/// What the view has.
+/// The progress of a view.
 #[derive(Debug, Clone, Default)]
 struct Position {
     /// Everything up to this revision.
     revision: Revision,
     /// The last revision that changed the view.
     changed: Revision,
-    /// Why it follows no more.
+    /// Why the view is no longer updated.
     ended: Option<Error>,
 }
 

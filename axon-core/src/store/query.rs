@@ -455,7 +455,7 @@ impl Query {
         }
     }
 
-    /// Reports whether a page costs little more than a get. The scan reads one pair more than the
+    /// Reports whether a page costs little more than a get. The scan reads one key-value more than the
     /// limit.
     fn is_small(&self) -> bool {
         self.limit < Budget::IN_PLACE.rows
@@ -501,7 +501,7 @@ impl StartedQuery {
         Some(self.snapshot.scan(self.rest.clone()?, self.reverse))
     }
 
-    /// Reads until `collector` is full or the range ends; returns it, and whether there are more pairs.
+    /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
     async fn collect<C: Collector>(
         &self,
         collector: C,

@@ -2,7 +2,7 @@
 //!
 //! A range may be huge, and most of its keys may be absent at the requested revision. So it is read in
 //! steps of a bounded number of rows and bytes, each on a thread that may block. Between steps the
-//! deadline is checked, and other tasks run. A [`Collector`] decides what becomes of the pairs.
+//! deadline is checked, and other tasks run. A [`Collector`] decides what becomes of the key-values.
 
 use super::cursor::Place;
 use super::query::Child;
@@ -31,9 +31,9 @@ impl Budget {
     pub(super) const IN_PLACE: Self = Self { rows: 16, bytes: 64 << 10 };
 }
 
-/// Receives the pairs of a scan.
+/// Receives the key-values of a scan.
 pub(super) trait Collector: Send + 'static {
-    /// Takes a pair, and returns how to continue.
+    /// Takes a key-value, and returns how to continue.
     fn take(&mut self, key: Bytes, version: Version) -> Flow;
 }
 
@@ -43,7 +43,7 @@ pub(super) enum Flow {
     Continue,
     /// After all keys with this prefix.
     Skip(Bytes),
-    /// Not at all: the collector has no capacity for the pair.
+    /// Not at all: the collector has no capacity for the key-value.
     Full,
 }
 
@@ -52,7 +52,7 @@ pub(super) enum Flow {
 pub(super) enum StepEnd {
     /// Its budget is used up.
     More,
-    /// The collector is full, and there is at least one more pair.
+    /// The collector is full, and there is at least one more key-value.
     Full,
     /// The range has no more keys.
     End,
@@ -103,7 +103,7 @@ impl Scan {
         }
     }
 
-    /// Reads until `collector` is full or the range ends; returns it, and whether there are more pairs.
+    /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
     ///
     /// Cancel safe: the current step ends by itself.
     pub(super) async fn collect<C: Collector>(
@@ -129,7 +129,7 @@ impl Scan {
     }
 }
 
-/// When a call fails with a timeout.
+/// The deadline of a call.
 #[derive(Clone, Copy)]
 pub(super) struct Deadline {
     at: Instant,
@@ -176,7 +176,7 @@ fn pair(key: Bytes, mut version: Version, keys_only: bool) -> KeyValue {
     version.with_key(key)
 }
 
-/// Collects pairs.
+/// Collects key-values.
 pub(super) struct Pairs {
     pub(super) items: Vec<KeyValue>,
     pub(super) capacity: Capacity,
@@ -194,7 +194,7 @@ impl Collector for Pairs {
     }
 }
 
-/// Counts pairs.
+/// Counts key-values.
 pub(super) struct Count(pub(super) u64);
 
 impl Collector for Count {
@@ -204,7 +204,7 @@ impl Collector for Count {
     }
 }
 
-/// Collects the content of a folder: pairs, and the folders in it.
+/// Collects the content of a folder: key-values, and the folders in it.
 pub(super) struct Folder {
     /// The common prefix of its keys.
     pub(super) prefix: Bytes,

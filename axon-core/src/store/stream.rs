@@ -1,7 +1,7 @@
-//! Streams the pairs of a range in bounded memory.
+//! Streams the key-values of a range in bounded memory.
 //!
-//! While the reader takes the pairs of one chunk, a thread that may block reads the next one. So at
-//! most two chunks are in memory, each of about 1,000 pairs or 1 MiB.
+//! While the reader takes the key-values of one chunk, a thread that may block reads the next one. So at
+//! most two chunks are in memory, each of about 1,000 key-values or 1 MiB.
 
 use super::Snapshot;
 use super::scan::{Budget, Capacity, Pairs, Scan, StepEnd};
@@ -23,7 +23,7 @@ pub struct PairStream {
     applied_index: LogIndex,
     served_by: NodeId,
     pairs: BoxStream<'static, Result<KeyValue, Error>>,
-    /// Dropped last: the pairs are read on it.
+    /// Dropped last: the key-values are read on it.
     runtime: TaskRuntime,
 }
 
@@ -33,7 +33,7 @@ impl fmt::Debug for PairStream {
     }
 }
 
-/// Pairs, and the scan that continues after them.
+/// Key-values, and the scan that continues after them.
 type PairChunk = (Vec<KeyValue>, Option<Scan>);
 
 impl PairStream {

@@ -65,7 +65,7 @@ impl Codec for Json {
     }
 }
 
-/// Decodes the value of a pair. The error names its key.
+/// Decodes the value of a key-value. The error names its key.
 pub(super) fn decode<T: DeserializeOwned, C: Codec>(pair: &KeyValue) -> Result<T, Error> {
     C::decode(&pair.value).map_err(|error| invalid(&pair.key, &error))
 }

@@ -30,7 +30,7 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The same when the store keeps only the latest versions.
 const LATEST_ONLY_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest pause after an error; it doubles up to here.
+/// The maximum of the exponential backoff after an error.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The longest time for a step.
 const STEP_DEADLINE: Duration = Duration::from_secs(5);

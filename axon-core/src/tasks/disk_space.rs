@@ -1,7 +1,7 @@
-//! Reactions of a replica to a full, hung or slow disk.
+//! Reactions of a replica to a full, stalled or slow disk.
 //!
 //! One task checks the free space several times a second, and decides which writes are allowed
-//! (`raft/admission.rs` enforces it). Another hands leadership over when the disk is unfit for a leader.
+//! (`raft/health/admission.rs` enforces it). Another transfers leadership when the disk is unfit for a leader.
 //!
 //! * Below the watermark, a replica takes no commands as long as a majority of voters has space without it.
 //!   If there is no such majority, the leader rejects commands before they are in its log.
@@ -11,7 +11,7 @@
 //! * When space is available again, the replica recovers without a restart or a command.
 //!
 //! Voters report their disk space when they are pinged. One that does not answer counts as full. The log and
-//! the checkpoints wait for space instead of failing: see `storage/wal/supply.rs` and `state/checkpoint.rs`.
+//! the checkpoints wait for space instead of failing: see `storage/wal/pool.rs` and `mvcc/checkpoint.rs`.
 
 use crate::config::Config;
 use crate::raft::health::admission::{SpaceLevel, WritePolicy};
@@ -28,14 +28,14 @@ use tokio::time::Instant;
 
 /// The interval between checks of the disk and the peers.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The pause before a leader with a full or hung disk tries again to hand over.
+/// The pause before a leader with a full or stalled disk tries again to transfer leadership.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long syncs must be slow before the replica reacts.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
-/// How long a write or sync of the log may take before the disk counts as hung; or `sync_p99_max`, if it is
+/// How long a write or sync of the log may take before the disk counts as stalled; or `sync_p99_max`, if it is
 /// longer.
 const HUNG_AFTER: Duration = Duration::from_secs(2);
-/// The pause between two hand-overs because of slow syncs: leadership must not go round in circles.
+/// The pause between two transfers because of slow syncs: leadership must not flap.
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The thresholds of free space for a disk of one size.
@@ -185,7 +185,7 @@ fn is_majority(configs: &[BTreeSet<u64>], holds: impl Fn(NodeId) -> bool) -> boo
     })
 }
 
-/// Hands leadership over while this replica is the leader and its disk is full, hung, or slower than
+/// Transfers leadership while this replica is the leader and its disk is full, stalled, or slower than
 /// `sync_p99_max`. Runs until the replica stops.
 pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Duration) {
     let mut slow = SlowSyncs::default();
@@ -231,7 +231,7 @@ pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Durati
     }
 }
 
-/// Reports whether the disk is hung, and records when that starts and ends.
+/// Reports whether the disk is stalled, and records when that starts and ends.
 fn check_hang(replica: &Replica, pending: Duration, sync_p99_max: Duration) -> bool {
     let hung_now = pending > HUNG_AFTER.max(sync_p99_max);
     let hung = replica.leader_client.admission.set_hangs(hung_now);

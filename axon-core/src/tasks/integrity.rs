@@ -6,18 +6,18 @@
 //! ([`evaluate`]):
 //!
 //! * A majority of the voters has the same hash: members with another hash, or with a state known to be
-//!   damaged, are quarantined. A leader hands over first.
+//!   damaged, are quarantined. A leader transfers leadership first.
 //! * The hashes contradict each other, and none can have a majority: it is unknown which state is correct,
 //!   and all halt.
 //! * Too few members answered to decide: nobody halts, and the leader asks again soon.
 //!
 //! **Scrub.** In the background, a replica reads every row of the base at a limited speed, and compares it
-//! with the hash that was committed with it (`state/scrub.rs`). A replica with a damaged base stops serving
+//! with the hash that was committed with it (`mvcc/scrub.rs`). A replica with a damaged base stops serving
 //! requests, and asks for a comparison, in which it has no hash. If no majority is found within
 //! [`MAJORITY_DEADLINE`], it halts with its fault.
 //!
 //! **Quarantine.** The replica records in its directory that its files must not be used, and halts. At its
-//! next start it joins as a new node (`identity/quarantine.rs`).
+//! next start it joins as a new node (`storage/identity/quarantine.rs`).
 //!
 //! * A replica gives up its files only if a majority of voters has a different hash.
 //! * Nothing here is part of the state: noting a hash changes no row.
@@ -304,7 +304,7 @@ fn check_comparison(
     }
 }
 
-/// Quarantines this replica's files, hands leadership over, and halts the replica.
+/// Quarantines this replica's files, transfers leadership, and halts the replica.
 pub(crate) async fn quarantine(
     replica: &Replica,
     directory: Option<Arc<DataDir>>,

@@ -460,7 +460,7 @@ async fn alive_of(replica: &Replica, ids: &[NodeId], enough: usize) -> Vec<NodeI
     }
 }
 
-/// Hands leadership to `to`, or to the reachable voter with the shortest lag, and records `why`.
+/// Transfers leadership to `to`, or to the reachable voter with the shortest lag, and records `why`.
 async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Decided {
     if to == Some(replica.id()) {
         return Ok(Reply::Leader(replica.id()));

@@ -5,7 +5,7 @@ use crate::types::{ClusterId, NodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The public key that follows from a cluster's secret (Ed25519).
+/// The public key derived from a cluster's secret (Ed25519).
 pub(crate) type AuthorityKey = [u8; 32];
 
 /// Binds a node's own public key to one node id. A member that has the cluster's secret signs it.
@@ -15,7 +15,7 @@ pub(crate) type AuthorityKey = [u8; 32];
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     pub(crate) subject: Subject,
-    /// The one that has signed, then another one that the holder accepts while the secret is replaced.
+    /// The one that has signed, then another one that the holder accepts during a rotation of the secret.
     pub(crate) authorities: Vec<AuthorityKey>,
     pub(crate) signature: Vec<u8>,
 }

@@ -64,7 +64,7 @@ pub enum Lane {
 /// The sending half of a channel. `feed` queues a frame, `flush` sends what is queued.
 pub type FrameSink = Pin<Box<dyn Sink<Bytes, Error = TransportError> + Send>>;
 
-/// What the methods of a sink return.
+/// The return type of the methods of a sink.
 type SinkPoll = Poll<Result<(), TransportError>>;
 
 /// The receiving half of a channel; ends when the peer has closed it.

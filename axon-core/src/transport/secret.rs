@@ -1,14 +1,14 @@
 //! The shared secret from which the members of a cluster derive their keys.
 //!
-//! Whoever has the secret is trusted like a member: every key of the cluster follows from it, on each replica
+//! Whoever has the secret is trusted like a member: every key of the cluster is derived from it, on each replica
 //! alike, so that no key is ever sent or stored.
 //!
 //! * The secret itself is neither shown nor kept: a [`Secret`] holds what was derived from it.
 //! * Keys for different purposes are independent of each other.
-//! * To replace the secret of a running cluster, its members accept two of them for a while.
+//! * To rotate the secret of a running cluster, its members accept two of them for a while.
 //! * A node that must not have the secret gets a [`Certificate`] for a key of its own.
 //!
-//! Everyone who can connect to a replica can see its public key, and try secrets against it offline. Each attempt
+//! Everyone who can connect to a replica can see its public key, and run an offline dictionary attack. Each attempt
 //! costs [`STRETCH_ROUNDS`] hashes, and secrets that are obviously not random are rejected. Use 32 random bytes.
 
 use super::certificate::{AuthorityKey, Certificate, Subject};
@@ -24,15 +24,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::num::NonZeroU32;
 
-/// The cost of trying one secret: tens of milliseconds, spent once when a replica starts.
+/// The PBKDF2 iterations: tens of milliseconds, spent once when a replica starts.
 const STRETCH_ROUNDS: NonZeroU32 =
     NonZeroU32::new(100_000).expect("the number of rounds is not zero");
 /// The fewest different steps from one byte to the next. Sixteen random digits have about twelve; a row of
 /// equal or consecutive characters has one.
 const STEPS_MIN: usize = 6;
-/// What the key is derived for that peers show, and that signs certificates.
+/// The derivation label of the key that peers present, and that signs certificates.
 const PEERS: &str = "axon peers";
-/// What precedes the 32 bytes of a private key in PKCS #8 (RFC 8410).
+/// The PKCS #8 prefix of a 32-byte private key (RFC 8410).
 const ED25519_PREFIX: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
@@ -42,7 +42,7 @@ pub struct Secret(Kind);
 
 #[derive(Clone, PartialEq, Eq)]
 enum Kind {
-    /// The cluster's secret, then another one that is accepted while it is replaced.
+    /// The cluster's secret, then another one that is accepted during a rotation.
     Shared(Vec<[u8; 32]>),
     Certified {
         private_key: Vec<u8>,
@@ -144,7 +144,7 @@ impl Secret {
         }
     }
 
-    /// Returns the accepted keys: a peer shows one of them, or a certificate that one has signed.
+    /// Returns the accepted keys: a peer presents one of them, or a certificate that one has signed.
     pub(crate) fn authorities(&self) -> Vec<AuthorityKey> {
         let public = |seed| {
             key_pair(seed)

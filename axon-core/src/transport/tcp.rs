@@ -2,7 +2,7 @@
 //!
 //! On the wire: a preamble of 4 bytes in each direction (`AXN` and the version of the framing), the TLS handshake, in
 //! which both ends prove the cluster's secret ([`tls`]), then frames, each after its length in 4 bytes, little-endian.
-//! Order and completeness come from TCP, secrecy and integrity from TLS.
+//! Order and completeness come from TCP, confidentiality and integrity from TLS.
 //!
 //! * `accept` returns only channels of peers that have the secret. Others (a browser, a port scanner, a silent client)
 //!   are closed after a deadline, in their own task, and never block it. If there are too many, the oldest of the
@@ -260,7 +260,7 @@ fn channel(socket: Socket, keys: watch::Receiver<Arc<Keys>>) -> Channel {
             }
             let ended = match half.read_buf(&mut buffer).await {
                 Ok(bytes) => bytes == 0,
-                // A peer that is gone has not taken leave. What it flushed has arrived.
+                // The peer closed the socket without a TLS `close_notify`. What it flushed has arrived.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => true,
                 Err(error) => return Err(tls::error(error)),
             };

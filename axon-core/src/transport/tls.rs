@@ -1,13 +1,13 @@
 //! TLS 1.3 between replicas.
 //!
-//! Each end shows a public key, and proves in the handshake that it has the private one. So nobody between them can
+//! Each end presents a public key, and proves in the handshake that it has the private one. So no man in the middle can
 //! read or change anything.
 //!
-//! * A replica with the cluster's secret shows the raw key (RFC 7250) that follows from it. It could sign any
+//! * A replica with the cluster's secret presents the raw key (RFC 7250) derived from it. It could sign any
 //!   certificate, so one would prove nothing more: its [`Hello`](super::rpc::Hello) says who it is.
-//! * Any other replica shows its [`Certificate`] in the place of the raw key.
+//! * Any other replica presents its [`Certificate`] instead of the raw key.
 //!
-//! When the secret is replaced, channels whose peers have shown a key that is no longer accepted end at their next
+//! When the secret is rotated, channels whose peers have presented a key that is no longer accepted end at their next
 //! frame.
 
 use super::certificate::{AuthorityKey, Certificate};
@@ -31,16 +31,16 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// What precedes the 32 bytes of a raw public key (RFC 8410).
+/// The DER prefix of a 32-byte raw public key (RFC 8410).
 const ED25519_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
-/// Of the cluster's key, and of a node's own.
+/// The signature schemes of the cluster's key and of a node's own key.
 const SCHEMES: [SignatureScheme; 2] =
     [SignatureScheme::ED25519, SignatureScheme::ECDSA_NISTP256_SHA256];
 
 /// An encrypted connection.
 pub(super) type Socket = TlsStream<TcpStream>;
 
-/// The keys that a replica shows and accepts.
+/// The keys that a replica presents and accepts.
 pub(super) struct Keys {
     accepted: Arc<AcceptedKeys>,
     connector: TlsConnector,
@@ -72,8 +72,8 @@ impl Keys {
             .with_cert_resolver(Arc::new(server::AlwaysResolvesServerRawPublicKeys::new(
                 shown.clone(),
             )));
-        // Every connection proves the secret. And a ticket that the dialer never reads would have its system reset
-        // the connection when it closes it, and discard what it has sent.
+        // Every connection proves the secret. And a session ticket that the dialer never reads would have its system
+        // reset the connection when it closes it, and discard what it has sent.
         server.send_tls13_tickets = 0;
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&version::TLS13])
@@ -102,7 +102,7 @@ impl Keys {
     }
 }
 
-/// Returns the authority behind what a peer has shown, and its certificate if it has one.
+/// Returns the authority behind what a peer has presented, and its certificate if it has one.
 fn parse(shown: &[u8]) -> Option<(AuthorityKey, Option<Certificate>)> {
     if let Some(key) = shown.strip_prefix(&ED25519_PREFIX) {
         return Some((key.try_into().ok()?, None));
@@ -111,7 +111,7 @@ fn parse(shown: &[u8]) -> Option<(AuthorityKey, Option<Certificate>)> {
     Some((signer(&certificate)?, Some(certificate)))
 }
 
-/// What a peer has shown, and the keys that are accepted now.
+/// What a peer has presented, and the keys that are accepted now.
 #[derive(Clone)]
 pub(super) struct Trust {
     authority: AuthorityKey,

@@ -30,8 +30,8 @@ impl<C: PartialEq> Unauthenticated<C> {
         Self { limit, waiting: VecDeque::new() }
     }
 
-    /// Spawns `introduction`, which ends when the connection of `client` is authenticated or closed.
-    pub fn admit(&mut self, client: C, introduction: impl Future<Output = ()> + Send + 'static) {
+    /// Spawns `handshake`, which ends when the connection of `client` is authenticated or closed.
+    pub fn admit(&mut self, client: C, handshake: impl Future<Output = ()> + Send + 'static) {
         self.waiting.retain(|(_, task)| !task.0.is_finished());
         if self.waiting.len() >= self.limit {
             let count =
@@ -41,7 +41,7 @@ impl<C: PartialEq> Unauthenticated<C> {
                 (0..self.waiting.len()).rev().max_by_key(|at| count(&self.waiting[*at].0));
             self.waiting.remove(crowded.unwrap_or(0));
         }
-        self.waiting.push_back((client, AbortOnDrop(runtime::spawn(introduction))));
+        self.waiting.push_back((client, AbortOnDrop(runtime::spawn(handshake))));
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub struct EditAccess {
     /// The change.
     pub edit: Edit,
-    /// Who makes it.
+    /// The author of the change.
     pub author: Author,
 }
 

@@ -1,4 +1,4 @@
-//! Ends the leases whose time has passed.
+//! Removes expired leases.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
 use crate::machine::{Context, ReadRows, kv, leases, rows};

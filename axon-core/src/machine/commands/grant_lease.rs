@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct GrantLease {
     /// Its id; `None`: the cluster chooses one.
     pub lease: Option<LeaseId>,
-    /// How long it lasts without being kept alive.
+    /// The time to live.
     pub ttl_millis: u64,
 }
 

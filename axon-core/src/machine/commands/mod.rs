@@ -134,7 +134,7 @@ const TTL_MILLIS_MAX: u64 = 9_000_000_000 * 1_000;
 /// The result of a check of a command.
 pub(crate) type Checked = Result<(), Error>;
 
-/// What each command defines.
+/// The interface of a command.
 pub(crate) trait ReplicatedCommand: Sized {
     /// The first vocabulary that has the command.
     const SINCE: u16;

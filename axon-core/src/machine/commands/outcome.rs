@@ -53,7 +53,7 @@ impl Outcome {
         )
     }
 
-    /// Counts the bytes of the pairs that it carries.
+    /// Counts the bytes of the key-values that it carries.
     #[must_use]
     pub fn pair_bytes(&self) -> usize {
         if let Self::Txn(done) = self { done.pair_bytes() } else { 0 }

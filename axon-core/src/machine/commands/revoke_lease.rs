@@ -1,4 +1,4 @@
-//! Ends a lease at the request of a client.
+//! Revokes a lease at the request of a client.
 
 use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand};

@@ -41,7 +41,7 @@ pub struct TxnOutcome {
 /// What one operation of a transaction did.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpOutcome {
-    /// The pair at that moment; `None` when the key was absent.
+    /// The key-value at that moment; `None` when the key was absent.
     Got(#[serde(with = "pair")] Option<KeyValue>),
     /// The caller must read the key at this revision: the values would be too large, or the request is
     /// repeated, and values are not stored. It is the transaction's own revision if an earlier operation
@@ -195,7 +195,7 @@ struct Execution<'a, R> {
     edits: BTreeMap<Bytes, Edit>,
     /// The new leases, each with its time to live.
     granted: Vec<(LeaseId, u64)>,
-    /// One for each `GotAt` of the results, in their order: the pair, or `GotAt` if it is too large.
+    /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` if it is too large.
     reads: Vec<OpOutcome>,
     answer_bytes_left: usize,
     range_keys_left: u64,
@@ -377,7 +377,7 @@ fn holds_for(current: Option<&Current>, target: &Target, relation: Relation) -> 
 }
 
 impl TxnOutcome {
-    /// Counts the bytes of the pairs that it carries.
+    /// Counts the bytes of the key-values that it carries.
     pub(super) fn pair_bytes(&self) -> usize {
         fn of(results: &[OpOutcome]) -> usize {
             let bytes = results.iter().map(|result| match result {

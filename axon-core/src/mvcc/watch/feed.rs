@@ -24,9 +24,9 @@ use std::time::Duration;
 use tokio::task::coop;
 use tokio::time::{Instant, Sleep};
 
-/// Pairs in one event of the initial state.
+/// Key-values in one event of the initial state.
 const INITIAL_ITEMS_MAX: usize = 1000;
-/// Bytes in one event of the initial state; the first pair may exceed it.
+/// Bytes in one event of the initial state; the first key-value may exceed it.
 const INITIAL_BYTES_MAX: usize = 1 << 20;
 /// `progress_interval` is clamped to these: timers cannot represent every duration.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
@@ -37,7 +37,7 @@ const SMALL_BYTES: usize = 64 << 10;
 
 /// Limits the memory of watchers that nobody polls: see [`Watch::budget`](crate::store::Watch::budget).
 pub trait WatchBudget: Debug + Send + Sync {
-    /// Waits until there is room for a watcher's next read: about 1 MiB, or one revision if that is larger.
+    /// Waits until the budget has capacity for a watcher's next read: about 1 MiB, or one revision if that is larger.
     ///
     /// The returned function is called with the bytes that were read, and dropped when they are delivered.
     fn reserve(&self) -> BoxFuture<'static, Reservation>;
@@ -105,7 +105,7 @@ impl Feed {
         Self::start(hub, interest, next, None)
     }
 
-    /// Returns a feed that starts with the pairs in `view` and continues with the changes after it.
+    /// Returns a feed that starts with the key-values in `view` and continues with the changes after it.
     ///
     /// # Errors
     /// As [`from`](Self::from).
@@ -270,7 +270,7 @@ impl FeedState {
         self.within_budget(reading, move |found| found.as_ref().map_or(0, size)).await
     }
 
-    /// Runs `read` when the budget has room, and keeps a reservation for the `size` of its result.
+    /// Runs `read` when the budget has capacity, and keeps a reservation for the `size` of its result.
     async fn within_budget<T: Send + 'static>(
         &mut self,
         read: impl Future<Output = T> + Send + 'static,

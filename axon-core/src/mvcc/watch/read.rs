@@ -102,7 +102,7 @@ pub(super) fn decode(
     Ok(Revised { revision, changes: decoded, user: view.author(revision)?, bytes })
 }
 
-/// Copies a pair into memory of its own: a row shares a chunk with many others, and would keep it
+/// Copies a key-value into memory of its own: a row shares a chunk with many others, and would keep it
 /// alive.
 fn copy(pair: &KeyValue) -> KeyValue {
     let mut both = BytesMut::with_capacity(pair.key.len() + pair.value.len());

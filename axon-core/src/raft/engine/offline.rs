@@ -5,7 +5,7 @@
 //!
 //! * [`replay`] applies every entry, committed or not: acknowledged writes are among them, and nothing here
 //!   can distinguish them from others.
-//! * [`start_new_cluster`] keeps pairs, sessions, idempotency keys, cluster time and the log position (a
+//! * [`start_new_cluster`] keeps keys, values, sessions, idempotency keys, cluster time and the log position (a
 //!   session's id is a log index). It replaces the cluster id, the membership (one voter, with an id that was
 //!   never used) and the revisions: none of the old cluster is used again. It drops old revisions.
 //! * The new log has no entries. It begins after that position, with a vote of a later term, as if a snapshot

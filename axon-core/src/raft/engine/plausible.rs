@@ -1,7 +1,7 @@
 //! Rejects terms and log indexes that no cluster reaches, before Raft sees them.
 //!
 //! Raft adopts the highest term that it hears of, stores it, and has no way back: after a single message with the
-//! highest possible term, no replica could be elected again. Nobody but a member can send such a message, but a bug or a
+//! highest possible term, no replica could be elected again. Only a member can send such a message, but a bug or a
 //! damaged memory is enough.
 //!
 //! * A term may exceed the known one by [`TERM_LEAP_MAX`], a log index by [`INDEX_LEAP_MAX`].
@@ -17,7 +17,7 @@ const TERM_LEAP_MAX: u64 = 1 << 32;
 /// More entries than a replica can miss: a million a second for nine years.
 const INDEX_LEAP_MAX: u64 = 1 << 48;
 
-/// What a replica knows, and messages are compared with.
+/// The term and log index that messages are checked against.
 pub(crate) struct Known {
     pub(crate) term: u64,
     pub(crate) last_index: u64,

@@ -1,6 +1,6 @@
 //! Holds back or rejects commands while the disk is low on space.
 //!
-//! A follower pauses replication, and a leader rejects writes. `disk_space.rs` sets the policy several
+//! A follower pauses replication, and a leader rejects writes. `tasks/disk_space.rs` sets the policy several
 //! times a second. Invariants:
 //!
 //! * Only commands are held back, never heartbeats, votes, blank entries or changes of membership.
@@ -66,7 +66,7 @@ pub(crate) struct WriteAdmission {
     policy: watch::Sender<WritePolicy>,
     /// The highest commit index that a leader has reported, whether or not this replica has the entry.
     committed: AtomicU64,
-    /// The disk does not answer.
+    /// Disk I/O is stalled.
     hangs: AtomicBool,
 }
 

@@ -68,7 +68,7 @@ impl Lag {
     }
 
     /// Returns the leader of a term later than `term`, with that term, if it sent a heartbeat. The Raft core
-    /// of a replica whose disk hangs cannot store its vote, and still reports the previous leader.
+    /// of a replica whose disk is stalled cannot store its vote, and still reports the previous leader.
     pub(crate) fn leader_after(&self, term: u64) -> Option<(u64, u64)> {
         let heartbeat = lock(&self.heartbeat).filter(|heartbeat| heartbeat.term > term)?;
         Some((heartbeat.leader, heartbeat.term))

@@ -1,7 +1,7 @@
 //! Whether this replica's state is suspected corrupt, and the counters of the checks.
 //!
 //! A replica whose state is suspected corrupt continues to take part in Raft, since its peers learn of the
-//! corruption through the log, but it rejects reads and writes. `integrity.rs` decides what happens next.
+//! corruption through the log, but it rejects reads and writes. `tasks/integrity.rs` decides what happens next.
 
 use crate::error::Error;
 use crate::runtime::{self, lock};

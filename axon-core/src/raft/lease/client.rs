@@ -1,4 +1,4 @@
-//! Sends questions about leases to the leader, in batches. A question may keep its lease alive.
+//! Sends lease queries to the leader, in batches. A query may keep its lease alive.
 //!
 //! Only the leader knows how much time a lease has left. One batch is in flight at a time, and the next one
 //! has everything that arrived meanwhile. A batch without an answer is sent again: to keep a lease alive twice
@@ -12,26 +12,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Questions in one batch.
+/// Queries in one batch.
 pub(crate) const QUERIES_MAX: usize = 4_096;
-/// Questions of one call.
+/// Queries of one call.
 pub(crate) const CALL_QUERIES_MAX: usize = 256;
 /// Calls that wait for the next batch.
 const WAITING_MAX: usize = 4 * QUERIES_MAX;
-/// What further callers are asked to wait.
+/// The `retry_after` for further callers.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
 /// How long the leader may take to answer a batch.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
 /// The pause before a batch without an answer is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A batch of questions for this replica's lessor. The reply is dropped if this replica is not the leader.
+/// A batch of queries for this replica's lessor. The reply is dropped if this replica is not the leader.
 pub(crate) struct LeaseCall {
     pub(crate) queries: Vec<LeaseQuery>,
     pub(crate) reply: oneshot::Sender<Vec<Option<LeaseTimes>>>,
 }
 
-/// Sends questions about leases to the leader, whichever replica that is.
+/// Sends lease queries to the leader, whichever replica that is.
 pub(crate) struct LeaseClient {
     queue: mpsc::Sender<PendingQuery>,
     leader_client: Arc<LeaderClient>,
@@ -71,7 +71,7 @@ impl LeaseClient {
         }
     }
 
-    /// Answers the questions of another replica; `None` if this one is not the leader.
+    /// Answers the queries of another replica; `None` if this one is not the leader.
     pub(crate) async fn answer(&self, queries: Vec<LeaseQuery>) -> Option<Vec<Option<LeaseTimes>>> {
         if queries.len() > QUERIES_MAX {
             return None;

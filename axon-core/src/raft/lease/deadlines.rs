@@ -1,4 +1,4 @@
-//! When the leases of a leader end: its memory of them, in its own time.
+//! The deadlines of all leases, in the memory of the leader and on its clock.
 //!
 //! A lease takes about 100 bytes. Keeping one alive changes only its deadline. The queue has one position for
 //! each lease, which moves when it is reached.

@@ -1,4 +1,4 @@
-//! The lessor: decides on the leader when leases end, and keeps them alive.
+//! The lessor: runs on the leader, expires leases and serves keep-alives.
 //!
 //! * **Never early.** A lease lasts at least its time to live, counted from the last time that somebody was told
 //!   that it is kept alive, whichever replicas lead meanwhile.
@@ -28,11 +28,11 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Batches of questions that wait for the lessor.
+/// Batches of queries that wait for the lessor.
 pub(crate) const CALLS_MAX: usize = 256;
 /// How often a replica checks whether it is the leader, and a leader checks for expired leases.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The pause after a round of answers, for each question in it. A few questions are answered at once, and many share
+/// The pause after a round of answers, for each query in it. A few queries are answered at once, and many share
 /// one confirmation by a quorum.
 const PAUSE_PER_QUERY: Duration = Duration::from_millis(1);
 /// The longest such pause.

@@ -1,4 +1,4 @@
-//! The time of leases. The leader's [`lessor`] decides when they end; the [`client`] of any replica asks it to keep
+//! Lease expiry. The leader's [`lessor`] decides when leases expire; the [`client`] of any replica asks it to keep
 //! them alive.
 
 pub(crate) mod client;

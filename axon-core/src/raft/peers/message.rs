@@ -69,7 +69,7 @@ pub(crate) enum Request {
     Leases(Vec<LeaseQuery>),
 }
 
-/// A question about a lease.
+/// A query about a lease.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct LeaseQuery {
     pub(crate) lease: LeaseId,
@@ -165,7 +165,7 @@ pub(crate) enum Reply {
     },
     /// To a member that announces itself: another process with the same id answers at this address.
     Duplicate(String),
-    /// One for each question about a lease; `None`: the lease does not exist.
+    /// One for each lease query; `None`: the lease does not exist.
     Leases(Vec<Option<LeaseTimes>>),
 }
 

@@ -1,4 +1,4 @@
-//! Changes of membership and leadership through openraft, for `membership.rs`.
+//! Changes of membership and leadership through openraft, for `tasks/membership.rs`.
 
 use super::Replica;
 use crate::error::{Error, ErrorOutcome, TransportError};
@@ -92,7 +92,7 @@ impl Replica {
                     let reason = "the target stopped before becoming the leader";
                     return Err(TransportError::unreachable(&target.to_string(), reason).into());
                 }
-                // While the disk hangs, the core publishes nothing, but heartbeats name the new leader.
+                // While the disk is stalled, the core publishes nothing, but heartbeats name the new leader.
                 let changed = tokio::time::timeout(LIVENESS_INTERVAL, metrics.changed()).await;
                 if matches!(changed, Ok(Err(_))) {
                     return Err(Error::ShutDown);

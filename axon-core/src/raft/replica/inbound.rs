@@ -1,6 +1,6 @@
 //! Accepts channels from peers and serves their requests.
 //!
-//! * The transport connects only replicas that are trusted. They introduce themselves first, and the number of
+//! * The transport connects only replicas that are trusted. They send a handshake first, and the number of
 //!   channels that have not is limited.
 //! * A peer of another cluster is rejected, with the reason, before any other frame.
 //! * A joining node without an identity may only send join requests, a removed member only ask whether it still is
@@ -26,9 +26,9 @@ use openraft::raft::AppendEntriesRequest;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a peer may take to introduce itself.
+/// How long a peer may take to send its handshake.
 const HELLO_DEADLINE: Duration = Duration::from_secs(5);
-/// Channels without an introduction. A replica has at most a few dozen peers.
+/// Channels before their handshake. A replica has at most a few dozen peers.
 const UNAUTHENTICATED_MAX: usize = 128;
 /// Concurrent requests of one peer.
 const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
@@ -48,7 +48,7 @@ pub(crate) async fn accept(replica: Arc<Replica>) {
     }
 }
 
-/// Receives the introduction of a member or a joining node, and spawns a task that serves it. The replica ends that
+/// Accepts the handshake of a member or a joining node, and spawns a task that serves it. The replica ends that
 /// task when it stops, so that a stopped replica replies to nobody.
 async fn greet(replica: Arc<Replica>, channel: Channel) {
     match welcome(&replica, channel).await {
@@ -235,7 +235,7 @@ impl Replica {
         let previous = append.prev_log_id;
         let last = append.entries.last().map(|entry| entry.log_id).or(previous);
         let appended = without_log(self.raft.append_entries(append));
-        // A core whose disk hangs returns nothing: requests must not pile up.
+        // A core whose disk is stalled returns nothing: requests must not pile up.
         match tokio::time::timeout(HEARTBEAT_DEADLINE, appended).await {
             Ok(Ok(response)) => Reply::Appended(message::encode_appended(
                 &response.into_stream_result(previous, last),

@@ -1,7 +1,7 @@
 //! A running Raft replica: its parts, and its interface for the layers above.
 //!
 //! They use [`Replica::propose`], [`Replica::linearize`], the state's reader, the leader and the members.
-//! Changes of membership from peers and from local callers wait in one queue; `membership.rs` makes them
+//! Changes of membership from peers and from local callers wait in one queue; `tasks/membership.rs` makes them
 //! one at a time.
 
 pub(crate) mod change;
@@ -65,7 +65,7 @@ const LAST_CHECKPOINT_DEADLINE: Duration = Duration::from_secs(10);
 /// How long a read may wait on a replica that accepts no commands: either it already has the index, or it may
 /// never get it.
 const PAUSED_READ_DEADLINE: Duration = Duration::from_secs(1);
-/// How long a leader may take to hand over before it stops.
+/// How long a leader may take to transfer leadership before it stops.
 const HAND_OVER_DEADLINE: Duration = Duration::from_secs(3);
 /// How often the Raft core is checked for a fault.
 const FAULT_INTERVAL: Duration = Duration::from_millis(100);
@@ -199,7 +199,7 @@ impl Replica {
     }
 
     /// Returns once this replica has applied every write that was acknowledged before the call. A replica
-    /// that accepts no commands, because its disk is full or hangs, may never get there: it fails early, so
+    /// that accepts no commands, because its disk is full or stalled, may never get there: it fails early, so
     /// that the caller can use another replica.
     pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
         if bug::on(Bug::LocalReads) {
@@ -322,7 +322,7 @@ impl Replica {
         }
     }
 
-    /// Returns what implausible messages are recognized by.
+    /// Returns the term and log index that messages are checked against.
     pub(super) fn known(&self) -> Known {
         let term = self.raft.metrics().borrow_watched().current_term;
         Known { term, last_index: self.log.last_index() }
@@ -443,7 +443,7 @@ impl Replica {
             && self.checkpointer.has_disk_space();
         let checkpointed = if writable {
             let checkpoint = self.checkpointer.checkpoint_now();
-            // A disk that hangs must not keep the process running.
+            // A stalled disk must not keep the process running.
             let in_time = tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, checkpoint).await;
             in_time.map_or(Ok(()), |checkpointed| checkpointed.map(drop))
         } else {

@@ -40,7 +40,7 @@ const CHANGES_MAX: usize = 256;
 /// How often the size of the log is checked.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a replica is started from.
+/// The inputs of a starting replica.
 pub(crate) struct Parts {
     pub(crate) myself: Myself,
     pub(crate) storage: Storage,
@@ -48,7 +48,7 @@ pub(crate) struct Parts {
     pub(crate) config: Arc<Config>,
 }
 
-/// Starts a replica from its storage. Also returns the queue of changes of membership, which `membership.rs`
+/// Starts a replica from its storage. Also returns the queue of changes of membership, which `tasks/membership.rs`
 /// serves.
 pub(crate) async fn start(
     parts: Parts,

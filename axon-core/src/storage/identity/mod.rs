@@ -142,7 +142,7 @@ impl DataDir {
         Self::holds_replica(path) || path.join("recovery").exists()
     }
 
-    /// Creates `path` if necessary, closes it to other users, and locks it against other processes.
+    /// Creates `path` if necessary, restricts it to its owner, and locks it against other processes.
     pub(crate) fn lock(path: &Path) -> Result<Self, StorageError> {
         let missing = !path.exists();
         fs::create_dir_all(path).map_err(failed("cannot create", path))?;
@@ -309,7 +309,7 @@ pub(crate) fn recovery_unfinished(path: &Path) -> StorageError {
     StorageError::mismatch(path, reason)
 }
 
-/// Returns what turns an error of the operating system into ours, for `map_err`.
+/// Returns a closure that converts an I/O error, for `map_err`.
 pub(crate) fn failed<'a>(
     what: &'static str,
     path: &'a Path,
@@ -317,7 +317,7 @@ pub(crate) fn failed<'a>(
     move |error| StorageError::io(what, path, &error)
 }
 
-/// Makes changes of the names in a directory durable.
+/// Syncs a directory, which makes its entries durable.
 pub(crate) fn sync_dir(path: &Path) -> Result<(), StorageError> {
     system::sync_names(path).map_err(failed("cannot sync", path))
 }

@@ -1,6 +1,6 @@
-//! Quarantine of a replica's files, because their state is not the one that a majority has.
+//! Quarantine of a replica's files, because their state differs from the majority.
 //!
-//! The replica writes the file `quarantine` when it halts. If a majority has another state, the next start
+//! The replica writes the file `quarantine` when it halts. If a majority agrees on a different state, the next start
 //! moves all other files into `quarantined-ID`, where ID is the replica's old id, and joins the same cluster
 //! as a new node. If no majority agrees, the next start fails, and an operator must decide.
 //!

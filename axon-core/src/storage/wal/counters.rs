@@ -61,7 +61,7 @@ impl LogCounters {
         // The smallest value that 99 of 100 syncs do not exceed.
         let rank = (latest.len() * 99).div_ceil(100).saturating_sub(1);
         let p99 = latest.get(rank).copied().unwrap_or(0);
-        // All other writes wait for the running one. If the disk hangs, no sync ends and could be counted.
+        // All other writes wait for the running one. If the disk is stalled, no sync ends and could be counted.
         let pending_micros = self.pending.map_or(0, |since| since.elapsed().as_micros() as u64);
         let sync_p99_micros = u64::from(p99).max(pending_micros);
         LogMetrics { sync_p99_micros, pending_micros, ..self.totals }

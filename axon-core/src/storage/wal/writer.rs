@@ -151,7 +151,7 @@ impl Writer {
 
     /// Makes the last recovered group durable, and writes a mark, before anything relies on the group.
     ///
-    /// After the process was killed, the group may be in the system's cache and not on the disk. It is
+    /// After the process was killed, the group may be in the page cache and not on the disk. It is
     /// written again: if its sync had failed, the system would consider its pages clean, and another sync
     /// would do nothing.
     pub(super) fn rewrite_last_group(&mut self, last_group: &[u8]) -> Result<()> {
@@ -363,7 +363,7 @@ impl Writer {
         })
     }
 
-    /// Makes a call that may hang. Meanwhile the counters report it as pending.
+    /// Makes a call that may stall. Meanwhile the counters report it as pending.
     fn tracked(&self, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.common.counters().set_pending(true);
         let result = call();

@@ -7,8 +7,8 @@
 //! * Requests are written in the order they were submitted.
 //! * Every request ends by its deadline, with a response or an error that says whether it may have been sent.
 //! * The requests in flight are bounded.
-//! * After a failed dial, or a connection without any response, it does not dial for a while. This pause
-//!   grows with each failure, and half of it is random, so that clients do not dial at the same moment.
+//! * After a failed dial, or a connection without any response, it backs off. The backoff
+//!   grows with each failure, and half of it is jitter, so that clients do not dial at the same moment.
 
 use super::{BODY_BYTES_MAX, Hello, dial, frame, unframe};
 use crate::error::TransportError;
@@ -27,11 +27,11 @@ use tokio::time::{Instant, timeout_at};
 const IN_FLIGHT_MAX: usize = 4096;
 /// Each full block of so many bytes in a body counts as another request.
 const UNIT_BYTES: usize = 16 << 10;
-/// The timeout of a dial, including TLS and the introduction.
+/// The timeout of a dial, including TLS and the handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after the first failure.
+/// The initial backoff.
 const BACK_OFF_MIN: Duration = Duration::from_millis(50);
-/// The longest pause after repeated failures: a restarted peer is found within it.
+/// The maximum backoff: a restarted peer is found within it.
 const BACK_OFF_MAX: Duration = Duration::from_millis(200);
 /// When a request times out, and nothing was received since it was submitted nor for this long, the
 /// connection is closed: it may be dead although it looks open.
@@ -60,15 +60,15 @@ struct ClientShared {
 #[derive(Default)]
 struct ClientState {
     connection: Option<Connection>,
-    /// Who has answered the last dial.
+    /// The handshake of the peer at the last dial.
     peer: Option<Hello>,
     next_number: u64,
-    /// The requests below this number were written, or given up.
+    /// The requests below this number were written, or abandoned.
     written: u64,
     last_heard: Option<Instant>,
     /// The connections since the last response.
     failures: u32,
-    /// The end of the pause after a failure, and the error for requests until then.
+    /// The end of the backoff, and the error for requests until then.
     back_off: Option<(Instant, TransportError)>,
 }
 
@@ -92,7 +92,7 @@ type Answer = oneshot::Sender<Result<Bytes, TransportError>>;
 type WrittenRequests = Mutex<BTreeMap<u64, Answer>>;
 
 impl Client {
-    /// Creates a client that dials `address` when there is a request to send, and introduces itself with
+    /// Creates a client that dials `address` when there is a request to send, and begins the handshake with
     /// `hello`. `expected` is the replica that must answer; `None` accepts any.
     pub fn new(
         transport: Arc<dyn Transport>,
@@ -136,7 +136,7 @@ impl Client {
         }
     }
 
-    /// Returns who has answered the last dial.
+    /// Returns the handshake of the peer at the last dial.
     pub(crate) fn peer(&self) -> Option<Hello> {
         lock(&self.shared.state).peer.clone()
     }

@@ -1,4 +1,4 @@
-//! The introduction: two replicas decide whether to communicate.
+//! The handshake: two replicas decide whether to communicate.
 //!
 //! The dialer sends its [`Hello`], and the acceptor answers with its own or with a [`Refusal`]. Both frames begin with
 //! the protocol version, whose position never changes. Two replicas communicate only if their versions are equal. Each
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The version of the protocol between replicas.
 pub const PROTOCOL: u16 = 3;
 
-/// The introduction of a replica on a channel.
+/// The handshake message of a replica on a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Its protocol version: [`PROTOCOL`].
@@ -32,13 +32,13 @@ pub struct Hello {
     pub name: String,
     /// The purpose of the channel.
     pub lane: Lane,
-    /// The id in its certificate, if it has shown one. Set by the receiver.
+    /// The id in its certificate, if it has presented one. Set by the receiver.
     #[serde(skip)]
     pub certified: Option<NodeId>,
 }
 
 impl Hello {
-    /// Creates the introduction for this version of Axon.
+    /// Creates the handshake message for this version of Axon.
     #[must_use]
     pub fn new(
         cluster_id: Option<ClusterId>,
@@ -58,7 +58,7 @@ impl Hello {
         }
     }
 
-    /// Checks a received introduction against the peer's certificate. A joining node names no id yet.
+    /// Checks a received `Hello` against the peer's certificate. A joining node names no id yet.
     fn verify(&mut self, channel: &Channel) -> Result<(), Refusal> {
         let Some(certificate) = &channel.certificate else { return Ok(()) };
         let id = *self.certified.insert(certificate.node_id());
@@ -102,7 +102,7 @@ enum HelloReply {
     Refused(Refusal),
 }
 
-/// Opens a channel to `address`, and returns the peer's introduction with it.
+/// Opens a channel to `address`, and returns the peer's [`Hello`] with it.
 ///
 /// `expected` is the replica that must answer; `None` accepts any.
 /// An address alone does not identify a replica: another one may have taken it, and must not get messages for
@@ -112,7 +112,7 @@ enum HelloReply {
 ///
 /// # Errors
 /// [`TransportError::Unreachable`], also if `deadline` passes first or the other side is not a replica;
-/// [`TransportError::Refused`]. In both cases only the introduction was sent.
+/// [`TransportError::Refused`]. In both cases only the handshake was sent.
 pub async fn dial(
     transport: &dyn Transport,
     address: &str,
@@ -144,7 +144,7 @@ pub async fn dial(
     }
 }
 
-/// Sends the dialer's introduction, and receives the acceptor's.
+/// Sends the dialer's [`Hello`], and receives the acceptor's.
 async fn greet_acceptor(channel: &mut Channel, hello: &Hello) -> Result<Hello, TransportError> {
     channel.sink.send(frame(hello.protocol, hello)).await?;
     let (theirs, answer) = next_frame(channel).await?;
@@ -173,11 +173,11 @@ fn check_protocols(dialer: u16, acceptor: u16) -> Result<(), Refusal> {
     Err(Refusal::new(code, reason))
 }
 
-/// Receives a dialer's introduction. `decide` accepts it, with an introduction of its own, or rejects it.
+/// Receives a dialer's [`Hello`]. `decide` accepts it, with a `Hello` of its own, or rejects it.
 ///
 /// # Errors
 /// [`TransportError::Refused`] if the dialer was rejected, and notified; [`TransportError::Malformed`],
-/// [`TransportError::Closed`] or, after `deadline`, [`TransportError::Timeout`] if it did not introduce
+/// [`TransportError::Closed`] or, after `deadline`, [`TransportError::Timeout`] if it did not identify
 /// itself.
 pub async fn welcome(
     mut channel: Channel,
@@ -192,7 +192,7 @@ pub async fn welcome(
     tokio::time::timeout(deadline, welcomed).await.map_err(late)?
 }
 
-/// Receives the dialer's introduction, and answers it.
+/// Receives the dialer's [`Hello`], and answers it.
 async fn greet_dialer(
     channel: &mut Channel,
     decide: impl FnOnce(&Hello) -> Result<Hello, Refusal>,
@@ -216,7 +216,7 @@ fn frame<T: Serialize>(protocol: u16, body: &T) -> Bytes {
     [&protocol.to_le_bytes()[..], &codec::encode(body)].concat().into()
 }
 
-/// Returns the next frame of an introduction: the protocol version, and the rest.
+/// Returns the next frame of a handshake: the protocol version, and the rest.
 async fn next_frame(channel: &mut Channel) -> Result<(u16, Bytes), TransportError> {
     let ended = || TransportError::closed("connection closed during handshake");
     let mut frame = channel.stream.next().await.ok_or_else(ended)??;

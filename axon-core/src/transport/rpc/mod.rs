@@ -1,4 +1,4 @@
-//! Requests and responses over any transport, with introductions and deadlines.
+//! Requests and responses over any transport, with handshakes and deadlines.
 //!
 //! * [`dial`] and [`welcome`] exchange a [`Hello`] before anything else. Members of other clusters, removed replicas and
 //!   other protocol versions are rejected with a reason.
@@ -6,7 +6,7 @@
 //!   requests in flight. Its errors distinguish "not sent" from "possibly sent".
 //! * [`serve`] handles requests concurrently and in any order, up to a limit.
 //!
-//! On the wire, the first frame in each direction is the introduction: the protocol version in 2 bytes,
+//! On the wire, the first frame in each direction is the handshake: the protocol version in 2 bytes,
 //! little-endian, at a position that never changes, and the data described in `hello.rs`. Every later frame
 //! is a number in 8 bytes, little-endian, and a body. A response has the number of its request.
 //!

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 /// The most watchers of a replica.
 pub const WATCHERS_MAX: usize = 100_000;
-/// What a client is asked to wait when there are too many watchers.
+/// The `retry_after` when there are too many watchers.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Feeds that read from the state concurrently: each takes a thread that may wait for the disk.
 const READS_MAX: usize = 4;

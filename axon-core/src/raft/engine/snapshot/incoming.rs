@@ -4,7 +4,7 @@
 //! time, one would be installed under the other's name while incomplete. Two do arrive: a leader that was
 //! deposed while it sent a snapshot continues until it learns of that, and its successor sends another. So
 //! each incoming snapshot needs a permit, and a snapshot from a newer leader, or a second one from the same
-//! leader, makes the current one give up.
+//! leader, aborts the current one.
 
 use crate::raft::engine::types::Vote;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl IncomingSnapshots {
         Self { lock: Arc::default(), newest: watch::Sender::new(None) }
     }
 
-    /// Waits until the previous snapshot is installed or given up. Returns `None` when a newer leader already
+    /// Waits until the previous snapshot is installed or aborted. Returns `None` when a newer leader already
     /// sends one.
     ///
     /// Cancel safe.
