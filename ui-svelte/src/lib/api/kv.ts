@@ -509,3 +509,10 @@ function errorOf({ status, code, error, retryable, details }: Problem): ApiError
 }
 
 export type { Closable };
+
+/** Returns a new idempotency key. */
+export function newIdempotencyKey(): string {
+	// `randomUUID` exists only on secure origins, and the launcher may be served over plain HTTP.
+	const random = crypto.getRandomValues(new Uint8Array(16));
+	return `ui-${Array.from(random, (byte) => byte.toString(16).padStart(2, '0')).join('')}`;
+}

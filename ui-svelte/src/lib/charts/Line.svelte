@@ -1,15 +1,3 @@
-<script lang="ts" module>
-	import type { ChartTone } from './tones';
-
-	export interface LineSeries {
-		label: string;
-		tone: ChartTone;
-		/** One value per second, aligned with `t`; NaN where unknown. */
-		values: Float64Array;
-		dash?: boolean;
-	}
-</script>
-
 <script lang="ts">
 	// A line chart with one value per second. Axes, grid, marks and legend are elements: they follow the
 	// theme, the zoom and forced colours, and are there before the plotting library has loaded.
@@ -21,6 +9,7 @@
 	import { placeMarks, type Mark } from './marks';
 	import type { Plot, PlotLine } from './plot';
 	import { greatest, rangeText, summary, ticks } from './scale';
+	import type { LineSeries } from './series';
 	import { sync } from './sync.svelte';
 	import { SOFT, toneVar } from './tones';
 

@@ -1,7 +1,7 @@
 <script lang="ts">
 	import { clockTime } from '$lib/format/time';
-	import type { LineSeries } from './Line.svelte';
 	import { sampled } from './scale';
+	import type { LineSeries } from './series';
 
 	interface Props {
 		title: string;

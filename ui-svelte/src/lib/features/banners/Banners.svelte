@@ -7,7 +7,6 @@
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
-	import { PARTS } from '$lib/features/shell/prefetch';
 	import Button from '$lib/ui/Button.svelte';
 	import Part from '$lib/ui/Part.svelte';
 	import LauncherGone from './LauncherGone.svelte';
@@ -46,7 +45,7 @@
 	</Banner>
 {/if}
 {#if live.cluster?.health === 'no_quorum'}
-	<Part load={PARTS.quorumLost} />
+	<Part load={() => import('./QuorumLost.svelte')} />
 {:else if leaderlessMs >= ELECTION_MS}
 	<Banner tone="warn" role="status" title="Electing a leader">
 		No leader for <span class="num">{age(leaderlessMs)}</span>. Writes wait until one is elected.

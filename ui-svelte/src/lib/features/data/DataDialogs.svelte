@@ -1,27 +1,16 @@
-<script lang="ts" module>
-	import type { Consistency, Entry } from '$lib/api/kv';
-	import type { Bytes } from './range';
-
-	/** The dialog that is requested; null: none. */
-	export type DialogRequest =
-		| { kind: 'new'; start: Bytes }
-		| { kind: 'delete'; entry: Entry }
-		| { kind: 'delete_selection'; entries: readonly Entry[] }
-		| { kind: 'changes'; since: number }
-		| { kind: 'delete_prefix' | 'import' | 'export' | 'go_to' | 'time' | 'edit_field' }
-		| null;
-</script>
-
 <script lang="ts">
+	import type { Consistency, Entry } from '$lib/api/kv';
 	import ChangesDialog from './ChangesDialog.svelte';
 	import DeleteKeyDialog from './DeleteKeyDialog.svelte';
 	import DeletePrefixDialog from './DeletePrefixDialog.svelte';
 	import DeleteSelectionDialog from './DeleteSelectionDialog.svelte';
+	import type { DialogRequest } from './dialog-request';
 	import EditFieldDialog from './EditFieldDialog.svelte';
 	import ExportDialog from './ExportDialog.svelte';
 	import GoToDialog from './GoToDialog.svelte';
 	import ImportDialog from './ImportDialog.svelte';
 	import NewKeyDialog from './NewKeyDialog.svelte';
+	import type { Bytes } from './range';
 	import TimeDialog from './TimeDialog.svelte';
 
 	type Props = {

@@ -21,9 +21,9 @@
 	import Sheet from '$lib/ui/Sheet.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import { dataHref, parsePlace, watchHref, type Place } from './address';
-	import type { DialogRequest } from './DataDialogs.svelte';
 	import Detail from './Detail.svelte';
 	import { OpenKey } from './detail.svelte';
+	import type { DialogRequest } from './dialog-request';
 	import { Find } from './find.svelte';
 	import { Draft } from './draft.svelte';
 	import { drafts } from './drafts';

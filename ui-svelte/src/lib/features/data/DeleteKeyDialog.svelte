@@ -1,6 +1,6 @@
 <script lang="ts">
 	// Deletes one key, only if it has not changed since it was shown. The delete can be undone for 10 s.
-	import { deleteKey, getKey, putKey, type Entry } from '$lib/api/kv';
+	import { deleteKey, getKey, newIdempotencyKey, putKey, type Entry } from '$lib/api/kv';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
@@ -8,7 +8,6 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import { newIdempotencyKey } from './draft.svelte';
 	import KeyName from './KeyName.svelte';
 	import { isConflict, isUnknown, problemText } from './problem';
 	import type { Bytes } from './range';

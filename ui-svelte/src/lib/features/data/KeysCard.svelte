@@ -18,7 +18,7 @@
 	import Menu from '$lib/ui/Menu.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import type { DialogRequest } from './DataDialogs.svelte';
+	import type { DialogRequest } from './dialog-request';
 	import type { Find } from './find.svelte';
 	import FindResults from './FindResults.svelte';
 	import KeyTable from './KeyTable.svelte';

@@ -6,11 +6,11 @@ import {
 	deleteRange,
 	getPage,
 	keyFields,
+	newIdempotencyKey,
 	txn,
 	valueFields,
 	type Entry
 } from '$lib/api/kv';
-import { newIdempotencyKey } from './draft.svelte';
 import { Batcher, Lines, parseLine, type Pair } from './jsonl';
 import { isConflict, isUnknown } from './problem';
 import { successor, type Bytes } from './range';

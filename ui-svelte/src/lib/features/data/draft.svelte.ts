@@ -8,7 +8,7 @@
  * * JSON is edited with indentation, and saved as it was: without whitespace if it had none.
  */
 import { decodeText, encodeText } from '$lib/api/base64';
-import { getKey, putKey, type PutOptions } from '$lib/api/kv';
+import { getKey, newIdempotencyKey, putKey, type PutOptions } from '$lib/api/kv';
 import { outcomeOf, type StoredValue } from './conflict';
 import { hexText, parseHex } from './hex';
 import { compactJson, jsonError, prettyJson, type JsonError } from './json';
@@ -230,11 +230,4 @@ async function readCurrent(key: Bytes): Promise<Current> {
 	if (found === null) return null;
 	const { value, mod_revision, version } = found.entry;
 	return { value: value ?? new Uint8Array(), modRevision: mod_revision, version };
-}
-
-/** Returns a new idempotency key. */
-export function newIdempotencyKey(): string {
-	// `randomUUID` exists only on secure origins, and the launcher may be served over plain HTTP.
-	const random = crypto.getRandomValues(new Uint8Array(16));
-	return `ui-${Array.from(random, (byte) => byte.toString(16).padStart(2, '0')).join('')}`;
 }

@@ -1,6 +1,5 @@
 /** Edits a field in all values of a prefix, in one transaction: all of them are changed, or none. */
-import { getPage, keyFields, txn, valueFields } from '$lib/api/kv';
-import { newIdempotencyKey } from './draft.svelte';
+import { getPage, keyFields, newIdempotencyKey, txn, valueFields } from '$lib/api/kv';
 import { locate, parsePath, withField } from './json-field';
 import { asText, utf8, type Bytes } from './range';
 

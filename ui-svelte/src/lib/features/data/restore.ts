@@ -1,8 +1,7 @@
 /** Sets a key to an earlier state, only if nobody has changed it meanwhile; and undoes that. */
-import { deleteKey, putKey } from '$lib/api/kv';
+import { deleteKey, newIdempotencyKey, putKey } from '$lib/api/kv';
 import { display } from '$lib/format/key';
 import { toasts } from '$lib/ui/toasts.svelte';
-import { newIdempotencyKey } from './draft.svelte';
 import { isConflict, isUnknown, problemText } from './problem';
 import type { Bytes } from './range';
 

@@ -1,5 +1,5 @@
 // The charts of the Metrics page, per node or for all nodes together. Pure functions.
-import type { LineSeries } from '$lib/charts/Line.svelte';
+import type { LineSeries } from '$lib/charts/series';
 import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 import type { ChartTone } from '$lib/charts/tones';
 import { bytes } from '$lib/format/bytes';

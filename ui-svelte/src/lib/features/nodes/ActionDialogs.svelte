@@ -2,7 +2,6 @@
 <script lang="ts">
 	import { resolve } from '$app/paths';
 	import { operationTitle } from '$lib/features/operations/labels';
-	import { PARTS } from '$lib/features/shell/prefetch';
 	import { live } from '$lib/live/cluster.svelte';
 	import Part from '$lib/ui/Part.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
@@ -31,5 +30,5 @@
 </script>
 
 {#if dialogs.open}
-	<Part load={PARTS.dialogs} onfail={() => (dialogs.open = null)} />
+	<Part load={() => import('./OpenDialog.svelte')} onfail={() => (dialogs.open = null)} />
 {/if}

@@ -1,7 +1,8 @@
 <script lang="ts">
 	import type { Cluster, Event } from '$lib/api/types';
-	import Line, { type LineSeries } from '$lib/charts/Line.svelte';
+	import Line from '$lib/charts/Line.svelte';
 	import { greatest } from '$lib/charts/scale';
+	import type { LineSeries } from '$lib/charts/series';
 	import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 	import { bytes } from '$lib/format/bytes';
 	import { rate } from '$lib/format/count';
