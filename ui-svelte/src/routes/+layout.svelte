@@ -6,7 +6,6 @@
 	import Banners from '$lib/features/banners/Banners.svelte';
 	import ActionDialogs from '$lib/features/nodes/ActionDialogs.svelte';
 	import Announcements from '$lib/features/shell/Announcements.svelte';
-	import { fetchAhead, PARTS } from '$lib/features/shell/prefetch';
 	import { errorsSeen } from '$lib/features/shell/errors-seen.svelte';
 	import { titlePrefix } from '$lib/features/shell/health';
 	import { ACCESS, PAGES } from '$lib/features/shell/pages';
@@ -22,6 +21,7 @@
 	import { windowTitle } from '$lib/state/window-title.svelte';
 	import Part from '$lib/ui/Part.svelte';
 	import Toaster from '$lib/ui/Toaster.svelte';
+	import { fetchAhead, PARTS } from './prefetch';
 
 	let { children }: { children: Snippet } = $props();
 

@@ -1,17 +1,17 @@
 <script lang="ts">
 	import type { Consistency, Entry } from '$lib/api/kv';
-	import ChangesDialog from './ChangesDialog.svelte';
-	import DeleteKeyDialog from './DeleteKeyDialog.svelte';
-	import DeletePrefixDialog from './DeletePrefixDialog.svelte';
-	import DeleteSelectionDialog from './DeleteSelectionDialog.svelte';
-	import type { DialogRequest } from './dialog-request';
-	import EditFieldDialog from './EditFieldDialog.svelte';
-	import ExportDialog from './ExportDialog.svelte';
-	import GoToDialog from './GoToDialog.svelte';
-	import ImportDialog from './ImportDialog.svelte';
-	import NewKeyDialog from './NewKeyDialog.svelte';
-	import type { Bytes } from './range';
-	import TimeDialog from './TimeDialog.svelte';
+	import type { Bytes } from '$lib/keys/range';
+	import DeletePrefixDialog from './bulk/DeletePrefixDialog.svelte';
+	import DeleteSelectionDialog from './bulk/DeleteSelectionDialog.svelte';
+	import EditFieldDialog from './bulk/EditFieldDialog.svelte';
+	import ExportDialog from './bulk/ExportDialog.svelte';
+	import ImportDialog from './bulk/ImportDialog.svelte';
+	import DeleteKeyDialog from './editor/DeleteKeyDialog.svelte';
+	import NewKeyDialog from './editor/NewKeyDialog.svelte';
+	import ChangesDialog from './history/ChangesDialog.svelte';
+	import TimeDialog from './history/TimeDialog.svelte';
+	import type { DialogRequest } from './list/dialog-request';
+	import GoToDialog from './list/GoToDialog.svelte';
 
 	type Props = {
 		request: DialogRequest;

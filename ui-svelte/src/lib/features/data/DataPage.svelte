@@ -1,16 +1,18 @@
 <script lang="ts">
 	import { onMount, untrack } from 'svelte';
 	import { MediaQuery } from 'svelte/reactivity';
-	import { goto } from '$app/navigation';
-	import { page } from '$app/state';
 	import Clock from '@lucide/svelte/icons/history';
 	import FolderTree from '@lucide/svelte/icons/folder-tree';
 	import Plus from '@lucide/svelte/icons/plus';
 	import Radio from '@lucide/svelte/icons/radio';
 	import Upload from '@lucide/svelte/icons/upload';
+	import { goto } from '$app/navigation';
+	import { page } from '$app/state';
 	import type { Consistency, Entry } from '$lib/api/kv';
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
+	import { keyId, type Bytes } from '$lib/keys/range';
+	import { dataHref, parsePlace, watchHref, type Place } from '$lib/keys/url';
 	import { live } from '$lib/live/cluster.svelte';
 	import { prefs } from '$lib/state/prefs.svelte';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
@@ -20,22 +22,20 @@
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import Sheet from '$lib/ui/Sheet.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import { dataHref, parsePlace, watchHref, type Place } from './address';
-	import Detail from './Detail.svelte';
-	import { OpenKey } from './detail.svelte';
-	import type { DialogRequest } from './dialog-request';
-	import { Find } from './find.svelte';
-	import { Draft } from './draft.svelte';
-	import { drafts } from './drafts';
-	import KeysCard from './KeysCard.svelte';
-	import { KeyList } from './list.svelte';
-	import ListStatus from './ListStatus.svelte';
-	import PastBanner from './PastBanner.svelte';
-	import PrefixTreeView from './PrefixTree.svelte';
-	import { keyId, type Bytes } from './range';
-	import { Selection } from './selection.svelte';
-	import { PrefixTree } from './tree.svelte';
-	import Trouble from './Trouble.svelte';
+	import Trouble from '$lib/ui/Trouble.svelte';
+	import Detail from './editor/Detail.svelte';
+	import { OpenKey } from './editor/detail.svelte';
+	import { Draft } from './editor/draft.svelte';
+	import { drafts } from './editor/drafts';
+	import PastBanner from './history/PastBanner.svelte';
+	import type { DialogRequest } from './list/dialog-request';
+	import { Find } from './list/find.svelte';
+	import KeysCard from './list/KeysCard.svelte';
+	import { KeyList } from './list/list.svelte';
+	import ListStatus from './list/ListStatus.svelte';
+	import PrefixTreeView from './list/PrefixTree.svelte';
+	import { Selection } from './list/selection.svelte';
+	import { PrefixTree } from './list/tree.svelte';
 
 	/** Time between two checks for a newer revision. */
 	const CHECK_EVERY_MS = 5_000;

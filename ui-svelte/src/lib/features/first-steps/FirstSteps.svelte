@@ -1,17 +1,17 @@
 <script lang="ts">
 	// Greets the user of an empty cluster: how to connect an application, and sample data to look around with.
+	import BookOpen from '@lucide/svelte/icons/book-open';
+	import Database from '@lucide/svelte/icons/database';
 	import { goto } from '$app/navigation';
 	import { txn } from '$lib/api/kv';
-	import { dataHref } from '$lib/features/data/address';
-	import { problemText } from '$lib/features/data/problem';
-	import { utf8 } from '$lib/features/data/range';
+	import { problemText } from '$lib/api/problem';
+	import { utf8 } from '$lib/keys/range';
+	import { dataHref } from '$lib/keys/url';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Copy from '$lib/ui/Copy.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import BookOpen from '@lucide/svelte/icons/book-open';
-	import Database from '@lucide/svelte/icons/database';
 	import { LANGUAGES, SAMPLE, snippet, type Language } from './snippets';
 
 	let language = $state<Language>('curl');

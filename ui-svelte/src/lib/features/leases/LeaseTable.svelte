@@ -1,10 +1,10 @@
 <!-- Leases with their remaining time and their first keys. -->
 <script lang="ts">
 	import type { Lease } from '$lib/api/leases';
-	import { dataHref } from '$lib/features/data/address';
-	import KeyName from '$lib/features/data/KeyName.svelte';
 	import { duration } from '$lib/format/duration';
 	import { display } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
+	import { dataHref } from '$lib/keys/url';
 	import Button from '$lib/ui/Button.svelte';
 
 	type Props = { leases: readonly Lease[]; onrevoke: (lease: Lease) => void };

@@ -1,11 +1,11 @@
 <script lang="ts">
 	import LockKeyhole from '@lucide/svelte/icons/lock-keyhole';
 	import type { Lease } from '$lib/api/leases';
-	import Trouble from '$lib/features/data/Trouble.svelte';
 	import Card from '$lib/ui/Card.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
+	import Trouble from '$lib/ui/Trouble.svelte';
 	import LeaseTable from './LeaseTable.svelte';
 	import { LeaseList } from './list.svelte';
 	import QueueTable from './QueueTable.svelte';

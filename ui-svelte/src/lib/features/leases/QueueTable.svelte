@@ -1,8 +1,8 @@
 <!-- Locks and elections, each with its holder and those who wait. -->
 <script lang="ts">
-	import KeyName from '$lib/features/data/KeyName.svelte';
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import type { Queue } from './queues';
 
 	let { queues }: { queues: readonly Queue[] } = $props();

@@ -1,14 +1,14 @@
 <script lang="ts">
 	// Revokes a lease, after it has said what is lost with it.
 	import { revokeLease, type Lease } from '$lib/api/leases';
-	import KeyName from '$lib/features/data/KeyName.svelte';
-	import Trouble from '$lib/features/data/Trouble.svelte';
 	import { plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
+	import Trouble from '$lib/ui/Trouble.svelte';
 	import { losses, type Queue } from './queues';
 
 	type Props = { lease: Lease; queues: readonly Queue[]; onclose: () => void };

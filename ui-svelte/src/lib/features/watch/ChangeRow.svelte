@@ -3,12 +3,12 @@
 	import Plus from '@lucide/svelte/icons/plus';
 	import Trash2 from '@lucide/svelte/icons/trash-2';
 	import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
-	import { dataHref } from '$lib/features/data/address';
-	import KeyName from '$lib/features/data/KeyName.svelte';
-	import { valuePreview } from '$lib/features/data/preview';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import { clockTime } from '$lib/format/time';
+	import KeyName from '$lib/keys/KeyName.svelte';
+	import { valuePreview } from '$lib/keys/preview';
+	import { dataHref } from '$lib/keys/url';
 	import type { FeedRow } from './feed.svelte';
 
 	let { row }: { row: FeedRow } = $props();

@@ -1,23 +1,23 @@
 <script lang="ts">
 	import { untrack } from 'svelte';
-	import { goto } from '$app/navigation';
-	import { page } from '$app/state';
 	import ArrowDown from '@lucide/svelte/icons/arrow-down';
 	import Database from '@lucide/svelte/icons/database';
 	import Pause from '@lucide/svelte/icons/pause';
 	import Play from '@lucide/svelte/icons/play';
 	import Radio from '@lucide/svelte/icons/radio';
 	import Search from '@lucide/svelte/icons/search';
-	import { dataHref, parsePlace, watchHref } from '$lib/features/data/address';
-	import { keyId } from '$lib/features/data/range';
-	import Trouble from '$lib/features/data/Trouble.svelte';
+	import { goto } from '$app/navigation';
+	import { page } from '$app/state';
 	import { count, plural, rate } from '$lib/format/count';
 	import { display, toBytes } from '$lib/format/key';
+	import { keyId } from '$lib/keys/range';
+	import { dataHref, parsePlace, watchHref } from '$lib/keys/url';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
+	import Trouble from '$lib/ui/Trouble.svelte';
 	import VirtualList from '$lib/ui/VirtualList.svelte';
 	import ChangeRow from './ChangeRow.svelte';
 	import { Feed, type FeedRow } from './feed.svelte';

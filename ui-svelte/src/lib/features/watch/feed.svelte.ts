@@ -8,8 +8,8 @@
  */
 import type { ApiError } from '$lib/api/client';
 import { watch, type Change, type Closable, type Entry } from '$lib/api/kv';
-import { whileVisible } from '$lib/features/data/visible';
 import { clock } from '$lib/live/clock.svelte';
+import { whileVisible } from '$lib/live/visible';
 import { Rate, Rows } from './rows';
 
 export type FeedRow =

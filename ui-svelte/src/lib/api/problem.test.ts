@@ -1,0 +1,37 @@
+// @vitest-environment node
+import { describe, expect, it } from 'vitest';
+import { ApiError } from './client';
+import { isConflict, isUnknown, problemText } from './problem';
+
+const error = (code: string, message: string, details: Record<string, unknown> = {}) =>
+	new ApiError({ status: 503, code, message, details, outcome: 'unknown' });
+
+describe('problemText', () => {
+	it('has the reason in the title, and the message of the server', () => {
+		const lost = error('no_quorum', '1 of 3 voters is reachable, 2 are needed');
+		expect(problemText(lost, 'Not saved')).toEqual({
+			title: 'Not saved: no quorum',
+			text: '1 of 3 voters is reachable, 2 are needed.'
+		});
+		expect(problemText(error('internal', 'Broken!'), 'Not saved')).toEqual({
+			title: 'Not saved',
+			text: 'Broken!'
+		});
+	});
+
+	it('names the limit when something is too large', () => {
+		const large = error('too_large', 'x', { what: 'value', limit: 1_048_576, got: 2_000_000 });
+		expect(problemText(large, 'Not saved').text).toBe(
+			'The value has 2,000,000 bytes, over the limit of 1,048,576 bytes (1.0 MB).'
+		);
+		const body = error('too_large', 'x', { what: 'body', limit: 1_048_576 });
+		expect(problemText(body, 'Not saved').text).toContain(
+			'The body is over the limit of 1,048,576 bytes'
+		);
+	});
+
+	it('recognizes unknown outcomes and conflicts', () => {
+		expect(isUnknown(error('timeout', 'x')) && !isUnknown(new Error('x'))).toBe(true);
+		expect(isConflict(error('precondition_failed', 'x'))).toBe(true);
+	});
+});

@@ -1,0 +1,116 @@
+<script lang="ts">
+	// Deletes all keys with a prefix in batches, after they were counted and the prefix was typed to confirm.
+	import { count, plural } from '$lib/format/count';
+	import { display } from '$lib/format/key';
+	import type { Bytes } from '$lib/keys/range';
+	import { live } from '$lib/live/cluster.svelte';
+	import Button from '$lib/ui/Button.svelte';
+	import Dialog from '$lib/ui/Dialog.svelte';
+	import Field from '$lib/ui/Field.svelte';
+	import Input from '$lib/ui/Input.svelte';
+	import Trouble from '$lib/ui/Trouble.svelte';
+	import { PrefixDelete } from './bulk.svelte';
+	import StepsView from './StepsView.svelte';
+
+	type Props = { open: boolean; prefix: Bytes; ondone: () => void };
+
+	let { open = $bindable(), prefix, ondone }: Props = $props();
+
+	let job = $state.raw<PrefixDelete | null>(null);
+	let typed = $state('');
+
+	$effect(() => {
+		if (!open) return;
+		typed = '';
+		const fresh = new PrefixDelete(prefix);
+		job = fresh;
+		void fresh.loadCount();
+	});
+
+	const word = $derived(prefix.length === 0 ? 'every key' : display(prefix).text);
+	const stage = $derived(job?.steps.stage ?? 'ready');
+	const over = $derived(stage === 'done' || stage === 'cancelled' || stage === 'failed');
+	const busy = $derived(stage === 'running' || stage === 'stuck');
+	const reason = $derived.by(() => {
+		if (live.canWrite.reason !== null) return live.canWrite.reason;
+		if (job === null || job.count === null) return 'Counting the keys';
+		if (job.count === 0) return 'There are no keys to delete';
+		return typed === word ? null : `Type ${word} to confirm`;
+	});
+
+	async function run() {
+		await job?.run();
+		ondone();
+	}
+</script>
+
+<Dialog
+	bind:open
+	title={prefix.length === 0 ? 'Delete every key?' : `Delete all keys under ${word}?`}
+	onclose={() => job?.steps.cancel()}
+>
+	{#if job !== null}
+		<form
+			id="delete-prefix"
+			class="space-y-4"
+			onsubmit={(event) => {
+				event.preventDefault();
+				if (reason === null) void run();
+			}}
+		>
+			{#if job.countError !== null}
+				<Trouble error={job.countError} what="The keys could not be counted" />
+			{:else if stage === 'ready'}
+				<p>
+					{#if job.count === null}
+						Counting the keys …
+					{:else}
+						<b class="num font-semibold">{plural(job.count, 'key')}</b>
+						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted, 1,000 at a time. Other
+						keys are not affected. This cannot be undone.
+					{/if}
+				</p>
+				<Field label={`Type ${word} to confirm`}>
+					<Input
+						bind:value={typed}
+						mono
+						autocomplete="off"
+						spellcheck="false"
+						autocapitalize="off"
+					/>
+				</Field>
+			{:else}
+				<StepsView
+					steps={job.steps}
+					label="Keys deleted"
+					done={job.deleted}
+					total={job.count}
+					failure="Not all keys were deleted"
+				/>
+				{#if stage === 'done'}
+					<p role="status">
+						Deleted {plural(job.deleted, 'key')}.
+						{#if job.left !== null && job.left > 0}
+							{plural(job.left, 'key')} with this prefix {job.left === 1 ? 'was' : 'were'} created in
+							the meantime.
+						{/if}
+					</p>
+				{:else if over && job.left !== null}
+					<p>{count(job.left)} keys remain.</p>
+				{/if}
+			{/if}
+		</form>
+	{/if}
+	{#snippet footer()}
+		{#if over}
+			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
+		{:else if busy}
+			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>
+		{:else}
+			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
+			<Button variant="danger" type="submit" form="delete-prefix" disabledReason={reason}
+				>Delete {job?.count ? plural(job.count, 'key') : 'keys'}</Button
+			>
+		{/if}
+	{/snippet}
+</Dialog>

@@ -1,0 +1,87 @@
+<script lang="ts">
+	// Deletes the selected keys, each only if it has not changed since it was listed.
+	import type { Entry } from '$lib/api/kv';
+	import { plural } from '$lib/format/count';
+	import { display } from '$lib/format/key';
+	import { keyId } from '$lib/keys/range';
+	import { live } from '$lib/live/cluster.svelte';
+	import Button from '$lib/ui/Button.svelte';
+	import Dialog from '$lib/ui/Dialog.svelte';
+	import { SelectionDelete } from './bulk.svelte';
+	import StepsView from './StepsView.svelte';
+
+	type Props = { open: boolean; entries: readonly Entry[]; ondone: () => void };
+
+	let { open = $bindable(), entries, ondone }: Props = $props();
+
+	const NAMED = 8;
+
+	let job = $state.raw<SelectionDelete | null>(null);
+	$effect(() => {
+		if (open) job ??= new SelectionDelete(entries);
+		else job = null;
+	});
+
+	const stage = $derived(job?.steps.stage ?? 'ready');
+	const over = $derived(stage === 'done' || stage === 'cancelled' || stage === 'failed');
+	const chosen = $derived(job?.entries ?? []);
+
+	async function run() {
+		await job?.run();
+		ondone();
+	}
+</script>
+
+<Dialog
+	bind:open
+	title={`Delete ${plural(chosen.length, 'key')}?`}
+	onclose={() => job?.steps.cancel()}
+>
+	{#if job !== null}
+		{#if stage === 'ready'}
+			<p>Keys that have changed since they were listed are not deleted. This cannot be undone.</p>
+			<ul class="mt-2 num text-xs text-ink-2">
+				{#each chosen.slice(0, NAMED) as entry (keyId(entry.key))}
+					<li class="truncate">{display(entry.key).text}</li>
+				{/each}
+				{#if chosen.length > NAMED}<li>… and {chosen.length - NAMED} more</li>{/if}
+			</ul>
+		{:else}
+			<StepsView
+				steps={job.steps}
+				label="Keys processed"
+				done={job.steps.done}
+				total={chosen.length}
+				failure="Not all keys were deleted"
+			/>
+			{#if over}
+				<p class="mt-3" role="status">Deleted {plural(job.deleted, 'key')}.</p>
+				{#if job.changed.length > 0}
+					<p class="mt-1 text-warn">
+						{plural(job.changed.length, 'key')} changed in the meantime and {job.changed.length ===
+						1
+							? 'was'
+							: 'were'} not deleted:
+					</p>
+					<ul class="num text-xs text-ink-2">
+						{#each job.changed.slice(0, NAMED) as key (keyId(key))}
+							<li class="truncate">{display(key).text}</li>
+						{/each}
+					</ul>
+				{/if}
+			{/if}
+		{/if}
+	{/if}
+	{#snippet footer()}
+		{#if over}
+			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
+		{:else if stage === 'ready'}
+			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
+			<Button variant="danger" disabledReason={live.canWrite.reason} onclick={run}
+				>Delete {plural(chosen.length, 'key')}</Button
+			>
+		{:else}
+			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>
+		{/if}
+	{/snippet}
+</Dialog>

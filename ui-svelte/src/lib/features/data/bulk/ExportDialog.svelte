@@ -1,0 +1,71 @@
+<script lang="ts">
+	// Exports all keys with a prefix, as of one revision, to a file of JSON lines.
+	import type { Consistency } from '$lib/api/kv';
+	import { bytes } from '$lib/format/bytes';
+	import { plural } from '$lib/format/count';
+	import { display } from '$lib/format/key';
+	import { exportName, save } from '$lib/keys/download';
+	import type { Bytes } from '$lib/keys/range';
+	import Button from '$lib/ui/Button.svelte';
+	import Dialog from '$lib/ui/Dialog.svelte';
+	import { Export } from './export.svelte';
+	import StepsView from './StepsView.svelte';
+
+	type Props = { open: boolean; prefix: Bytes; read: Consistency };
+
+	let { open = $bindable(), prefix, read }: Props = $props();
+
+	let job = $state.raw<Export | null>(null);
+
+	$effect(() => {
+		if (!open) return;
+		const fresh = new Export(prefix, read);
+		job = fresh;
+		void fresh.loadCount();
+	});
+
+	const stage = $derived(job?.steps.stage ?? 'ready');
+	const name = $derived(exportName(prefix));
+
+	async function run() {
+		const file = await job?.run();
+		if (file) save(name, file);
+	}
+</script>
+
+<Dialog bind:open title="Export keys" onclose={() => job?.steps.cancel()}>
+	{#if job !== null}
+		<div class="space-y-4">
+			<p class="text-ink-2">
+				{prefix.length === 0 ? 'All keys' : `The keys under ${display(prefix).text}`} are exported to
+				<span class="num">{name}</span> as JSON lines, all as of one revision.
+				{#if job.count !== null}{plural(job.count, 'key')} to export.{/if}
+			</p>
+			{#if stage !== 'ready'}
+				<StepsView
+					steps={job.steps}
+					label="Keys exported"
+					done={job.lines}
+					total={job.count}
+					failure="Not exported"
+				/>
+				{#if stage === 'done'}
+					<p role="status">
+						Exported {plural(job.lines, 'key')}, {bytes(job.bytes)}, as of revision
+						<span class="num">{job.revision ?? 'unknown'}</span>.
+					</p>
+				{/if}
+			{/if}
+		</div>
+	{/if}
+	{#snippet footer()}
+		{#if stage === 'running'}
+			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>
+		{:else if stage === 'ready'}
+			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
+			<Button variant="primary" onclick={run}>Export</Button>
+		{:else}
+			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
+		{/if}
+	{/snippet}
+</Dialog>

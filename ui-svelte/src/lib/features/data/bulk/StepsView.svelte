@@ -1,0 +1,53 @@
+<script lang="ts">
+	// The progress of a bulk operation, and its errors.
+	import { problemText } from '$lib/api/problem';
+	import { count } from '$lib/format/count';
+	import Banner from '$lib/ui/Banner.svelte';
+	import Button from '$lib/ui/Button.svelte';
+	import Trouble from '$lib/ui/Trouble.svelte';
+	import type { Steps } from './bulk.svelte';
+
+	type Props = {
+		steps: Steps;
+		/** `Keys deleted` */
+		label: string;
+		done: number;
+		total: number | null;
+		/** The title of the error. */
+		failure: string;
+	};
+
+	let { steps, label, done, total, failure }: Props = $props();
+</script>
+
+<div class="space-y-3" data-stage={steps.stage}>
+	<div>
+		<p class="mb-1 flex text-xs text-ink-2">
+			<span class="flex-1">{label}</span>
+			<span class="num">{count(done)}{total === null ? '' : ` of ${count(total)}`}</span>
+		</p>
+		<progress
+			class="bar"
+			aria-label={label}
+			max={total === null ? undefined : Math.max(1, total)}
+			value={total === null && steps.stage === 'running' ? undefined : done}
+		></progress>
+	</div>
+	{#if steps.stage === 'stuck'}
+		<Banner
+			tone="warn"
+			role="alert"
+			inline
+			title="No response: the last batch may have been applied"
+		>
+			{problemText(steps.error, '').text} A retry is applied only once.
+			{#snippet actions()}
+				<Button size="sm" onclick={() => steps.again()}>Retry</Button>
+			{/snippet}
+		</Banner>
+	{:else if steps.stage === 'failed'}
+		<Trouble error={steps.error} what={failure} />
+	{:else if steps.stage === 'cancelled'}
+		<p class="text-warn" role="status">Cancelled. Completed batches are not undone.</p>
+	{/if}
+</div>

@@ -1,0 +1,320 @@
+/** Bulk operations on keys. They run in atomic steps and can be cancelled between two steps. */
+import { ApiError } from '$lib/api/client';
+import {
+	countKeys,
+	deleteKey,
+	deleteRange,
+	getPage,
+	keyFields,
+	newIdempotencyKey,
+	txn,
+	valueFields,
+	type Entry
+} from '$lib/api/kv';
+import { isConflict, isUnknown } from '$lib/api/problem';
+import { successor, type Bytes } from '$lib/keys/range';
+import { Batcher, Lines, parseLine, type Pair } from './jsonl';
+
+/** Keys that one step deletes, at one revision. */
+const STEP_KEYS = 1_000;
+/** How often a step is retried after a temporary rejection. */
+const RETRIES_MAX = 10;
+
+export type Stage = 'ready' | 'running' | 'stuck' | 'done' | 'cancelled' | 'failed';
+
+/** Runs the steps. After a step without a response it waits until the user retries it or cancels. */
+export class Steps {
+	stage = $state<Stage>('ready');
+	error = $state.raw<unknown>(null);
+	done = $state(0);
+	#cancelled = false;
+	#decide: ((again: boolean) => void) | null = null;
+
+	async run(work: () => Promise<void>): Promise<void> {
+		this.stage = 'running';
+		this.error = null;
+		this.#cancelled = false;
+		try {
+			await work();
+			this.stage = this.#cancelled ? 'cancelled' : 'done';
+		} catch (error) {
+			this.error = error;
+			this.stage = 'failed';
+		}
+	}
+
+	get cancelled(): boolean {
+		return this.#cancelled;
+	}
+
+	cancel(): void {
+		this.#cancelled = true;
+		this.#decide?.(false);
+	}
+
+	/** Retries the step that had no response. */
+	again(): void {
+		this.#decide?.(true);
+	}
+
+	/** Carries out a step. Retries use the same idempotency key. Returns null if it was given up. */
+	async step<T>(send: (idempotencyKey: string) => Promise<T>): Promise<T | null> {
+		const idempotencyKey = newIdempotencyKey();
+		for (let retries = 0; ;) {
+			try {
+				return await send(idempotencyKey);
+			} catch (error) {
+				if (isUnknown(error)) {
+					if (!(await this.#waitForUser(error))) return null;
+				} else if (isTemporary(error) && retries < RETRIES_MAX && !this.#cancelled) {
+					retries += 1;
+					const wait = error.retryAfterMs ?? 1_000;
+					await new Promise((resolve) => setTimeout(resolve, wait));
+				} else {
+					throw error;
+				}
+			}
+		}
+	}
+
+	async #waitForUser(error: unknown): Promise<boolean> {
+		this.error = error;
+		this.stage = 'stuck';
+		const again = await new Promise<boolean>((resolve) => (this.#decide = resolve));
+		this.#decide = null;
+		this.error = null;
+		this.stage = 'running';
+		return again;
+	}
+}
+
+/** Whether the request was rejected temporarily and without effect, so that it can be retried. */
+function isTemporary(error: unknown): error is ApiError {
+	return (
+		error instanceof ApiError &&
+		error.retryable &&
+		error.outcome === 'not_applied' &&
+		(error.code === 'overloaded' || error.code === 'no_leader')
+	);
+}
+
+/** Deletes all keys with a prefix, as of the revision at which they were counted. */
+export class PrefixDelete {
+	readonly steps = new Steps();
+	/** The number of keys; null: not counted yet. */
+	count = $state<number | null>(null);
+	countError = $state.raw<unknown>(null);
+	/** The number of keys that remain at the end; null: unknown. */
+	left = $state<number | null>(null);
+	deleted = $state(0);
+	#revision: number | null = null;
+
+	constructor(readonly prefix: Bytes) {}
+
+	async loadCount(): Promise<void> {
+		try {
+			const { count, revision } = await countKeys({ prefix: this.prefix });
+			this.count = count;
+			this.#revision = revision;
+		} catch (error) {
+			this.countError = error;
+		}
+	}
+
+	run(): Promise<void> {
+		return this.steps.run(async () => {
+			let cursor: string | undefined;
+			do {
+				const { prefix } = this;
+				const revision = this.#revision ?? undefined;
+				const query = { prefix, revision, cursor, limit: STEP_KEYS, keysOnly: true };
+				const page = await getPage(query);
+				const [first, last] = [page.items[0], page.items.at(-1)];
+				if (first && last) {
+					const range = { start: first.key, end: successor(last.key) };
+					const done = await this.steps.step((idempotencyKey) =>
+						deleteRange(range, { idempotencyKey })
+					);
+					this.deleted += done?.deleted ?? 0;
+				}
+				cursor = page.next ?? undefined;
+			} while (cursor !== undefined && !this.steps.cancelled);
+			this.left = (await countKeys({ prefix: this.prefix })).count;
+		});
+	}
+}
+
+/** Deletes selected keys, each only if it has not changed since it was listed. */
+export class SelectionDelete {
+	readonly steps = new Steps();
+	deleted = $state(0);
+	/** Keys that others have changed or deleted since. */
+	changed = $state.raw<readonly Bytes[]>([]);
+
+	constructor(readonly entries: readonly Entry[]) {}
+
+	run(): Promise<void> {
+		return this.steps.run(async () => {
+			for (const entry of this.entries) {
+				if (this.steps.cancelled) return;
+				try {
+					const done = await this.steps.step((idempotencyKey) =>
+						deleteKey(entry.key, { ifMatch: entry.mod_revision, idempotencyKey })
+					);
+					this.deleted += done?.deleted ?? 0;
+				} catch (error) {
+					if (!isConflict(error)) throw error;
+					this.changed = [...this.changed, entry.key];
+				}
+				this.steps.done += 1;
+			}
+		});
+	}
+}
+
+export interface WrongLine {
+	readonly line: number;
+	readonly reason: string;
+}
+
+/** The most invalid lines that are listed; the others are only counted. */
+const WRONG_LINES_MAX = 100;
+
+/** The keys of an import that are compared with the stored ones, and how many at a time. */
+const COMPARED_MAX = 1_024;
+const COMPARED_AT_ONCE = 32;
+
+/** What an import would do to the keys that exist. */
+export interface Existing {
+	/** The number of keys that were compared. */
+	readonly compared: number;
+	/** Those that would be overwritten with another value. */
+	readonly overwritten: readonly Bytes[];
+	/** The number of those that already have the value. */
+	readonly same: number;
+}
+
+/** Compares the first pairs of an import with the stored values. */
+async function compareExisting(pairs: readonly Pair[]): Promise<Existing> {
+	const overwritten: Bytes[] = [];
+	let same = 0;
+	for (let from = 0; from < pairs.length; from += COMPARED_AT_ONCE) {
+		const some = pairs.slice(from, from + COMPARED_AT_ONCE);
+		const success = some.map(({ key }) => ({ get: keyFields(key) }));
+		const { results } = await txn({ compare: [], success });
+		some.forEach(({ key, value }, at) => {
+			const result = results[at];
+			const kv = result && 'get' in result ? result.get.kv : null;
+			if (kv === null) return;
+			const stored = valueFields(value);
+			if (kv.value === stored.value && kv.encoding === stored.encoding) same += 1;
+			else overwritten.push(key);
+		});
+	}
+	return { compared: pairs.length, overwritten, same };
+}
+
+/** Imports a file of JSON lines in transactions. */
+export class Import {
+	readonly steps = new Steps();
+	/** Bytes of the file that this pass has read. */
+	readBytes = $state(0);
+	pairs = $state(0);
+	written = $state(0);
+	wrongCount = $state(0);
+	wrong = $state.raw<readonly WrongLine[]>([]);
+	/** The first line of the current transaction. */
+	line = $state(0);
+	scanned = $state(false);
+	/** What becomes of existing keys; null: unknown. */
+	existing = $state.raw<Existing | null>(null);
+
+	constructor(readonly file: File) {}
+
+	/** Checks the file without writing anything. */
+	async scan(): Promise<void> {
+		const first: Pair[] = [];
+		await this.steps.run(async () => {
+			await this.#lines((text, number) => {
+				const line = parseLine(text);
+				if (line.kind === 'pair') {
+					this.pairs += 1;
+					if (first.length < COMPARED_MAX) first.push(line.pair);
+				}
+				if (line.kind !== 'wrong') return;
+				this.wrongCount += 1;
+				if (this.wrong.length < WRONG_LINES_MAX) {
+					this.wrong = [...this.wrong, { line: number, reason: line.reason }];
+				}
+			});
+			// Without a quorum the keys cannot be compared, and not be imported either.
+			this.existing = await compareExisting(first).catch(() => null);
+			this.scanned = !this.steps.cancelled;
+		});
+		if (this.steps.stage === 'done') this.steps.stage = 'ready';
+	}
+
+	run(): Promise<void> {
+		return this.steps.run(async () => {
+			const batcher = new Batcher();
+			this.line = 1;
+			await this.#lines(async (text, number) => {
+				const line = parseLine(text);
+				if (line.kind !== 'pair') return;
+				const batch = batcher.add(line.pair);
+				if (batch === null) return;
+				await this.#write(batch);
+				this.line = number;
+			});
+			if (!this.steps.cancelled) await this.#write(batcher.take());
+		});
+	}
+
+	async #write(batch: readonly Pair[]): Promise<void> {
+		if (batch.length === 0) return;
+		const success = batch.map(({ key, value }) => ({
+			put: { ...keyFields(key), ...valueFields(value) }
+		}));
+		const done = await this.steps.step((idempotencyKey) =>
+			txn({ compare: [], success }, { idempotencyKey })
+		);
+		if (done !== null) this.written += batch.length;
+	}
+
+	async #lines(take: (text: string, number: number) => Promise<void> | void): Promise<void> {
+		this.readBytes = 0;
+		const lines = new Lines();
+		let number = 0;
+		const reader = this.file
+			.stream()
+			.pipeThrough(counting((bytes) => (this.readBytes += bytes)))
+			// Invalid UTF-8 must fail: replacement characters would change the data.
+			.pipeThrough(new TextDecoderStream('utf-8', { fatal: true }))
+			.getReader();
+		try {
+			for (;;) {
+				const { done, value } = await reader.read();
+				for (const text of done ? lines.end() : lines.add(value)) {
+					if (this.steps.cancelled) return;
+					number += 1;
+					await take(text, number);
+				}
+				if (done) return;
+			}
+		} finally {
+			await reader.cancel().catch(() => {});
+		}
+	}
+}
+
+/** Returns a pass-through stream that reports the number of bytes. */
+export function counting(
+	report: (bytes: number) => void
+): TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>> {
+	return new TransformStream({
+		transform(part, controller) {
+			report(part.length);
+			controller.enqueue(part);
+		}
+	});
+}

@@ -1,0 +1,51 @@
+/** Exports the keys with a prefix as JSON lines. The response is streamed: the browser stores it on disk. */
+import { countKeys, exportLines, type Consistency } from '$lib/api/kv';
+import type { Bytes } from '$lib/keys/range';
+import { Steps } from './bulk.svelte';
+
+const LINE_BREAK = 0x0a;
+
+export class Export {
+	readonly steps = new Steps();
+	/** The number of keys; null: unknown. */
+	count = $state<number | null>(null);
+	lines = $state(0);
+	bytes = $state(0);
+	revision = $state<number | null>(null);
+	#stop = new AbortController();
+
+	constructor(
+		readonly prefix: Bytes,
+		readonly read: Consistency
+	) {}
+
+	async loadCount(): Promise<void> {
+		try {
+			const query = { prefix: this.prefix, consistency: this.read };
+			this.count = (await countKeys(query)).count;
+		} catch {
+			// The export works without it, only the progress is unknown.
+			this.count = null;
+		}
+	}
+
+	/** Runs the export. Returns null if it failed or was cancelled. */
+	async run(): Promise<Blob | null> {
+		let file: Blob | null = null;
+		await this.steps.run(async () => {
+			const query = { prefix: this.prefix, consistency: this.read };
+			const { body, read } = await exportLines(query, this.#stop.signal);
+			this.revision = read.revision;
+			const counted = new TransformStream<Uint8Array<ArrayBuffer>, Uint8Array<ArrayBuffer>>({
+				transform: (part, controller) => {
+					if (this.steps.cancelled) return controller.terminate();
+					for (const byte of part) if (byte === LINE_BREAK) this.lines += 1;
+					this.bytes += part.length;
+					controller.enqueue(part);
+				}
+			});
+			file = await new Response(body.pipeThrough(counted)).blob();
+		});
+		return this.steps.stage === 'done' ? file : null;
+	}
+}

@@ -1,0 +1,110 @@
+/**
+ * Parses keys and values from JSON lines, in the format of the API's export: `{"key":..,"value":..}`, with
+ * `key_encoding` and `encoding` for base64. Other fields are ignored.
+ *
+ * No line is dropped silently: it is a pair, blank, or invalid with a reason.
+ */
+import { asText, keyId, utf8, type Bytes } from '$lib/keys/range';
+
+/** The most operations in a transaction. */
+export const BATCH_PAIRS = 128;
+/** The most bytes of keys and values in a transaction: well below the limit of a command. */
+export const BATCH_BYTES = 2 << 20;
+
+export interface Pair {
+	readonly key: Bytes;
+	readonly value: Bytes;
+}
+
+export type Line =
+	{ kind: 'pair'; pair: Pair } | { kind: 'blank' } | { kind: 'wrong'; reason: string };
+
+/** Parses one line. */
+export function parseLine(line: string): Line {
+	if (line.trim() === '') return { kind: 'blank' };
+	let document: unknown;
+	try {
+		document = JSON.parse(line);
+	} catch {
+		return { kind: 'wrong', reason: 'is not valid JSON' };
+	}
+	if (typeof document !== 'object' || document === null || Array.isArray(document)) {
+		return { kind: 'wrong', reason: 'is not a JSON object' };
+	}
+	const members = new Map<string, unknown>(Object.entries(document));
+	const key = member(members, 'key', 'key_encoding');
+	if (typeof key === 'string') return { kind: 'wrong', reason: key };
+	if (key.length === 0) return { kind: 'wrong', reason: 'has an empty key' };
+	const value = member(members, 'value', 'encoding');
+	if (typeof value === 'string') return { kind: 'wrong', reason: value };
+	return { kind: 'pair', pair: { key, value } };
+}
+
+/** Returns the bytes of a member, or the reason why it is invalid. */
+function member(members: Map<string, unknown>, name: string, encoding: string): Bytes | string {
+	const text = members.get(name);
+	if (text === undefined) return `has no “${name}”`;
+	if (typeof text !== 'string') return `has a “${name}” that is not a string`;
+	const written = members.get(encoding);
+	if (written === undefined || written === null) {
+		// An unpaired surrogate has no UTF-8 encoding and would be replaced.
+		const bytes = utf8(text);
+		return asText(bytes) === text ? bytes : `has a “${name}” with an unpaired surrogate`;
+	}
+	if (written !== 'base64') return `has an unknown “${encoding}”`;
+	try {
+		return Uint8Array.from(atob(text), (digit) => digit.charCodeAt(0));
+	} catch {
+		return `has a “${name}” that is not base64`;
+	}
+}
+
+/** Collects pairs into transactions. A transaction may write each key only once. */
+export class Batcher {
+	#pairs: Pair[] = [];
+	#keys = new Set<string>();
+	#bytes = 0;
+
+	/** Adds a pair. If it does not fit into the current batch, returns that batch and starts a new one. */
+	add(pair: Pair): readonly Pair[] | null {
+		const bytes = pair.key.length + pair.value.length;
+		const id = keyId(pair.key);
+		const full =
+			this.#pairs.length >= BATCH_PAIRS ||
+			(this.#pairs.length > 0 && this.#bytes + bytes > BATCH_BYTES) ||
+			this.#keys.has(id);
+		const done = full ? this.take() : null;
+		this.#pairs.push(pair);
+		this.#keys.add(id);
+		this.#bytes += bytes;
+		return done;
+	}
+
+	/** Returns the current batch and starts a new one. */
+	take(): readonly Pair[] {
+		const pairs = this.#pairs;
+		this.#pairs = [];
+		this.#keys = new Set();
+		this.#bytes = 0;
+		return pairs;
+	}
+}
+
+/** Splits text that arrives in chunks into lines. */
+export class Lines {
+	#rest = '';
+
+	/** Returns the lines that `part` completes. */
+	add(part: string): string[] {
+		const lines = (this.#rest + part).split('\n');
+		this.#rest = lines.pop() ?? '';
+		return lines;
+	}
+
+	/** Returns the last line, if the text did not end with a line break. */
+	end(): string[] {
+		const last = this.#rest;
+		this.#rest = '';
+		return last === '' ? [] : [last];
+	}
+}

@@ -1,0 +1,137 @@
+<script lang="ts">
+	// Deletes one key, only if it has not changed since it was shown. The delete can be undone for 10 s.
+	import { deleteKey, getKey, newIdempotencyKey, putKey, type Entry } from '$lib/api/kv';
+	import { isConflict, isUnknown, problemText } from '$lib/api/problem';
+	import { bytes } from '$lib/format/bytes';
+	import { count } from '$lib/format/count';
+	import { display } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
+	import type { Bytes } from '$lib/keys/range';
+	import { live } from '$lib/live/cluster.svelte';
+	import Button from '$lib/ui/Button.svelte';
+	import Dialog from '$lib/ui/Dialog.svelte';
+	import { toasts } from '$lib/ui/toasts.svelte';
+	import Trouble from '$lib/ui/Trouble.svelte';
+
+	type Props = {
+		open: boolean;
+		entry: Entry;
+		ondeleted: (key: Bytes) => void;
+		onrestored: (key: Bytes) => void;
+	};
+
+	let { open = $bindable(), entry, ondeleted, onrestored }: Props = $props();
+
+	const UNDO_MS = 10_000;
+
+	let busy = $state(false);
+	let error = $state.raw<unknown>(null);
+	/** The same for each retry, so that the delete is applied once. */
+	let idempotencyKey = newIdempotencyKey();
+	let checked = $state<string | null>(null);
+
+	$effect(() => {
+		if (!open) return;
+		void entry;
+		error = null;
+		checked = null;
+		idempotencyKey = newIdempotencyKey();
+	});
+
+	async function remove() {
+		busy = true;
+		error = null;
+		checked = null;
+		const { key, mod_revision } = entry;
+		try {
+			// Read the value first: undo needs it.
+			const found = await getKey(key);
+			await deleteKey(key, { ifMatch: mod_revision, idempotencyKey });
+			open = false;
+			ondeleted(key);
+			const whole = found?.entry.mod_revision === mod_revision ? found.entry.value : null;
+			showToast(key, whole);
+		} catch (reason) {
+			error = reason;
+		} finally {
+			busy = false;
+		}
+	}
+
+	function showToast(key: Bytes, value: Bytes | null) {
+		const action =
+			value === null ? undefined : { label: 'Undo', run: () => void restore(key, value) };
+		toasts.add({
+			tone: 'ok',
+			title: `Deleted ${display(key).text}`,
+			timeoutMs: UNDO_MS,
+			action
+		});
+	}
+
+	async function restore(key: Bytes, value: Bytes) {
+		const name = display(key).text;
+		try {
+			await putKey(key, value, { ifNoneMatch: '*', idempotencyKey: newIdempotencyKey() });
+			toasts.add({
+				tone: 'ok',
+				title: `Restored ${name}`,
+				text: 'The key starts again at version 1.'
+			});
+			onrestored(key);
+		} catch (reason) {
+			const text = isConflict(reason)
+				? 'The key was written again in the meantime and was not changed.'
+				: isUnknown(reason)
+					? 'No response: the key may have been restored. Check it before you retry.'
+					: problemText(reason, '').text;
+			toasts.add({ tone: 'crit', title: `${name} was not restored`, text });
+		}
+	}
+
+	/** Checks the outcome of a delete that had no response. */
+	async function check() {
+		busy = true;
+		try {
+			const found = await getKey(entry.key);
+			if (found === null) {
+				open = false;
+				ondeleted(entry.key);
+			} else {
+				checked = 'The key still existed at the last check, but the delete may still be applied.';
+			}
+		} catch (reason) {
+			error = reason;
+		} finally {
+			busy = false;
+		}
+	}
+</script>
+
+<Dialog bind:open title="Delete this key?" size="sm">
+	<p class="font-medium"><KeyName bytes={entry.key} wrap /></p>
+	<p class="mt-1 text-ink-2">
+		{bytes(entry.size)}, version {count(entry.version)}, revision
+		<span class="num">{count(entry.mod_revision)}</span>. Not deleted if it has changed since.
+	</p>
+	{#if error !== null}
+		<div class="mt-3">
+			{#if isUnknown(error)}
+				<Trouble {error} what="The key may have been deleted" tone="warn">
+					{#snippet actions()}<Button size="sm" {busy} onclick={check}>Check</Button>{/snippet}
+				</Trouble>
+				{#if checked}<p class="mt-2 text-xs text-ink-2" role="status">{checked}</p>{/if}
+			{:else if isConflict(error)}
+				<Trouble {error} what="Not deleted: the key has changed" tone="warn" />
+			{:else}
+				<Trouble {error} what="Not deleted" />
+			{/if}
+		</div>
+	{/if}
+	{#snippet footer()}
+		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
+		<Button variant="danger" {busy} disabledReason={live.canWrite.reason} onclick={remove}
+			>{error !== null && isUnknown(error) ? 'Retry delete' : 'Delete key'}</Button
+		>
+	{/snippet}
+</Dialog>

@@ -1,0 +1,220 @@
+<script lang="ts">
+	// The open key: its value, an editor for it, and its history.
+	import Download from '@lucide/svelte/icons/download';
+	import Pencil from '@lucide/svelte/icons/pencil';
+	import Plus from '@lucide/svelte/icons/plus';
+	import Radio from '@lucide/svelte/icons/radio';
+	import SearchX from '@lucide/svelte/icons/search-x';
+	import Trash2 from '@lucide/svelte/icons/trash-2';
+	import X from '@lucide/svelte/icons/x';
+	import { bytes } from '$lib/format/bytes';
+	import { count } from '$lib/format/count';
+	import { display } from '$lib/format/key';
+	import { curlOf, fileName, save } from '$lib/keys/download';
+	import KeyName from '$lib/keys/KeyName.svelte';
+	import { asText } from '$lib/keys/range';
+	import { watchHref } from '$lib/keys/url';
+	import { live } from '$lib/live/cluster.svelte';
+	import Banner from '$lib/ui/Banner.svelte';
+	import Button from '$lib/ui/Button.svelte';
+	import Copy from '$lib/ui/Copy.svelte';
+	import Empty from '$lib/ui/Empty.svelte';
+	import IconButton from '$lib/ui/IconButton.svelte';
+	import Menu from '$lib/ui/Menu.svelte';
+	import Segmented from '$lib/ui/Segmented.svelte';
+	import Skeleton from '$lib/ui/Skeleton.svelte';
+	import { toasts } from '$lib/ui/toasts.svelte';
+	import Trouble from '$lib/ui/Trouble.svelte';
+	import { prettyJson } from '../value/json';
+	import ValueView, { type Form } from '../value/ValueView.svelte';
+	import ChangedBanner from './ChangedBanner.svelte';
+	import { PREVIEW_BYTES, type OpenKey } from './detail.svelte';
+	import DetailHead from './DetailHead.svelte';
+	import type { Draft } from './draft.svelte';
+	import EditPane from './EditPane.svelte';
+
+	type Props = {
+		open: OpenKey;
+		/** The value that is being edited; null: the value is only shown. */
+		draft: Draft | null;
+		/** Without a header: the surrounding sheet has one. */
+		bare?: boolean | undefined;
+		/** Whether to start with the versions instead of the value. */
+		history: boolean;
+		onhistory: (shown: boolean) => void;
+		onclose: () => void;
+		onedit: () => void;
+		onsaved: (revision: number) => void;
+		ondiscard: () => void;
+		ondelete: () => void;
+		oncreate: () => void;
+		/** Called after an earlier version was restored. */
+		onchanged: () => void;
+	};
+
+	let props: Props = $props();
+
+	const open = $derived(props.open);
+	const opened = $derived(open.opened);
+	const name = $derived(display(open.key));
+	const writeReason = $derived(
+		live.canWrite.reason ?? (open.past === null ? null : 'Past revisions are read-only')
+	);
+	const text = $derived(opened === null ? null : asText(opened.value));
+	const forms = $derived.by(() => {
+		const json = text !== null && opened?.whole === true && prettyJson(text) !== null;
+		return [
+			...(json ? [{ value: 'json' as const, label: 'JSON' }] : []),
+			...(text !== null ? [{ value: 'text' as const, label: 'Text' }] : []),
+			{ value: 'hex' as const, label: 'Hex' },
+			{ value: 'history' as const, label: 'History' }
+		];
+	});
+	// svelte-ignore state_referenced_locally
+	let chosen = $state<Form | 'history' | null>(props.history ? 'history' : null);
+	/** The chosen form if the value has it, or else its best form. */
+	const form = $derived(
+		forms.find(({ value }) => value === chosen)?.value ?? forms[0]?.value ?? 'hex'
+	);
+
+	async function wholeValue(): Promise<Uint8Array> {
+		const value = await open.loadRest();
+		if (value === null) throw new Error('The value has changed.');
+		return value;
+	}
+
+	async function copyValue(): Promise<string> {
+		const whole = asText(await wholeValue());
+		if (whole === null) throw new Error('The value is not text.');
+		return whole;
+	}
+
+	async function copyCurl() {
+		try {
+			await navigator.clipboard.writeText(curlOf(open.key));
+			toasts.add({ tone: 'ok', title: 'Copied as curl' });
+		} catch {
+			toasts.add({
+				tone: 'crit',
+				title: 'Could not copy',
+				text: 'The browser denied access to the clipboard.'
+			});
+		}
+	}
+</script>
+
+<div class={`flex min-h-0 flex-col ${props.bare ? 'h-[calc(100dvh-6.5rem)]' : 'h-full'}`}>
+	<div class={`border-b border-line ${props.bare ? 'pb-3' : 'p-4'}`}>
+		{#if !props.bare}
+			<div class="mb-3 flex items-start gap-1">
+				<h2 class="min-w-0 flex-1 text-sm font-semibold"><KeyName bytes={open.key} wrap /></h2>
+				<Copy text={name.text} label="Copy key" />
+				<IconButton icon={X} label="Close" onclick={props.onclose} />
+			</div>
+		{/if}
+		{#if name.binary}
+			<p class="-mt-2 mb-2 text-2xs text-ink-3">
+				Shown with escapes: the key contains binary data or invisible characters.
+			</p>
+		{/if}
+		<DetailHead {open} />
+	</div>
+	{#if open.error !== null}
+		<div class="p-3">
+			<Trouble error={open.error} what="The key could not be read">
+				{#snippet actions()}<Button size="sm" onclick={() => open.load()}>Try again</Button
+					>{/snippet}
+			</Trouble>
+		</div>
+	{/if}
+	{#if props.draft !== null}
+		<EditPane {open} draft={props.draft} onsaved={props.onsaved} ondiscard={props.ondiscard} />
+	{:else if opened !== null}
+		<div class="flex flex-wrap items-center gap-1 border-b border-line px-3 py-1.5">
+			<Segmented
+				label="Show"
+				options={forms}
+				bind:value={() => form, (value) => (chosen = value)}
+				onchange={(value) => props.onhistory(value === 'history')}
+			/>
+			<span class="ml-auto flex items-center gap-0.5">
+				{#if text !== null}<Copy text={copyValue} label="Copy value" />{/if}
+				<IconButton
+					icon={Download}
+					label="Download value"
+					onclick={async () => {
+						const value = await open.loadRest();
+						if (value !== null) save(fileName(open.key), new Blob([value.slice()]));
+					}}
+				/>
+				<Menu
+					label="More"
+					items={[
+						{ label: 'Copy as curl', onselect: copyCurl },
+						{ label: 'Reload', onselect: () => void open.load() }
+					]}
+				/>
+			</span>
+		</div>
+		<div class="min-h-24 flex-1 overflow-hidden">
+			{#if form === 'history'}
+				{#await import('../history/HistoryView.svelte') then { default: HistoryView }}
+					{#key opened.entry.mod_revision}<HistoryView
+							key={open.key}
+							read={open.read}
+							onchanged={props.onchanged}
+						/>{/key}
+				{/await}
+			{:else}
+				<ValueView value={opened.value} {form} />
+			{/if}
+		</div>
+		{#if !opened.whole && form !== 'history'}
+			<div class="mx-4 mb-3">
+				<Banner
+					tone="info"
+					title={`The first ${bytes(PREVIEW_BYTES)} of ${bytes(opened.size)}`}
+					inline
+				>
+					{#snippet actions()}
+						<Button size="sm" busy={open.loadingRest} onclick={() => open.loadRest()}
+							>Load all</Button
+						>
+					{/snippet}
+				</Banner>
+			</div>
+		{/if}
+		{#if open.changed !== null}
+			<div class="mx-4 mb-3"><ChangedBanner {open} changed={open.changed} /></div>
+		{/if}
+		<div class="flex shrink-0 items-center gap-2 border-t border-line p-3">
+			<Button
+				variant="primary"
+				icon={Pencil}
+				busy={open.loadingRest}
+				disabledReason={writeReason}
+				onclick={props.onedit}>Edit</Button
+			>
+			<Button icon={Radio} href={watchHref(open.key)}>Watch</Button>
+			<Button
+				class="ml-auto"
+				variant="danger"
+				icon={Trash2}
+				disabledReason={writeReason}
+				onclick={props.ondelete}>Delete</Button
+			>
+		</div>
+	{:else if open.loading}
+		<div class="space-y-2 p-4">
+			{#each [1, 2, 3, 4, 5] as n (n)}<Skeleton class="h-4 w-full" />{/each}
+		</div>
+	{:else if open.error === null}
+		<Empty icon={SearchX} title="Key not found" text="It may have been deleted.">
+			<Button icon={Plus} disabledReason={writeReason} onclick={props.oncreate}>Create key</Button>
+			<Button onclick={() => open.load()}>Reload</Button>
+		</Empty>
+	{/if}
+	<p class="sr-only" aria-live="polite">
+		{#if opened !== null}Version {count(opened.entry.version)} is shown{/if}
+	</p>
+</div>

@@ -1,0 +1,107 @@
+<script lang="ts">
+	// Edits a value as text or hexadecimal digits, or takes it from a file.
+	import Upload from '@lucide/svelte/icons/upload';
+	import { bytes } from '$lib/format/bytes';
+	import { count } from '$lib/format/count';
+	import Button from '$lib/ui/Button.svelte';
+	import Segmented from '$lib/ui/Segmented.svelte';
+	import Editor from '../value/Editor.svelte';
+	import type { Draft, DraftMode } from './draft.svelte';
+
+	type Props = { draft: Draft; focus?: boolean | undefined; onsave: () => void };
+
+	let { draft, focus = false, onsave }: Props = $props();
+
+	const OPTIONS: { value: DraftMode; label: string }[] = [
+		{ value: 'text', label: 'Text' },
+		{ value: 'hex', label: 'Hex' },
+		{ value: 'file', label: 'File' }
+	];
+
+	let input = $state<HTMLInputElement>();
+	let formatError = $state<string | null>(null);
+	const now = $derived(draft.bytes());
+	const invalid = $derived(draft.jsonError);
+
+	function setMode(mode: DraftMode) {
+		formatError = null;
+		if (mode === 'text' && !draft.isText()) {
+			formatError = 'The value is not valid UTF-8: edit it as hex, or choose a file.';
+			return;
+		}
+		draft.setMode(mode);
+	}
+
+	async function take(files: FileList | null) {
+		const file = files?.[0];
+		if (!file) return;
+		draft.file = { name: file.name, bytes: new Uint8Array(await file.arrayBuffer()) };
+	}
+</script>
+
+<div class="flex h-full min-h-0 flex-col">
+	<div class="flex flex-wrap items-center gap-2 px-3 py-1.5">
+		<Segmented
+			label="Value format"
+			options={OPTIONS}
+			bind:value={() => draft.mode, (mode) => setMode(mode)}
+		/>
+		{#if draft.expectsJson}
+			<Button
+				size="sm"
+				variant="ghost"
+				disabledReason={invalid ? 'Only valid JSON can be formatted' : null}
+				onclick={() => draft.format()}>Format</Button
+			>
+		{/if}
+		<p class="ml-auto text-2xs text-ink-3" aria-live="polite">
+			{#if !now.ok}
+				<span class="text-crit">{now.reason}</span>
+			{:else}
+				{#if invalid}
+					<span class="text-crit">Line {invalid.line}: {invalid.message}</span>
+				{:else if draft.mode === 'text'}
+					{draft.expectsJson ? 'JSON' : 'Plain text'},
+				{/if}
+				<span class="num" title={`${count(now.bytes.length)} bytes`}>{bytes(now.bytes.length)}</span
+				>
+			{/if}
+		</p>
+	</div>
+	{#if formatError}<p class="px-3 pb-1.5 text-xs text-warn" role="alert">{formatError}</p>{/if}
+	<div class="min-h-0 flex-1 border-y border-line">
+		{#if draft.mode === 'file'}
+			<div class="grid h-full place-items-center gap-2 p-4 text-center text-sm text-ink-2">
+				<div>
+					<Button icon={Upload} onclick={() => input?.click()}>Choose a file</Button>
+					<input
+						bind:this={input}
+						type="file"
+						class="sr-only"
+						aria-label="File for the value"
+						tabindex="-1"
+						onchange={(event) => take(event.currentTarget.files)}
+					/>
+					<p class="mt-2 break-all">
+						{#if draft.file}
+							<span class="num">{draft.file.name}</span>, {bytes(draft.file.bytes.length)}
+						{:else}
+							The content of the file becomes the value.
+						{/if}
+					</p>
+				</div>
+			</div>
+		{:else}
+			{#key draft.mode}
+				<Editor
+					bind:text={draft.text}
+					label={draft.mode === 'hex' ? 'Value, hexadecimal' : 'Value'}
+					json={draft.expectsJson}
+					errorAt={invalid?.at ?? null}
+					{focus}
+					{onsave}
+				/>
+			{/key}
+		{/if}
+	</div>
+</div>

@@ -1,0 +1,233 @@
+/**
+ * A value that is being edited, and the state of saving it.
+ *
+ * * The edited text is kept, whatever the response.
+ * * A save succeeds only if the key has not changed since it was opened.
+ * * A save without a response is retried only by the user, with the same idempotency key, so that it is
+ *   applied once.
+ * * JSON is edited with indentation, and saved as it was: without whitespace if it had none.
+ */
+import { decodeText, encodeText } from '$lib/api/base64';
+import { getKey, newIdempotencyKey, putKey, type PutOptions } from '$lib/api/kv';
+import { isConflict, isUnknown } from '$lib/api/problem';
+import { hexText, parseHex } from '$lib/keys/hex';
+import { asText, equal, utf8, type Bytes } from '$lib/keys/range';
+import { outcomeOf, type StoredValue } from '../value/conflict';
+import { compactJson, jsonError, prettyJson, type JsonError } from '../value/json';
+
+export type DraftMode = 'text' | 'hex' | 'file';
+
+/** The present state of the key after a conflict. */
+export type Current = (NonNullable<StoredValue> & { readonly version: number }) | null;
+
+export type Saving =
+	| { state: 'editing' }
+	| { state: 'saving' }
+	| { state: 'failed'; error: unknown }
+	/** Another client has written the key first. */
+	| { state: 'conflict'; current: Current }
+	/** There was no response. `checked`: the result of the last check of the key. */
+	| { state: 'unknown'; error: unknown; checking: boolean; checked: 'not_written' | null };
+
+export type DraftBytes = { ok: true; bytes: Bytes } | { ok: false; reason: string };
+
+/** A save, kept so that a retry is the same request. */
+interface Attempt {
+	readonly value: Bytes;
+	readonly options: PutOptions;
+	readonly base: number | null;
+}
+
+/** A draft that outlives a reload of the page. */
+export interface SavedDraft {
+	readonly base: number | null;
+	readonly original: string;
+	readonly encoding: 'base64' | undefined;
+	readonly mode: DraftMode;
+	readonly text: string;
+}
+
+/** Whether a text is meant to be a JSON object or array. */
+const looksLikeJson = (text: string) => /^\s*[{[]/.test(text);
+
+export class Draft {
+	mode = $state<DraftMode>('text');
+	/** The edited text or hexadecimal digits. */
+	text = $state('');
+	file = $state.raw<{ name: string; bytes: Bytes } | null>(null);
+	saving = $state.raw<Saving>({ state: 'editing' });
+	/** The revision that a save expects; null: the key must be absent. */
+	base = $state<number | null>(null);
+	/** The value that the editing started from. */
+	original: Bytes = new Uint8Array();
+	/** Whether the draft was restored after a reload. */
+	restored = false;
+	/** `original` as it was first shown. */
+	#shown: string | null = null;
+	/** Whether `original` is JSON without whitespace. */
+	#compact = false;
+	#attempt: Attempt | null = null;
+
+	constructor(
+		/** The revision of `value`; null: a new key. */
+		base: number | null,
+		value: Bytes
+	) {
+		this.base = base;
+		this.show(value);
+	}
+
+	/** Starts editing `value`, as text if possible. */
+	show(value: Bytes): void {
+		const text = asText(value);
+		const pretty = text !== null && looksLikeJson(text) ? prettyJson(text) : null;
+		this.original = value;
+		this.#shown = pretty;
+		this.#compact = pretty !== null && text === compactJson(pretty);
+		this.mode = text === null ? 'hex' : 'text';
+		this.text = pretty ?? text ?? hexText(value);
+		this.file = null;
+	}
+
+	/** Whether there is something to lose. */
+	get changed(): boolean {
+		const now = this.bytes();
+		return !now.ok || !equal(now.bytes, this.original);
+	}
+
+	/** Whether the text should be JSON: it looks like it, or the original value was. */
+	get expectsJson(): boolean {
+		return this.mode === 'text' && (this.#shown !== null || looksLikeJson(this.text));
+	}
+
+	/** The first error, if the text should be JSON and is not. */
+	readonly jsonError: JsonError | null = $derived(this.expectsJson ? jsonError(this.text) : null);
+
+	/** Indents the text, if it is JSON. */
+	format(): void {
+		this.text = prettyJson(this.text) ?? this.text;
+	}
+
+	/** Returns the draft without its chosen file, which cannot be stored. */
+	saved(): SavedDraft {
+		const { text: original, encoding } = encodeText(this.original);
+		const { base, mode, text } = this;
+		return { base, original, encoding, mode: mode === 'file' ? 'text' : mode, text };
+	}
+
+	static restore({ base, original, encoding, mode, text }: SavedDraft): Draft {
+		const draft = new Draft(base, decodeText(original, encoding));
+		draft.mode = mode;
+		draft.text = text;
+		draft.restored = true;
+		return draft;
+	}
+
+	/** Switches the format; keeps the bytes if they can be represented in it. */
+	setMode(mode: DraftMode): void {
+		const now = this.bytes();
+		if (now.ok && mode === 'text') {
+			const text = asText(now.bytes);
+			if (text === null) return;
+			this.text = (looksLikeJson(text) ? prettyJson(text) : null) ?? text;
+		}
+		if (now.ok && mode === 'hex') this.text = hexText(now.bytes);
+		this.mode = mode;
+	}
+
+	/** Whether the bytes can be edited as text. */
+	isText(): boolean {
+		const now = this.bytes();
+		return !now.ok || asText(now.bytes) !== null;
+	}
+
+	/** The bytes that would be saved. */
+	bytes(): DraftBytes {
+		if (this.mode === 'hex') return parseHex(this.text);
+		if (this.mode === 'text') return { ok: true, bytes: this.#textBytes() };
+		if (this.file === null) return { ok: false, reason: 'Choose a file.' };
+		return { ok: true, bytes: this.file.bytes };
+	}
+
+	#textBytes(): Bytes {
+		if (this.text === this.#shown) return this.original;
+		const compact = this.#compact && jsonError(this.text) === null;
+		return utf8(compact ? compactJson(this.text) : this.text);
+	}
+
+	/** Saves the value. Returns the revision if it was certainly saved, or else null. */
+	async save(key: Bytes): Promise<number | null> {
+		const value = this.bytes();
+		if (!value.ok) return null;
+		const base = this.base;
+		const condition: PutOptions = base === null ? { ifNoneMatch: '*' } : { ifMatch: base };
+		const options = { ...condition, idempotencyKey: newIdempotencyKey() };
+		this.#attempt = { value: value.bytes, options, base };
+		return this.#send(key);
+	}
+
+	/** Overwrites the conflicting version. */
+	overwrite(key: Bytes, current: Current): Promise<number | null> {
+		this.base = current?.modRevision ?? null;
+		return this.save(key);
+	}
+
+	/** Retries the last save with the same request. */
+	again(key: Bytes): Promise<number | null> {
+		return this.#send(key);
+	}
+
+	/** Reads the key to find out whether a save without a response was applied. */
+	async check(key: Bytes): Promise<number | null> {
+		const attempt = this.#attempt;
+		const saving = this.saving;
+		if (attempt === null || saving.state !== 'unknown') return null;
+		this.saving = { ...saving, checking: true };
+		try {
+			const current = await readCurrent(key);
+			const outcome = outcomeOf(attempt.base, attempt.value, current);
+			if (outcome === 'written') {
+				this.saving = { state: 'editing' };
+				return current?.modRevision ?? null;
+			}
+			this.saving =
+				outcome === 'changed'
+					? { state: 'conflict', current }
+					: { ...saving, checking: false, checked: 'not_written' };
+		} catch (error) {
+			this.saving = { state: 'unknown', error, checking: false, checked: null };
+		}
+		return null;
+	}
+
+	async #send(key: Bytes): Promise<number | null> {
+		const attempt = this.#attempt;
+		if (attempt === null) return null;
+		this.saving = { state: 'saving' };
+		try {
+			const { revision } = await putKey(key, attempt.value, attempt.options);
+			this.saving = { state: 'editing' };
+			return revision;
+		} catch (error) {
+			this.saving = await this.#failure(key, error);
+			return null;
+		}
+	}
+
+	async #failure(key: Bytes, error: unknown): Promise<Saving> {
+		if (isUnknown(error)) return { state: 'unknown', error, checking: false, checked: null };
+		if (!isConflict(error)) return { state: 'failed', error };
+		try {
+			return { state: 'conflict', current: await readCurrent(key) };
+		} catch (reason) {
+			return { state: 'failed', error: reason };
+		}
+	}
+}
+
+async function readCurrent(key: Bytes): Promise<Current> {
+	const found = await getKey(key);
+	if (found === null) return null;
+	const { value, mod_revision, version } = found.entry;
+	return { value: value ?? new Uint8Array(), modRevision: mod_revision, version };
+}

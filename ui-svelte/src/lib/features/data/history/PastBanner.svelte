@@ -1,0 +1,40 @@
+<script lang="ts">
+	// Says that the page shows the keys as they were.
+	import Clock from '@lucide/svelte/icons/history';
+	import { getRevisionTimes, type RevisionTimes } from '$lib/api/metrics';
+	import { count } from '$lib/format/count';
+	import { display } from '$lib/format/key';
+	import { moment } from '$lib/format/time';
+	import type { Bytes } from '$lib/keys/range';
+	import { clock } from '$lib/live/clock.svelte';
+	import Banner from '$lib/ui/Banner.svelte';
+	import Button from '$lib/ui/Button.svelte';
+	import { timeOf } from './revision-times';
+
+	type Props = { prefix: Bytes; revision: number; onchanges: () => void; onnow: () => void };
+
+	let { prefix, revision, onchanges, onnow }: Props = $props();
+
+	let times = $state.raw<RevisionTimes>([]);
+	// Without the times, the revision is shown alone.
+	getRevisionTimes().then(
+		(found) => (times = found),
+		() => undefined
+	);
+
+	const at = $derived(timeOf(times, revision));
+	const what = $derived(prefix.length === 0 ? 'All keys' : display(prefix).text);
+</script>
+
+<Banner
+	tone="info"
+	icon={Clock}
+	role="status"
+	inline
+	title={`${what} as of ${at === null ? '' : `${moment(at, clock.now)}, `}revision ${count(revision)}`}
+>
+	{#snippet actions()}
+		<Button size="sm" onclick={onchanges}>Changes since</Button>
+		<Button size="sm" variant="primary" onclick={onnow}>Back to now</Button>
+	{/snippet}
+</Banner>

@@ -1,0 +1,54 @@
+// @vitest-environment node
+import { describe, expect, it } from 'vitest';
+import { utf8 } from '$lib/keys/range';
+import { difference, outcomeOf } from './conflict';
+
+describe('the outcome of a write without a response', () => {
+	const mine = utf8('mine');
+	const found = (value: string, modRevision: number) => ({ value: utf8(value), modRevision });
+
+	it('is "written" if the value is there with a new revision', () => {
+		expect(outcomeOf(7, mine, found('mine', 8))).toBe('written');
+		expect(outcomeOf(null, mine, found('mine', 8))).toBe('written');
+	});
+
+	it('is "not_written" so far if nothing has changed', () => {
+		expect(outcomeOf(7, mine, found('mine', 7))).toBe('not_written');
+		expect(outcomeOf(null, mine, null)).toBe('not_written');
+	});
+
+	it('is "changed" if others have written since', () => {
+		expect(outcomeOf(7, mine, found('theirs', 9))).toBe('changed');
+		expect(outcomeOf(7, mine, null)).toBe('changed');
+	});
+});
+
+describe('the difference of two values', () => {
+	it('compares text if both are text, or else bytes', () => {
+		expect(difference(utf8('a'), utf8('a'))).toEqual({ kind: 'same' });
+		expect(difference(utf8('a'), utf8('b'))).toEqual({ kind: 'text', before: 'a', after: 'b' });
+		expect(difference(Uint8Array.of(0xff), utf8('b'))).toEqual({
+			kind: 'hex',
+			before: 'ff',
+			after: '62'
+		});
+	});
+
+	it('compares JSON line by line, unless only its whitespace differs', () => {
+		expect(difference(utf8('{"a":1}'), utf8('{"a": 2}'))).toEqual({
+			kind: 'json',
+			before: '{\n  "a": 1\n}',
+			after: '{\n  "a": 2\n}'
+		});
+		expect(difference(utf8('{"a":1}'), utf8('{"a": 1}')).kind).toBe('text');
+		expect(difference(utf8('{"a":1}'), utf8('{"a": }'))).toMatchObject({
+			before: '{\n  "a": 1\n}',
+			after: '{"a": }'
+		});
+	});
+
+	it('reports how many bytes it leaves out', () => {
+		const large = difference(new Uint8Array(70_000).fill(0xff), Uint8Array.of());
+		expect(large.kind === 'hex' && large.before.endsWith('… 4464 more bytes')).toBe(true);
+	});
+});
