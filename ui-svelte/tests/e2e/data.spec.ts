@@ -2,11 +2,9 @@
 
 import { readFileSync } from 'node:fs';
 import type { Page } from '@playwright/test';
-import { editor, enterValue } from './editor';
+import { detail, editor, enterValue, row } from './editor';
 import { expect, test, until, type Cluster } from './fixtures';
 
-const detail = (page: Page) => page.getByRole('region', { name: 'Key details' });
-const row = (page: Page, key: string) => page.locator(`[data-key="${key}"]`);
 const where = (page: Page) => page.getByTestId('where');
 
 /** Writes many keys in batches. */

@@ -1,5 +1,8 @@
 import type { Locator, Page } from '@playwright/test';
 
+export const detail = (page: Page) => page.getByRole('region', { name: 'Key details' });
+export const row = (page: Page, key: string) => page.locator(`[data-key="${key}"]`);
+
 /** The editor of a value. */
 export const editor = (parent: Page | Locator) =>
 	parent.getByRole('textbox', { name: 'Value', exact: true });

@@ -1,12 +1,10 @@
 // Working with data: editing JSON, versions, the past, searching, and many values at once.
 
 import type { Page, Request } from '@playwright/test';
-import { editor, enterValue } from './editor';
+import { detail, editor, enterValue, row } from './editor';
 import { expect, test, until, type Cluster } from './fixtures';
 import { fetchedAhead } from './prefetch';
 
-const detail = (page: Page) => page.getByRole('region', { name: 'Key details' });
-const row = (page: Page, key: string) => page.locator(`[data-key="${key}"]`);
 const isSearch = (request: Request) => request.headers().accept === 'application/x-ndjson';
 const menu = async (page: Page, name: string | RegExp) => {
 	await page.getByRole('button', { name: 'Key list actions' }).click();

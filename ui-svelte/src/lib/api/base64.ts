@@ -1,12 +1,10 @@
 // Bytes in JSON: text if they are valid UTF-8, otherwise base64. The API and stored drafts use this encoding.
 
+import { asText, toBytes } from '$lib/format/key';
 import type { Encoding } from './types';
 
-const encoder = new TextEncoder();
-const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-
 export function decodeText(text: string, encoding: Encoding | undefined): Uint8Array {
-	if (encoding === undefined) return encoder.encode(text);
+	if (encoding === undefined) return toBytes(text);
 	const binary = atob(text);
 	const bytes = new Uint8Array(binary.length);
 	for (let at = 0; at < binary.length; at++) bytes[at] = binary.charCodeAt(at);
@@ -14,11 +12,10 @@ export function decodeText(text: string, encoding: Encoding | undefined): Uint8A
 }
 
 export function encodeText(bytes: Uint8Array): { text: string; encoding: Encoding | undefined } {
-	try {
-		return { text: strict.decode(bytes), encoding: undefined };
-	} catch {
-		return { text: toBase64(bytes), encoding: 'base64' };
-	}
+	const text = asText(bytes);
+	return text === null
+		? { text: toBase64(bytes), encoding: 'base64' }
+		: { text, encoding: undefined };
 }
 
 function toBase64(bytes: Uint8Array): string {

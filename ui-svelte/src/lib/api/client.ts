@@ -54,6 +54,10 @@ export class ApiError extends Error {
 	}
 }
 
+/** Returns the message of a caught error. */
+export const messageOf = (error: unknown) =>
+	error instanceof Error ? error.message : String(error);
+
 const TIMEOUT_MS = 10_000;
 const UNRESERVED = /[A-Za-z0-9\-._~]/;
 

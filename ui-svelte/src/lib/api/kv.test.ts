@@ -3,7 +3,6 @@ import { ApiError } from './client';
 import {
 	countKeys,
 	deleteKey,
-	deletePrefix,
 	getKey,
 	getPage,
 	history,
@@ -153,16 +152,10 @@ describe('keys', () => {
 		]);
 	});
 
-	it('are counted and deleted; deleting all keys needs a confirmation', async () => {
+	it('are counted', async () => {
 		answer({ items: [], next: null, revision: 9, count: 7 });
 		expect(await countKeys({ prefix: bytes('a/') })).toEqual({ count: 7, revision: 9 });
 		expect(requested()).toBe('/api/v1/kv?prefix=a%2F&count_only=true');
-		answer({ deleted: 7, revision: 10 });
-		await deletePrefix(bytes('a/'));
-		expect(requested()).toBe('/api/v1/kv?prefix=a%2F');
-		answer({ deleted: 7, revision: 10 });
-		await deletePrefix(bytes(''));
-		expect(requested()).toBe('/api/v1/kv?confirm=all');
 	});
 
 	it('are base64 when they are not text', () => {

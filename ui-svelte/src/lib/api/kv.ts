@@ -289,15 +289,6 @@ export async function deleteKey(
 	return request('DELETE', keyPath(key), { headers: conditions(options) });
 }
 
-/** Deletes all keys with the prefix; the empty prefix deletes every key. */
-export function deletePrefix(
-	prefix: Uint8Array,
-	options: Pick<PutOptions, 'idempotencyKey'> = {}
-): Promise<Delete> {
-	const query = prefix.length === 0 ? { confirm: 'all' } : { prefix };
-	return request('DELETE', KV, { query, headers: conditions(options), timeoutMs: 60_000 });
-}
-
 /** Deletes the keys from `start` up to, not including, `end`. Up to 1,000 keys are one atomic change. */
 export function deleteRange(
 	{ start, end }: Required<Pick<Range, 'start' | 'end'>>,

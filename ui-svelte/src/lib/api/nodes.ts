@@ -1,7 +1,7 @@
 // Nodes, the actions on them, and the operations that carry the actions out.
 
 import { request } from './client';
-import type { Cluster, DryRun, Members, Node, Operation, Status } from './types';
+import type { Cluster, DryRun, Members, Operation, Status } from './types';
 
 export type Action =
 	'start' | 'stop' | 'restart' | 'kill' | 'promote' | 'transfer' | 'replace' | 'decommission';
@@ -10,8 +10,6 @@ const nodePath = (id: string) => `/api/v1/nodes/${encodeURIComponent(id)}`;
 const ROLLING_RESTART = '/api/v1/actions/rolling_restart';
 
 export const getCluster = () => request<Cluster>('GET', '/api/v1/cluster');
-
-export const listNodes = () => request<Node[]>('GET', '/api/v1/nodes');
 
 export function addNode({ id, learner }: { id: string; learner: boolean }): Promise<Operation> {
 	const membership = learner ? 'learner' : 'voter';
@@ -31,8 +29,6 @@ export const rollingRestart = () => request<Operation>('POST', ROLLING_RESTART);
 
 export const dryRollingRestart = (signal?: AbortSignal) =>
 	request<DryRun>('POST', ROLLING_RESTART, { query: { dry_run: true }, signal });
-
-export const listOperations = () => request<Operation[]>('GET', '/api/v1/operations');
 
 export const operation = (id: number) => request<Operation>('GET', `/api/v1/operations/${id}`);
 

@@ -1,6 +1,7 @@
 /** Texts for failed requests. */
 import { bytes } from '$lib/format/bytes';
 import { count } from '$lib/format/count';
+import { sentence } from '$lib/format/sentence';
 import { ApiError } from './client';
 
 export interface ProblemText {
@@ -8,33 +9,33 @@ export interface ProblemText {
 	readonly text: string;
 }
 
+/** The causes that a title names, by error code. */
+const CAUSES: Record<string, string> = {
+	no_quorum: 'no quorum',
+	no_leader: 'no leader',
+	too_large: 'too large',
+	compacted: 'the revision was compacted',
+	disk_full: 'the disk is full'
+};
+
 const number = (value: unknown) => (typeof value === 'number' ? value : null);
 
 /** Returns a title and a sentence for an error. `what` is what failed: `The key was not saved`. */
 export function problemText(error: unknown, what: string): ProblemText {
 	if (!(error instanceof ApiError)) return { title: what, text: String(error) };
 	const { code, details, message } = error;
+	const title = code in CAUSES ? `${what}: ${CAUSES[code]}` : what;
 	const limit = number(details['limit']);
-	switch (code) {
-		case 'no_quorum':
-			return { title: `${what}: no quorum`, text: sentence(message) };
-		case 'no_leader':
-			return { title: `${what}: no leader`, text: sentence(message) };
-		case 'too_large': {
-			const got = number(details['got']);
-			if (limit === null) return { title: `${what}: too large`, text: sentence(message) };
-			const thing = typeof details['what'] === 'string' ? details['what'] : 'request';
-			const size = got === null ? 'is over' : `has ${count(got)} bytes, over`;
-			const text = `The ${thing} ${size} the limit of ${count(limit)} bytes (${bytes(limit)}).`;
-			return { title: `${what}: too large`, text };
-		}
-		case 'compacted':
-			return { title: `${what}: the revision was compacted`, text: sentence(message) };
-		case 'disk_full':
-			return { title: `${what}: the disk is full`, text: sentence(message) };
-		default:
-			return { title: what, text: sentence(message) };
+	if (code !== 'too_large' || limit === null) {
+		return { title, text: sentence(/[.!?]$/.test(message) ? message : `${message}.`) };
 	}
+	const got = number(details['got']);
+	const thing = typeof details['what'] === 'string' ? details['what'] : 'request';
+	const size = got === null ? 'is over' : `has ${count(got)} bytes, over`;
+	return {
+		title,
+		text: `The ${thing} ${size} the limit of ${count(limit)} bytes (${bytes(limit)}).`
+	};
 }
 
 /** Whether it is unknown if the write was applied. */
@@ -50,9 +51,4 @@ export function isConflict(error: unknown): boolean {
 /** Whether this page itself aborted the request. */
 export function isAborted(error: unknown): boolean {
 	return error instanceof DOMException && error.name === 'AbortError';
-}
-
-function sentence(message: string): string {
-	const first = message.charAt(0).toUpperCase() + message.slice(1);
-	return /[.!?]$/.test(first) ? first : `${first}.`;
 }

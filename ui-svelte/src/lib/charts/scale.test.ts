@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { greatest, indexAt, lastKnown, sampled, summary, ticks } from './scale';
+import { greatest, lastKnown, sampled, summary, ticks } from './scale';
 
 describe('ticks', () => {
 	it('are round, start at 0 and include the maximum', () => {
@@ -28,11 +28,6 @@ describe('ticks', () => {
 
 describe('known values', () => {
 	const t = Float64Array.of(1_000, 2_000, 3_000);
-
-	it('are found by their time', () => {
-		expect([500, 1_000, 1_999, 3_000, 9_000].map((at) => indexAt(t, at))).toEqual([-1, 0, 0, 2, 2]);
-		expect(indexAt(new Float64Array(), 5)).toBe(-1);
-	});
 
 	it('do not include gaps', () => {
 		expect(greatest([Float64Array.of(NaN, 3, NaN), Float64Array.of(2)])).toBe(3);

@@ -44,18 +44,6 @@ export function greatest(columns: readonly Float64Array[]): number {
 	return most;
 }
 
-/** Returns the index of the last second at or before `at`; -1 if there is none. */
-export function indexAt(t: Float64Array, at: number): number {
-	let low = 0;
-	let high = t.length;
-	while (low < high) {
-		const middle = (low + high) >> 1;
-		if ((t[middle] ?? Infinity) <= at) low = middle + 1;
-		else high = middle;
-	}
-	return low - 1;
-}
-
 /** Returns the last known value with its time; null if there is none. */
 export function lastKnown(
 	t: Float64Array,

@@ -7,3 +7,22 @@ export interface LineSeries {
 	values: Float64Array;
 	dash?: boolean;
 }
+
+/** Combines columns second by second; unknown where all are unknown. */
+export function combine(
+	columns: readonly Float64Array[],
+	length: number,
+	how: 'sum' | 'max'
+): Float64Array {
+	const all = new Float64Array(length).fill(NaN);
+	for (const column of columns) {
+		for (let i = 0; i < length; i++) {
+			const value = column[i] ?? NaN;
+			const known = all[i] ?? NaN;
+			if (Number.isNaN(value)) continue;
+			if (Number.isNaN(known)) all[i] = value;
+			else all[i] = how === 'sum' ? known + value : Math.max(known, value);
+		}
+	}
+	return all;
+}

@@ -1,6 +1,7 @@
 // Derives from the events who was the leader at which time. Each event is there once, but the clocks of
 // the nodes may disagree about the order.
 import type { Event } from '$lib/api/types';
+import { plural } from '$lib/format/count';
 
 /** A period with one leader. */
 export interface LeaderPeriod {
@@ -213,5 +214,5 @@ export function gapText({ elections, firstTerm, lastTerm }: Gap): string {
 		firstTerm === lastTerm
 			? `term ${String(firstTerm)}`
 			: `terms ${String(firstTerm)} to ${String(lastTerm)}`;
-	return `${terms}, ${String(elections)} ${elections === 1 ? 'election' : 'elections'}`;
+	return `${terms}, ${plural(elections, 'election')}`;
 }

@@ -14,7 +14,8 @@ export type Shown = {
 	binary: boolean;
 };
 
-function text(bytes: Uint8Array): string | null {
+/** Decodes UTF-8; null if `bytes` are not valid. */
+export function asText(bytes: Uint8Array): string | null {
 	try {
 		return strict.decode(bytes);
 	} catch {
@@ -24,12 +25,12 @@ function text(bytes: Uint8Array): string | null {
 
 /** Returns a key as text, or with escapes if it is binary or has invisible characters. */
 export function display(bytes: Uint8Array): Shown {
-	const plain = text(bytes);
+	const plain = asText(bytes);
 	if (plain !== null && !INVISIBLE.test(plain)) return { text: plain, binary: false };
 	return { text: escapes(bytes), binary: true };
 }
 
-/** Returns the bytes of a key that was typed as text. */
+/** Encodes text as UTF-8. */
 export function toBytes(typed: string): Uint8Array {
 	return encoder.encode(typed);
 }

@@ -19,17 +19,6 @@ export function fileName(key: Uint8Array): string {
 	return plain === '' || plain === '_' ? 'value' : plain;
 }
 
-/** Downloads `content` as a file. */
-export function save(name: string, content: Blob): void {
-	const url = URL.createObjectURL(content);
-	const link = document.createElement('a');
-	link.href = url;
-	link.download = name;
-	link.click();
-	// Once the download has started, it no longer needs the URL.
-	setTimeout(() => URL.revokeObjectURL(url), 60_000);
-}
-
 /** Returns a file name for the keys of a prefix. */
 export function exportName(prefix: Uint8Array): string {
 	return `axon-${prefix.length === 0 ? 'all' : fileName(prefix)}.jsonl`;

@@ -1,8 +1,7 @@
 /** Formats keys and values for one line. */
 import type { Entry } from '$lib/api/kv';
-import { display } from '$lib/format/key';
+import { asText, display } from '$lib/format/key';
 import { hexDigits } from './hex';
-import { asText } from './range';
 
 const HEX_BYTES = 12;
 

@@ -2,9 +2,6 @@
 
 export type Bytes = Uint8Array;
 
-const ENCODER = new TextEncoder();
-const STRICT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-
 /** Compares in the order of the store: below 0 if `a` comes first, 0 if both are equal. */
 export function compare(a: Uint8Array, b: Uint8Array): number {
 	const shared = Math.min(a.length, b.length);
@@ -53,17 +50,4 @@ export function keyId(key: Uint8Array): string {
 	let id = '';
 	for (const byte of key) id += String.fromCharCode(byte);
 	return id;
-}
-
-export function utf8(text: string): Bytes {
-	return ENCODER.encode(text);
-}
-
-/** Decodes UTF-8; null if `bytes` are not valid. */
-export function asText(bytes: Uint8Array): string | null {
-	try {
-		return STRICT.decode(bytes);
-	} catch {
-		return null;
-	}
 }

@@ -1,12 +1,11 @@
-// @vitest-environment node
 import { describe, expect, it } from 'vitest';
-import { utf8 } from './range';
+import { toBytes } from '$lib/format/key';
 import { dataHref, parsePlace, watchHref } from './url';
 
 describe('the URL of the data page', () => {
 	it('preserves all bytes', () => {
 		const all = Uint8Array.from({ length: 256 }, (_, i) => i);
-		for (const key of [all, utf8('a/b c+d&e=f?#%41'), utf8('..'), utf8('🦀<script>')]) {
+		for (const key of [all, toBytes('a/b c+d&e=f?#%41'), toBytes('..'), toBytes('🦀<script>')]) {
 			const place = {
 				prefix: key,
 				key,
@@ -23,15 +22,15 @@ describe('the URL of the data page', () => {
 
 	it('leaves out defaults', () => {
 		expect(dataHref({})).toBe('/data');
-		expect(dataHref({ prefix: utf8('a/'), key: null })).toBe('/data?prefix=a%2F');
-		expect(watchHref(utf8('a/'))).toBe('/data/watch?prefix=a%2F');
+		expect(dataHref({ prefix: toBytes('a/'), key: null })).toBe('/data?prefix=a%2F');
+		expect(watchHref(toBytes('a/'))).toBe('/data/watch?prefix=a%2F');
 		expect(watchHref(new Uint8Array())).toBe('/data/watch');
 	});
 
 	it('accepts other encodings, and ignores invalid parts', () => {
 		const place = parsePlace('?key=a+b%2fc&prefix=%zz&read=other&x');
 		const rest = { read: null, at: null, find: null, history: false };
-		expect(place).toEqual({ prefix: utf8('%zz'), key: utf8('a b/c'), ...rest });
+		expect(place).toEqual({ prefix: toBytes('%zz'), key: toBytes('a b/c'), ...rest });
 		expect(parsePlace('?at=0&find=')).toEqual({ prefix: new Uint8Array(), key: null, ...rest });
 	});
 });

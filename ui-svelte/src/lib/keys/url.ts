@@ -4,7 +4,8 @@
  */
 import { percentEncode } from '$lib/api/client';
 import type { Consistency } from '$lib/api/kv';
-import { utf8, type Bytes } from './range';
+import { toBytes } from '$lib/format/key';
+import type { Bytes } from './range';
 
 export interface Place {
 	readonly prefix: Bytes;
@@ -69,7 +70,7 @@ function search(values: Record<string, Uint8Array | string | null>): string {
 
 export function dataHref(place: Partial<Place>): string {
 	const { prefix = NO_BYTES, key = null, read = null, at = null, find = null } = place;
-	const text = find === null ? null : utf8(find);
+	const text = find === null ? null : toBytes(find);
 	const view = key !== null && place.history ? 'history' : null;
 	return `/data${search({ prefix, key, read, at: at === null ? null : String(at), find: text, view })}`;
 }

@@ -1,3 +1,4 @@
+import type { Consistency } from '$lib/api/kv';
 import { store, stored } from './stored';
 
 export const CHART_RANGES = ['1m', '5m', '15m', '1h', '6h', '24h'] as const;
@@ -6,8 +7,6 @@ export type ChartRange = (typeof CHART_RANGES)[number];
 export const KEY_SHARE_MIN = 20;
 export const KEY_SHARE_MAX = 85;
 const KEY_SHARE = 64;
-
-export type ReadConsistency = 'linearizable' | 'local';
 
 function oneOf<T extends string>(name: string, choices: readonly T[], otherwise: T): T {
 	const found = stored(name);
@@ -40,10 +39,10 @@ class Prefs {
 		store('key-share', String(this.#keyShare));
 	}
 
-	get readConsistency(): ReadConsistency {
+	get readConsistency(): Consistency {
 		return this.#readConsistency;
 	}
-	set readConsistency(value: ReadConsistency) {
+	set readConsistency(value: Consistency) {
 		this.#readConsistency = value;
 		store('read', value);
 	}

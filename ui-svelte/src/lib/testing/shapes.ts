@@ -2,65 +2,73 @@
 
 import type { Cluster, Event, Node, Operation, Snapshot } from '../api/types';
 
-export function node(id: string, more: Partial<Node> = {}): Node {
+/** Returns a healthy voter for tests, with some fields overridden. */
+export function aNode(but: Partial<Node> = {}): Node {
 	return {
-		id,
-		node_id: Number(id.replace(/\D/g, '')),
+		id: 'node1',
+		node_id: 1,
 		address: '127.0.0.1:9000',
 		peer_address: '127.0.0.1:9001',
 		state: 'running',
-		since: 1,
+		since: 1_000,
 		desired_running: true,
 		trouble: null,
 		exit: null,
 		failures: 0,
 		next_start: null,
-		pid: 1,
-		started: 1,
+		pid: 100,
+		started: 1_000,
 		membership: 'voter',
 		role: 'follower',
 		ready: true,
-		term: 1,
-		vote: 1,
-		leader_seen: 1,
-		last_log: 1,
-		committed: 1,
-		applied: 1,
-		matched: 1,
+		term: 4,
+		vote: 2,
+		leader_seen: 2,
+		last_log: 40,
+		committed: 40,
+		applied: 40,
+		matched: 40,
 		lag: 0,
-		snapshot: null,
-		purged: null,
+		snapshot: 12,
+		purged: 0,
 		quorum_ack_age_ms: null,
-		probe_rtt_ms: 0.5,
-		sync_p99_ms: 1,
-		cpu: 0.1,
-		rss: 1,
-		disk: 1,
-		disk_free: 1,
+		probe_rtt_ms: 0.4,
+		sync_p99_ms: 1.2,
+		cpu: 0.02,
+		rss: 40_000_000,
+		disk: 1_000_000,
+		disk_free: 1_000_000_000,
 		disk_low: false,
 		version: '0.1.0',
-		...more
+		...but
 	};
 }
 
-export function cluster(more: Partial<Cluster> = {}): Cluster {
+/** Returns a healthy cluster of three with the leader node2 for tests, with some fields overridden. */
+export function aCluster(but: Partial<Cluster> = {}): Cluster {
 	return {
-		id: 'c1',
+		id: 'c0ffee',
 		health: 'healthy',
 		sentence: 'Healthy. 3 of 3 voters online; the cluster survives 1 more failure.',
-		since: 1,
-		term: 1,
-		leader: 'node1',
-		voters: ['node1', 'node2', 'node10'],
+		since: 1_000,
+		term: 4,
+		leader: 'node2',
+		voters: ['node1', 'node2', 'node3'],
 		learners: [],
 		quorum: 2,
 		online: 3,
 		failures_tolerated: 1,
-		committed: 1,
+		committed: 40,
 		joint: false,
-		...more
+		...but
 	};
 }
+
+export const node = (id: string, more: Partial<Node> = {}) =>
+	aNode({ id, node_id: Number(id.replace(/\D/g, '')), ...more });
+
+export const cluster = (more: Partial<Cluster> = {}) =>
+	aCluster({ leader: 'node1', voters: ['node1', 'node2', 'node10'], ...more });
 
 export function event(id: number): Event {
 	const rest = { severity: 'info', kind: 'started', node: null, term: null } as const;

@@ -1,8 +1,8 @@
 <script lang="ts">
 	import Check from '@lucide/svelte/icons/check';
 	import CopyIcon from '@lucide/svelte/icons/copy';
+	import { copyText } from './clipboard';
 	import IconButton from './IconButton.svelte';
-	import { toasts } from './toasts.svelte';
 
 	type Props = {
 		/** The text to copy, or a function that returns it. */
@@ -21,17 +21,7 @@
 	});
 
 	async function copy() {
-		try {
-			await navigator.clipboard.writeText(typeof text === 'string' ? text : await text());
-			copied = true;
-		} catch {
-			// Browsers allow the clipboard only with HTTPS or on localhost.
-			toasts.add({
-				tone: 'crit',
-				title: 'Could not copy',
-				text: 'The browser denied access to the clipboard.'
-			});
-		}
+		copied = await copyText(typeof text === 'string' ? text : text());
 	}
 </script>
 

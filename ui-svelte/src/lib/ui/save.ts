@@ -5,6 +5,6 @@ export function save(content: Blob, name: string): void {
 	link.href = address;
 	link.download = name;
 	link.click();
-	// The download has started by the next task.
-	setTimeout(() => URL.revokeObjectURL(address));
+	// Once the download has started, it no longer needs the URL.
+	setTimeout(() => URL.revokeObjectURL(address), 60_000);
 }

@@ -12,7 +12,7 @@
 		// Both times are by the browser's clock; the launcher's clock only triggers the update.
 		void clock.now;
 		const seconds = Math.ceil(((live.retryAt ?? 0) - Date.now()) / 1000);
-		return seconds > 0 ? `retrying in ${seconds} s` : 'retrying now';
+		return seconds > 0 ? `Retrying in ${seconds} s` : 'Retrying now';
 	});
 </script>
 
@@ -26,6 +26,6 @@
 >
 	The page shows the last known state.
 	<span aria-hidden="true">
-		{live.connection === 'offline' ? '' : `${retry.charAt(0).toUpperCase()}${retry.slice(1)}.`}
+		{live.connection === 'offline' ? '' : `${retry}.`}
 	</span>
 </Banner>

@@ -1,6 +1,7 @@
 // The label, group and icon of each kind of event. Kinds that are not in the table, from a newer
 // launcher, get a label derived from their name.
 import type { Event, Operation, Severity } from '$lib/api/types';
+import { sentence } from '$lib/format/sentence';
 import type { Icon, Tone } from '$lib/ui/types';
 import Ban from '@lucide/svelte/icons/ban';
 import CircleCheck from '@lucide/svelte/icons/circle-check';
@@ -103,8 +104,7 @@ export function kindIcon(kind: string): Icon {
 
 /** Returns the label of a kind. An unknown kind is its own name with spaces. */
 export function kindLabel(kind: string): string {
-	const plain = kind.replaceAll('_', ' ');
-	return KINDS[kind]?.label ?? plain.charAt(0).toUpperCase() + plain.slice(1);
+	return KINDS[kind]?.label ?? sentence(kind.replaceAll('_', ' '));
 }
 
 export function eventTone(kind: string, severity: Severity): Tone {
@@ -133,7 +133,7 @@ function isRequest(event: Pick<Event, 'text'>): boolean {
 export function eventText(event: Pick<Event, 'text' | 'actor'>): string {
 	const text = isRequest(event) ? `${actorText(event)} ${event.text}` : event.text;
 	// Names of nodes are not capitalized.
-	return /^(an|the|operation) /.test(text) ? text.charAt(0).toUpperCase() + text.slice(1) : text;
+	return /^(an|the|operation) /.test(text) ? sentence(text) : text;
 }
 
 /** Whether the text does not name the actor. */

@@ -5,7 +5,7 @@
 	import { goto } from '$app/navigation';
 	import { txn } from '$lib/api/kv';
 	import { problemText } from '$lib/api/problem';
-	import { utf8 } from '$lib/keys/range';
+	import { toBytes } from '$lib/format/key';
 	import { dataHref } from '$lib/keys/url';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -29,7 +29,7 @@
 				put: { key, value: JSON.stringify(value) }
 			}));
 			await txn({ compare: [], success });
-			await goto(dataHref({ prefix: utf8('sample/') }));
+			await goto(dataHref({ prefix: toBytes('sample/') }));
 		} catch (error) {
 			toasts.add({ tone: 'crit', ...problemText(error, 'The sample data was not written') });
 		} finally {

@@ -1,6 +1,6 @@
 <script lang="ts">
 	// When something becomes an incident, and who is notified: a webhook, and this browser.
-	import { ApiError } from '$lib/api/client';
+	import { messageOf } from '$lib/api/client';
 	import { getAlerts, putAlerts, testAlerts } from '$lib/api/incidents';
 	import type { AlertSettings } from '$lib/api/types';
 	import { prefs } from '$lib/state/prefs.svelte';
@@ -27,9 +27,6 @@
 	let error = $state<string | null>(null);
 	let denied = $state(false);
 
-	const textOf = (reason: unknown) =>
-		reason instanceof ApiError ? reason.message : String(reason);
-
 	$effect(() => {
 		if (!open) return;
 		loaded = false;
@@ -40,7 +37,7 @@
 				for (const { name } of LIMITS) limits[name] = String(found[name]);
 				loaded = true;
 			},
-			(reason: unknown) => (error = textOf(reason))
+			(reason: unknown) => (error = messageOf(reason))
 		);
 	});
 
@@ -72,7 +69,7 @@
 			else open = false;
 			toasts.add({ tone: 'ok', title: test ? 'Test message delivered' : 'Alert settings saved' });
 		} catch (failure) {
-			error = textOf(failure);
+			error = messageOf(failure);
 		} finally {
 			busy = false;
 		}

@@ -1,6 +1,7 @@
 <script lang="ts">
 	// An incident: when, why, its effect, what was done, and what to do next.
 	import { resolve } from '$app/paths';
+	import { messageOf } from '$lib/api/client';
 	import { listEvents } from '$lib/api/events';
 	import { acknowledge } from '$lib/api/incidents';
 	import type { Event, Incident } from '$lib/api/types';
@@ -37,7 +38,7 @@
 			// The stream returns the change.
 			await acknowledge(incident.id);
 		} catch (error) {
-			toasts.add({ tone: 'crit', title: 'Not acknowledged', text: String(error) });
+			toasts.add({ tone: 'crit', title: 'Not acknowledged', text: messageOf(error) });
 		} finally {
 			busy = false;
 		}

@@ -1,4 +1,5 @@
 <script lang="ts">
+	import { messageOf } from '$lib/api/client';
 	import { listIncidents } from '$lib/api/incidents';
 	import type { Incident } from '$lib/api/types';
 	import { live } from '$lib/live/cluster.svelte';
@@ -25,7 +26,7 @@
 				error = null;
 			},
 			(reason: unknown) => {
-				if (!ended.signal.aborted) error = String(reason);
+				if (!ended.signal.aborted) error = messageOf(reason);
 			}
 		);
 		return () => ended.abort();

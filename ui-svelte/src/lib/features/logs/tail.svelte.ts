@@ -1,13 +1,11 @@
 // Follows the log of a node.
 import { followLogs, type LogQuery } from '$lib/api/logs';
 import type { ApiError } from '$lib/api/client';
+import { whileVisible } from '$lib/live/visible';
 import { KeptLines, type LogEntry } from './kept-lines';
 
 /** The number of lines to start with. */
 export const FIRST_LINES = 2_000;
-
-/** A hidden tab closes its connection after this time. */
-const HIDDEN_MS = 30_000;
 
 export class Tail {
 	entries = $state.raw<readonly LogEntry[]>([]);
@@ -25,7 +23,6 @@ export class Tail {
 		/** Where to resume after a break; empty: start again. */
 		let position = '';
 		let frame = 0;
-		let hidden: ReturnType<typeof setTimeout> | undefined;
 
 		// Batches arrive up to ten times a second; the list is updated once per frame.
 		const paint = () => {
@@ -56,23 +53,10 @@ export class Tail {
 					onbreak: (reason, retryAt) => (this.error = { reason, retryAt })
 				}
 			);
-		let stream: ReturnType<typeof connect> | null = connect();
-
-		const onvisibility = () => {
-			clearTimeout(hidden);
-			if (document.hidden) {
-				hidden = setTimeout(() => {
-					stream?.close();
-					stream = null;
-				}, HIDDEN_MS);
-			} else stream ??= connect();
-		};
-		document.addEventListener('visibilitychange', onvisibility);
+		const stream = whileVisible(connect);
 		return () => {
-			document.removeEventListener('visibilitychange', onvisibility);
-			clearTimeout(hidden);
 			cancelAnimationFrame(frame);
-			stream?.close();
+			stream.close();
 		};
 	}
 }

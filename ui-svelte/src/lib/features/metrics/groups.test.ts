@@ -1,7 +1,8 @@
 // @vitest-environment jsdom
+import { combine } from '$lib/charts/series';
 import type { Seconds } from '$lib/live/series.svelte';
 import { describe, expect, it } from 'vitest';
-import { combine, groups } from './groups';
+import { groups } from './groups';
 
 it('combines the known values of columns', () => {
 	const columns = [Float64Array.of(1, NaN, NaN), Float64Array.of(2, 5, NaN)];

@@ -1,5 +1,5 @@
 // The charts of the Metrics page, per node or for all nodes together. Pure functions.
-import type { LineSeries } from '$lib/charts/series';
+import { combine, type LineSeries } from '$lib/charts/series';
 import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 import type { ChartTone } from '$lib/charts/tones';
 import { bytes } from '$lib/format/bytes';
@@ -36,24 +36,6 @@ interface Input {
 
 /** The colours of the nodes. From the seventh node on, lines are dashed as well. No colour means trouble. */
 const TONES: readonly ChartTone[] = ['accent', 'series-2', 'warn', 'ok', 'peer', 'learn'];
-
-export function combine(
-	columns: readonly Float64Array[],
-	length: number,
-	how: 'sum' | 'max'
-): Float64Array {
-	const all = new Float64Array(length).fill(NaN);
-	for (const column of columns) {
-		for (let i = 0; i < length; i++) {
-			const value = column[i] ?? NaN;
-			const known = all[i] ?? NaN;
-			if (Number.isNaN(value)) continue;
-			if (Number.isNaN(known)) all[i] = value;
-			else all[i] = how === 'sum' ? known + value : Math.max(known, value);
-		}
-	}
-	return all;
-}
 
 const ms = (value: number) => (value < 9.95 ? String(Math.round(value * 10) / 10) : count(value));
 const percent = (share: number) => `${String(Math.round(share * 100))}%`;

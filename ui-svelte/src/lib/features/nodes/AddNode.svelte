@@ -1,7 +1,7 @@
 <!-- Adds a node: asks for its name and membership, then shows the steps. -->
 <script lang="ts">
 	import { addNode } from '$lib/api/nodes';
-	import { ApiError } from '$lib/api/client';
+	import { messageOf } from '$lib/api/client';
 	import type { Operation } from '$lib/api/types';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -35,7 +35,7 @@
 		try {
 			started = await addNode({ id: name, learner: membership === 'learner' });
 		} catch (error) {
-			rejected = { name, reason: error instanceof ApiError ? error.message : String(error) };
+			rejected = { name, reason: messageOf(error) };
 		} finally {
 			busy = false;
 		}

@@ -1,6 +1,6 @@
 <!-- Shows the dry run of an action, and repeats it whenever the cluster changes. -->
 <script lang="ts">
-	import { ApiError } from '$lib/api/client';
+	import { messageOf } from '$lib/api/client';
 	import type { DryRun } from '$lib/api/types';
 	import { live } from '$lib/live/cluster.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
@@ -45,7 +45,7 @@
 			(reason: unknown) => {
 				if (request.signal.aborted) return;
 				dry = null;
-				error = reason instanceof ApiError ? reason.message : String(reason);
+				error = messageOf(reason);
 			}
 		);
 		return () => {

@@ -19,7 +19,7 @@
 	</p>
 	{#if exit.lines.length > 0}
 		<div class="max-h-80 overflow-hidden border-t border-line bg-inset/50 py-2">
-			<Code text={exit.lines.join('\n')} label="Last log lines" wrap />
+			<Code lines={exit.lines} label="Last log lines" />
 		</div>
 	{:else}
 		<p class="border-t border-line px-4 py-3 text-sm text-ink-3">The log is empty.</p>

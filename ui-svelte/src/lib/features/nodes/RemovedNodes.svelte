@@ -1,7 +1,7 @@
 <!-- The removed nodes, derived from the events. -->
 <script lang="ts">
 	import { listEvents } from '$lib/api/events';
-	import { ApiError } from '$lib/api/client';
+	import { messageOf } from '$lib/api/client';
 	import type { Event } from '$lib/api/types';
 	import { ago } from '$lib/format/duration';
 	import { dateTime } from '$lib/format/time';
@@ -27,7 +27,7 @@
 			},
 			(reason: unknown) => {
 				if (request.signal.aborted) return;
-				error = reason instanceof ApiError ? reason.message : String(reason);
+				error = messageOf(reason);
 			}
 		);
 		return () => request.abort();

@@ -3,7 +3,7 @@
 
 import { SvelteMap, SvelteSet } from 'svelte/reactivity';
 import { act, dryRun, type Action } from '$lib/api/nodes';
-import { ApiError } from '$lib/api/client';
+import { messageOf } from '$lib/api/client';
 import type { DryRun, Node, Operation } from '$lib/api/types';
 import { sentence } from '$lib/format/sentence';
 import { live } from '$lib/live/cluster.svelte';
@@ -131,7 +131,7 @@ export function announce(operation: Operation): void {
 
 /** Shows a toast for an error; it stays until it is closed. */
 export function failed(what: string, error: unknown): void {
-	const message = error instanceof ApiError ? error.message : String(error);
+	const message = messageOf(error);
 	const text = sentence(
 		message,
 		live.nodes.map((node) => node.id)

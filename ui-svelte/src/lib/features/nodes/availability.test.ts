@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { DryRun, Effect, Operation } from '$lib/api/types';
 import { margin, nameError, needsDialog, nextName, unavailableReason } from './availability';
-import { aNode } from './testing';
+import { aNode } from '$lib/testing/shapes';
 
 const effect: Effect = {
 	voters_before: 5,

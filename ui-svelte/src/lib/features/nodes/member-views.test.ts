@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { Members, Status } from '$lib/api/types';
 import { compare, disagreement, isAlone, memberViews } from './member-views';
-import { aCluster, aNode } from './testing';
+import { aCluster, aNode } from '$lib/testing/shapes';
 
 const nameOf = (id: number | null) => (id !== null && id <= 3 ? `node${id}` : null);
 

@@ -1,6 +1,6 @@
 // A node's own view of the cluster, polled while its page is open.
 
-import { ApiError } from '$lib/api/client';
+import { messageOf } from '$lib/api/client';
 import { nodeMembers, nodeStatus } from '$lib/api/nodes';
 import type { Members, Status } from '$lib/api/types';
 import { clock } from '$lib/live/clock.svelte';
@@ -44,7 +44,7 @@ export class OwnView {
 			this.error = null;
 		} catch (reason) {
 			if (signal.aborted) return;
-			this.error = reason instanceof ApiError ? reason.message : String(reason);
+			this.error = messageOf(reason);
 		}
 	}
 }

@@ -1,6 +1,7 @@
 // Restarts selected nodes one after the other, each only when the previous one is ready again. The
 // launcher has an operation for all nodes but none for a selection, so this page starts each restart.
 
+import { messageOf } from '$lib/api/client';
 import type { Operation } from '$lib/api/types';
 
 export type NodeRestart = {
@@ -58,7 +59,7 @@ export async function restartEach(
 			going = false;
 			set(at, {
 				state: 'failed',
-				error: reason instanceof Error ? reason.message : String(reason)
+				error: messageOf(reason)
 			});
 		}
 	}

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest';
 import type { Fact } from './Facts.svelte';
 import { configurationFacts, processFacts, raftFacts, storageFacts } from './summary';
-import { aCluster, aNode } from './testing';
+import { aCluster, aNode } from '$lib/testing/shapes';
 
 const nameOf = (id: number | null) => (id !== null && id <= 3 ? `node${id}` : null);
 const values = (facts: Fact[]) =>

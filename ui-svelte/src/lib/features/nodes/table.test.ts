@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { COLUMNS, filtered, nextSort, sorted, uptime, type ColumnId } from './table';
-import { aNode } from './testing';
+import { aNode } from '$lib/testing/shapes';
 
 const nodes = [
 	aNode({ id: 'node10', lag: 3, cpu: 0.5, role: 'follower' }),

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { aNode } from './testing';
+import { aNode } from '$lib/testing/shapes';
 import { troubleOf } from './trouble';
 
 const exit = {

@@ -2,16 +2,12 @@
 	// The steps of an operation with their progress, for its page and for dialogs.
 	import type { Operation } from '$lib/api/types';
 	import { duration } from '$lib/format/duration';
+	import { sentence } from '$lib/format/sentence';
 	import { clock } from '$lib/live/clock.svelte';
 	import ProgressMark from './ProgressMark.svelte';
 	import { stepMs } from './labels';
 
 	let { operation }: { operation: Operation } = $props();
-
-	/** Capitalizes the name of a step, such as `stop node2`. */
-	function sentence(name: string): string {
-		return name.charAt(0).toUpperCase() + name.slice(1);
-	}
 </script>
 
 <ol aria-label="Steps">

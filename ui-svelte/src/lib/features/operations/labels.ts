@@ -1,5 +1,6 @@
 // Titles of operations, labels of their states, and their progress.
 import type { Operation, Progress } from '$lib/api/types';
+import { sentence } from '$lib/format/sentence';
 
 const TITLES: Record<string, (node: string) => string> = {
 	start: (node) => `Start ${node}`,
@@ -18,8 +19,7 @@ const TITLES: Record<string, (node: string) => string> = {
 export function operationTitle({ kind, node }: Pick<Operation, 'kind' | 'node'>): string {
 	const title = TITLES[kind];
 	if (title) return title(node ?? 'the cluster');
-	const plain = kind.replaceAll('_', ' ');
-	const text = plain.charAt(0).toUpperCase() + plain.slice(1);
+	const text = sentence(kind.replaceAll('_', ' '));
 	return node ? `${text} ${node}` : text;
 }
 

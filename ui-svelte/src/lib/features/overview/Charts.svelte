@@ -2,13 +2,13 @@
 	import type { Cluster, Event } from '$lib/api/types';
 	import Line from '$lib/charts/Line.svelte';
 	import { greatest } from '$lib/charts/scale';
-	import type { LineSeries } from '$lib/charts/series';
+	import { combine, type LineSeries } from '$lib/charts/series';
 	import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 	import { bytes } from '$lib/format/bytes';
 	import { rate } from '$lib/format/count';
 	import { live } from '$lib/live/cluster.svelte';
 	import type { Seconds } from '$lib/live/series.svelte';
-	import { clusterMarks, lastLeader, purgeMarks, slowest } from './figures';
+	import { clusterMarks, lastLeader, purgeMarks } from './figures';
 
 	interface Props {
 		cluster: Cluster;
@@ -43,9 +43,10 @@
 			tone: 'accent',
 			values: onlyWithLeader(
 				t,
-				slowest(
+				combine(
 					followers.map((name) => seconds.nodeColumn(name, 'lag')),
-					t.length
+					t.length,
+					'max'
 				),
 				gaps
 			)

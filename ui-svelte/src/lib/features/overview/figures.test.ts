@@ -9,7 +9,6 @@ import {
 	membersText,
 	merged,
 	purgeMarks,
-	slowest,
 	splitSentence
 } from './figures';
 
@@ -38,12 +37,6 @@ describe('splitSentence', () => {
 });
 
 describe('columns', () => {
-	it('are combined into the maximum of the known values', () => {
-		const columns = [Float64Array.of(1, NaN, NaN), Float64Array.of(3, 2, NaN)];
-		expect([...slowest(columns, 3)]).toEqual([3, 2, NaN]);
-		expect([...slowest([], 2)]).toEqual([NaN, NaN]);
-	});
-
 	it('are counted and averaged without unknown values', () => {
 		const t = Float64Array.of(1_000, 2_000, 3_000);
 		expect(countSince(t, Float64Array.of(9, 4, 2.4), 1_000)).toBe(6);

@@ -1,6 +1,7 @@
 // Values that the Overview derives from the launcher's data. Pure functions.
 import type { Mark } from '$lib/charts/marks';
 import type { Cluster, Event, Node } from '$lib/api/types';
+import { plural } from '$lib/format/count';
 
 /** Splits the cluster's sentence into the state and its explanation. */
 export function splitSentence(sentence: string): { head: string; rest: string } {
@@ -8,18 +9,6 @@ export function splitSentence(sentence: string): { head: string; rest: string } 
 	return end === -1
 		? { head: sentence.replace(/\.$/, ''), rest: '' }
 		: { head: sentence.slice(0, end), rest: sentence.slice(end + 2) };
-}
-
-/** Returns the maximum of several columns for each second; unknown where all are unknown. */
-export function slowest(columns: readonly Float64Array[], length: number): Float64Array {
-	const most = new Float64Array(length).fill(NaN);
-	for (const column of columns) {
-		column.forEach((value, i) => {
-			const known = most[i] ?? NaN;
-			if (!Number.isNaN(value) && !(known >= value)) most[i] = value;
-		});
-	}
-	return most;
 }
 
 /** Adds up a column of rates per second since `since`; null if all are unknown. */
@@ -88,12 +77,11 @@ export function merged(a: readonly Event[], b: readonly Event[]): Event[] {
 
 /** Describes the members, such as `5 voters, 1 learner`. */
 export function membersText(cluster: Cluster, nodes: readonly Node[]): string {
-	const some = (count: number, word: string) => `${String(count)} ${word}${count === 1 ? '' : 's'}`;
 	const members = new Set([...cluster.voters, ...cluster.learners]);
 	const others = nodes.filter(({ id, state }) => state !== 'removed' && !members.has(id)).length;
 	return [
-		some(cluster.voters.length, 'voter'),
-		...(cluster.learners.length > 0 ? [some(cluster.learners.length, 'learner')] : []),
+		plural(cluster.voters.length, 'voter'),
+		...(cluster.learners.length > 0 ? [plural(cluster.learners.length, 'learner')] : []),
 		...(others > 0 ? [`${String(others)} not a member yet`] : [])
 	].join(', ');
 }

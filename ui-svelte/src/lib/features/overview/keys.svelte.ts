@@ -1,6 +1,7 @@
 // The number of keys. Counting scans all of them, so it is repeated rarely, and the number is shown with its
 // age.
 import { untrack } from 'svelte';
+import { messageOf } from '$lib/api/client';
 import type { Consistency } from '$lib/api/kv';
 import { live } from '$lib/live/cluster.svelte';
 import { clock } from '$lib/live/clock.svelte';
@@ -58,7 +59,7 @@ export class Keys {
 			this.counts = Float64Array.from([...this.counts.slice(1 - COUNTS_MAX), count]);
 			this.error = null;
 		} catch (error) {
-			if (!signal.aborted) this.error = error instanceof Error ? error.message : String(error);
+			if (!signal.aborted) this.error = messageOf(error);
 		}
 	}
 }

@@ -1,6 +1,6 @@
 <script lang="ts">
 	// The API of the nodes, from the document that they serve.
-	import { request } from '$lib/api/client';
+	import { messageOf, request } from '$lib/api/client';
 	import { live } from '$lib/live/cluster.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -21,7 +21,7 @@
 		try {
 			document = await request<OpenApi>('GET', '/api/openapi.json');
 		} catch (reason) {
-			error = reason instanceof Error ? reason.message : String(reason);
+			error = messageOf(reason);
 		}
 	}
 	void load();

@@ -29,7 +29,7 @@
 
 	const word = $derived(prefix.length === 0 ? 'every key' : display(prefix).text);
 	const stage = $derived(job?.steps.stage ?? 'ready');
-	const over = $derived(stage === 'done' || stage === 'cancelled' || stage === 'failed');
+	const over = $derived(job?.steps.finished ?? false);
 	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;

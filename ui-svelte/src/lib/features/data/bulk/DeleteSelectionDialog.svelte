@@ -23,7 +23,7 @@
 	});
 
 	const stage = $derived(job?.steps.stage ?? 'ready');
-	const over = $derived(stage === 'done' || stage === 'cancelled' || stage === 'failed');
+	const over = $derived(job?.steps.finished ?? false);
 	const chosen = $derived(job?.entries ?? []);
 
 	async function run() {

@@ -4,10 +4,11 @@
 	import { bytes } from '$lib/format/bytes';
 	import { plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
-	import { exportName, save } from '$lib/keys/download';
+	import { exportName } from '$lib/keys/download';
 	import type { Bytes } from '$lib/keys/range';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
+	import { save } from '$lib/ui/save';
 	import { Export } from './export.svelte';
 	import StepsView from './StepsView.svelte';
 
@@ -29,7 +30,7 @@
 
 	async function run() {
 		const file = await job?.run();
-		if (file) save(name, file);
+		if (file) save(file, name);
 	}
 </script>
 

@@ -27,9 +27,7 @@
 	});
 
 	const stage = $derived(job?.steps.stage ?? 'ready');
-	const over = $derived(
-		job?.scanned === true && (stage === 'done' || stage === 'cancelled' || stage === 'failed')
-	);
+	const over = $derived(job?.scanned === true && job.steps.finished);
 	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;

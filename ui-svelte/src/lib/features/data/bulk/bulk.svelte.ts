@@ -43,6 +43,11 @@ export class Steps {
 		}
 	}
 
+	/** Whether the run has ended, successful or not. */
+	get finished(): boolean {
+		return this.stage === 'done' || this.stage === 'cancelled' || this.stage === 'failed';
+	}
+
 	get cancelled(): boolean {
 		return this.#cancelled;
 	}

@@ -1,6 +1,7 @@
 /** Edits a field in all values of a prefix, in one transaction: all of them are changed, or none. */
 import { getPage, keyFields, newIdempotencyKey, txn, valueFields } from '$lib/api/kv';
-import { asText, utf8, type Bytes } from '$lib/keys/range';
+import { asText, toBytes } from '$lib/format/key';
+import type { Bytes } from '$lib/keys/range';
 import { locate, parsePath, withField } from './json-field';
 
 /** The most keys that a transaction can change. */
@@ -71,7 +72,7 @@ export async function applyChanges(changes: readonly FieldChange[]): Promise<num
 				mod_revision: revision
 			})),
 			success: changes.map(({ key, after }) => ({
-				put: { ...keyFields(key), ...valueFields(utf8(after)) }
+				put: { ...keyFields(key), ...valueFields(toBytes(after)) }
 			}))
 		},
 		{ idempotencyKey: newIdempotencyKey() }

@@ -1,9 +1,8 @@
-// @vitest-environment node
 import { describe, expect, it } from 'vitest';
-import { utf8 } from '$lib/keys/range';
+import { toBytes } from '$lib/format/key';
 import { BATCH_BYTES, BATCH_PAIRS, Batcher, Lines, parseLine, type Pair } from './jsonl';
 
-const pair = (key: string, value = ''): Pair => ({ key: utf8(key), value: utf8(value) });
+const pair = (key: string, value = ''): Pair => ({ key: toBytes(key), value: toBytes(value) });
 
 describe('a line of JSON', () => {
 	it('is a pair of text or base64; other fields are ignored', () => {
@@ -54,7 +53,7 @@ describe('batches', () => {
 		const batcher = new Batcher();
 		expect(batcher.add(pair('a', '1'))).toBeNull();
 		expect(batcher.add(pair('a', '2'))).toEqual([pair('a', '1')]);
-		const large = { key: utf8('b'), value: new Uint8Array(BATCH_BYTES) };
+		const large = { key: toBytes('b'), value: new Uint8Array(BATCH_BYTES) };
 		expect(batcher.add(large)).toEqual([pair('a', '2')]);
 		expect(batcher.add(pair('c'))).toEqual([large]);
 		expect(batcher.take()).toEqual([pair('c')]);

@@ -4,7 +4,8 @@
  *
  * No line is dropped silently: it is a pair, blank, or invalid with a reason.
  */
-import { asText, keyId, utf8, type Bytes } from '$lib/keys/range';
+import { asText, toBytes } from '$lib/format/key';
+import { keyId, type Bytes } from '$lib/keys/range';
 
 /** The most operations in a transaction. */
 export const BATCH_PAIRS = 128;
@@ -48,7 +49,7 @@ function member(members: Map<string, unknown>, name: string, encoding: string): 
 	const written = members.get(encoding);
 	if (written === undefined || written === null) {
 		// An unpaired surrogate has no UTF-8 encoding and would be replaced.
-		const bytes = utf8(text);
+		const bytes = toBytes(text);
 		return asText(bytes) === text ? bytes : `has a “${name}” with an unpaired surrogate`;
 	}
 	if (written !== 'base64') return `has an unknown “${encoding}”`;

@@ -9,18 +9,19 @@
 	import X from '@lucide/svelte/icons/x';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
-	import { display } from '$lib/format/key';
-	import { curlOf, fileName, save } from '$lib/keys/download';
+	import { asText, display } from '$lib/format/key';
+	import { curlOf, fileName } from '$lib/keys/download';
 	import KeyName from '$lib/keys/KeyName.svelte';
-	import { asText } from '$lib/keys/range';
 	import { watchHref } from '$lib/keys/url';
 	import { live } from '$lib/live/cluster.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
+	import { copyText } from '$lib/ui/clipboard';
 	import Copy from '$lib/ui/Copy.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import Menu from '$lib/ui/Menu.svelte';
+	import { save } from '$lib/ui/save';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
@@ -90,16 +91,7 @@
 	}
 
 	async function copyCurl() {
-		try {
-			await navigator.clipboard.writeText(curlOf(open.key));
-			toasts.add({ tone: 'ok', title: 'Copied as curl' });
-		} catch {
-			toasts.add({
-				tone: 'crit',
-				title: 'Could not copy',
-				text: 'The browser denied access to the clipboard.'
-			});
-		}
+		if (await copyText(curlOf(open.key))) toasts.add({ tone: 'ok', title: 'Copied as curl' });
 	}
 </script>
 
@@ -144,7 +136,7 @@
 					label="Download value"
 					onclick={async () => {
 						const value = await open.loadRest();
-						if (value !== null) save(fileName(open.key), new Blob([value.slice()]));
+						if (value !== null) save(new Blob([value.slice()]), fileName(open.key));
 					}}
 				/>
 				<Menu

@@ -10,8 +10,9 @@
 import { decodeText, encodeText } from '$lib/api/base64';
 import { getKey, newIdempotencyKey, putKey, type PutOptions } from '$lib/api/kv';
 import { isConflict, isUnknown } from '$lib/api/problem';
+import { asText, toBytes } from '$lib/format/key';
 import { hexText, parseHex } from '$lib/keys/hex';
-import { asText, equal, utf8, type Bytes } from '$lib/keys/range';
+import { equal, type Bytes } from '$lib/keys/range';
 import { outcomeOf, type StoredValue } from '../value/conflict';
 import { compactJson, jsonError, prettyJson, type JsonError } from '../value/json';
 
@@ -152,7 +153,7 @@ export class Draft {
 	#textBytes(): Bytes {
 		if (this.text === this.#shown) return this.original;
 		const compact = this.#compact && jsonError(this.text) === null;
-		return utf8(compact ? compactJson(this.text) : this.text);
+		return toBytes(compact ? compactJson(this.text) : this.text);
 	}
 
 	/** Saves the value. Returns the revision if it was certainly saved, or else null. */

@@ -6,7 +6,8 @@
 	import { getRevisionTimes, type RevisionTimes } from '$lib/api/metrics';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
-	import { asText, type Bytes } from '$lib/keys/range';
+	import { asText } from '$lib/format/key';
+	import type { Bytes } from '$lib/keys/range';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';

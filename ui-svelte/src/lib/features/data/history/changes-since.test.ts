@@ -1,11 +1,11 @@
 // @vitest-environment jsdom
 import { expect, it } from 'vitest';
 import type { Change, Entry } from '$lib/api/kv';
-import { utf8 } from '$lib/keys/range';
+import { toBytes } from '$lib/format/key';
 import { added } from './changes-since.svelte';
 
 const entry = (mod_revision: number, version: number): Entry => ({
-	key: utf8('a'),
+	key: toBytes('a'),
 	value: null,
 	size: 1,
 	create_revision: 1,
@@ -28,7 +28,12 @@ it('keeps the state before the first change and after the last', () => {
 		last: 9,
 		users: ['ada']
 	});
-	const gone: Change = { type: 'delete', key: utf8('a'), mod_revision: 12, previous: entry(9, 4) };
+	const gone: Change = {
+		type: 'delete',
+		key: toBytes('a'),
+		mod_revision: 12,
+		previous: entry(9, 4)
+	};
 	expect(added(second, gone, 12, 'bob')).toMatchObject({
 		before: { revision: 4 },
 		after: null,

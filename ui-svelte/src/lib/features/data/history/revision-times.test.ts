@@ -1,4 +1,3 @@
-// @vitest-environment node
 import { expect, it } from 'vitest';
 import { revisionAt, timeOf, whenText } from './revision-times';
 

@@ -1,6 +1,6 @@
 // @vitest-environment jsdom
 import { expect, it } from 'vitest';
-import { asText } from '$lib/keys/range';
+import { asText } from '$lib/format/key';
 import { matcher } from './find.svelte';
 
 const line = (key: string) =>

@@ -1,7 +1,8 @@
 /** The key prefixes as a tree, split at a delimiter. Each level is loaded when it is opened. */
 import { prefixes, type Child, type Consistency } from '$lib/api/kv';
 import { isAborted } from '$lib/api/problem';
-import { keyId, startsWith, utf8, type Bytes } from '$lib/keys/range';
+import { toBytes } from '$lib/format/key';
+import { keyId, startsWith, type Bytes } from '$lib/keys/range';
 
 /** Keys and prefixes of a level to load at a time. */
 const LEVEL_ROWS = 1_000;
@@ -87,7 +88,7 @@ export class PrefixTree {
 			const page = await prefixes(
 				{
 					prefix: branch.prefix,
-					delimiter: utf8(this.delimiter),
+					delimiter: toBytes(this.delimiter),
 					limit: LEVEL_ROWS,
 					keysOnly: true,
 					cursor: branch.next ?? undefined,

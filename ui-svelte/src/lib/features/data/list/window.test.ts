@@ -1,6 +1,5 @@
-// @vitest-environment node
 import { describe, expect, it } from 'vitest';
-import { append, begin, located, PAGES_MAX, prepend, visible } from './window';
+import { append, begin, located, PAGES_MAX, prepend } from './window';
 
 const page = (from: number, rows = 3) => Array.from({ length: rows }, (_, i) => from + i);
 
@@ -50,13 +49,5 @@ describe('the window of a long list', () => {
 		expect(append(window, [], true).window).toMatchObject({ atEnd: true, pages: [page(0)] });
 		expect(prepend(window, [], true).window).toMatchObject({ atStart: true, pages: [page(0)] });
 		expect(begin([], true, true).pages).toEqual([]);
-	});
-
-	it('draws the visible rows and a few more, never beyond its ends', () => {
-		expect(visible(0, 360, 36, 2000, 8)).toEqual([0, 19]);
-		expect(visible(36_000, 360, 36, 2000, 8)).toEqual([992, 1019]);
-		expect(visible(71_640, 360, 36, 2000, 8)).toEqual([1982, 2000]);
-		expect(visible(-50, 0, 36, 0, 8)).toEqual([0, 0]);
-		expect(visible(99_999, 360, 36, 5, 8)).toEqual([5, 5]);
 	});
 });

@@ -61,17 +61,3 @@ export function located<T>(window: Window<T>, total: number): Window<T> {
 	if (window.offset !== null || !window.atEnd) return window;
 	return { ...window, offset: total - rowsIn(window) };
 }
-
-/** Returns the rows to draw, as `[first, last)`: the visible ones and `beyond` more on each side. */
-export function visible(
-	scrollTop: number,
-	height: number,
-	rowHeight: number,
-	count: number,
-	beyond: number
-): [first: number, last: number] {
-	const top = Math.floor(Math.max(0, scrollTop) / rowHeight);
-	const shown = Math.ceil(Math.max(0, height) / rowHeight) + 1;
-	const last = Math.min(count, top + shown + beyond);
-	return [Math.max(0, Math.min(top - beyond, last)), last];
-}

@@ -4,8 +4,8 @@
 
 <script lang="ts">
 	// Shows a value. Only visible rows are in the DOM.
+	import { asText } from '$lib/format/key';
 	import { hexRow, hexRows } from '$lib/keys/hex';
-	import { asText } from '$lib/keys/range';
 	import { tokens } from '$lib/ui/highlight';
 	import VirtualList from '$lib/ui/VirtualList.svelte';
 	import { prettyJson } from './json';

@@ -1,11 +1,10 @@
-// @vitest-environment node
 import { describe, expect, it } from 'vitest';
-import { utf8 } from '$lib/keys/range';
+import { toBytes } from '$lib/format/key';
 import { difference, outcomeOf } from './conflict';
 
 describe('the outcome of a write without a response', () => {
-	const mine = utf8('mine');
-	const found = (value: string, modRevision: number) => ({ value: utf8(value), modRevision });
+	const mine = toBytes('mine');
+	const found = (value: string, modRevision: number) => ({ value: toBytes(value), modRevision });
 
 	it('is "written" if the value is there with a new revision', () => {
 		expect(outcomeOf(7, mine, found('mine', 8))).toBe('written');
@@ -25,9 +24,13 @@ describe('the outcome of a write without a response', () => {
 
 describe('the difference of two values', () => {
 	it('compares text if both are text, or else bytes', () => {
-		expect(difference(utf8('a'), utf8('a'))).toEqual({ kind: 'same' });
-		expect(difference(utf8('a'), utf8('b'))).toEqual({ kind: 'text', before: 'a', after: 'b' });
-		expect(difference(Uint8Array.of(0xff), utf8('b'))).toEqual({
+		expect(difference(toBytes('a'), toBytes('a'))).toEqual({ kind: 'same' });
+		expect(difference(toBytes('a'), toBytes('b'))).toEqual({
+			kind: 'text',
+			before: 'a',
+			after: 'b'
+		});
+		expect(difference(Uint8Array.of(0xff), toBytes('b'))).toEqual({
 			kind: 'hex',
 			before: 'ff',
 			after: '62'
@@ -35,13 +38,13 @@ describe('the difference of two values', () => {
 	});
 
 	it('compares JSON line by line, unless only its whitespace differs', () => {
-		expect(difference(utf8('{"a":1}'), utf8('{"a": 2}'))).toEqual({
+		expect(difference(toBytes('{"a":1}'), toBytes('{"a": 2}'))).toEqual({
 			kind: 'json',
 			before: '{\n  "a": 1\n}',
 			after: '{\n  "a": 2\n}'
 		});
-		expect(difference(utf8('{"a":1}'), utf8('{"a": 1}')).kind).toBe('text');
-		expect(difference(utf8('{"a":1}'), utf8('{"a": }'))).toMatchObject({
+		expect(difference(toBytes('{"a":1}'), toBytes('{"a": 1}')).kind).toBe('text');
+		expect(difference(toBytes('{"a":1}'), toBytes('{"a": }'))).toMatchObject({
 			before: '{\n  "a": 1\n}',
 			after: '{"a": }'
 		});

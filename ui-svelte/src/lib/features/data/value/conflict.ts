@@ -1,6 +1,7 @@
 /** The outcome of writes that conflicted or had no response, and the difference of two values. */
+import { asText } from '$lib/format/key';
 import { hexText } from '$lib/keys/hex';
-import { asText, equal } from '$lib/keys/range';
+import { equal } from '$lib/keys/range';
 import { prettyJson } from './json';
 
 /** A stored value with its revision; null: the key is absent. */

@@ -4,6 +4,7 @@
 	import MemberTable from '$lib/features/nodes/MemberTable.svelte';
 	import { compare, memberViews } from '$lib/features/nodes/member-views';
 	import { OwnView } from '$lib/features/nodes/own-view.svelte';
+	import { plural } from '$lib/format/count';
 	import { ago } from '$lib/format/duration';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -63,7 +64,7 @@
 		title="View of {id}"
 		sub={differences === 0
 			? 'Agrees with the cluster'
-			: `${differences} ${differences === 1 ? 'difference' : 'differences'} from the cluster`}
+			: `${plural(differences, 'difference')} from the cluster`}
 		flush
 	>
 		<table class="w-full text-sm" data-differences={differences}>
