@@ -1,4 +1,4 @@
-// Accessibility and long sessions: axe on every page (story 22), keyboard only (21), memory use (29).
+// Accessibility and long sessions: axe on every page, keyboard-only use, and memory growth.
 
 import AxeBuilder from '@axe-core/playwright';
 import type { Locator, Page } from '@playwright/test';
@@ -102,7 +102,7 @@ async function regainQuorum(cluster: Cluster): Promise<void> {
 	await cluster.ready(3);
 }
 
-test('22 axe finds no violations on the main pages @smoke', async ({ page }) => {
+test('axe finds no violations on the main pages @smoke', async ({ page }) => {
 	await page.emulateMedia({ reducedMotion: 'reduce' });
 	expect(await scan(page, ['/', '/nodes', '/data', '/access'])).toEqual([]);
 });
@@ -111,7 +111,7 @@ test('22 axe finds no violations on the main pages @smoke', async ({ page }) => 
 for (const theme of ['light', 'dark'] as const) {
 	for (const device of ['', ' @phone']) {
 		const unlessDeep = (quick: boolean) => (quick ? '' : ' @deep');
-		test.describe(`22 axe finds no violations, ${theme}${device}`, () => {
+		test.describe(`axe finds no violations, ${theme}${device}`, () => {
 			test.beforeEach(async ({ page, checks }) => {
 				test.setTimeout(300_000);
 				checks.expectStatus(404, /^\/api\/v1\//);
@@ -164,7 +164,7 @@ async function tabTo(page: Page, control: Locator): Promise<void> {
 test.describe('keyboard only', () => {
 	test.use({ clusterOptions: { own: true } });
 
-	test('21 add a node, go to it, restart it, edit a key', async ({ page, cluster }) => {
+	test('a node is added, opened and restarted, and a key is edited', async ({ page, cluster }) => {
 		test.setTimeout(120_000);
 		await cluster.put('config/a', 'before');
 		await page.goto('/');
@@ -241,7 +241,7 @@ test.describe('keyboard only', () => {
 	});
 });
 
-test('29 memory does not grow in ten minutes @deep', async ({ page, cluster }) => {
+test('memory does not grow in ten minutes @deep', async ({ page, cluster }) => {
 	const MINUTE = 60_000;
 	test.setTimeout(15 * MINUTE);
 	const load = cluster.load({ perSecond: 50 });

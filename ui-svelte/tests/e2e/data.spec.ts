@@ -1,4 +1,4 @@
-// The data page: stories 10 to 14, and the parts of 5 and 21 about data.
+// The data page: editing, conflicts, browsing, bulk deletes, import and export.
 
 import { readFileSync } from 'node:fs';
 import type { Page } from '@playwright/test';
@@ -36,26 +36,20 @@ async function newKey(page: Page, key: string, value: string): Promise<void> {
 	await dialog.getByRole('button', { name: 'Create key' }).click();
 }
 
-test('10 a key is created, viewed, edited, deleted and restored @smoke', async ({
-	page,
-	cluster
-}) => {
-	await page.goto('/data?prefix=story10%2F');
-	await expect(page.getByText('No keys under story10/')).toBeVisible();
-	await newKey(page, 'story10/a', '{"n":1,"big":12345678901234567890}');
-	await expect(row(page, 'story10/a')).toBeVisible();
+test('a key is created, viewed, edited, deleted and restored @smoke', async ({ page, cluster }) => {
+	await page.goto('/data?prefix=crud%2F');
+	await expect(page.getByText('No keys under crud/')).toBeVisible();
+	await newKey(page, 'crud/a', '{"n":1,"big":12345678901234567890}');
+	await expect(row(page, 'crud/a')).toBeVisible();
 	await expect(detail(page)).toContainText('12345678901234567890');
 	const follower = await cluster.follower();
-	await until(
-		'another node has it',
-		async () => (await cluster.get('story10/a', follower)) !== null
-	);
+	await until('another node has it', async () => (await cluster.get('crud/a', follower)) !== null);
 
 	await detail(page).getByRole('button', { name: 'Edit' }).click();
 	await enterValue(page, '{"n":2}');
 	await detail(page).getByRole('button', { name: 'Save' }).click();
 	await expect(detail(page).locator('dl')).toContainText(/Version\s*2/);
-	expect(await cluster.get('story10/a')).toBe('{"n":2}');
+	expect(await cluster.get('crud/a')).toBe('{"n":2}');
 
 	await detail(page).getByText('History', { exact: true }).click();
 	await detail(page)
@@ -65,39 +59,39 @@ test('10 a key is created, viewed, edited, deleted and restored @smoke', async (
 
 	await detail(page).getByRole('button', { name: 'Delete' }).click();
 	const dialog = page.getByRole('dialog', { name: 'Delete this key?' });
-	await expect(dialog).toContainText('story10/a');
+	await expect(dialog).toContainText('crud/a');
 	await expect(dialog).toContainText('version 2');
 	await dialog.getByRole('button', { name: 'Delete key' }).click();
-	await expect(page.getByText('No keys under story10/')).toBeVisible();
-	expect(await cluster.get('story10/a')).toBeNull();
+	await expect(page.getByText('No keys under crud/')).toBeVisible();
+	expect(await cluster.get('crud/a')).toBeNull();
 
 	await page.getByRole('button', { name: 'Undo' }).click();
-	await expect(row(page, 'story10/a')).toBeVisible();
-	expect(await cluster.get('story10/a')).toBe('{"n":2}');
+	await expect(row(page, 'crud/a')).toBeVisible();
+	expect(await cluster.get('crud/a')).toBe('{"n":2}');
 });
 
-test('10 an undo does not overwrite a newer value', async ({ page, cluster, checks }) => {
+test('an undo does not overwrite a newer value', async ({ page, cluster, checks }) => {
 	checks.expectStatus(412, /^\/api\/v1\/kv\//);
-	await cluster.put('story10b/a', 'old');
-	await page.goto('/data?prefix=story10b%2F&key=story10b%2Fa');
+	await cluster.put('newer/a', 'old');
+	await page.goto('/data?prefix=newer%2F&key=newer%2Fa');
 	await detail(page).getByRole('button', { name: 'Delete' }).click();
 	await page.getByRole('dialog').getByRole('button', { name: 'Delete key' }).click();
-	await until('it is gone', async () => (await cluster.get('story10b/a')) === null);
-	await cluster.put('story10b/a', 'new');
+	await until('it is gone', async () => (await cluster.get('newer/a')) === null);
+	await cluster.put('newer/a', 'new');
 	await page.getByRole('button', { name: 'Undo' }).click();
 	await expect(page.getByText('written again in the meantime')).toBeVisible();
-	expect(await cluster.get('story10b/a')).toBe('new');
+	expect(await cluster.get('newer/a')).toBe('new');
 });
 
-test.describe('11 a conflict', () => {
+test.describe('a conflict', () => {
 	test.beforeEach(async ({ checks }) => checks.expectStatus(412, /^\/api\/v1\/kv\//));
 
 	test('is shown with its difference, and can be overwritten @smoke', async ({ page, cluster }) => {
-		await cluster.put('story11/a', 'one\ntwo\n');
-		await page.goto('/data?key=story11%2Fa');
+		await cluster.put('conflict/a', 'one\ntwo\n');
+		await page.goto('/data?key=conflict%2Fa');
 		await detail(page).getByRole('button', { name: 'Edit' }).click();
 		await enterValue(page, 'one\nmine\n');
-		await cluster.put('story11/a', 'one\ntheirs\n');
+		await cluster.put('conflict/a', 'one\ntheirs\n');
 		await expect(detail(page).getByText('Changed since you opened it')).toBeVisible();
 		/** Both sides are compared with the value that was opened. */
 		const showDifference = async () => {
@@ -111,89 +105,89 @@ test.describe('11 a conflict', () => {
 		await page.keyboard.press('Escape');
 		await detail(page).getByRole('button', { name: 'Save' }).click();
 		await expect(detail(page).getByRole('alert')).toContainText('Not saved');
-		expect(await cluster.get('story11/a')).toBe('one\ntheirs\n');
+		expect(await cluster.get('conflict/a')).toBe('one\ntheirs\n');
 
 		await showDifference();
 		const dialog = page.getByRole('dialog', { name: 'Compare with the stored value' });
 		await dialog.getByRole('button', { name: 'Overwrite version 2' }).click();
 		await expect(detail(page).locator('dl')).toContainText(/Version\s*3/);
-		expect(await cluster.get('story11/a')).toBe('one\nmine\n');
+		expect(await cluster.get('conflict/a')).toBe('one\nmine\n');
 	});
 
 	test('can be resolved by discarding the changes', async ({ page, cluster }) => {
-		await cluster.put('story11/b', 'before');
-		await page.goto('/data?key=story11%2Fb');
+		await cluster.put('conflict/b', 'before');
+		await page.goto('/data?key=conflict%2Fb');
 		await detail(page).getByRole('button', { name: 'Edit' }).click();
 		await enterValue(page, 'mine');
-		await cluster.put('story11/b', 'theirs');
+		await cluster.put('conflict/b', 'theirs');
 		await detail(page).getByRole('button', { name: 'Save' }).click();
 		await expect(detail(page).getByRole('alert')).toContainText('Not saved');
 		await expect(editor(page)).toHaveText('mine');
 		await detail(page).getByRole('button', { name: 'Discard my changes and reload' }).click();
 		await expect(detail(page)).toContainText('theirs');
-		expect(await cluster.get('story11/b')).toBe('theirs');
+		expect(await cluster.get('conflict/b')).toBe('theirs');
 	});
 
 	test('a new key does not overwrite an existing one', async ({ page, cluster }) => {
-		await cluster.put('story11/c', 'there');
-		await page.goto('/data?prefix=story11%2F');
-		await newKey(page, 'story11/c', 'mine');
+		await cluster.put('conflict/c', 'there');
+		await page.goto('/data?prefix=conflict%2F');
+		await newKey(page, 'conflict/c', 'mine');
 		const dialog = page.getByRole('dialog', { name: 'New key' });
 		await expect(dialog.getByRole('alert')).toContainText('already exists');
-		expect(await cluster.get('story11/c')).toBe('there');
+		expect(await cluster.get('conflict/c')).toBe('there');
 	});
 });
 
-test('12 all bytes are shown and preserved', async ({ page, cluster }) => {
+test('all bytes are shown and preserved', async ({ page, cluster }) => {
 	const bytes = Uint8Array.from({ length: 256 }, (_, n) => n);
 	const large = new Uint8Array(1_000_000).map((_, n) => (n * 31) % 251);
 	const path = (key: string) => `/api/v1/kv/${key}`;
 	const read = async (key: string) =>
 		new Uint8Array(await (await cluster.send('GET', path(key))).arrayBuffer());
-	await cluster.send('PUT', path('story12%2F%FF%00'), bytes);
-	await cluster.send('PUT', path('story12%2Fempty'), new Uint8Array());
-	await cluster.send('PUT', path('story12%2Flarge'), large);
-	await cluster.put('story12/🦀', '🦀\r\nsecond line');
-	await cluster.put('story12/../up', 'up');
-	await cluster.put('story12/<script>alert(1)</script>', '<img src=x onerror=alert(1)>');
+	await cluster.send('PUT', path('bytes%2F%FF%00'), bytes);
+	await cluster.send('PUT', path('bytes%2Fempty'), new Uint8Array());
+	await cluster.send('PUT', path('bytes%2Flarge'), large);
+	await cluster.put('bytes/🦀', '🦀\r\nsecond line');
+	await cluster.put('bytes/../up', 'up');
+	await cluster.put('bytes/<script>alert(1)</script>', '<img src=x onerror=alert(1)>');
 	const put = { key: '..', value: 'dots' };
 	await cluster.json('POST', '/api/v1/txn', { success: [{ put }] });
 	page.on('dialog', (dialog) => {
 		throw new Error(`a script was executed: ${dialog.message()}`);
 	});
 
-	await page.goto('/data?key=story12%2F%FF%00');
-	await expect(detail(page).getByRole('heading')).toHaveText('story12/\\xff\\x00');
+	await page.goto('/data?key=bytes%2F%FF%00');
+	await expect(detail(page).getByRole('heading')).toHaveText('bytes/\\xff\\x00');
 	await expect(detail(page)).toContainText('f8 f9 fa fb fc fd fe ff');
 	// Saving without a change preserves the bytes.
 	await detail(page).getByRole('button', { name: 'Edit' }).click();
 	await expect(page.getByRole('textbox', { name: /hexadecimal/ })).toBeVisible();
 	await detail(page).getByRole('button', { name: 'Save' }).click();
 	await expect(detail(page).locator('dl')).toContainText(/Version\s*2/);
-	expect(await read('story12%2F%FF%00')).toEqual(bytes);
+	expect(await read('bytes%2F%FF%00')).toEqual(bytes);
 
-	await page.goto('/data?key=story12%2Fempty');
+	await page.goto('/data?key=bytes%2Fempty');
 	await expect(detail(page)).toContainText('The value is empty');
 
-	await page.goto('/data?key=story12%2Flarge');
+	await page.goto('/data?key=bytes%2Flarge');
 	await expect(detail(page)).toContainText('The first 262 KB of 1.0 MB');
 	const download = page.waitForEvent('download');
 	await detail(page).getByRole('button', { name: 'Download value' }).click();
 	const file = await (await download).path();
 	expect(new Uint8Array(readFileSync(file))).toEqual(large);
 
-	await page.goto(`/data?key=${encodeURIComponent('story12/🦀')}`);
+	await page.goto(`/data?key=${encodeURIComponent('bytes/🦀')}`);
 	await expect(detail(page)).toContainText('second line');
 	await detail(page).getByRole('button', { name: 'Edit' }).click();
 	await expect(editor(page)).toContainText('second line');
 	await detail(page).getByRole('button', { name: 'Save' }).click();
 	await expect(detail(page).locator('dl')).toContainText(/Version\s*2/);
-	expect(await cluster.get('story12/🦀')).toBe('🦀\r\nsecond line');
+	expect(await cluster.get('bytes/🦀')).toBe('🦀\r\nsecond line');
 
-	await page.goto('/data?prefix=story12%2F');
-	await row(page, 'story12/../up').click();
-	await expect(detail(page).getByRole('heading')).toHaveText('story12/../up');
-	await row(page, 'story12/<script>alert(1)</script>').click();
+	await page.goto('/data?prefix=bytes%2F');
+	await row(page, 'bytes/../up').click();
+	await expect(detail(page).getByRole('heading')).toHaveText('bytes/../up');
+	await row(page, 'bytes/<script>alert(1)</script>').click();
 	await expect(detail(page)).toContainText('<img src=x onerror=alert(1)>');
 
 	await page.goto('/data?key=..');
@@ -251,15 +245,15 @@ async function browse(page: Page, prefix: string, keys: number, grouped: string)
 	expect(await page.locator('[data-key]').count()).toBeLessThan(80);
 }
 
-test('13 many keys are browsed, jumped in and searched', async ({ page, cluster }) => {
+test('many keys are browsed, jumped in and searched', async ({ page, cluster }) => {
 	test.setTimeout(120_000);
-	await fill(cluster, 'story13/', 0, 20_000);
-	await browse(page, 'story13/', 20_000, '20,000');
+	await fill(cluster, 'browse/', 0, 20_000);
+	await browse(page, 'browse/', 20_000, '20,000');
 });
 
 test.describe('@deep', () => {
 	test.use({ clusterOptions: { own: true } });
-	test('13 a million keys', async ({ page, cluster }) => {
+	test('a million keys are browsed and searched', async ({ page, cluster }) => {
 		test.setTimeout(1_200_000);
 		await fill(cluster, 'million/', 0, 1_000_000);
 		const began = performance.now();
@@ -277,27 +271,27 @@ test.describe('@deep', () => {
 	});
 });
 
-test('14 all keys with a prefix are deleted, and no others @smoke', async ({ page, cluster }) => {
+test('all keys with a prefix are deleted, and no others @smoke', async ({ page, cluster }) => {
 	test.setTimeout(120_000);
-	await fill(cluster, 'story14/', 0, 10_000);
-	await fill(cluster, 'story14-other/', 0, 300);
-	await cluster.put('story140', 'after');
-	await page.goto('/data?prefix=story14%2F');
+	await fill(cluster, 'doomed/', 0, 10_000);
+	await fill(cluster, 'doomed-other/', 0, 300);
+	await cluster.put('doomed0', 'after');
+	await page.goto('/data?prefix=doomed%2F');
 	await page.getByRole('button', { name: 'Key list actions' }).click();
 	await page.getByRole('menuitem', { name: /Delete all/ }).click();
 	const dialog = page.getByRole('dialog');
 	await expect(dialog).toContainText('10,000 keys will be deleted');
 	const remove = dialog.getByRole('button', { name: 'Delete 10,000 keys' });
 	await expect(remove).toHaveAttribute('aria-disabled', 'true');
-	await dialog.getByLabel('Type story14/ to confirm').fill('story14/');
+	await dialog.getByLabel('Type doomed/ to confirm').fill('doomed/');
 	await remove.click();
 	await expect(dialog.getByRole('progressbar')).toBeVisible();
 	await expect(dialog.getByText('Deleted 10,000 keys.')).toBeVisible({ timeout: 60_000 });
 	await dialog.getByRole('button', { name: 'Close' }).last().click();
-	await expect(page.getByText('No keys under story14/')).toBeVisible();
-	expect(await countOf(cluster, 'story14/')).toBe(0);
-	expect(await countOf(cluster, 'story14-other/')).toBe(300);
-	expect(await cluster.get('story140')).toBe('after');
+	await expect(page.getByText('No keys under doomed/')).toBeVisible();
+	expect(await countOf(cluster, 'doomed/')).toBe(0);
+	expect(await countOf(cluster, 'doomed-other/')).toBe(300);
+	expect(await cluster.get('doomed0')).toBe('after');
 });
 
 test('keys are exported and imported, and invalid lines are reported', async ({
@@ -360,36 +354,36 @@ test('a value that is too large is rejected with the limit, and stays in the edi
 	await expect(dialog).toContainText('large.bin');
 });
 
-test('21 a key is edited with the keyboard only', async ({ page, cluster }) => {
-	for (const n of [1, 2, 3]) await cluster.put(`story21/${n}`, `value ${n}`);
+test('a key is edited with the keyboard only', async ({ page, cluster }) => {
+	for (const n of [1, 2, 3]) await cluster.put(`keyboard/${n}`, `value ${n}`);
 	await page.goto('/data');
 	await expect(page.getByRole('heading', { level: 1 })).toBeVisible();
 	await page.keyboard.press('/');
-	await page.keyboard.type('story21/');
+	await page.keyboard.type('keyboard/');
 	await expect(where(page)).toContainText('of 3');
 	await page.keyboard.press('ArrowDown');
 	await page.keyboard.press('j');
 	await page.keyboard.press('Enter');
-	await expect(detail(page).getByRole('heading')).toHaveText('story21/2');
+	await expect(detail(page).getByRole('heading')).toHaveText('keyboard/2');
 	await page.keyboard.press('e');
 	await expect(editor(page)).toBeFocused();
 	await page.keyboard.press('Control+A');
 	await page.keyboard.type('by keyboard');
 	await page.keyboard.press('Control+s');
 	await expect(detail(page).locator('dl')).toContainText(/Version\s*2/);
-	expect(await cluster.get('story21/2')).toBe('by keyboard');
+	expect(await cluster.get('keyboard/2')).toBe('by keyboard');
 	await page.keyboard.press('Escape');
 	await expect(detail(page)).toBeHidden();
 });
 
-test.describe('5 without a quorum', () => {
+test.describe('without a quorum', () => {
 	test.use({ clusterOptions: { own: true } });
 	test('edited text is kept, and local reads are marked', async ({ page, cluster, checks }) => {
 		test.setTimeout(120_000);
 		checks.expectStatus(503, /^\/api\/v1\//);
 		checks.expectStatus(504, /^\/api\/v1\//);
-		await cluster.put('story5/a', 'before');
-		await page.goto('/data?key=story5%2Fa');
+		await cluster.put('no-quorum/a', 'before');
+		await page.goto('/data?key=no-quorum%2Fa');
 		await detail(page).getByRole('button', { name: 'Edit' }).click();
 		await enterValue(page, 'typed before');
 		const leader = await cluster.leader();
@@ -406,13 +400,13 @@ test.describe('5 without a quorum', () => {
 		await expect(editor(page)).toHaveText('typed before');
 		await page.getByRole('radio', { name: 'Local' }).check();
 		await expect(page.getByText(`local read from ${leader}, applied index`)).toBeVisible();
-		await expect(row(page, 'story5/a')).toBeVisible();
+		await expect(row(page, 'no-quorum/a')).toBeVisible();
 		await expect(editor(page)).toHaveText('typed before');
 
 		for (const name of others) await cluster.act(name, 'start');
 		await expect(save).not.toHaveAttribute('aria-disabled', 'true', { timeout: 30_000 });
 		await save.click();
-		await until('it is saved', async () => (await cluster.get('story5/a')) === 'typed before');
+		await until('it is saved', async () => (await cluster.get('no-quorum/a')) === 'typed before');
 	});
 });
 

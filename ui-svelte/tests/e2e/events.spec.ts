@@ -1,4 +1,4 @@
-// The events page: story 20.
+// The events page: filters, live updates and details.
 
 import { readFile } from 'node:fs/promises';
 import type { Page } from '@playwright/test';
@@ -20,7 +20,7 @@ async function requestAs(cluster: Cluster, actor: string, path: string): Promise
 	expect(answer.status, await answer.text()).toBeLessThan(300);
 }
 
-test('20 requests are listed with their actor, filtered, kept in the URL and exported @smoke', async ({
+test('requests are listed with their actor, filtered, kept in the URL and exported @smoke', async ({
 	page,
 	cluster
 }) => {

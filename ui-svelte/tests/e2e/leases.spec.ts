@@ -7,7 +7,7 @@ interface Lock {
 	lease: string;
 }
 
-test('30 a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
+test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 	const lock = (wait: number) =>
 		cluster.json<Lock>('POST', '/api/v1/locks/jobs%2Fnightly', { ttl: 600, wait });
 	const first = await lock(0);

@@ -1,4 +1,4 @@
-// Live updates, and what the page shows without them: stories 1, 3, 4, 5, 18, 19, 26 and 30.
+// Live updates, and what the page shows without them.
 
 import type { Page } from '@playwright/test';
 import { tcpProxy } from './tcp-proxy';
@@ -30,7 +30,7 @@ async function typeKey(page: Page, key: string, value: string): Promise<void> {
 	await newKey(page).locator('.cm-content').fill(value);
 }
 
-test('1 the Overview shows what the API says @smoke', async ({ page, cluster }) => {
+test('the Overview shows what the API says @smoke', async ({ page, cluster }) => {
 	await page.goto('/');
 	await expect(page.getByRole('heading', { level: 1, name: 'Overview' })).toBeVisible();
 	await expect(health(page)).toContainText('Healthy');
@@ -43,7 +43,7 @@ test('1 the Overview shows what the API says @smoke', async ({ page, cluster }) 
 	await expect(page.getByRole('table').getByText('Leader', { exact: true })).toHaveCount(1);
 });
 
-test('18 a broken stream resumes where it was', async ({ page, cluster, checks }) => {
+test('a broken stream resumes where it was', async ({ page, cluster, checks }) => {
 	checks.expectDown();
 	const proxy = await tcpProxy(cluster.port);
 	try {
@@ -64,10 +64,7 @@ test('18 a broken stream resumes where it was', async ({ page, cluster, checks }
 	}
 });
 
-test('19 eight tabs share one stream, and a ninth page still loads', async ({
-	context,
-	cluster
-}) => {
+test('eight tabs share one stream, and a ninth page still loads', async ({ context, cluster }) => {
 	let streams = 0;
 	context.on('request', (request) => {
 		if (new URL(request.url()).pathname === '/api/v1/stream') streams += 1;
@@ -97,7 +94,7 @@ test('19 eight tabs share one stream, and a ninth page still loads', async ({
 	expect(streams).toBe(2);
 });
 
-test('26 a page of another site cannot control a node @smoke', async ({ cluster }) => {
+test('a page of another site cannot control a node @smoke', async ({ cluster }) => {
 	const stop = '/api/v1/nodes/node1/actions/stop';
 	for (const headers of [
 		{ origin: 'http://another.example' },
@@ -114,7 +111,7 @@ test('26 a page of another site cannot control a node @smoke', async ({ cluster 
 test.describe('failures', () => {
 	test.use({ clusterOptions: { own: true } });
 
-	test('3 a dead or stalled follower is shown immediately', async ({ page, cluster }) => {
+	test('a dead or stalled follower is shown immediately', async ({ page, cluster }) => {
 		const follower = await cluster.follower();
 		await page.goto('/');
 		await expect(health(page)).toContainText('Healthy');
@@ -144,7 +141,7 @@ test.describe('failures', () => {
 		await expect(health(page)).toContainText('Healthy');
 	});
 
-	test('4 after a leader dies another is elected, and typed text can be saved', async ({
+	test('after a leader dies another is elected, and typed text can be saved', async ({
 		page,
 		cluster,
 		openContext
@@ -173,7 +170,7 @@ test.describe('failures', () => {
 		expect(await cluster.get('typed/before')).toBe('the value');
 	});
 
-	test('5 without a quorum no typed text is lost, and local reads work', async ({
+	test('without a quorum no typed text is lost, and local reads work', async ({
 		page,
 		cluster,
 		checks
@@ -215,7 +212,7 @@ test.describe('failures', () => {
 		expect(await cluster.get('kept')).toBe('from before');
 	});
 
-	test('18 the page reconnects to a restarted launcher', async ({ page, cluster, checks }) => {
+	test('the page reconnects to a restarted launcher', async ({ page, cluster, checks }) => {
 		checks.expectDown();
 		await page.goto('/');
 		await expect(connection(page)).toHaveText(LIVE);
@@ -254,7 +251,7 @@ test.describe('failures', () => {
 		await expect(health(page)).toContainText('Healthy');
 	});
 
-	test('30 a node added in one browser appears in another within a second', async ({
+	test('a node added in one browser appears in another within a second', async ({
 		page,
 		cluster,
 		openContext

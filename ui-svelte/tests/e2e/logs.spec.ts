@@ -1,4 +1,4 @@
-// The live log of a node: story 16.
+// The live log of a node.
 
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
@@ -18,7 +18,7 @@ function write(cluster: Cluster, node: string, lines: string[], level = 'INFO'):
 const numbered = (from: number, count: number) =>
 	Array.from({ length: count }, (_, index) => `line ${from + index} of many`);
 
-test('16 follows the log, filters by level, and marks search results @smoke', async ({
+test('follows the log, filters by level, and marks search results @smoke', async ({
 	page,
 	cluster
 }) => {
@@ -53,7 +53,7 @@ test('16 follows the log, filters by level, and marks search results @smoke', as
 	expect(lines[1]).toContain('disk is full');
 });
 
-test('16 new lines are counted while the log is scrolled up', async ({ page, cluster }) => {
+test('new lines are counted while the log is scrolled up', async ({ page, cluster }) => {
 	write(cluster, 'node1', numbered(0, 300));
 	await page.goto('/nodes/node1/logs');
 	await expect(log(page)).toContainText('line 299 of many');
@@ -82,7 +82,7 @@ test('16 new lines are counted while the log is scrolled up', async ({ page, clu
 	expect(box?.height).toBeGreaterThan(40);
 });
 
-test('16 a crash shows the exit code and the last log lines', async ({ page, cluster }) => {
+test('a crash shows the exit code and the last log lines', async ({ page, cluster }) => {
 	await cluster.act('node2', 'stop');
 	await page.goto('/nodes/node2/logs');
 	await expect(page.getByText(/^node2 stopped/)).toBeVisible();

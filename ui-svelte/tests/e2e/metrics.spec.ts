@@ -1,4 +1,4 @@
-// The metrics page: story 17.
+// The metrics page.
 
 import type { Page } from '@playwright/test';
 import { expect, test, until, type Cluster } from './fixtures';
@@ -30,7 +30,7 @@ async function counted(cluster: Cluster): Promise<number> {
 	return sum;
 }
 
-test('17 under load the charts match the metrics of the nodes', async ({ page, cluster }) => {
+test('under load the charts match the metrics of the nodes', async ({ page, cluster }) => {
 	await page.goto('/metrics');
 	await expect(chart(page, 'Throughput')).toBeVisible();
 	const load = cluster.load({ prefix: 'metrics/', perSecond: 40 });
@@ -63,7 +63,7 @@ test('17 under load the charts match the metrics of the nodes', async ({ page, c
 	await expect.poll(() => shown(page, 'Throughput', 'writes')).toBeLessThan(5);
 });
 
-test('17 the time range is shared by all charts and kept', async ({ page }) => {
+test('the time range is shared by all charts and kept', async ({ page }) => {
 	await page.goto('/metrics');
 	await range(page, '1m').check();
 	await expect(chart(page, 'Throughput')).toContainText('last minute');
@@ -94,7 +94,7 @@ test('the metrics of hours are there at the first look, and the range has a link
 	await expect(page).toHaveURL(/range=24h/);
 });
 
-test('17 charts do not change while paused, and miss nothing afterwards', async ({
+test('charts do not change while paused, and miss nothing afterwards', async ({
 	page,
 	cluster
 }) => {

@@ -1,4 +1,4 @@
-// Actions on nodes: stories 2, 6, 7, 8, 9, 27 and 28, and the first half of 21.
+// Actions on nodes.
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -55,7 +55,7 @@ async function membersOfEach(cluster: Cluster): Promise<string[][]> {
 	);
 }
 
-test('2 a node is added as a learner, catches up and becomes a voter @smoke', async ({
+test('a node is added as a learner, catches up and becomes a voter @smoke', async ({
 	page,
 	cluster
 }) => {
@@ -118,7 +118,7 @@ test('a learner is promoted after its effect was shown', async ({ page, cluster 
 	await expect(page.getByRole('main')).toContainText(/node4 \(id \d+\) was promoted to voter/);
 });
 
-test('6 a follower is restarted from its menu and keeps its data @smoke', async ({
+test('a follower is restarted from its menu and keeps its data @smoke', async ({
 	page,
 	cluster
 }) => {
@@ -157,10 +157,7 @@ test('6 a follower is restarted from its menu and keeps its data @smoke', async 
 	expect(await cluster.get('kept', name)).toBe('over the restart');
 });
 
-test('7 leadership moves before the leader stops, and writes continue', async ({
-	page,
-	cluster
-}) => {
+test('leadership moves before the leader stops, and writes continue', async ({ page, cluster }) => {
 	const leader = await cluster.leader();
 	const load = cluster.load({ perSecond: 25 });
 	await until('the load runs', () => load.acknowledged.length > 10);
@@ -195,7 +192,7 @@ test('7 leadership moves before the leader stops, and writes continue', async ({
 	await expect(page.locator('main')).toContainText('Online');
 });
 
-test('8 a node is decommissioned after its name was typed @smoke', async ({ page, cluster }) => {
+test('a node is decommissioned after its name was typed @smoke', async ({ page, cluster }) => {
 	const name = await cluster.follower();
 	await open(page);
 	await choose(page, name, 'Decommission');
@@ -235,7 +232,7 @@ test('8 a node is decommissioned after its name was typed @smoke', async ({ page
 	await expect(page.getByText('The cluster has no node nobody')).toBeVisible();
 });
 
-test('9 an action that would lose the quorum is rejected with the reason', async ({
+test('an action that would lose the quorum is rejected with the reason', async ({
 	page,
 	cluster,
 	checks
@@ -331,11 +328,12 @@ test('a node’s view is compared with the cluster’s', async ({ page, cluster 
 	await expect(page.getByText('Agrees with the cluster')).toBeVisible();
 });
 
-test('27 a partitioned leader has its own view of the leader until the partition heals', async ({
+test('a partitioned leader has its own view of the leader until the partition heals', async ({
 	page,
 	cluster
 }) => {
 	const missing = firewallMissing();
+	if (process.env.CI) expect(missing, 'CI must be able to partition nodes').toBeNull();
 	test.skip(missing !== null, missing ?? '');
 
 	const [before, was] = [await cluster.shape(), await cluster.leader()];
@@ -366,10 +364,7 @@ test('27 a partitioned leader has its own view of the leader until the partition
 	});
 });
 
-test('21 a node is added, opened and restarted with the keyboard only', async ({
-	page,
-	cluster
-}) => {
+test('a node is added, opened and restarted with the keyboard only', async ({ page, cluster }) => {
 	await open(page, '/');
 	// The second key must follow quickly, which may fail on a busy machine.
 	await expect(async () => {
@@ -422,7 +417,7 @@ test.describe('with five nodes', () => {
 	test.use({ clusterOptions: { own: true, nodes: 5 } });
 	test.setTimeout(240_000);
 
-	test('28 a rolling restart under load stops one node at a time and loses no write', async ({
+	test('a rolling restart under load stops one node at a time and loses no write', async ({
 		page,
 		cluster
 	}) => {

@@ -1,4 +1,4 @@
-// The Overview in each state of the cluster: stories 1, 3, 4 and 5.
+// The Overview in each state of the cluster.
 
 import type { Page } from '@playwright/test';
 import type { Event } from '../../src/lib/api/types';
@@ -10,7 +10,7 @@ const inRing = (page: Page, node: string) => ring(page).locator(`g[data-node="${
 const row = (page: Page, node: string) => page.locator(`tbody[data-node="${node}"]`);
 const timeline = (page: Page) => page.getByRole('region', { name: 'Leadership' });
 
-test('1 shows a healthy cluster', async ({ page, cluster }) => {
+test('shows a healthy cluster', async ({ page, cluster }) => {
 	await page.goto('/');
 	const leader = await cluster.leader();
 	await expect(health(page)).toContainText('Healthy');
@@ -77,7 +77,7 @@ test('shows the latest events, and links to the others', async ({ page, cluster 
 test.describe('failures', () => {
 	test.use({ clusterOptions: { own: true } });
 
-	test('3 shows a follower that does not respond, and a degraded cluster', async ({
+	test('shows a follower that does not respond, and a degraded cluster', async ({
 		page,
 		cluster
 	}) => {
@@ -95,7 +95,7 @@ test.describe('failures', () => {
 		await expect(inRing(page, follower)).toHaveAttribute('data-look', 'voter');
 	});
 
-	test('4 shows the new leader after a kill, its term, and the time without a leader @smoke', async ({
+	test('shows the new leader after a kill, its term, and the time without a leader @smoke', async ({
 		page,
 		cluster
 	}) => {
@@ -119,7 +119,7 @@ test.describe('failures', () => {
 		await expect(timeline(page)).toContainText(/No leader for [\d.]+ m?s until/);
 	});
 
-	test('5 shows a lost quorum, since when, and what still works @smoke', async ({
+	test('shows a lost quorum, since when, and what still works @smoke', async ({
 		page,
 		cluster
 	}) => {

@@ -1,4 +1,4 @@
-// Navigation, themes and layout: stories 23, 24 and 25.
+// Navigation, themes and layout.
 
 import type { Page } from '@playwright/test';
 import { expect, test } from './fixtures';
@@ -42,7 +42,7 @@ const beyond = (page: Page) =>
 	});
 
 for (const { path, title } of ROUTES) {
-	test(`25 ${path} can be opened directly`, async ({ page }) => {
+	test(`${path} can be opened directly`, async ({ page }) => {
 		await page.goto(path);
 		await expect(heading(page)).toBeVisible();
 		await expect(heading(page)).toHaveCount(1);
@@ -51,7 +51,7 @@ for (const { path, title } of ROUTES) {
 	});
 }
 
-test('25 an unknown page and an unknown node have links to other pages', async ({ page }) => {
+test('an unknown page and an unknown node have links to other pages', async ({ page }) => {
 	await page.goto('/no/such/page');
 	await expect(heading(page)).toHaveText('Page not found');
 	await expect(page.getByRole('main')).toContainText('/no/such/page');
@@ -63,7 +63,7 @@ test('25 an unknown page and an unknown node have links to other pages', async (
 });
 
 for (const width of [320, 390]) {
-	test(`23 nothing scrolls sideways at ${width} px @phone`, async ({ page }) => {
+	test(`nothing scrolls sideways at ${width} px @phone`, async ({ page }) => {
 		await page.setViewportSize({ width, height: 740 });
 		for (const { path } of [...ROUTES, { path: '/no/such/page' }]) {
 			await page.goto(path);
@@ -74,7 +74,7 @@ for (const width of [320, 390]) {
 	});
 }
 
-test('23 a phone reaches every page, the search, the theme and the shortcuts @phone', async ({
+test('a phone reaches every page, the search, the theme and the shortcuts @phone', async ({
 	page
 }) => {
 	await page.setViewportSize({ width: 320, height: 740 });
@@ -96,7 +96,7 @@ test('23 a phone reaches every page, the search, the theme and the shortcuts @ph
 	await expect(page.getByRole('dialog', { name: 'Shortcuts' })).toBeVisible();
 });
 
-test('24 the theme follows the system until one is chosen, which is kept', async ({ page }) => {
+test('the theme follows the system until one is chosen, which is kept', async ({ page }) => {
 	await page.emulateMedia({ colorScheme: 'light' });
 	await page.goto('/events');
 	const light = await background(page);
@@ -113,7 +113,7 @@ test('24 the theme follows the system until one is chosen, which is kept', async
 	await expect.poll(() => background(page)).toBe(dark);
 });
 
-test('24 the first frame has the chosen theme', async ({ page }) => {
+test('the first frame has the chosen theme', async ({ page }) => {
 	await page.emulateMedia({ colorScheme: 'light' });
 	await page.addInitScript(() => {
 		localStorage.setItem('axon.theme', 'dark');

@@ -1,4 +1,4 @@
-// The watch page: story 15.
+// The watch page.
 
 import type { Page } from '@playwright/test';
 import { expect, test } from './fixtures';
@@ -8,15 +8,15 @@ const rows = (page: Page) => page.getByTestId('rows');
 const shown = (page: Page) =>
 	page.getByRole('list', { name: 'Changes, newest last' }).getByRole('listitem');
 
-test('15 changes appear in order, including those received while paused @smoke', async ({
+test('changes appear in order, including those received while paused @smoke', async ({
 	page,
 	cluster
 }) => {
-	const name = (n: number) => `story15/${String(n).padStart(3, '0')}`;
-	await page.goto('/data/watch?prefix=story15%2F');
+	const name = (n: number) => `ordered/${String(n).padStart(3, '0')}`;
+	await page.goto('/data/watch?prefix=ordered%2F');
 	await expect(state(page)).toHaveText('Live');
 	for (let n = 0; n < 50; n += 1) await cluster.put(name(n), `value ${n}`);
-	await cluster.put('elsewhere/15', 'not of this prefix');
+	await cluster.put('elsewhere/a', 'not of this prefix');
 	await expect(rows(page)).toHaveText('50 rows');
 
 	await page.keyboard.press('p');
@@ -39,22 +39,22 @@ test('15 changes appear in order, including those received while paused @smoke',
 		await expect(at).toBeVisible();
 		const texts = await shown(page).allInnerTexts();
 		for (const text of texts) {
-			const found = /story15\/\s*(\d{3})/.exec(text)?.[1];
+			const found = /ordered\/\s*(\d{3})/.exec(text)?.[1];
 			if (found !== undefined && !seen.includes(found)) seen.push(found);
 		}
 	}
 	expect(seen).toEqual(Array.from({ length: 100 }, (_, n) => String(n).padStart(3, '0')));
 
-	await cluster.json('DELETE', '/api/v1/kv/story15%2F099');
+	await cluster.json('DELETE', '/api/v1/kv/ordered%2F099');
 	await expect(rows(page)).toHaveText('101 rows');
 	await page.getByRole('searchbox', { name: 'Filter these rows' }).fill('/099');
 	await expect(rows(page)).toHaveText('2 of 101 rows');
 	await expect(shown(page).last()).toContainText('Deleted');
 	await shown(page).first().getByRole('link').click();
-	await expect(page).toHaveURL(/\/data\?key=story15%2F099/);
+	await expect(page).toHaveURL(/\/data\?key=ordered%2F099/);
 });
 
-test('15 a watch starts at a revision, and reports an invalid one', async ({
+test('a watch starts at a revision, and reports an invalid one', async ({
 	page,
 	cluster,
 	checks
@@ -73,7 +73,7 @@ test('15 a watch starts at a revision, and reports an invalid one', async ({
 	await expect(rows(page)).toHaveText('1 row');
 });
 
-test('15 the number of rows is limited', async ({ page, cluster }) => {
+test('the number of rows is limited', async ({ page, cluster }) => {
 	test.setTimeout(90_000);
 	await page.goto('/data/watch?prefix=flood%2F');
 	await expect(state(page)).toHaveText('Live');
@@ -88,7 +88,7 @@ test('15 the number of rows is limited', async ({ page, cluster }) => {
 	expect(await shown(page).count()).toBeLessThan(80);
 });
 
-test.describe('15 after a lost connection', () => {
+test.describe('after a lost connection', () => {
 	test.use({ clusterOptions: { own: true } });
 	test('the watch resumes and misses nothing', async ({ page, cluster, checks }) => {
 		test.setTimeout(120_000);
