@@ -79,7 +79,7 @@ test('an undo does not overwrite a newer value', async ({ page, cluster, checks 
 	await until('it is gone', async () => (await cluster.get('newer/a')) === null);
 	await cluster.put('newer/a', 'new');
 	await page.getByRole('button', { name: 'Undo' }).click();
-	await expect(page.getByText('written again in the meantime')).toBeVisible();
+	await expect(page.getByText('has been recreated')).toBeVisible();
 	expect(await cluster.get('newer/a')).toBe('new');
 });
 
@@ -95,7 +95,7 @@ test.describe('a conflict', () => {
 		await expect(detail(page).getByText('Changed since you opened it')).toBeVisible();
 		/** Both sides are compared with the value that was opened. */
 		const showDifference = async () => {
-			await detail(page).getByRole('button', { name: 'Show difference' }).click();
+			await detail(page).getByRole('button', { name: 'Show diff' }).click();
 			await expect(page.getByRole('region', { name: 'Your changes' })).toContainText(/two\s*mine/);
 			await expect(page.getByRole('region', { name: 'Their changes' })).toContainText(
 				/two\s*theirs/
@@ -170,7 +170,7 @@ test('all bytes are shown and preserved', async ({ page, cluster }) => {
 	await expect(detail(page)).toContainText('The value is empty');
 
 	await page.goto('/data?key=bytes%2Flarge');
-	await expect(detail(page)).toContainText('The first 262 KB of 1.0 MB');
+	await expect(detail(page)).toContainText('Showing the first 262 KB of 1.0 MB');
 	const download = page.waitForEvent('download');
 	await detail(page).getByRole('button', { name: 'Download value' }).click();
 	const file = await (await download).path();

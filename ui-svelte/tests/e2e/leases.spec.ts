@@ -24,7 +24,7 @@ test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 	await page.getByRole('button', { name: `Revoke ${first.lease}` }).click();
 	const dialog = page.getByRole('dialog');
 	await expect(dialog).toContainText(
-		'It releases jobs/nightly to the next in the queue (1 waiting).'
+		'The lease releases jobs/nightly to the next waiter (1 waiting).'
 	);
 	await dialog.getByRole('button', { name: 'Revoke lease' }).click();
 	const next = await second;

@@ -122,7 +122,7 @@ test.describe('failures', () => {
 		await expect(incident).toBeVisible({ timeout: 5_000 });
 		await expect(row(page, follower)).toContainText('Online');
 		await expect(health(page)).toContainText('Healthy');
-		await expect(incident).toContainText(/Outage at .* lasted/, { timeout: 20_000 });
+		await expect(incident).toContainText(/Outage at .* resolved after/, { timeout: 20_000 });
 		await expect(incident).toContainText('no request failed');
 		await page.reload();
 		await incident.getByRole('button', { name: 'Acknowledge' }).click();

@@ -163,7 +163,7 @@ test('leadership moves before the leader stops, and writes continue', async ({ p
 	await until('the load runs', () => load.acknowledged.length > 10);
 	await open(page, `/nodes/${leader}`);
 	await page.getByRole('button', { name: 'Stop', exact: true }).click();
-	await expect(dialog(page)).toContainText('Leadership moves to another voter first');
+	await expect(dialog(page)).toContainText('Leadership is transferred to another voter first');
 	await expectEffect(page, 'Online', 3, 2);
 	await expect(dialog(page)).toContainText(`Transfer leadership away from ${leader}`);
 	await dialog(page)
@@ -319,7 +319,7 @@ test('a node’s view is compared with the cluster’s', async ({ page, cluster 
 		leader
 	]);
 	await expect(page.getByRole('region', { name: 'Members seen by this node' })).toContainText(
-		'itself'
+		'self'
 	);
 
 	await cluster.freeze(name);

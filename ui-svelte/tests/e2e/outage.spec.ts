@@ -84,12 +84,12 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 	await overview.goto('/');
 	const incident = overview.getByRole('article').filter({ hasText: 'Quorum lost' });
 	await expect(incident).toContainText(
-		/Outage at .*\d\d:\d\d:\d\d, lasted .*, \d+ requests? failed/
+		/Outage at .*\d\d:\d\d:\d\d, resolved after .*, \d+ requests? failed/
 	);
 	await expect(incident).toContainText(/Next: \w/);
 	// Even below an incident, a low screen shows all nodes.
 	await expect(overview.locator('tbody[data-node]').last()).toBeInViewport({ ratio: 0.9 });
-	await incident.getByText('What happened and what was done').click();
+	await incident.getByText('Timeline').click();
 	await expect(incident).toContainText(`asked to start ${stopped[0]}`);
 	await incident.getByRole('button', { name: 'Acknowledge' }).click();
 	await expect(incident).toBeHidden();

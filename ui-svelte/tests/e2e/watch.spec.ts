@@ -47,7 +47,7 @@ test('changes appear in order, including those received while paused @smoke', as
 
 	await cluster.json('DELETE', '/api/v1/kv/ordered%2F099');
 	await expect(rows(page)).toHaveText('101 rows');
-	await page.getByRole('searchbox', { name: 'Filter these rows' }).fill('/099');
+	await page.getByRole('searchbox', { name: 'Filter by key' }).fill('/099');
 	await expect(rows(page)).toHaveText('2 of 101 rows');
 	await expect(shown(page).last()).toContainText('Deleted');
 	await shown(page).first().getByRole('link').click();
@@ -66,8 +66,8 @@ test('a watch starts at a revision, and reports an invalid one', async ({
 	checks.expectStatus(400, /^\/api\/v1\/watch/);
 	await page.getByLabel('From revision').fill('99999999');
 	await page.getByRole('button', { name: 'Watch', exact: true }).click();
-	await expect(page.getByRole('alert')).toContainText('The watch has ended');
-	await page.getByRole('button', { name: 'Watch from now on' }).click();
+	await expect(page.getByRole('alert')).toContainText('The watch failed');
+	await page.getByRole('button', { name: 'Watch from the latest revision' }).click();
 	await expect(state(page)).toHaveText('Live');
 	await cluster.put('since/c', 'three');
 	await expect(rows(page)).toHaveText('1 row');

@@ -20,7 +20,7 @@ test('JSON is edited with indentation, and is not saved broken without a questio
 	await detail(page).getByRole('button', { name: 'Edit' }).click();
 	await expect(editor(page).locator('.cm-line')).toHaveCount(4);
 	await enterValue(page, '{\n  "max": 6,\n}');
-	await expect(detail(page)).toContainText('Line 3: A name in double quotes is expected here.');
+	await expect(detail(page)).toContainText('Line 3: Expected a property name in double quotes.');
 	await detail(page).getByRole('button', { name: 'Save' }).click();
 	await expect(detail(page).getByRole('alert')).toContainText('this is not valid JSON');
 	expect(await cluster.get('json/a')).toContain('"max":5');
@@ -128,19 +128,19 @@ test('a prefix is shown as it was, with what has changed since, and brought back
 	await gone.getByRole('button', { name: 'Restore' }).click();
 	await until('it is back', async () => (await cluster.get('past/gone')) === 'x');
 	await changes.getByRole('button', { name: 'Close' }).click();
-	await page.getByRole('button', { name: 'Back to now' }).click();
+	await page.getByRole('button', { name: 'Back to latest' }).click();
 	await expect(row(page, 'past/b')).toBeVisible();
 });
 
-test('text inside keys is found, and the view has a link', async ({ page, cluster }) => {
+test('key names are searched, and the view has a link', async ({ page, cluster }) => {
 	for (const key of ['find/prod/checkout/limits', 'find/prod/search', 'find/test/checkout']) {
 		await cluster.put(key, '1');
 	}
 	await page.goto('/data?prefix=find%2F');
 	// Names are relative to the prefix.
 	await expect(row(page, 'find/prod/search')).not.toContainText('find/');
-	await page.getByRole('button', { name: 'Search inside keys' }).click();
-	await page.getByRole('searchbox', { name: 'Text inside keys' }).fill('CHECKOUT');
+	await page.getByRole('button', { name: 'Search key names' }).click();
+	await page.getByRole('searchbox', { name: 'Part of a key name' }).fill('CHECKOUT');
 	await expect(page.getByTestId('found')).toHaveText('2 matches in 3 keys');
 	await expect(page).toHaveURL(/prefix=find%2F&find=CHECKOUT/);
 	let searches = 0;
@@ -175,8 +175,8 @@ async function openSearch(page: Page, cluster: Cluster, count: number) {
 		timeout: 60_000
 	});
 	await fetchedAhead(page);
-	await page.getByRole('button', { name: 'Search inside keys' }).click();
-	return page.getByRole('searchbox', { name: 'Text inside keys' });
+	await page.getByRole('button', { name: 'Search key names' }).click();
+	return page.getByRole('searchbox', { name: 'Part of a key name' });
 }
 
 // Times are checked with release builds: debug builds of three nodes leave the browser no processor.
@@ -251,7 +251,7 @@ test('a restore does not overwrite a newer version, and its toast covers no butt
 	await cluster.put('versions/b', 'newer');
 	await restore.click();
 	const toast = page.getByRole('alert').filter({ hasText: 'was not restored' });
-	await expect(toast).toContainText('changed in the meantime');
+	await expect(toast).toContainText('modified concurrently');
 	expect(await cluster.get('versions/b')).toBe('newer');
 	for (const name of ['Edit', 'Delete']) {
 		await detail(page).getByRole('button', { name }).click({ trial: true });
@@ -314,7 +314,7 @@ test('an import shows what it would overwrite', async ({ page, cluster }) => {
 		buffer: Buffer.from(lines.join('\n'))
 	});
 	await expect(dialog).toContainText(
-		'1 existing value would be overwritten, 1 is the same, 1 is new'
+		'1 existing value would be overwritten, 1 is unchanged, 1 is new'
 	);
 	await expect(dialog.getByRole('list', { name: 'Overwritten keys' })).toHaveText('import/other');
 });

@@ -405,7 +405,9 @@ async function changeOne(key: Uint8Array, op: TxnOp, options: PutOptions): Promi
 		status: 412,
 		code: 'precondition_failed',
 		message:
-			current === null ? 'the key is absent' : `the key was last changed by revision ${current}`,
+			current === null
+				? 'the key does not exist'
+				: `the key was last modified at revision ${current}`,
 		outcome: 'not_applied',
 		details: { current_revision: current }
 	});

@@ -16,7 +16,7 @@ export type Shortcut = {
 };
 
 /** The scope of shortcuts that work on every page. */
-export const EVERYWHERE = 'Everywhere';
+export const EVERYWHERE = 'Global';
 
 /** The longest time between the two keys of a sequence. */
 const PAIR_MS = 1500;

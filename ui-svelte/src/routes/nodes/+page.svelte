@@ -91,7 +91,7 @@
 			{#if step}Step <span class="num">{step.number}</span> of
 				<span class="num">{onAll.steps.length}</span>: {step.name}{/if}
 			{#snippet actions()}
-				<Button size="sm" href={resolve(`/operations/${onAll.id}`)}>Follow</Button>
+				<Button size="sm" href={resolve(`/operations/${onAll.id}`)}>Show progress</Button>
 			{/snippet}
 		</Banner>
 	{/if}

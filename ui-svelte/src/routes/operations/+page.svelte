@@ -4,6 +4,6 @@
 </script>
 
 <PageHeader title="Operations">
-	{#snippet sub()}Actions on nodes since the start of the launcher, newest first{/snippet}
+	{#snippet sub()}Actions on nodes since the launcher started, newest first{/snippet}
 </PageHeader>
 <OperationsList />

@@ -180,8 +180,8 @@
 	>
 		<p class="text-sm text-ink-2">
 			{removed.kind === 'user'
-				? 'Its tokens and sessions end immediately.'
-				: 'Its users lose the permissions immediately.'}
+				? 'The user’s tokens and sessions are revoked immediately.'
+				: 'Users with this role lose its permissions immediately.'}
 		</p>
 	</ConfirmType>
 {/if}

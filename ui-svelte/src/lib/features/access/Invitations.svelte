@@ -42,16 +42,16 @@
 					<p class="mt-1 text-xs text-ink-3">
 						Add --token-file if the other nodes require a token. Shown only once. Expires {dateTime(
 							expires
-						)}. Id <span class="num break-all">{id}</span>
+						)}. ID <span class="num break-all">{id}</span>
 					</p>
 				</div>
-				<Copy text={command} label="Copy the command" />
+				<Copy text={command} label="Copy command" />
 				<IconButton icon={Trash} label="Revoke the invitation" onclick={() => revoke(id)} />
 			</li>
 		{:else}
 			<li class="text-sm text-ink-3">
-				An invitation admits one node that you start yourself on this machine, within an hour. The
-				node does not get the cluster’s secret.
+				An invitation is a single-use join token for a node that you start yourself on this machine.
+				It is valid for an hour and does not disclose the cluster secret.
 			</li>
 		{/each}
 	</ul>

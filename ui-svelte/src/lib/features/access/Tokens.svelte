@@ -44,7 +44,7 @@
 		<div class="mb-3">
 			<Banner tone="info" title="Copy the token now: it is shown only once" inline>
 				<span class="num break-all">{created}</span>
-				{#snippet actions()}<Copy text={created ?? ''} label="Copy the token" />{/snippet}
+				{#snippet actions()}<Copy text={created ?? ''} label="Copy token" />{/snippet}
 			</Banner>
 		</div>
 	{/if}

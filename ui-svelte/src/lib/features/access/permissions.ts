@@ -29,7 +29,7 @@ export function parseLines(text: string): Permission[] | string {
 		const allow = (space < 0 ? line : line.slice(0, space)).trim();
 		const keys = space < 0 ? '' : line.slice(space + 1);
 		if (allow === 'monitor' || allow === 'operator' || allow === 'admin') {
-			if (keys.trim() !== '') return `“${allow}” has no keys`;
+			if (keys.trim() !== '') return `“${allow}” takes no key or prefix`;
 			permissions.push({ allow });
 		} else if (allow === 'read' || allow === 'write') {
 			if (keys === '') permissions.push({ allow });

@@ -27,7 +27,7 @@
 
 {#if live.signInNeeded}
 	<Banner tone="info" icon={LogIn} role="alert" title="Sign in to continue">
-		Your session has ended, or the cluster now requires a sign-in.
+		Your session has expired, or the cluster now requires a sign-in.
 		{#snippet actions()}
 			<!-- A page of the launcher, not of this application. -->
 			<Button variant="primary" href={signIn} reload>Sign in</Button>

@@ -44,7 +44,7 @@
 	</dd>
 	<dt>Severity</dt>
 	<dd>{severityLabel[event.severity]}</dd>
-	<dt>When</dt>
+	<dt>Time</dt>
 	<dd>
 		<span class="num">{dateTime(event.t)}</span>
 		<span class="text-ink-3">(<Age at={event.t} /> ago)</span>
@@ -61,7 +61,7 @@
 			{/if}
 		</dd>
 	{/if}
-	<dt>By</dt>
+	<dt>Actor</dt>
 	<dd>{actorText(event)}</dd>
 	{#if event.term !== null}
 		<dt>Term</dt>
@@ -75,7 +75,7 @@
 			>
 		</dd>
 	{/if}
-	<dt>Id</dt>
+	<dt>ID</dt>
 	<dd class="num">{event.id}</dd>
 </dl>
 

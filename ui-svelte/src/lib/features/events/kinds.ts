@@ -74,7 +74,7 @@ const KINDS: Record<string, Look> = {
 	disk_back: { label: 'Disk recovered', group: 'Storage', icon: HardDrive, tone: 'ok' },
 	disk_slow: { label: 'Slow disk', group: 'Storage', icon: HardDrive },
 	scrubbed: { label: 'Scrub completed', group: 'Storage', icon: CircleCheck },
-	state_differs: { label: 'State mismatch', group: 'Storage', icon: ShieldAlert },
+	state_differs: { label: 'State hash mismatch', group: 'Storage', icon: ShieldAlert },
 	quarantined: { label: 'Quarantined', group: 'Storage', icon: OctagonX },
 
 	start: { label: 'Start requested', group: 'Requests', icon: Play },

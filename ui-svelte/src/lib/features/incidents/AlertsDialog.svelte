@@ -44,7 +44,7 @@
 	const wrong = $derived(LIMITS.find(({ name }) => !/^[1-9]\d{0,8}$/.test(limits[name])) ?? null);
 	const reason = $derived.by(() => {
 		if (!loaded) return 'The settings are not loaded yet';
-		return wrong ? `${wrong.label} needs a number above 0` : null;
+		return wrong ? `${wrong.label} must be a positive integer` : null;
 	});
 
 	async function notifyHere(box: HTMLInputElement) {
@@ -96,7 +96,7 @@
 		</div>
 		<Field
 			label="Webhook"
-			hint="Receives JSON with “text” and “incident” when an incident begins or ends."
+			hint="Receives JSON with “text” and “incident” when an incident opens or is resolved."
 			{error}
 		>
 			<Input
@@ -114,7 +114,7 @@
 			onchange={(event) => void notifyHere(event.currentTarget)}
 		/>
 		{#if denied}
-			<p class="text-xs text-warn" role="status">The browser does not allow notifications.</p>
+			<p class="text-xs text-warn" role="status">Notifications are blocked in this browser.</p>
 		{/if}
 	</form>
 	{#snippet footer()}

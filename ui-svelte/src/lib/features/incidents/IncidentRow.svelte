@@ -77,9 +77,7 @@
 			<p class="mt-0.5 text-xs text-ink-3">Acknowledged by {incident.acknowledged_by}</p>
 		{/if}
 		<details class="mt-1" ontoggle={(event) => event.currentTarget.open && void load()}>
-			<summary class="min-h-6 cursor-pointer text-xs text-accent hover:underline"
-				>What happened and what was done</summary
-			>
+			<summary class="min-h-6 cursor-pointer text-xs text-accent hover:underline">Timeline</summary>
 			{#if failed}
 				<p class="text-xs text-crit">The events could not be loaded.</p>
 			{:else if events !== null}

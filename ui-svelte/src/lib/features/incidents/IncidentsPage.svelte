@@ -46,7 +46,7 @@
 		{:else if stored === null}
 			<div class="space-y-3 p-4"><Skeleton class="h-5 w-full" /></div>
 		{:else if stored.length === 0}
-			<Empty icon={CircleCheck} title="No incidents" text="Nothing has needed attention." />
+			<Empty icon={CircleCheck} title="No incidents" text="Outages and alerts appear here." />
 		{:else}
 			<div class="divide-y divide-line">
 				{#each stored as incident (incident.id)}<IncidentRow {incident} />{/each}

@@ -16,11 +16,11 @@ const outage: Incident = {
 };
 
 it('describes the length and the effect', () => {
-	expect(incidentEffect(outage, 0)).toBe('lasted 28 s, 14 requests failed');
+	expect(incidentEffect(outage, 0)).toBe('resolved after 28 s, 14 requests failed');
 	expect(incidentEffect({ ...outage, ended: null, failed_requests: 0 }, 112_400)).toBe(
 		'for 12 s, no request failed'
 	);
-	expect(incidentEffect({ ...outage, kind: 'lag' }, 0)).toBe('lasted 28 s');
+	expect(incidentEffect({ ...outage, kind: 'lag' }, 0)).toBe('resolved after 28 s');
 });
 
 it('needs attention until it has ended and is acknowledged', () => {

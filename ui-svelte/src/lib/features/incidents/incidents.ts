@@ -22,12 +22,12 @@ export function needingAttention(incidents: readonly Incident[]): Incident[] {
 /** Describes the length and the effect: `28 s, 14 requests failed`. */
 export function incidentEffect(incident: Incident, now: number): string {
 	const { started, ended, failed_requests: failed } = incident;
-	const lasted =
+	const length =
 		ended === null
 			? `for ${age(Math.max(0, now - started))}`
-			: `lasted ${duration(ended - started)}`;
-	if (incident.kind !== 'outage') return lasted;
-	return `${lasted}, ${failed === 0 ? 'no request failed' : `${plural(failed, 'request')} failed`}`;
+			: `resolved after ${duration(ended - started)}`;
+	if (incident.kind !== 'outage') return length;
+	return `${length}, ${failed === 0 ? 'no request failed' : `${plural(failed, 'request')} failed`}`;
 }
 
 /** The events around an incident: what led to it, and what was done. */

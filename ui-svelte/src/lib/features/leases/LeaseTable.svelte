@@ -23,7 +23,7 @@
 			<tr class="border-t border-line bg-inset/50">
 				<th scope="col" class="py-1.5 pr-3 pl-4 text-left font-medium">Lease</th>
 				<th scope="col" class="px-3 text-right font-medium">Remaining</th>
-				<th scope="col" class="px-3 text-right font-medium">Time to live</th>
+				<th scope="col" class="px-3 text-right font-medium">TTL</th>
 				<th scope="col" class="px-3 text-left font-medium">Keys</th>
 				<th scope="col" class="px-3 pr-4"><span class="sr-only">Actions</span></th>
 			</tr>

@@ -34,7 +34,7 @@
 		<Empty
 			icon={LockKeyhole}
 			title="No leases"
-			text="Keys with a time to live, locks and elections appear here."
+			text="Keys with a TTL, locks and elections appear here."
 		/>
 	</Card>
 {:else}

@@ -16,8 +16,8 @@
 			<tr class="border-t border-line bg-inset/50">
 				<th scope="col" class="py-1.5 pr-3 pl-4 text-left font-medium">Name</th>
 				<th scope="col" class="px-3 text-left font-medium">Holder</th>
-				<th scope="col" class="px-3 text-right font-medium">Token</th>
-				<th scope="col" class="px-3 pr-4 text-right font-medium">Waiting</th>
+				<th scope="col" class="px-3 text-right font-medium">Fencing token</th>
+				<th scope="col" class="px-3 pr-4 text-right font-medium">Waiters</th>
 			</tr>
 		</thead>
 		<tbody>

@@ -42,13 +42,13 @@
 	<p class="num font-medium">{lease.id}</p>
 	{#each losses(lease, queues) as loss (loss)}<p class="mt-1">{loss}</p>{/each}
 	{#if lease.keys.length > 0}
-		<p class="mt-2 text-ink-2">These keys are deleted:</p>
+		<p class="mt-2 text-ink-2">The attached keys will be deleted:</p>
 		<ul class="mt-1">
 			{#each lease.keys as key (display(key).text)}<li><KeyName bytes={key} wrap /></li>{/each}
 			{#if lease.more}<li class="text-ink-3">and more</li>{/if}
 		</ul>
 	{:else}
-		<p class="mt-1 text-ink-2">It has no keys.</p>
+		<p class="mt-1 text-ink-2">No keys are attached to this lease.</p>
 	{/if}
 	{#if error !== null}<div class="mt-3"><Trouble {error} what="Not revoked" /></div>{/if}
 	{#snippet footer()}

@@ -28,11 +28,13 @@ describe('locks and elections', () => {
 		const name = toBytes('jobs');
 		const queue = { name, places: [place(3, 'a1'), place(5, 'b2')] };
 		expect(losses(lease('a1'), [queue])).toEqual([
-			'It releases jobs to the next in the queue (1 waiting).'
+			'The lease releases jobs to the next waiter (1 waiting).'
 		]);
-		expect(losses(lease('b2'), [queue])).toEqual(['It no longer waits for jobs.']);
+		expect(losses(lease('b2'), [queue])).toEqual(['The lease leaves the queue for jobs.']);
 		expect(losses(lease('c3'), [queue])).toEqual([]);
 		const alone = { name, places: [place(3, 'a1')] };
-		expect(losses(lease('a1'), [alone])).toEqual(['It releases jobs; no client is waiting.']);
+		expect(losses(lease('a1'), [alone])).toEqual([
+			'The lease releases jobs; no client is waiting.'
+		]);
 	});
 });

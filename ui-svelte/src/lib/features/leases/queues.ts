@@ -31,10 +31,10 @@ export function losses(lease: Lease, queues: readonly Queue[]): string[] {
 		const at = places.findIndex((place) => place.lease === lease.id);
 		if (at < 0) return [];
 		const shown = display(name).text;
-		if (at > 0) return [`It no longer waits for ${shown}.`];
+		if (at > 0) return [`The lease leaves the queue for ${shown}.`];
 		const waiting = places.length - 1;
 		return waiting === 0
-			? [`It releases ${shown}; no client is waiting.`]
-			: [`It releases ${shown} to the next in the queue (${waiting} waiting).`];
+			? [`The lease releases ${shown}; no client is waiting.`]
+			: [`The lease releases ${shown} to the next waiter (${waiting} waiting).`];
 	});
 }

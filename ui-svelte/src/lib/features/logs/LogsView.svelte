@@ -97,7 +97,7 @@
 	{#if node}<ProcessEnd {node} />{/if}
 	{#if tail.error}
 		<Banner tone="warn" title="The log stream is disconnected" role="status" inline>
-			{tail.error.reason?.message ?? 'The connection ended.'}
+			{tail.error.reason?.message ?? 'The connection was closed.'}
 			{tail.error.retryAt === null ? '' : 'Reconnecting automatically.'}
 		</Banner>
 	{/if}
@@ -119,8 +119,8 @@
 			<Input
 				type="search"
 				icon={Search}
-				placeholder="Search in the log"
-				aria-label="Search in the log"
+				placeholder="Search log"
+				aria-label="Search log"
 				aria-keyshortcuts="/"
 				value={q}
 				oninput={(event) => search(event.currentTarget.value)}

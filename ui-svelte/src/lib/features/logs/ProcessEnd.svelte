@@ -17,14 +17,14 @@
 		if (node.state === 'crashed') {
 			const again =
 				node.next_start === null
-					? 'It is not restarted automatically.'
+					? 'The node will not be restarted automatically.'
 					: `Restarting in ${age(node.next_start - clock.now)}.`;
 			const how = node.exit ? `The process ${node.exit.text}. ` : '';
 			return { tone: 'crit', title: `${node.id} crashed ${since}`, text: how + again };
 		}
 		if (node.state === 'stopped' || node.state === 'removed') {
 			const title = `${node.id} ${node.state === 'stopped' ? 'stopped' : 'was removed'} ${since}`;
-			return { tone: 'info', title, text: 'These are its last log lines.' };
+			return { tone: 'info', title, text: 'Showing the end of the log.' };
 		}
 		return null;
 	});

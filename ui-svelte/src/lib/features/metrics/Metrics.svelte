@@ -56,7 +56,7 @@
 					Paused, <span class="num">{age(live.behindMs)}</span> behind
 				</p>
 			{:else}
-				<p>The launcher keeps 24 hours</p>
+				<p>Metrics are retained for 24 hours</p>
 			{/if}
 		{/snippet}
 		{#snippet actions()}

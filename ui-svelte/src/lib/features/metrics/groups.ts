@@ -66,7 +66,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 	return [
 		{
 			name: 'Requests',
-			note: 'All nodes together.',
+			note: 'Aggregated over all nodes.',
 			charts: [
 				{
 					title: 'Throughput',
@@ -155,14 +155,14 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 			charts: [
 				{
 					title: 'CPU',
-					sub: 'share of one core',
+					sub: '% of one core',
 					unit: '',
 					format: percent,
 					series: streamed('sum', 'cpu')
 				},
 				{
 					title: 'Memory',
-					sub: 'resident',
+					sub: 'resident set size',
 					unit: '',
 					format: bytes,
 					series: streamed('sum', 'rss')

@@ -19,7 +19,7 @@
 		},
 		stop: {
 			title: `Stop ${name}?`,
-			text: 'Stops the process until it is started again. The data is kept.',
+			text: 'Stops the process; the launcher does not restart it. The data is kept.',
 			confirm: `Stop ${name}`
 		},
 		restart: {
@@ -29,7 +29,7 @@
 		},
 		kill: {
 			title: `Kill the process of ${name}?`,
-			text: 'Kills the process immediately, without a clean shutdown. The data is kept.',
+			text: 'Sends SIGKILL to the process, without a graceful shutdown. The data is kept.',
 			confirm: `Kill ${name}`
 		},
 		promote: {
@@ -44,7 +44,7 @@
 		},
 		replace: {
 			title: `Replace ${name}?`,
-			text: 'Deletes the data of the node and lets it join again as a new member. Use this for a damaged node.',
+			text: 'Deletes the node’s data and rejoins the node as a new member. Use this if its data is corrupt.',
 			confirm: `Replace ${name}`
 		},
 		decommission: {
@@ -62,16 +62,16 @@
 
 	const texts = $derived(TEXTS[action]);
 	const reason = $derived.by(() => {
-		if (!dry) return 'Checking the effect';
+		if (!dry) return 'Waiting for the dry run';
 		return dry.allowed ? null : rejectionReason(dry);
 	});
 	const after = $derived(
-		action === 'restart' || action === 'replace' ? 'While it is down' : 'After'
+		action === 'restart' || action === 'replace' ? `While ${name} is down` : 'After'
 	);
 	const moves = $derived(
 		action === 'transfer'
-			? `Leadership moves to ${name}.`
-			: 'Leadership moves to another voter first, so that writes continue.'
+			? `Leadership is transferred to ${name}.`
+			: 'Leadership is transferred to another voter first, so that writes continue.'
 	);
 
 	async function confirm() {

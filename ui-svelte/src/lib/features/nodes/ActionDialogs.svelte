@@ -21,7 +21,7 @@
 				} else if (operation.state === 'cancelled') {
 					toasts.add({ tone: 'warn', title: `${title}: cancelled`, href });
 				} else {
-					const text = operation.error ?? 'The launcher gave no reason.';
+					const text = operation.error ?? 'No reason was given.';
 					toasts.add({ tone: 'crit', title: `${title}: failed`, text, href, timeoutMs: null });
 				}
 			});

@@ -112,7 +112,7 @@
 				{@render choice(
 					'learner',
 					'Learner only',
-					'Replicates the data and serves reads, without a vote.'
+					'Replicates the data and serves reads, but does not vote.'
 				)}
 			</fieldset>
 		</form>

@@ -10,13 +10,13 @@
 
 	type Props = {
 		dry: DryRun;
-		/** The title of the second column: `After`, or `While it is down`. */
+		/** The title of the second column: `After`, or `While node1 is down`. */
 		after?: string | undefined;
 		/** A sentence about the transfer of leadership; shown only if there is one. */
 		moves?: string | undefined;
 	};
 
-	let { dry, after = 'After', moves = 'Leadership moves first' }: Props = $props();
+	let { dry, after = 'After', moves = 'Leadership is transferred first' }: Props = $props();
 
 	const names = $derived(live.nodes.map((node) => node.id));
 	const toSentence = (text: string) => sentence(text, names);
@@ -48,7 +48,7 @@
 			<Ban class="mt-0.5 size-4 shrink-0 text-crit" aria-hidden="true" />
 			<span>
 				<span class="font-medium text-crit">Rejected.</span>
-				{dry.reason ? toSentence(dry.reason) : 'The launcher gave no reason'}
+				{dry.reason ? toSentence(dry.reason) : 'No reason was given'}
 			</span>
 		</p>
 	{/if}
@@ -71,7 +71,9 @@
 			<caption class="pb-1.5 text-left text-xs text-ink-3">Effect on the quorum</caption>
 			<thead class="text-xs text-ink-3">
 				<tr class="border-b border-line">
-					<th scope="col" class="py-1 text-left font-medium"><span class="sr-only">What</span></th>
+					<th scope="col" class="py-1 text-left font-medium"
+						><span class="sr-only">Property</span></th
+					>
 					<th scope="col" class="w-16 py-1 text-right font-medium sm:w-24">Now</th>
 					<th scope="col" class="w-28 py-1 text-right font-medium sm:w-36">{after}</th>
 				</tr>

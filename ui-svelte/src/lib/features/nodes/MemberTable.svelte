@@ -19,9 +19,9 @@
 				<th scope="col" class="px-3 text-left font-medium">Membership</th>
 				<th scope="col" class="px-3 text-left font-medium">Reachable</th>
 				<th scope="col" class="px-3 text-right font-medium">Last contact</th>
-				<th scope="col" class="px-3 text-right font-medium">Applied</th>
+				<th scope="col" class="px-3 text-right font-medium">Applied index</th>
 				{#if isLeader}
-					<th scope="col" class="px-3 text-right font-medium">Matched</th>
+					<th scope="col" class="px-3 text-right font-medium">Match index</th>
 					<th scope="col" class="px-3 pr-4 text-right font-medium">Lag</th>
 				{/if}
 			</tr>
@@ -45,7 +45,7 @@
 							>{/if}
 					</td>
 					<td class="px-3 whitespace-nowrap">
-						{member.itself ? 'itself' : member.alive ? 'yes' : 'no'}
+						{member.itself ? 'self' : member.alive ? 'yes' : 'no'}
 						{#if member.others.responds !== null}<Differs
 								>{member.others.responds
 									? 'responds to the launcher'

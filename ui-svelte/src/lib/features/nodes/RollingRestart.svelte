@@ -16,7 +16,7 @@
 	let started = $state.raw<Operation | null>(null);
 
 	const reason = $derived.by(() => {
-		if (!dry) return 'Checking the effect';
+		if (!dry) return 'Waiting for the dry run';
 		return dry.allowed ? null : rejectionReason(dry);
 	});
 
@@ -54,7 +54,7 @@
 		<AskedDryRun
 			bind:dry
 			ask={dryRollingRestart}
-			after="While one is down"
+			after="During each restart"
 			moves="The leader transfers leadership before it restarts."
 		/>
 	{/if}

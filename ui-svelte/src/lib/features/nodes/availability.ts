@@ -70,7 +70,7 @@ function stateReason(action: Action, node: Node): string | null {
 		case 'stop':
 			return !runs && !node.desired_running ? 'Already stopped' : null;
 		case 'restart':
-			return node.state === 'stopped' ? 'Stopped: start it instead' : null;
+			return node.state === 'stopped' ? 'Not running: use Start' : null;
 		case 'kill':
 			return runs ? null : 'Not running';
 		case 'promote':

@@ -64,7 +64,7 @@ export function compare(
 		line('Voters', list(status.voters.map(named)), list(cluster.voters)),
 		line('Learners', list(status.learners.map(named)), list(cluster.learners)),
 		line('Membership change', jointText(status.joint), jointText(cluster.joint)),
-		line('Cluster id', status.cluster_id, cluster.id)
+		line('Cluster ID', status.cluster_id, cluster.id)
 	];
 }
 

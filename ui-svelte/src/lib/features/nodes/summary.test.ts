@@ -11,14 +11,14 @@ const values = (facts: Fact[]) =>
 describe('the summary of a node', () => {
 	it('names the vote and the leader by their names or ids', () => {
 		const raft = values(raftFacts(aNode({ vote: 9 }), nameOf));
-		expect(raft).toMatchObject({ Vote: '#9', 'Known leader': 'node2', Lag: '0', Term: '4' });
+		expect(raft).toMatchObject({ 'Voted for': '#9', 'Known leader': 'node2', Lag: '0', Term: '4' });
 		expect(raft).not.toHaveProperty('Last quorum contact');
 	});
 
 	it('leaves values unknown if the node does not respond', () => {
 		const offline = aNode({ role: null, term: null, last_log: null, vote: null, lag: 5 });
 		const raft = values(raftFacts(offline, nameOf));
-		expect(raft).toMatchObject({ Term: null, 'Last log index': null, Vote: null, Lag: '5' });
+		expect(raft).toMatchObject({ Term: null, 'Last log index': null, 'Voted for': null, Lag: '5' });
 		expect(values(storageFacts(aNode({ disk_free: null }), null))).toMatchObject({
 			Log: null,
 			'Free disk space': null
@@ -46,6 +46,6 @@ describe('the summary of a node', () => {
 
 	it('has a label for the membership', () => {
 		const member = values(configurationFacts(aNode({ membership: 'none' }), aCluster()));
-		expect(member).toMatchObject({ Membership: 'not a member', 'Cluster id': 'c0ffee' });
+		expect(member).toMatchObject({ Membership: 'not a member', 'Cluster ID': 'c0ffee' });
 	});
 });

@@ -23,16 +23,16 @@ export function raftFacts(node: Node, nameOf: NameOf): Fact[] {
 	const facts: Fact[] = [
 		{ label: 'Term', value: format(node.term, count) },
 		{ label: 'Known leader', value: format(node.leader_seen, named) },
-		{ label: 'Vote', value: format(node.vote, named), hint: 'The candidate it last voted for' },
+		{ label: 'Voted for', value: format(node.vote, named) },
 		{ label: 'Last log index', value: format(node.last_log, count) },
 		{
-			label: 'Committed',
+			label: 'Commit index',
 			value: format(node.committed, count),
 			hint: 'The last index that the node knows to be committed'
 		},
-		{ label: 'Applied', value: format(node.applied, count) },
+		{ label: 'Applied index', value: format(node.applied, count) },
 		{
-			label: 'Matched',
+			label: 'Match index',
 			value: format(node.matched, count),
 			note: node.matched === null ? null : 'as reported by the leader'
 		},
@@ -42,11 +42,15 @@ export function raftFacts(node: Node, nameOf: NameOf): Fact[] {
 			hint: 'Log entries behind the leader'
 		},
 		{
-			label: 'Snapshot',
+			label: 'Checkpoint index',
 			value: format(node.snapshot, count),
-			hint: 'The last index in its checkpoint'
+			hint: 'The last log index in the node’s checkpoint'
 		},
-		{ label: 'Purged', value: format(node.purged, count), hint: 'The log starts after this index' }
+		{
+			label: 'Purged index',
+			value: format(node.purged, count),
+			hint: 'The log starts after this index'
+		}
 	];
 	if (node.role === 'leader') {
 		const contact = format(node.quorum_ack_age_ms, (ms) => `${duration(ms)} ago`);
@@ -62,7 +66,7 @@ export function storageFacts(node: Node, logBytes: number | null): Fact[] {
 		{
 			label: 'Free disk space',
 			value: format(node.disk_free, bytes),
-			note: node.disk_low ? 'too little for writes' : null,
+			note: node.disk_low ? 'too low to accept writes' : null,
 			tone: node.disk_low ? 'crit' : undefined
 		},
 		{
@@ -107,13 +111,13 @@ export function configurationFacts(node: Node, cluster: Cluster | null): Fact[] 
 	return [
 		{ label: 'API address', value: node.address, copy: true },
 		{ label: 'Peer address', value: node.peer_address, copy: true },
-		{ label: 'Node id', value: format(node.node_id, String) },
+		{ label: 'Node ID', value: format(node.node_id, String) },
 		{
 			label: 'Membership',
 			value: format(membership, (name) => labels[name] ?? name),
 			text: true,
 			hint: 'As reported by the most up-to-date node'
 		},
-		{ label: 'Cluster id', value: cluster?.id ?? null, copy: true }
+		{ label: 'Cluster ID', value: cluster?.id ?? null, copy: true }
 	];
 }

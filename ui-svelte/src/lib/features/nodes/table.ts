@@ -90,7 +90,7 @@ export const COLUMNS: readonly Column[] = [
 	{
 		id: 'cpu',
 		label: 'CPU',
-		hint: 'Share of one core',
+		hint: 'Percent of one core',
 		numeric: true,
 		shown: true,
 		value: (node) => node.cpu

@@ -34,7 +34,7 @@ it('distinguishes a process that hangs from one that has exited', () => {
 	expect(troubleOf(crashed, 5_000)).toEqual({
 		tone: 'crit',
 		text: 'Process exited (code 1): port 9000 is taken',
-		next: 'Restarting in 2 s, failed 3 times in a row',
+		next: 'Restarting in 2 s (3 consecutive failures)',
 		lines: ['port 9000 is taken'],
 		remedy: null
 	});
@@ -61,7 +61,7 @@ it('names the signal of a kill, and says when the node is not restarted', () => 
 	});
 	expect(troubleOf(node, 5_000)).toMatchObject({
 		text: 'Process was killed (signal 9)',
-		next: 'It stays stopped until it is started'
+		next: 'No automatic restart'
 	});
 });
 

@@ -35,7 +35,7 @@ export function troubleOf(node: Node, now: number): Trouble | null {
 			return {
 				tone: 'warn',
 				text: `Restarting after the process ${exitText(node)}`,
-				next: node.failures > 1 ? `It has failed ${node.failures} times in a row` : null,
+				next: node.failures > 1 ? `${node.failures} consecutive failures` : null,
 				lines: node.exit?.lines ?? [],
 				remedy: node.exit?.code === DAMAGED ? 'replace' : null
 			};
@@ -49,7 +49,7 @@ export function troubleOf(node: Node, now: number): Trouble | null {
 				remedy: 'restart'
 			};
 		case 'removed':
-			return wrong('warn', 'Removed from the cluster: it is not started again');
+			return wrong('warn', 'Removed from the cluster; will not be restarted');
 		default:
 			return node.trouble ? wrong('warn', node.trouble) : null;
 	}
@@ -78,7 +78,7 @@ function ended(node: Node): string {
 }
 
 function restartText(node: Node, now: number): string {
-	const often = node.failures > 1 ? `, failed ${node.failures} times in a row` : '';
-	if (node.next_start === null) return `It stays stopped until it is started${often}`;
+	const often = node.failures > 1 ? ` (${node.failures} consecutive failures)` : '';
+	if (node.next_start === null) return `No automatic restart${often}`;
 	return `Restarting in ${age(Math.max(0, node.next_start - now))}${often}`;
 }

@@ -22,7 +22,7 @@
 			? 'Stopping before the next step'
 			: operation.can_cancel
 				? null
-				: 'This step cannot be cancelled; try again after it'
+				: 'This step cannot be cancelled; try again once it has finished'
 	);
 
 	async function cancel() {

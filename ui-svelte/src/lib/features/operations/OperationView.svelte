@@ -126,7 +126,7 @@
 	</PageHeader>
 	{#if lost}
 		<Banner tone="warn" title="The launcher was restarted" role="status" inline>
-			It no longer knows this operation. Below is the last known state; check the node for the
+			Operations do not survive a restart. This is the last known state; check the node for the
 			outcome.
 		</Banner>
 	{/if}
@@ -177,7 +177,7 @@
 		<Empty
 			icon={ListChecks}
 			title="Operation {id} was not found"
-			text="The launcher keeps running operations and the latest 200. Their numbers restart at 1 with the launcher. Earlier operations are in the events."
+			text="The launcher retains all running operations and the latest 200. IDs restart at 1 when the launcher restarts. Earlier operations remain in the event log."
 		>
 			<Button variant="primary" href={resolve('/operations')}>All operations</Button>
 			<Button href={resolve(`/events?${mentions}`)}>Related events</Button>

@@ -22,7 +22,7 @@
 		<Empty
 			icon={ListChecks}
 			title="No operations yet"
-			text="Actions on nodes since the start of the launcher appear here."
+			text="Actions on nodes since the launcher started appear here."
 		/>
 	{:else}
 		<ul>

@@ -20,7 +20,7 @@
 		{/if}
 	</span>
 	{#if live.cluster}
-		<Copy text={live.cluster.id} label="Copy the cluster's id" />
+		<Copy text={live.cluster.id} label="Copy cluster ID" />
 	{:else}
 		<span class="h-7"></span>
 	{/if}

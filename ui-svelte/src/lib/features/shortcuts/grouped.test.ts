@@ -4,12 +4,12 @@ import { grouped } from './grouped';
 it('puts the shortcuts of the page first, and keys with the same action on one line', () => {
 	const run = () => undefined;
 	const groups = grouped([
-		{ keys: '?', label: 'Help', scope: 'Everywhere', run },
+		{ keys: '?', label: 'Help', scope: 'Global', run },
 		{ keys: 'j', label: 'Next', scope: 'Nodes', run },
 		{ keys: 'ArrowDown', label: 'Next', scope: 'Nodes', run }
 	]);
 	expect(groups).toEqual([
 		{ scope: 'Nodes', list: [{ label: 'Next', keys: ['j', 'ArrowDown'] }] },
-		{ scope: 'Everywhere', list: [{ label: 'Help', keys: ['?'] }] }
+		{ scope: 'Global', list: [{ label: 'Help', keys: ['?'] }] }
 	]);
 });

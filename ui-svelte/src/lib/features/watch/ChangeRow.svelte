@@ -16,7 +16,7 @@
 	const look = $derived.by(() => {
 		if (row.kind === 'delete') return { icon: Trash2, text: 'Deleted', tone: 'text-crit' };
 		if (row.kind === 'put' && row.entry.version > 1) {
-			return { icon: Pencil, text: 'Changed', tone: 'text-ink-2' };
+			return { icon: Pencil, text: 'Modified', tone: 'text-ink-2' };
 		}
 		return { icon: Plus, text: 'Created', tone: 'text-ok' };
 	});
@@ -29,7 +29,7 @@
 	{#if row.kind === 'gap'}
 		<span class="col-span-2 flex items-center gap-1.5 text-warn sm:col-span-5">
 			<TriangleAlert class="size-3.5 shrink-0" aria-hidden="true" />
-			Changes of revisions <span class="num">{count(row.from)}–{count(row.to)}</span> were compacted
+			Revisions <span class="num">{count(row.from)}–{count(row.to)}</span> were compacted
 		</span>
 	{:else}
 		<span class="num text-ink-3 max-sm:hidden">{count(row.revision)}</span>

@@ -128,13 +128,13 @@
 			</label>
 			<Button type="submit">Watch</Button>
 			<label class="min-w-40 flex-1 text-xs text-ink-3"
-				>Filter these rows
+				>Filter by key
 				<Input
 					type="search"
 					icon={Search}
 					bind:value={filter}
 					mono
-					placeholder="Part of a key"
+					placeholder="Part of a key name"
 					autocomplete="off"
 					spellcheck="false"
 				/>
@@ -142,9 +142,9 @@
 		</form>
 		{#if feed.state.phase === 'ended'}
 			<div class="border-b border-line p-3">
-				<Trouble error={feed.state.error} what="The watch has ended">
+				<Trouble error={feed.state.error} what="The watch failed">
 					{#snippet actions()}
-						<Button size="sm" onclick={() => feed.restart()}>Watch from now on</Button>
+						<Button size="sm" onclick={() => feed.restart()}>Watch from the latest revision</Button>
 					{/snippet}
 				</Trouble>
 			</div>
@@ -207,7 +207,7 @@
 			{/if}
 			{#if feed.progress !== null}
 				<span class="ml-auto"
-					>Complete up to revision <span class="num text-ink">{count(feed.progress)}</span></span
+					>Synced to revision <span class="num text-ink">{count(feed.progress)}</span></span
 				>
 			{/if}
 			<Button size="sm" variant="ghost" onclick={() => feed.clear()}>Clear</Button>

@@ -33,7 +33,7 @@
 	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
-		if (job === null || job.count === null) return 'Counting the keys';
+		if (job === null || job.count === null) return 'Counting keys';
 		if (job.count === 0) return 'There are no keys to delete';
 		return typed === word ? null : `Type ${word} to confirm`;
 	});
@@ -63,10 +63,10 @@
 			{:else if stage === 'ready'}
 				<p>
 					{#if job.count === null}
-						Counting the keys …
+						Counting keys…
 					{:else}
 						<b class="num font-semibold">{plural(job.count, 'key')}</b>
-						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted, 1,000 at a time. Other
+						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted in batches of 1,000. Other
 						keys are not affected. This cannot be undone.
 					{/if}
 				</p>
@@ -91,8 +91,8 @@
 					<p role="status">
 						Deleted {plural(job.deleted, 'key')}.
 						{#if job.left !== null && job.left > 0}
-							{plural(job.left, 'key')} with this prefix {job.left === 1 ? 'was' : 'were'} created in
-							the meantime.
+							{plural(job.left, 'key')} with this prefix {job.left === 1 ? 'was' : 'were'} created during
+							the delete.
 						{/if}
 					</p>
 				{:else if over && job.left !== null}

@@ -39,7 +39,7 @@
 >
 	{#if job !== null}
 		{#if stage === 'ready'}
-			<p>Keys that have changed since they were listed are not deleted. This cannot be undone.</p>
+			<p>Keys modified since they were listed are skipped. This cannot be undone.</p>
 			<ul class="mt-2 num text-xs text-ink-2">
 				{#each chosen.slice(0, NAMED) as entry (keyId(entry.key))}
 					<li class="truncate">{display(entry.key).text}</li>
@@ -58,10 +58,7 @@
 				<p class="mt-3" role="status">Deleted {plural(job.deleted, 'key')}.</p>
 				{#if job.changed.length > 0}
 					<p class="mt-1 text-warn">
-						{plural(job.changed.length, 'key')} changed in the meantime and {job.changed.length ===
-						1
-							? 'was'
-							: 'were'} not deleted:
+						{plural(job.changed.length, 'key')} skipped because of concurrent changes:
 					</p>
 					<ul class="num text-xs text-ink-2">
 						{#each job.changed.slice(0, NAMED) as key (keyId(key))}

@@ -73,12 +73,12 @@
 			const undone = await applyChanges(reversed(done, revision));
 			toasts.add(
 				undone === null
-					? { tone: 'crit', title: 'Not undone', text: 'A key was changed in the meantime.' }
+					? { tone: 'crit', title: 'Undo failed', text: 'A key was modified concurrently.' }
 					: { tone: 'ok', title: `Restored ${plural(done.length, 'value')}` }
 			);
 			ondone();
 		} catch (failure) {
-			toasts.add({ tone: 'crit', title: 'Not undone', text: problemText(failure, '').text });
+			toasts.add({ tone: 'crit', title: 'Undo failed', text: problemText(failure, '').text });
 		}
 	}
 
@@ -154,7 +154,7 @@
 		</div>
 		{#if stale}
 			<Banner tone="warn" role="alert" inline title="Nothing was changed">
-				A key was changed since the preview. Preview again.
+				A key has been modified since the preview. Preview again.
 			</Banner>
 		{/if}
 		{#if error !== null}<Trouble {error} what="The values were not changed" />{/if}
@@ -181,7 +181,7 @@
 						<thead class="text-left text-ink-3">
 							<tr class="border-b border-line">
 								<th scope="col" class="px-3 py-1.5 font-medium">Key</th>
-								<th scope="col" class="px-3 font-medium">Now</th>
+								<th scope="col" class="px-3 font-medium">Current</th>
 								<th scope="col" class="px-3 font-medium">New</th>
 							</tr>
 						</thead>

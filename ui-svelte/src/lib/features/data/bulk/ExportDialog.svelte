@@ -39,7 +39,7 @@
 		<div class="space-y-4">
 			<p class="text-ink-2">
 				{prefix.length === 0 ? 'All keys' : `The keys under ${display(prefix).text}`} are exported to
-				<span class="num">{name}</span> as JSON lines, all as of one revision.
+				<span class="num">{name}</span> as JSON Lines, from a single revision.
 				{#if job.count !== null}{plural(job.count, 'key')} to export.{/if}
 			</p>
 			{#if stage !== 'ready'}

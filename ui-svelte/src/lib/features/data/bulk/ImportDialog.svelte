@@ -32,7 +32,7 @@
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
 		if (job === null) return 'Choose a file first';
-		if (!job.scanned) return 'The file is still being checked';
+		if (!job.scanned) return 'The file is still being validated';
 		return job.pairs === 0 ? 'The file contains no keys to import' : null;
 	});
 
@@ -52,7 +52,7 @@
 <Dialog bind:open title="Import keys" onclose={() => job?.steps.cancel()}>
 	<div class="space-y-4">
 		<p class="text-ink-2">
-			A file of JSON lines, as Export writes it: <code class="num text-xs"
+			A JSON Lines file in the export format: <code class="num text-xs"
 				>{'{"key":"a","value":"b"}'}</code
 			>, with <code class="num text-xs">"key_encoding"</code> or
 			<code class="num text-xs">"encoding":"base64"</code> for binary data. Existing keys are overwritten.
@@ -86,7 +86,7 @@
 			{#if !job.scanned}
 				<StepsView
 					steps={job.steps}
-					label="Bytes checked"
+					label="Bytes validated"
 					done={job.readBytes}
 					total={job.file.size}
 					failure="The file could not be read"
@@ -102,7 +102,7 @@
 							class={overwritten.length > 0 ? 'font-semibold text-warn' : 'font-normal'}
 							>{plural(overwritten.length, 'existing value')} would be overwritten</b
 						>, {count(same)}
-						{same === 1 ? 'is' : 'are'} the same, {count(compared - overwritten.length - same)}
+						{same === 1 ? 'is' : 'are'} unchanged, {count(compared - overwritten.length - same)}
 						{compared - overwritten.length - same === 1 ? 'is' : 'are'} new.
 						{#if overwritten.length > 0}
 							<ul class="mt-1 max-h-32 overflow-y-auto num text-xs" aria-label="Overwritten keys">

@@ -38,9 +38,9 @@
 			tone="warn"
 			role="alert"
 			inline
-			title="No response: the last batch may have been applied"
+			title="Outcome unknown: the last batch may have been applied"
 		>
-			{problemText(steps.error, '').text} A retry is applied only once.
+			{problemText(steps.error, '').text} Retrying is safe: each batch is idempotent.
 			{#snippet actions()}
 				<Button size="sm" onclick={() => steps.again()}>Retry</Button>
 			{/snippet}

@@ -57,12 +57,12 @@
 			Version {count(changed.version)} was written {since} ago.
 		{/if}
 		{#if draft && shown}
-			Saving expects version {count(shown.entry.version)} and would be rejected.
+			Your edit is based on version {count(shown.entry.version)}, so saving it will conflict.
 		{/if}
 	</p>
 	<div class="mt-1.5 flex flex-wrap gap-2">
 		{#if changed.version !== null && shown?.whole}
-			<Button size="sm" onclick={compare}>Show difference</Button>
+			<Button size="sm" onclick={compare}>Show diff</Button>
 		{/if}
 		{#if !draft}<Button size="sm" onclick={() => open.load()}>Reload</Button>{/if}
 	</div>

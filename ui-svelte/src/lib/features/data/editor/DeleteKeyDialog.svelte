@@ -76,14 +76,14 @@
 			toasts.add({
 				tone: 'ok',
 				title: `Restored ${name}`,
-				text: 'The key starts again at version 1.'
+				text: 'Its version restarts at 1.'
 			});
 			onrestored(key);
 		} catch (reason) {
 			const text = isConflict(reason)
-				? 'The key was written again in the meantime and was not changed.'
+				? 'The key has been recreated and was left unchanged.'
 				: isUnknown(reason)
-					? 'No response: the key may have been restored. Check it before you retry.'
+					? 'Outcome unknown: the key may have been restored. Check the key before you retry.'
 					: problemText(reason, '').text;
 			toasts.add({ tone: 'crit', title: `${name} was not restored`, text });
 		}
@@ -112,7 +112,8 @@
 	<p class="font-medium"><KeyName bytes={entry.key} wrap /></p>
 	<p class="mt-1 text-ink-2">
 		{bytes(entry.size)}, version {count(entry.version)}, revision
-		<span class="num">{count(entry.mod_revision)}</span>. Not deleted if it has changed since.
+		<span class="num">{count(entry.mod_revision)}</span>. The delete fails if the key has been
+		modified since.
 	</p>
 	{#if error !== null}
 		<div class="mt-3">
@@ -122,7 +123,7 @@
 				</Trouble>
 				{#if checked}<p class="mt-2 text-xs text-ink-2" role="status">{checked}</p>{/if}
 			{:else if isConflict(error)}
-				<Trouble {error} what="Not deleted: the key has changed" tone="warn" />
+				<Trouble {error} what="Not deleted: the key has been modified" tone="warn" />
 			{:else}
 				<Trouble {error} what="Not deleted" />
 			{/if}

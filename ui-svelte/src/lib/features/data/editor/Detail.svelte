@@ -165,7 +165,7 @@
 			<div class="mx-4 mb-3">
 				<Banner
 					tone="info"
-					title={`The first ${bytes(PREVIEW_BYTES)} of ${bytes(opened.size)}`}
+					title={`Showing the first ${bytes(PREVIEW_BYTES)} of ${bytes(opened.size)}`}
 					inline
 				>
 					{#snippet actions()}
@@ -201,7 +201,7 @@
 			{#each [1, 2, 3, 4, 5] as n (n)}<Skeleton class="h-4 w-full" />{/each}
 		</div>
 	{:else if open.error === null}
-		<Empty icon={SearchX} title="Key not found" text="It may have been deleted.">
+		<Empty icon={SearchX} title="Key not found" text="The key may have been deleted.">
 			<Button icon={Plus} disabledReason={writeReason} onclick={props.oncreate}>Create key</Button>
 			<Button onclick={() => open.load()}>Reload</Button>
 		</Empty>

@@ -10,24 +10,20 @@
 		if (open.opened === null) return [];
 		const { entry, size } = open.opened;
 		return [
-			{ name: 'Version', text: count(entry.version), title: undefined },
-			{ name: 'Modified', text: count(entry.mod_revision), title: 'Revision of the last change' },
-			{
-				name: 'Created',
-				text: count(entry.create_revision),
-				title: 'Revision that created the key'
-			},
-			{ name: 'Size', text: bytes(size), title: `${count(size)} bytes` }
+			{ name: 'Version', text: count(entry.version) },
+			{ name: 'Modified at revision', text: count(entry.mod_revision) },
+			{ name: 'Size', text: bytes(size), title: `${count(size)} bytes` },
+			{ name: 'Created at revision', text: count(entry.create_revision) }
 		];
 	});
 </script>
 
 {#if figures.length > 0}
-	<dl class="grid grid-cols-4 gap-2 text-xs">
+	<dl class="grid grid-cols-[auto_minmax(0,1fr)] gap-x-5 gap-y-0.5 text-xs">
 		{#each figures as { name, text, title } (name)}
-			<div class="min-w-0" {title}>
-				<dt class="text-ink-3">{name}</dt>
-				<dd class="mt-0.5 truncate num text-sm">{text}</dd>
+			<div class="flex items-baseline gap-1.5" {title}>
+				<dt class="shrink-0 text-ink-3">{name}</dt>
+				<dd class="truncate num text-sm">{text}</dd>
 			</div>
 		{/each}
 	</dl>
@@ -35,6 +31,7 @@
 {#if open.read === 'local' && open.source}
 	<p class="mt-2 text-2xs text-warn">
 		Local read, served by <span class="num">{open.source.servedBy ?? 'an unknown node'}</span> at
-		applied index <span class="num">{count(open.source.appliedIndex)}</span>. It may be stale.
+		applied index <span class="num">{count(open.source.appliedIndex)}</span>. The value may be
+		stale.
 	</p>
 {/if}

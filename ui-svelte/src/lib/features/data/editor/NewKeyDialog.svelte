@@ -26,7 +26,7 @@
 
 	const FORMS = [
 		{ value: 'text' as const, label: 'Text' },
-		{ value: 'escapes' as const, label: 'Escapes' }
+		{ value: 'escapes' as const, label: 'Escaped' }
 	];
 
 	let draft = $state.raw(new Draft(null, new Uint8Array()));

@@ -48,15 +48,13 @@
 		</p>
 		<div class="mt-2 flex flex-wrap gap-2">
 			{#if current !== null && mine.ok}
-				<Button size="sm" onclick={() => (comparing = true)}>Show difference</Button>
+				<Button size="sm" onclick={() => (comparing = true)}>Show diff</Button>
 			{/if}
 			<Button size="sm" onclick={onreload}
 				>{current === null ? 'Discard my changes' : 'Discard my changes and reload'}</Button
 			>
 			<Button size="sm" variant="danger" {disabledReason} onclick={onoverwrite}
-				>{current === null
-					? 'Create it again'
-					: `Overwrite version ${count(current.version)}`}</Button
+				>{current === null ? 'Recreate key' : `Overwrite version ${count(current.version)}`}</Button
 			>
 		</div>
 	</Banner>
@@ -85,7 +83,7 @@
 		<p>
 			{problemText(saving.error, '').text}
 			{#if saving.checked === 'not_written'}
-				It was not saved at the last check, but the write may still be applied.
+				The last check did not find the value, but the write may still be applied.
 			{:else}
 				Check the key before you retry.
 			{/if}

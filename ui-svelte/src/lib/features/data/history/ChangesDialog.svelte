@@ -58,7 +58,7 @@
 	function what({ before, after, changes }: ChangedKey): string {
 		if (before === null) return after === null ? 'Created and deleted' : 'Created';
 		if (after === null) return 'Deleted';
-		return changes === 1 ? 'Changed' : `Changed ${count(changes)} times`;
+		return changes === 1 ? 'Modified' : `Modified ${count(changes)} times`;
 	}
 
 	async function valueAt(key: Bytes, revision: number | undefined): Promise<Bytes | null> {
@@ -116,7 +116,7 @@
 		</div>
 		<Difference before={compared.before} after={compared.after} columns />
 	{:else if found === null || found.stage === 'reading'}
-		<p role="status">Reading the changes …</p>
+		<p role="status">Loading changes…</p>
 	{:else if found.stage === 'failed'}
 		<Trouble error={found.error} what="The changes could not be read" />
 	{:else if rows.length === 0}

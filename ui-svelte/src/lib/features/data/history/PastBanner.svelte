@@ -35,6 +35,6 @@
 >
 	{#snippet actions()}
 		<Button size="sm" onclick={onchanges}>Changes since</Button>
-		<Button size="sm" variant="primary" onclick={onnow}>Back to now</Button>
+		<Button size="sm" variant="primary" onclick={onnow}>Back to latest</Button>
 	{/snippet}
 </Banner>

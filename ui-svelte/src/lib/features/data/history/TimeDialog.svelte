@@ -55,7 +55,7 @@
 <Dialog
 	bind:open
 	title="Time travel"
-	description="Shows the keys as they were. Nothing is changed."
+	description="Opens a read-only view of the keys at an earlier revision."
 	size="sm"
 >
 	<form

@@ -51,9 +51,9 @@ export async function restore(
 		onchanged();
 	} catch (error) {
 		const text = isConflict(error)
-			? 'The key was changed in the meantime and was left as it is.'
+			? 'The key was modified concurrently and was left unchanged.'
 			: isUnknown(error)
-				? 'No response: it may have been restored. Check the key before you retry.'
+				? 'Outcome unknown: the key may have been restored. Check the key before you retry.'
 				: problemText(error, '').text;
 		toasts.add({ tone: 'crit', title: `${name} was not restored`, text });
 	}

@@ -25,7 +25,7 @@
 			find.scanned,
 			'key'
 		)}{find.stage === 'running' ? ' so far' : ''}{find.stage === 'full'
-			? ': only the first ones are shown'
+			? ', limit reached'
 			: ''}{find.stage === 'cancelled' ? ', cancelled' : ''}
 	</p>
 	{#if find.stage === 'running'}

@@ -151,7 +151,7 @@
 	}
 
 	const menu = $derived([
-		{ label: 'Go to key …', onselect: () => onask({ kind: 'go_to' }) },
+		{ label: 'Go to key…', onselect: () => onask({ kind: 'go_to' }) },
 		{ label: 'Copy link to this view', onselect: () => void copyLink() },
 		{
 			label: pins.has(prefix) ? 'Unpin this prefix' : 'Pin this prefix',
@@ -159,14 +159,14 @@
 			onselect: () => pins.toggle(prefix)
 		},
 		{
-			label: 'Bulk edit a field …',
+			label: 'Bulk edit a field…',
 			separator: true,
 			disabledReason: writeReason,
 			onselect: () => onask({ kind: 'edit_field' })
 		},
-		{ label: 'Export …', onselect: () => onask({ kind: 'export' }) },
+		{ label: 'Export…', onselect: () => onask({ kind: 'export' }) },
 		{
-			label: prefix.length === 0 ? 'Delete every key …' : 'Delete all keys with this prefix …',
+			label: prefix.length === 0 ? 'Delete every key…' : 'Delete all keys with this prefix…',
 			danger: true,
 			separator: true,
 			disabledReason: writeReason,
@@ -187,8 +187,8 @@
 				icon={Search}
 				bind:value={typed}
 				mono
-				placeholder={inside ? 'Text inside keys' : 'Prefix or exact key'}
-				aria-label={inside ? 'Text inside keys' : 'Prefix or exact key'}
+				placeholder={inside ? 'Part of a key name' : 'Prefix or exact key'}
+				aria-label={inside ? 'Part of a key name' : 'Prefix or exact key'}
 				autocomplete="off"
 				autocapitalize="off"
 				spellcheck="false"
@@ -206,7 +206,7 @@
 		</div>
 		<IconButton
 			icon={TextSearch}
-			label="Search inside keys"
+			label="Search key names"
 			pressed={inside}
 			onclick={switchSearch}
 		/>
@@ -236,7 +236,8 @@
 			</Trouble>
 			{#if list.read === 'linearizable'}
 				<p class="mt-2 text-xs text-ink-2">
-					Local reads work without a leader: switch to Local above to see the data of one node.
+					Local reads work without a leader: switch to Local above to read possibly stale data from
+					one node.
 				</p>
 			{/if}
 		</div>

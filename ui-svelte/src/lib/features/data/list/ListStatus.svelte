@@ -37,7 +37,7 @@
 		>
 	{/if}
 {:else if list.loading}
-	· loading …
+	· loading…
 {:else}
 	· not loaded
 {/if}

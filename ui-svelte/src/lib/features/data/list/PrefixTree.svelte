@@ -80,9 +80,9 @@
 
 <div class="flex items-center gap-1.5 px-2 py-1.5 text-xs font-medium text-ink-3">
 	<h2 class={`flex-1 ${bare ? 'sr-only' : ''}`}>Prefixes</h2>
-	<span aria-hidden="true" class="font-normal whitespace-nowrap">split at</span>
+	<span aria-hidden="true" class="font-normal whitespace-nowrap">delimiter</span>
 	<Select
-		label="Split at delimiter"
+		label="Delimiter"
 		class="w-12 shrink-0"
 		small
 		options={DELIMITERS}

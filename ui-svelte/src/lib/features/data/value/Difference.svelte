@@ -43,7 +43,7 @@
 		<span><span class="text-ok">Added</span>: only in {after.name}.</span>
 	</p>
 	{#if found.kind === 'hex'}
-		<p class="mb-2 text-xs text-ink-3">Shown in hex, since one of them is not text.</p>
+		<p class="mb-2 text-xs text-ink-3">Binary values are compared in hex.</p>
 	{/if}
 	{#if failed}
 		<p class="text-crit">The diff view could not be loaded.</p>

@@ -40,7 +40,7 @@
 			items={hex}
 			rowHeight={20}
 			key={(row) => row}
-			label="Value, as bytes"
+			label="Value, as hex"
 			class="h-full overflow-x-auto! py-2"
 		>
 			{#snippet row(index)}

@@ -30,5 +30,5 @@ export function compareTexts(
 		});
 	}
 	const original = unifiedMergeView({ original: before, mergeControls: false, gutter: true });
-	return new EditorView({ parent, doc: after, extensions: [readOnly('Difference'), original] });
+	return new EditorView({ parent, doc: after, extensions: [readOnly('Diff'), original] });
 }

@@ -37,17 +37,17 @@ describe('compactJson', () => {
 
 describe('jsonError', () => {
 	it.each([
-		['{"a":1,}', 7, 'A name in double quotes is expected here.'],
-		['{"a":1 "b":2}', 7, 'A comma or } is expected here.'],
-		['[1 2]', 3, 'A comma or ] is expected here.'],
-		['{"a" 1}', 5, 'A colon is expected after the name.'],
-		['{"a":}', 5, 'A value is expected here.'],
-		['{"a":01}', 5, 'A value is expected here.'],
-		['["a]', 1, 'This string has no closing quote.'],
-		['["\\x"]', 2, 'This escape is not valid.'],
-		['{} x', 3, 'Nothing may follow the value.'],
-		['{"a":[1,{"b":true}', 18, 'A comma or ] is expected here.'],
-		['', 0, 'A value is expected here.']
+		['{"a":1,}', 7, 'Expected a property name in double quotes.'],
+		['{"a":1 "b":2}', 7, 'Expected a comma or }.'],
+		['[1 2]', 3, 'Expected a comma or ].'],
+		['{"a" 1}', 5, 'Expected a colon after the property name.'],
+		['{"a":}', 5, 'Expected a value.'],
+		['{"a":01}', 5, 'Expected a value.'],
+		['["a]', 1, 'Unterminated string.'],
+		['["\\x"]', 2, 'Invalid escape sequence.'],
+		['{} x', 3, 'Unexpected trailing characters.'],
+		['{"a":[1,{"b":true}', 18, 'Expected a comma or ].'],
+		['', 0, 'Expected a value.']
 	])('finds the first error of %s', (text, at, message) => {
 		expect(jsonError(text)).toEqual({ at, line: 1, message });
 	});

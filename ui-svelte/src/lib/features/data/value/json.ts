@@ -120,21 +120,21 @@ function firstError(text: string): { at: number; message: string } {
 	};
 	const string = (what: string) => {
 		const start = at;
-		if (text[at] !== '"') fail(`${what} is expected here.`);
+		if (text[at] !== '"') fail(`Expected ${what}.`);
 		for (at += 1; text[at] !== '"';) {
 			const code = text.charCodeAt(at);
-			if (Number.isNaN(code) || code === 10) fail('This string has no closing quote.', start);
-			if (code < 32) fail('A control character must be escaped.');
+			if (Number.isNaN(code) || code === 10) fail('Unterminated string.', start);
+			if (code < 32) fail('Unescaped control character.');
 			if (text[at] !== '\\') at += 1;
-			else if (!skip(ESCAPE)) fail('This escape is not valid.');
+			else if (!skip(ESCAPE)) fail('Invalid escape sequence.');
 		}
 		at += 1;
 	};
 	const name = () => {
 		skip(SPACE);
-		string('A name in double quotes');
+		string('a property name in double quotes');
 		skip(SPACE);
-		if (text[at] !== ':') fail('A colon is expected after the name.');
+		if (text[at] !== ':') fail('Expected a colon after the property name.');
 		at += 1;
 	};
 	/** Reads a value, or the start of one. Returns whether it is complete. */
@@ -152,8 +152,8 @@ function firstError(text: string): { at: number; message: string } {
 			if (first === '{') name();
 			return false;
 		}
-		if (first === '"') string('A text');
-		else if (!skip(NUMBER) && !skip(WORD)) fail('A value is expected here.');
+		if (first === '"') string('a string');
+		else if (!skip(NUMBER) && !skip(WORD)) fail('Expected a value.');
 		return true;
 	};
 	try {
@@ -163,10 +163,10 @@ function firstError(text: string): { at: number; message: string } {
 			for (;;) {
 				skip(SPACE);
 				const inner = open.at(-1);
-				if (inner === undefined) return { at, message: 'Nothing may follow the value.' };
+				if (inner === undefined) return { at, message: 'Unexpected trailing characters.' };
 				const end = inner === '{' ? '}' : ']';
 				if (text[at] === ',') break;
-				if (text[at] !== end) fail(`A comma or ${end} is expected here.`);
+				if (text[at] !== end) fail(`Expected a comma or ${end}.`);
 				at += 1;
 				open.pop();
 			}

@@ -21,7 +21,7 @@
 
 <div class="flex flex-wrap items-center gap-3">
 	<h2 class="sr-only">Charts</h2>
-	<p class="text-sm text-ink-2">The launcher keeps 24 hours</p>
+	<p class="text-sm text-ink-2">Metrics are retained for 24 hours</p>
 	<span class="ml-auto"><RangeSwitch /></span>
 </div>
 <div class="grid gap-4 md:grid-cols-2 xl:grid-cols-3">

@@ -41,7 +41,7 @@
 		<Empty
 			icon={EyeOff}
 			title="{id} is not responding"
-			text="Its view of the leader, the term and the members appears here once it responds."
+			text="The node’s view of the leader, term and membership appears here once the node responds."
 		/>
 	</div>
 {:else if !mine}
