@@ -16,12 +16,12 @@
 	import { help } from '$lib/state/help.svelte';
 	import { palette } from '$lib/state/palette.svelte';
 	import { prefs } from '$lib/state/prefs.svelte';
-	import { EVERYWHERE, shortcut, shortcuts } from '$lib/state/shortcuts.svelte';
+	import { GLOBAL, shortcut, shortcuts } from '$lib/state/shortcuts.svelte';
 	import { theme } from '$lib/state/theme.svelte';
 	import { windowTitle } from '$lib/state/window-title.svelte';
-	import Part from '$lib/ui/Part.svelte';
+	import Lazy from '$lib/ui/Lazy.svelte';
 	import Toaster from '$lib/ui/Toaster.svelte';
-	import { fetchAhead, PARTS } from './prefetch';
+	import { prefetch, LAZY } from './prefetch';
 
 	let { children }: { children: Snippet } = $props();
 
@@ -29,7 +29,7 @@
 	let bannersHeight = $state(0);
 
 	onMount(() => live.start());
-	onMount(fetchAhead);
+	onMount(prefetch);
 
 	// `static/theme.js` sets the class before the first paint; this updates it later.
 	$effect(() => {
@@ -54,7 +54,7 @@
 		document.querySelector('h1')?.focus();
 	});
 
-	const scope = EVERYWHERE;
+	const scope = GLOBAL;
 	for (const { href, label, keys } of [...PAGES, ACCESS]) {
 		shortcut(keys, `Go to ${label}`, () => void goto(href), { scope });
 	}
@@ -101,11 +101,11 @@
 <TabBar />
 <Announcements />
 {#if help.open}
-	<Part load={PARTS.help} onfail={() => (help.open = false)} />
+	<Lazy load={LAZY.help} onfail={() => (help.open = false)} />
 {/if}
 <ActionDialogs />
 {#if palette.open}
-	<Part load={PARTS.palette} onfail={() => (palette.open = false)} />
+	<Lazy load={LAZY.palette} onfail={() => (palette.open = false)} />
 {/if}
-{#if prefs.notifications}<Part load={PARTS.browserAlerts} />{/if}
+{#if prefs.notifications}<Lazy load={LAZY.browserAlerts} />{/if}
 <Toaster />

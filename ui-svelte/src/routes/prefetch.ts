@@ -8,7 +8,7 @@ import { PAGES } from '$lib/features/shell/pages';
 const AFTER_MS = 2_000;
 
 /** The components that every page can open. */
-export const PARTS = {
+export const LAZY = {
 	browserAlerts: () => import('$lib/features/incidents/BrowserAlerts.svelte'),
 	dialogs: () => import('$lib/features/nodes/OpenDialog.svelte'),
 	help: () => import('$lib/features/shortcuts/Help.svelte'),
@@ -27,7 +27,7 @@ const OTHERS = [
 ];
 
 /** Starts the prefetch after a delay. Returns a function that cancels it until then. */
-export function fetchAhead(): () => void {
+export function prefetch(): () => void {
 	const timer = setTimeout(() => void fetchAll(), AFTER_MS);
 	return () => clearTimeout(timer);
 }
@@ -35,7 +35,7 @@ export function fetchAhead(): () => void {
 // One after the other: a browser has few connections per host, and requests of the user take precedence.
 async function fetchAll(): Promise<void> {
 	const routes = [...PAGES.map(({ href }) => href), ...NODE, ...OTHERS];
-	const all = [...Object.values(PARTS), ...routes.map((route) => () => preloadCode(route))];
+	const all = [...Object.values(LAZY), ...routes.map((route) => () => preloadCode(route))];
 	for (const part of all) {
 		try {
 			await part();

@@ -144,7 +144,7 @@ export class Cluster {
 			(this.output = (this.output + data.toString()).slice(-200_000));
 		launcher.stdout.on('data', record);
 		launcher.stderr.on('data', record);
-		await until('the launcher answers', async () => {
+		await until('the launcher responds', async () => {
 			if (launcher.exitCode !== null) throw new Error(`it ended with ${launcher.exitCode}`);
 			const answer = await fetch(`${this.url}/api/v1/cluster`);
 			await answer.text();
@@ -213,7 +213,7 @@ export class Cluster {
 		return name;
 	}
 
-	/** Carries out an action and waits for its end. */
+	/** Runs an action and waits until it has finished. */
 	async act(name: string, action: string): Promise<Operation> {
 		this.disrupted = true;
 		const path = `/api/v1/nodes/${name}/actions/${action}?wait=true`;

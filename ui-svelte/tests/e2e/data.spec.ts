@@ -94,20 +94,20 @@ test.describe('a conflict', () => {
 		await cluster.put('conflict/a', 'one\ntheirs\n');
 		await expect(detail(page).getByText('Changed since you opened it')).toBeVisible();
 		/** Both sides are compared with the value that was opened. */
-		const showDifference = async () => {
+		const showDiff = async () => {
 			await detail(page).getByRole('button', { name: 'Show diff' }).click();
 			await expect(page.getByRole('region', { name: 'Your changes' })).toContainText(/two\s*mine/);
 			await expect(page.getByRole('region', { name: 'Their changes' })).toContainText(
 				/two\s*theirs/
 			);
 		};
-		await showDifference();
+		await showDiff();
 		await page.keyboard.press('Escape');
 		await detail(page).getByRole('button', { name: 'Save' }).click();
 		await expect(detail(page).getByRole('alert')).toContainText('Not saved');
 		expect(await cluster.get('conflict/a')).toBe('one\ntheirs\n');
 
-		await showDifference();
+		await showDiff();
 		const dialog = page.getByRole('dialog', { name: 'Compare with the stored value' });
 		await dialog.getByRole('button', { name: 'Overwrite version 2' }).click();
 		await expect(detail(page).locator('dl')).toContainText(/Version\s*3/);

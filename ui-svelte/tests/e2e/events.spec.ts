@@ -14,10 +14,10 @@ async function list(cluster: Cluster, query = ''): Promise<Event[]> {
 
 /** Sends a request as `actor`, and waits for the end of the operation. */
 async function requestAs(cluster: Cluster, actor: string, path: string): Promise<void> {
-	const answer = await cluster.send('POST', `${path}?wait=true`, undefined, {
+	const response = await cluster.send('POST', `${path}?wait=true`, undefined, {
 		'x-axon-actor': actor
 	});
-	expect(answer.status, await answer.text()).toBeLessThan(300);
+	expect(response.status, await response.text()).toBeLessThan(300);
 }
 
 test('requests are listed with their actor, filtered, kept in the URL and exported @smoke', async ({

@@ -1,4 +1,4 @@
-// The page of leases: locks with their holder and queue, and what a revocation hits.
+// The page of leases: locks with their holder and queue, and the effects of revoking a lease.
 
 import { expect, test } from './fixtures';
 

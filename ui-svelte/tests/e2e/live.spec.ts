@@ -3,7 +3,7 @@
 import type { Page } from '@playwright/test';
 import { tcpProxy } from './tcp-proxy';
 import { expect, test, until } from './fixtures';
-import { fetchedAhead } from './prefetch';
+import { prefetched } from './prefetch';
 
 /** A node's row in a table of nodes. */
 function row(page: Page, name: string) {
@@ -49,7 +49,7 @@ test('a broken stream resumes where it was', async ({ page, cluster, checks }) =
 	try {
 		await page.goto(proxy.url);
 		await expect(connection(page)).toHaveText(LIVE);
-		await fetchedAhead(page);
+		await prefetched(page);
 		const again = page.waitForResponse(/\/api\/v1\/stream$/);
 		proxy.breakAll();
 		await expect(connection(page)).toContainText(/Reconnecting \(\d+\)/);
@@ -101,9 +101,9 @@ test('a page of another site cannot control a node @smoke', async ({ cluster }) 
 		{ origin: 'null' },
 		{ 'sec-fetch-site': 'cross-site' }
 	]) {
-		const answer = await cluster.send('POST', stop, undefined, headers);
-		const { code } = (await answer.json()) as { code: string };
-		expect([answer.status, code]).toEqual([403, 'forbidden']);
+		const response = await cluster.send('POST', stop, undefined, headers);
+		const { code } = (await response.json()) as { code: string };
+		expect([response.status, code]).toEqual([403, 'forbidden']);
 	}
 	expect((await cluster.node('node1')).desired_running).toBe(true);
 });
@@ -216,7 +216,7 @@ test.describe('failures', () => {
 		checks.expectDown();
 		await page.goto('/');
 		await expect(connection(page)).toHaveText(LIVE);
-		await fetchedAhead(page);
+		await prefetched(page);
 		// The nodes keep running while the launcher is down.
 		await cluster.stopLauncher('SIGKILL');
 		await expect(connection(page)).toHaveText(/Reconnecting \(\d+\)/);
@@ -286,7 +286,7 @@ test.describe('behind a token', () => {
 		await page.keyboard.press('Enter');
 		await expect(page).toHaveURL(/\/nodes$/);
 		await expect(connection(page)).toHaveText(LIVE);
-		await fetchedAhead(page);
+		await prefetched(page);
 
 		// The session ends elsewhere; the next request fails.
 		await page.evaluate(() => fetch('/sign-out', { method: 'POST' }));

@@ -88,7 +88,7 @@ test('a crash shows the exit code and the last log lines', async ({ page, cluste
 	await expect(page.getByText(/^node2 stopped/)).toBeVisible();
 	const identity = join(cluster.directory, 'data', 'nodes', 'node2', 'data', 'identity');
 	const whole = readFileSync(identity);
-	writeFileSync(identity, 'cut short');
+	writeFileSync(identity, 'truncated');
 	await cluster.send('POST', '/api/v1/nodes/node2/actions/start');
 	await expect(page.getByText(/^node2 crashed/)).toBeVisible();
 	await expect(log(page)).toContainText('is corrupt');

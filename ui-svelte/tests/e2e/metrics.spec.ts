@@ -79,9 +79,7 @@ test('the time range is shared by all charts and kept', async ({ page }) => {
 	await expect(range(page, '5m')).toBeChecked();
 });
 
-test('the metrics of hours are there at the first look, and the range has a link', async ({
-	page
-}) => {
+test('long-range metrics are shown at once, and the range has a link', async ({ page }) => {
 	await page.goto('/metrics?range=6h');
 	await expect(chart(page, 'CPU')).toContainText('last 6 hours');
 	for (const name of ['5m', '1h', '24h']) {
@@ -140,6 +138,6 @@ test('the metrics of every node are linked', async ({ page, cluster }) => {
 			`http://${address}/metrics`
 		);
 	}
-	const answer = await fetch((await links.first().getAttribute('href')) ?? '');
-	expect(await answer.text()).toContain('axon_http_requests_total');
+	const response = await fetch((await links.first().getAttribute('href')) ?? '');
+	expect(await response.text()).toContain('axon_http_requests_total');
 });

@@ -1,4 +1,4 @@
-// During and after an outage: alerts, the incident, and figures that can be trusted.
+// During and after an outage: alerts, the incident and the accuracy of figures.
 
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -95,7 +95,7 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 	await expect(incident).toBeHidden();
 });
 
-test('the lag, the time as leader and the length of an outage are right after trouble', async ({
+test('the lag, the time as leader and the length of an outage are correct after failures', async ({
 	page,
 	cluster
 }) => {

@@ -2,7 +2,7 @@ import { readdirSync } from 'node:fs';
 import { expect, type Page } from '@playwright/test';
 
 /** Waits until the page has prefetched the code of the other pages and dialogs. */
-export async function fetchedAhead(page: Page): Promise<void> {
+export async function prefetched(page: Page): Promise<void> {
 	const files = () =>
 		page.evaluate(() => {
 			const names = performance.getEntriesByType('resource').map(({ name }) => name);

@@ -3,7 +3,7 @@
 import type { Page, Request } from '@playwright/test';
 import { detail, editor, enterValue, row } from './editor';
 import { expect, test, until, type Cluster } from './fixtures';
-import { fetchedAhead } from './prefetch';
+import { prefetched } from './prefetch';
 
 const isSearch = (request: Request) => request.headers().accept === 'application/x-ndjson';
 const menu = async (page: Page, name: string | RegExp) => {
@@ -11,7 +11,7 @@ const menu = async (page: Page, name: string | RegExp) => {
 	await page.getByRole('menuitem', { name }).click();
 };
 
-test('JSON is edited with indentation, and is not saved broken without a question @smoke', async ({
+test('JSON is edited with indentation, and invalid JSON is saved only after a confirmation @smoke', async ({
 	page,
 	cluster
 }) => {
@@ -81,7 +81,7 @@ test('versions are compared side by side and restored, with an undo @smoke', asy
 	await until('that is undone', async () => (await cluster.get('versions/a')) === '{"n":3}');
 });
 
-test('a prefix is shown as it was, with what has changed since, and brought back', async ({
+test('a prefix is shown as it was, with what has changed since, and a key is restored', async ({
 	page,
 	cluster
 }) => {
@@ -174,7 +174,7 @@ async function openSearch(page: Page, cluster: Cluster, count: number) {
 	await expect(page.getByTestId('where')).toContainText(`of ${count.toLocaleString('en-US')}`, {
 		timeout: 60_000
 	});
-	await fetchedAhead(page);
+	await prefetched(page);
 	await page.getByRole('button', { name: 'Search key names' }).click();
 	return page.getByRole('searchbox', { name: 'Part of a key name' });
 }
@@ -331,7 +331,7 @@ test('the API reference is a page @smoke', async ({ page }) => {
 test.describe('a new cluster of one node', () => {
 	test.use({ clusterOptions: { nodes: 1 } });
 
-	test('greets with the first steps, names its lack of redundancy, and can be restarted', async ({
+	test('shows the first steps, warns about missing redundancy, and can be restarted', async ({
 		page,
 		cluster,
 		checks

@@ -1,5 +1,5 @@
 // The only module that calls fetch. Every failure becomes an ApiError, which tells whether a retry can
-// help and whether the request was carried out.
+// help and whether the request was applied.
 
 import type { Problem } from './types';
 
@@ -74,14 +74,14 @@ export function percentEncode(bytes: Uint8Array): string {
 }
 
 export function url(path: string, query: Query = {}): string {
-	const pairs: string[] = [];
+	const params: string[] = [];
 	for (const [name, value] of Object.entries(query)) {
 		if (value === null || value === undefined) continue;
 		const encoded =
 			typeof value === 'object' ? percentEncode(value) : encodeURIComponent(String(value));
-		pairs.push(`${encodeURIComponent(name)}=${encoded}`);
+		params.push(`${encodeURIComponent(name)}=${encoded}`);
 	}
-	return pairs.length === 0 ? path : `${path}?${pairs.join('&')}`;
+	return params.length === 0 ? path : `${path}?${params.join('&')}`;
 }
 
 const unauthorized = new Set<() => void>();
@@ -175,7 +175,7 @@ function noResponse(method: Method, cause: unknown, timeoutMs: number | null): A
 			? `No response within ${seconds} s.`
 			: 'The launcher is not responding. Is it running?',
 		retryable: true,
-		// A request without a response may have been carried out.
+		// A request without a response may have been applied.
 		outcome: isWrite(method) ? 'unknown' : null,
 		cause
 	});

@@ -1,4 +1,4 @@
-// What needed attention, and who has acknowledged it.
+// Incidents and alert settings.
 
 import { request } from './client';
 import type { AlertSettings, Incident } from './types';

@@ -19,11 +19,11 @@ import type {
 /** `local` returns what one node has applied: it may be stale, and it works without a leader. */
 export type Consistency = 'linearizable' | 'local';
 
-export interface Freshness {
+export interface ReadOptions {
 	consistency?: Consistency | undefined;
 	/** Reads the store as of this revision. */
 	revision?: number | undefined;
-	/** The node that serves the read. Default: the leader, or else the best informed node. */
+	/** The node that serves the read. Default: the leader, or else the most up-to-date node. */
 	node?: string | undefined;
 }
 
@@ -33,7 +33,7 @@ export interface Range {
 	end?: Uint8Array | undefined;
 }
 
-export interface PageQuery extends Range, Freshness {
+export interface PageQuery extends Range, ReadOptions {
 	limit?: number | undefined;
 	cursor?: string | undefined;
 	reverse?: boolean | undefined;
@@ -169,7 +169,7 @@ export interface Count {
 }
 
 export async function countKeys(
-	query: Range & Freshness = {},
+	query: Range & ReadOptions = {},
 	signal?: AbortSignal
 ): Promise<Count> {
 	const params = { ...pageQuery(query), count_only: true };
@@ -185,7 +185,7 @@ export interface ExportedLines {
 
 /** Streams all keys of a range, as of one revision. */
 export async function exportLines(
-	query: Range & Freshness & Pick<PageQuery, 'keysOnly'>,
+	query: Range & ReadOptions & Pick<PageQuery, 'keysOnly'>,
 	signal: AbortSignal
 ): Promise<ExportedLines> {
 	const headers = { accept: 'application/x-ndjson' };
@@ -195,7 +195,7 @@ export async function exportLines(
 
 /** Streams all keys of a range without their values, as text with one JSON object per line. */
 export async function keyLines(
-	query: Range & Freshness,
+	query: Range & ReadOptions,
 	signal: AbortSignal
 ): Promise<ReadableStream<string>> {
 	const { body } = await exportLines({ ...query, keysOnly: true }, signal);
@@ -212,16 +212,16 @@ export interface Found {
 /** Reads a key; null if it is absent. `preview` limits the bytes of the value. */
 export async function getKey(
 	key: Uint8Array,
-	{ preview, ...freshness }: Freshness & { preview?: number | undefined } = {},
+	{ preview, ...options }: ReadOptions & { preview?: number | undefined } = {},
 	signal?: AbortSignal
 ): Promise<Found | null> {
 	if (preview !== undefined || hasNoPath(key)) {
-		const { items, read } = await getPage({ ...only(key), ...freshness, preview }, signal);
+		const { items, read } = await getPage({ ...only(key), ...options, preview }, signal);
 		return items[0] ? { entry: items[0], read } : null;
 	}
 	const headers = { accept: 'application/json' };
 	try {
-		const response = await raw('GET', keyPath(key), { query: { ...freshness }, headers, signal });
+		const response = await raw('GET', keyPath(key), { query: { ...options }, headers, signal });
 		const entry = entryOf(await parse<KeyValue>('GET', response));
 		return { entry, read: readOf(response.headers) };
 	} catch (error) {
@@ -247,7 +247,7 @@ export interface PutOptions {
 	ifMatch?: number | undefined;
 	/** Write only if the key is absent. */
 	ifNoneMatch?: '*' | undefined;
-	/** Requests with the same key are applied once. */
+	/** Requests with the same idempotency key are applied once. */
 	idempotencyKey?: string | undefined;
 }
 
@@ -307,7 +307,7 @@ export interface HistoryPage {
 export async function history(
 	key: Uint8Array,
 	query: { limit?: number | undefined; before?: number | undefined } & Omit<
-		Freshness,
+		ReadOptions,
 		'revision'
 	> = {},
 	signal?: AbortSignal
@@ -365,7 +365,7 @@ export type TxnResult =
 	| { delete: { deleted: number } }
 	| { delete_range: { deleted: number } };
 
-export interface TxnAnswer {
+export interface TxnResponse {
 	succeeded: boolean;
 	revision: number;
 	results: TxnResult[];
@@ -382,10 +382,10 @@ export function valueFields(value: Uint8Array): ValueFields {
 }
 
 export const txn = (body: TxnBody, options: Pick<PutOptions, 'idempotencyKey'> = {}) =>
-	request<TxnAnswer>('POST', '/api/v1/txn', { json: body, headers: conditions(options) });
+	request<TxnResponse>('POST', '/api/v1/txn', { json: body, headers: conditions(options) });
 
 /** Changes one key in a transaction, with the preconditions and errors of the key's own path. */
-async function changeOne(key: Uint8Array, op: TxnOp, options: PutOptions): Promise<TxnAnswer> {
+async function changeOne(key: Uint8Array, op: TxnOp, options: PutOptions): Promise<TxnResponse> {
 	const compare: TxnCompare[] = [];
 	const fields = keyFields(key);
 	if (options.ifMatch !== undefined) {
@@ -397,9 +397,9 @@ async function changeOne(key: Uint8Array, op: TxnOp, options: PutOptions): Promi
 	}
 	const body = { compare, success: [op], failure: [{ get: fields }] };
 	// The compares replace the precondition headers.
-	const answer = await txn(body, { idempotencyKey: options.idempotencyKey });
-	if (answer.succeeded) return answer;
-	const found = answer.results[0];
+	const response = await txn(body, { idempotencyKey: options.idempotencyKey });
+	if (response.succeeded) return response;
+	const found = response.results[0];
 	const current = found && 'get' in found ? (found.get.kv?.mod_revision ?? null) : null;
 	throw new ApiError({
 		status: 412,

@@ -20,9 +20,9 @@ export interface LeasePage {
 	more: boolean;
 }
 
-/** A holder of a lock, a leader, or one that waits. */
-export interface Place {
-	/** Higher for each next holder. */
+/** The holder of a lock, the leader of an election, or a waiter. */
+export interface Candidate {
+	/** The fencing token: it increases with each holder. */
 	token: number;
 	lease: string;
 	/** Empty for a lock. */
@@ -33,7 +33,7 @@ interface WireLease extends Omit<Lease, 'keys'> {
 	keys: { key: string; key_encoding?: Encoding }[];
 }
 
-interface WirePlace extends Omit<Place, 'value'> {
+interface WireCandidate extends Omit<Candidate, 'value'> {
 	value: string;
 	encoding?: Encoding;
 }
@@ -53,15 +53,19 @@ export async function listLeases(signal?: AbortSignal): Promise<LeasePage> {
 
 export const revokeLease = (id: string) => request<Delete>('DELETE', `/api/v1/leases/${id}`);
 
-/** The places in the queue of a lock or an election, first come first. */
-export async function places(name: Uint8Array, signal?: AbortSignal): Promise<Place[]> {
+/** The candidates of a lock or an election, in queue order. */
+export async function candidates(name: Uint8Array, signal?: AbortSignal): Promise<Candidate[]> {
 	const path = `/api/v1/elections/${percentEncode(name)}`;
-	const found = await request<{ leader: WirePlace | null; candidates: WirePlace[] }>('GET', path, {
-		signal
-	});
+	const found = await request<{ leader: WireCandidate | null; candidates: WireCandidate[] }>(
+		'GET',
+		path,
+		{
+			signal
+		}
+	);
 	const all = found.leader ? [found.leader, ...found.candidates] : [];
-	return all.map(({ value, encoding, ...place }) => ({
-		...place,
+	return all.map(({ value, encoding, ...candidate }) => ({
+		...candidate,
 		value: decodeText(value, encoding)
 	}));
 }

@@ -1,4 +1,4 @@
-// The metrics of hours, and when the store had which revision.
+// Long-range metrics, and the times of revisions.
 
 import { request } from './client';
 import type { MetricsPage } from './types';

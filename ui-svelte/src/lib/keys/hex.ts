@@ -41,11 +41,11 @@ export function parseHex(text: string): ParsedHex {
 	const bytes: number[] = [];
 	for (const [number, line] of lines.entries()) {
 		for (const word of line.split(/\s+/).filter((part) => part !== '')) {
-			const wrong = /[^0-9a-f]/i.exec(word);
-			if (wrong) {
+			const invalid = /[^0-9a-f]/i.exec(word);
+			if (invalid) {
 				return {
 					ok: false,
-					reason: `Line ${number + 1}: “${wrong[0]}” is not a hexadecimal digit.`
+					reason: `Line ${number + 1}: “${invalid[0]}” is not a hexadecimal digit.`
 				};
 			}
 			if (word.length % 2 === 1) {

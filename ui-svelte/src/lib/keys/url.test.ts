@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { toBytes } from '$lib/format/key';
-import { dataHref, parsePlace, watchHref } from './url';
+import { dataHref, parseViewState, watchHref } from './url';
 
 describe('the URL of the data page', () => {
 	it('preserves all bytes', () => {
@@ -16,7 +16,7 @@ describe('the URL of the data page', () => {
 			} as const;
 			const href = dataHref(place);
 			const { search } = new URL(href, 'http://x');
-			expect(parsePlace(search)).toEqual(place);
+			expect(parseViewState(search)).toEqual(place);
 		}
 	});
 
@@ -28,9 +28,9 @@ describe('the URL of the data page', () => {
 	});
 
 	it('accepts other encodings, and ignores invalid parts', () => {
-		const place = parsePlace('?key=a+b%2fc&prefix=%zz&read=other&x');
+		const place = parseViewState('?key=a+b%2fc&prefix=%zz&read=other&x');
 		const rest = { read: null, at: null, find: null, history: false };
 		expect(place).toEqual({ prefix: toBytes('%zz'), key: toBytes('a b/c'), ...rest });
-		expect(parsePlace('?at=0&find=')).toEqual({ prefix: new Uint8Array(), key: null, ...rest });
+		expect(parseViewState('?at=0&find=')).toEqual({ prefix: new Uint8Array(), key: null, ...rest });
 	});
 });

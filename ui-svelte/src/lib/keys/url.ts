@@ -7,7 +7,7 @@ import type { Consistency } from '$lib/api/kv';
 import { toBytes } from '$lib/format/key';
 import type { Bytes } from './range';
 
-export interface Place {
+export interface ViewState {
 	readonly prefix: Bytes;
 	/** The key that is open. */
 	readonly key: Bytes | null;
@@ -15,7 +15,7 @@ export interface Place {
 	readonly read: Consistency | null;
 	/** The revision to show; null: the latest. */
 	readonly at: number | null;
-	/** The text to search for inside the keys; null: none. */
+	/** The substring to search key names for; null: none. */
 	readonly find: string | null;
 	/** Whether the open key shows its versions. */
 	readonly history: boolean;
@@ -39,11 +39,11 @@ function decode(text: string): Bytes {
 	return Uint8Array.from(bytes);
 }
 
-export function parsePlace(search: string): Place {
+export function parseViewState(search: string): ViewState {
 	const found = new Map<string, string>();
-	for (const pair of search.replace(/^\?/, '').split('&')) {
-		const equals = pair.indexOf('=');
-		if (equals > 0) found.set(pair.slice(0, equals), pair.slice(equals + 1));
+	for (const param of search.replace(/^\?/, '').split('&')) {
+		const equals = param.indexOf('=');
+		if (equals > 0) found.set(param.slice(0, equals), param.slice(equals + 1));
 	}
 	const read = found.get('read');
 	const key = decode(found.get('key') ?? '');
@@ -60,18 +60,18 @@ export function parsePlace(search: string): Place {
 }
 
 function search(values: Record<string, Uint8Array | string | null>): string {
-	const pairs: string[] = [];
+	const params: string[] = [];
 	for (const [name, value] of Object.entries(values)) {
 		if (value === null || value.length === 0) continue;
-		pairs.push(`${name}=${typeof value === 'string' ? value : percentEncode(value)}`);
+		params.push(`${name}=${typeof value === 'string' ? value : percentEncode(value)}`);
 	}
-	return pairs.length === 0 ? '' : `?${pairs.join('&')}`;
+	return params.length === 0 ? '' : `?${params.join('&')}`;
 }
 
-export function dataHref(place: Partial<Place>): string {
-	const { prefix = NO_BYTES, key = null, read = null, at = null, find = null } = place;
+export function dataHref(state: Partial<ViewState>): string {
+	const { prefix = NO_BYTES, key = null, read = null, at = null, find = null } = state;
 	const text = find === null ? null : toBytes(find);
-	const view = key !== null && place.history ? 'history' : null;
+	const view = key !== null && state.history ? 'history' : null;
 	return `/data${search({ prefix, key, read, at: at === null ? null : String(at), find: text, view })}`;
 }
 

@@ -1,6 +1,6 @@
 // The data of the charts, with a version that limits how often they are drawn.
 //
-// The stream has every second of the last minutes. The metrics of hours are loaded while a chart shows them.
+// The stream has every second of the last minutes. Long-range metrics are loaded while a chart shows them.
 
 import { getMetrics, type HoursRange } from '../api/metrics';
 import { Rings, type ClusterColumn, type NodeColumn } from './rings';
@@ -28,7 +28,7 @@ export interface Seconds {
 const isHours = (range: Range | number): range is HoursRange =>
 	typeof range === 'string' && range.endsWith('h');
 
-/** The time between two requests for the metrics of hours: their finest interval. */
+/** The time between two requests for long-range metrics: their finest interval. */
 const LOAD_EVERY_MS = 10_000;
 
 /** The least time between two versions. */
@@ -41,7 +41,7 @@ class Series {
 	#timer: ReturnType<typeof setTimeout> | undefined;
 	/** The last shown time while paused. */
 	#until = Number.POSITIVE_INFINITY;
-	/** The metrics of hours, for the range that was loaded last. */
+	/** Long-range metrics, for the range that was loaded last. */
 	#hours: { range: HoursRange; rings: Rings } | null = null;
 
 	/** Increases when there is new data to draw, at most twice a second. */
@@ -63,7 +63,7 @@ class Series {
 		};
 	}
 
-	/** Loads the metrics of hours until the returned function is called. Other ranges need no loading. */
+	/** Loads long-range metrics until the returned function is called. Other ranges need no loading. */
 	follow(range: Range): (() => void) | undefined {
 		if (!isHours(range)) return undefined;
 		const ended = new AbortController();

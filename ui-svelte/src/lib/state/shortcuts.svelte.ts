@@ -16,14 +16,14 @@ export type Shortcut = {
 };
 
 /** The scope of shortcuts that work on every page. */
-export const EVERYWHERE = 'Global';
+export const GLOBAL = 'Global';
 
 /** The longest time between the two keys of a sequence. */
-const PAIR_MS = 1500;
+const SEQUENCE_MS = 1500;
 
-const TICKED = '[type="checkbox"], [type="radio"]';
-const TYPING = `input:not(${TICKED}), textarea, select, [contenteditable]:not([contenteditable="false"])`;
-const PRESSABLE = `a, button, summary, ${TICKED}, [role="menuitem"], [role="option"], [role="tab"]`;
+const CHECKABLE = '[type="checkbox"], [type="radio"]';
+const TYPING = `input:not(${CHECKABLE}), textarea, select, [contenteditable]:not([contenteditable="false"])`;
+const PRESSABLE = `a, button, summary, ${CHECKABLE}, [role="menuitem"], [role="option"], [role="tab"]`;
 const MOVING =
 	'[type="radio"], [role="menu"], [role="listbox"], [role="tablist"], [role="radiogroup"]';
 /** A closed dialog keeps the focus for a moment. */
@@ -61,7 +61,7 @@ export class Shortcuts {
 	add(shortcut: Shortcut): () => void {
 		// The layout registers its shortcuts after the page. Global ones are put first, so that a page can
 		// override them.
-		const first = shortcut.scope === EVERYWHERE;
+		const first = shortcut.scope === GLOBAL;
 		this.#all = first ? [shortcut, ...this.#all] : [...this.#all, shortcut];
 		return () => {
 			this.#all = this.#all.filter((one) => one !== shortcut);
@@ -78,8 +78,9 @@ export class Shortcuts {
 			if (isCharacter(key) && !prefs.shortcuts) return;
 			if (document.querySelector('dialog[open]')) return;
 		}
-		const pair = first && event.timeStamp - first.at < PAIR_MS ? `${first.key} ${key}` : null;
-		const found = this.#find(pair) ?? this.#find(key);
+		const sequence =
+			first && event.timeStamp - first.at < SEQUENCE_MS ? `${first.key} ${key}` : null;
+		const found = this.#find(sequence) ?? this.#find(key);
 		if (found) {
 			event.preventDefault();
 			found.run(event);

@@ -1,4 +1,4 @@
-<!-- Who may do what: users, roles, and the tokens of the user who is signed in. -->
+<!-- Access control: users, roles, and the tokens of the user who is signed in. -->
 <script lang="ts">
 	import Plus from '@lucide/svelte/icons/plus';
 	import Trash from '@lucide/svelte/icons/trash-2';

@@ -28,7 +28,7 @@
 	let rejected = $state<string | null>(null);
 
 	const permissions = $derived(parseLines(lines));
-	const wrong = $derived(typeof permissions === 'string' ? permissions : null);
+	const invalid = $derived(typeof permissions === 'string' ? permissions : null);
 
 	async function save() {
 		if (typeof permissions === 'string') return;
@@ -74,11 +74,11 @@
 				One per line: read config/ (a prefix), write =lock (one key), read (all keys), monitor,
 				operator, admin
 			</p>
-			<p class="mt-1 text-xs text-crit" aria-live="polite">{wrong ?? rejected ?? ''}</p>
+			<p class="mt-1 text-xs text-crit" aria-live="polite">{invalid ?? rejected ?? ''}</p>
 		</div>
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-		<Button variant="primary" type="submit" {form} {busy} disabledReason={wrong}>Save</Button>
+		<Button variant="primary" type="submit" {form} {busy} disabledReason={invalid}>Save</Button>
 	{/snippet}
 </Dialog>

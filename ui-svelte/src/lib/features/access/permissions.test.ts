@@ -11,7 +11,7 @@ it('parses the lines that it writes', () => {
 	expect(permissions[2]).toEqual({ allow: 'write', key: 'lock' });
 });
 
-it('explains a wrong line', () => {
+it('explains an invalid line', () => {
 	expect(parseLines('read a\nall')).toContain('“all”');
 	expect(parseLines('admin a')).toContain('no keys');
 });

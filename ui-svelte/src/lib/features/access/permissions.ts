@@ -21,7 +21,7 @@ export function isEditable({ start, end, key_encoding, prefix }: Permission): bo
 	return plain && !prefix?.startsWith('=');
 }
 
-/** Parses lines; returns the permissions, or a sentence about the first line that is wrong. */
+/** Parses lines; returns the permissions, or a sentence about the first line that is invalid. */
 export function parseLines(text: string): Permission[] | string {
 	const permissions: Permission[] = [];
 	for (const line of text.split('\n').filter((line) => line.trim() !== '')) {

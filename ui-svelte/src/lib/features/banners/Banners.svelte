@@ -8,7 +8,7 @@
 	import { live } from '$lib/live/cluster.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
-	import Part from '$lib/ui/Part.svelte';
+	import Lazy from '$lib/ui/Lazy.svelte';
 	import LauncherGone from './LauncherGone.svelte';
 
 	/** An ordinary election is over before this. */
@@ -45,7 +45,7 @@
 	</Banner>
 {/if}
 {#if live.cluster?.health === 'no_quorum'}
-	<Part load={() => import('./QuorumLost.svelte')} />
+	<Lazy load={() => import('./QuorumLost.svelte')} />
 {:else if leaderlessMs >= ELECTION_MS}
 	<Banner tone="warn" role="status" title="Electing a leader">
 		No leader for <span class="num">{age(leaderlessMs)}</span>. Writes wait until one is elected.

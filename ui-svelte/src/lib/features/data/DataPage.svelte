@@ -12,7 +12,7 @@
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import { keyId, type Bytes } from '$lib/keys/range';
-	import { dataHref, parsePlace, watchHref, type Place } from '$lib/keys/url';
+	import { dataHref, parseViewState, watchHref, type ViewState } from '$lib/keys/url';
 	import { live } from '$lib/live/cluster.svelte';
 	import { prefs } from '$lib/state/prefs.svelte';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
@@ -22,7 +22,7 @@
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import Sheet from '$lib/ui/Sheet.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Detail from './editor/Detail.svelte';
 	import { OpenKey } from './editor/detail.svelte';
 	import { Draft } from './editor/draft.svelte';
@@ -60,19 +60,19 @@
 
 	// The page's state comes from the URL. Effects depend on ids, since each change of the URL parses the bytes
 	// again into new arrays.
-	const place = $derived(parsePlace(page.url.search));
-	const read: Consistency = $derived(place.read ?? prefs.readConsistency);
-	const prefixId = $derived(keyId(place.prefix));
-	const openId = $derived(place.key === null ? null : keyId(place.key));
+	const view = $derived(parseViewState(page.url.search));
+	const read: Consistency = $derived(view.read ?? prefs.readConsistency);
+	const prefixId = $derived(keyId(view.prefix));
+	const openId = $derived(view.key === null ? null : keyId(view.key));
 	const draft = $derived(openId === null ? null : (drafts.get(openId) ?? null));
-	const past = $derived(place.at);
-	const findText = $derived(place.find);
+	const past = $derived(view.at);
+	const findText = $derived(view.find);
 	const writeReason = $derived(
 		live.canWrite.reason ?? (past === null ? null : 'Past revisions are read-only')
 	);
 
-	function go(change: Partial<Place>, replaceState = false): Promise<void> {
-		const href = dataHref({ ...place, ...change });
+	function go(change: Partial<ViewState>, replaceState = false): Promise<void> {
+		const href = dataHref({ ...view, ...change });
 		return goto(href, { keepFocus: true, noScroll: true, replaceState });
 	}
 
@@ -81,13 +81,13 @@
 		const [now, revision] = [read, past];
 		untrack(() => {
 			selection.clear();
-			void list.open(place.prefix, now, null, revision).then(() => keys?.show('first'));
+			void list.open(view.prefix, now, null, revision).then(() => keys?.show('first'));
 		});
 	});
 	$effect(() => {
 		void prefixId;
 		const [text, now, revision] = [findText, read, past];
-		const started = text === null ? null : untrack(() => new Find(place.prefix, text));
+		const started = text === null ? null : untrack(() => new Find(view.prefix, text));
 		find = started;
 		void started?.run(now, revision ?? undefined);
 		return () => started?.cancel();
@@ -99,7 +99,7 @@
 	$effect(() => {
 		void openId;
 		const [now, revision] = [read, past];
-		const opened = untrack(() => place.key && new OpenKey(place.key, now, revision));
+		const opened = untrack(() => view.key && new OpenKey(view.key, now, revision));
 		openKey = opened;
 		void opened?.load();
 		return () => opened?.close();
@@ -171,7 +171,7 @@
 	async function discard() {
 		if (openId !== null) drafts.delete(openId);
 		await openKey?.load();
-		await backTo(place.key);
+		await backTo(view.key);
 	}
 
 	/** Moves the focus to the list if it was lost with the closed editor. */
@@ -187,7 +187,7 @@
 	}
 
 	async function close() {
-		const back = place.key;
+		const back = view.key;
 		await go({ key: null });
 		await keys?.focus(back);
 	}
@@ -202,7 +202,7 @@
 	shortcut('x', 'Select key', () => keys?.select(false));
 	shortcut('Shift+x', 'Extend selection', () => keys?.select(true));
 	shortcut('n', 'New key', () => {
-		if (writeReason === null) request = { kind: 'new', start: place.prefix };
+		if (writeReason === null) request = { kind: 'new', start: view.prefix };
 	});
 	shortcut('r', 'Refresh', () => void refresh());
 	shortcut('e', 'Edit key', () => {
@@ -220,7 +220,7 @@
 		{open}
 		{draft}
 		{bare}
-		history={place.history}
+		history={view.history}
 		onhistory={(history) => void go({ history }, true)}
 		onclose={close}
 		onedit={edit}
@@ -235,7 +235,7 @@
 {/snippet}
 
 {#snippet prefixes(bare: boolean)}
-	<PrefixTreeView {tree} {bare} prefix={place.prefix} onchoose={choosePrefix} />
+	<PrefixTreeView {tree} {bare} prefix={view.prefix} onchoose={choosePrefix} />
 {/snippet}
 
 <div class="flex flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]">
@@ -244,7 +244,7 @@
 		{#snippet actions()}
 			<Segmented label="Read consistency" options={READS} bind:value={() => read, switchRead} />
 			<Button icon={Clock} onclick={() => (request = { kind: 'time' })}>Time travel</Button>
-			<Button icon={Radio} href={watchHref(place.prefix)}>Watch</Button>
+			<Button icon={Radio} href={watchHref(view.prefix)}>Watch</Button>
 			<Button
 				icon={Upload}
 				disabledReason={writeReason}
@@ -254,13 +254,13 @@
 				variant="primary"
 				icon={Plus}
 				disabledReason={writeReason}
-				onclick={() => (request = { kind: 'new', start: place.prefix })}>New key</Button
+				onclick={() => (request = { kind: 'new', start: view.prefix })}>New key</Button
 			>
 		{/snippet}
 	</PageHeader>
 	{#if past !== null}
 		<PastBanner
-			prefix={place.prefix}
+			prefix={view.prefix}
 			revision={past}
 			onchanges={() => (request = { kind: 'changes', since: past })}
 			onnow={() => void go({ at: null })}
@@ -278,8 +278,8 @@
 			bind:this={keys}
 			{list}
 			{selection}
-			prefix={place.prefix}
-			openKey={place.key}
+			prefix={view.prefix}
+			openKey={view.key}
 			{writeReason}
 			onask={(what) => (request = what)}
 			{find}
@@ -314,7 +314,7 @@
 		{#await dialogs then { default: DataDialogs }}
 			<DataDialogs
 				bind:request
-				prefix={place.prefix}
+				prefix={view.prefix}
 				{read}
 				onpast={(revision) => void go({ at: revision })}
 				onsaved={saved}
@@ -328,7 +328,7 @@
 				ongo={(key) => keys?.jump(key)}
 			/>
 		{:catch error}
-			<Trouble {error} what="The dialog could not be loaded" />
+			<ErrorBanner {error} what="The dialog could not be loaded" />
 		{/await}
 	{/if}
 </div>

@@ -1,5 +1,5 @@
 <script lang="ts">
-	// Greets the user of an empty cluster: how to connect an application, and sample data to look around with.
+	// Onboarding for an empty cluster: how to connect an application, and sample data.
 	import BookOpen from '@lucide/svelte/icons/book-open';
 	import Database from '@lucide/svelte/icons/database';
 	import { goto } from '$app/navigation';

@@ -36,7 +36,7 @@ export function snippet(language: Language, addresses: readonly string[]): strin
 	].join('\n');
 }
 
-/** Keys to look around with. */
+/** Sample data. */
 export const SAMPLE: readonly (readonly [key: string, value: unknown])[] = [
 	[
 		'sample/config/production/checkout/limits',

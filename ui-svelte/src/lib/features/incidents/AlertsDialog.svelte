@@ -1,5 +1,5 @@
 <script lang="ts">
-	// When something becomes an incident, and who is notified: a webhook, and this browser.
+	// The thresholds of alerts, and their targets: a webhook, and this browser.
 	import { messageOf } from '$lib/api/client';
 	import { getAlerts, putAlerts, testAlerts } from '$lib/api/incidents';
 	import type { AlertSettings } from '$lib/api/types';
@@ -41,10 +41,10 @@
 		);
 	});
 
-	const wrong = $derived(LIMITS.find(({ name }) => !/^[1-9]\d{0,8}$/.test(limits[name])) ?? null);
+	const invalid = $derived(LIMITS.find(({ name }) => !/^[1-9]\d{0,8}$/.test(limits[name])) ?? null);
 	const reason = $derived.by(() => {
 		if (!loaded) return 'The settings are not loaded yet';
-		return wrong ? `${wrong.label} must be a positive integer` : null;
+		return invalid ? `${invalid.label} must be a positive integer` : null;
 	});
 
 	async function notifyHere(box: HTMLInputElement) {

@@ -1,5 +1,5 @@
 <script lang="ts">
-	// An incident: when, why, its effect, what was done, and what to do next.
+	// An incident: its time, causes, impact, timeline and next step.
 	import { resolve } from '$app/paths';
 	import { messageOf } from '$lib/api/client';
 	import { listEvents } from '$lib/api/events';
@@ -24,12 +24,12 @@
 	let events = $state.raw<Event[] | null>(null);
 	let failed = $state(false);
 
-	const over = $derived(incident.ended !== null);
+	const resolved = $derived(incident.ended !== null);
 	const Mark = $derived(
-		over ? CircleCheck : incident.severity === 'error' ? OctagonX : TriangleAlert
+		resolved ? CircleCheck : incident.severity === 'error' ? OctagonX : TriangleAlert
 	);
 	const tone = $derived(
-		over ? 'text-ink-3' : incident.severity === 'error' ? 'text-crit' : 'text-warn'
+		resolved ? 'text-ink-3' : incident.severity === 'error' ? 'text-crit' : 'text-warn'
 	);
 
 	async function confirm() {
@@ -61,7 +61,7 @@
 		<h3 class="font-medium">
 			{incidentTitle(incident)}
 			<span class="font-normal text-ink-2">
-				{over ? 'at' : 'since'}
+				{resolved ? 'at' : 'since'}
 				<time
 					class="num"
 					datetime={new Date(incident.started).toISOString()}

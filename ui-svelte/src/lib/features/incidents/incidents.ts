@@ -30,7 +30,7 @@ export function incidentEffect(incident: Incident, now: number): string {
 	return `${length}, ${failed === 0 ? 'no request failed' : `${plural(failed, 'request')} failed`}`;
 }
 
-/** The events around an incident: what led to it, and what was done. */
+/** The events around an incident: its causes and the response. */
 const BEFORE_MS = 5_000;
 const AFTER_MS = 30_000;
 

@@ -5,7 +5,7 @@
 	import Empty from '$lib/ui/Empty.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import LeaseTable from './LeaseTable.svelte';
 	import { LeaseList } from './list.svelte';
 	import QueueTable from './QueueTable.svelte';
@@ -20,7 +20,7 @@
 <PageHeader title="Leases">
 	{#snippet sub()}Keys that expire, and the locks and elections that depend on them{/snippet}
 </PageHeader>
-{#if list.error}<Trouble error={list.error} what="The leases could not be read" />{/if}
+{#if list.error}<ErrorBanner error={list.error} what="The leases could not be read" />{/if}
 {#if list.page === null}
 	{#if !list.error}
 		<Card>

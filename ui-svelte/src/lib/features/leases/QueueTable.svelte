@@ -1,4 +1,4 @@
-<!-- Locks and elections, each with its holder and those who wait. -->
+<!-- Locks and elections, each with its holder and its waiters. -->
 <script lang="ts">
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
@@ -21,8 +21,8 @@
 			</tr>
 		</thead>
 		<tbody>
-			{#each queues as { name, places } (display(name).text)}
-				{@const holder = places[0]}
+			{#each queues as { name, candidates } (display(name).text)}
+				{@const holder = candidates[0]}
 				<tr class="h-10 border-t border-line">
 					<th scope="row" class="max-w-60 pr-3 pl-4 text-left font-normal"
 						><KeyName bytes={name} /></th
@@ -35,7 +35,7 @@
 						<span class="num text-ink-2">{holder?.lease}</span>
 					</td>
 					<td class="px-3 text-right num">{count(holder?.token)}</td>
-					<td class="px-3 pr-4 text-right num">{count(places.length - 1)}</td>
+					<td class="px-3 pr-4 text-right num">{count(candidates.length - 1)}</td>
 				</tr>
 			{/each}
 		</tbody>

@@ -1,5 +1,5 @@
 <script lang="ts">
-	// Revokes a lease, after it has said what is lost with it.
+	// Revokes a lease, after showing its keys, locks and elections.
 	import { revokeLease, type Lease } from '$lib/api/leases';
 	import { plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
@@ -8,7 +8,7 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { losses, type Queue } from './queues';
 
 	type Props = { lease: Lease; queues: readonly Queue[]; onclose: () => void };
@@ -50,7 +50,7 @@
 	{:else}
 		<p class="mt-1 text-ink-2">No keys are attached to this lease.</p>
 	{/if}
-	{#if error !== null}<div class="mt-3"><Trouble {error} what="Not revoked" /></div>{/if}
+	{#if error !== null}<div class="mt-3"><ErrorBanner {error} what="Not revoked" /></div>{/if}
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
 		<Button variant="danger" {busy} disabledReason={live.canWrite.reason} onclick={revoke}

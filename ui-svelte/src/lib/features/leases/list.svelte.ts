@@ -1,7 +1,7 @@
 // The leases with their locks and elections, polled while the page is open.
 
 import { ApiError } from '$lib/api/client';
-import { listLeases, places, type LeasePage } from '$lib/api/leases';
+import { listLeases, candidates, type LeasePage } from '$lib/api/leases';
 import { queueNames, type Queue } from './queues';
 
 /** Time between two requests. */
@@ -46,9 +46,12 @@ export class LeaseList {
 		try {
 			const page = await listLeases(signal);
 			const names = queueNames(page.leases).slice(0, QUEUES_MAX);
-			const read = names.map(async (name) => ({ name, places: await places(name, signal) }));
+			const read = names.map(async (name) => ({
+				name,
+				candidates: await candidates(name, signal)
+			}));
 			// A queue may have ended meanwhile.
-			this.queues = (await Promise.all(read)).filter((queue) => queue.places.length > 0);
+			this.queues = (await Promise.all(read)).filter((queue) => queue.candidates.length > 0);
 			this.page = page;
 			this.error = null;
 		} catch (reason) {

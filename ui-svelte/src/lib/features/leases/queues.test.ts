@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { Lease, Place } from '$lib/api/leases';
+import type { Lease, Candidate } from '$lib/api/leases';
 import { display, toBytes } from '$lib/format/key';
 import { losses, queueNames } from './queues';
 
@@ -11,7 +11,11 @@ const lease = (id: string, ...keys: string[]): Lease => ({
 	more: false
 });
 
-const place = (token: number, lease: string): Place => ({ token, lease, value: toBytes('') });
+const candidate = (token: number, lease: string): Candidate => ({
+	token,
+	lease,
+	value: toBytes('')
+});
 
 describe('locks and elections', () => {
 	it('are found by the keys of their leases', () => {
@@ -26,13 +30,13 @@ describe('locks and elections', () => {
 
 	it('are lost with a lease', () => {
 		const name = toBytes('jobs');
-		const queue = { name, places: [place(3, 'a1'), place(5, 'b2')] };
+		const queue = { name, candidates: [candidate(3, 'a1'), candidate(5, 'b2')] };
 		expect(losses(lease('a1'), [queue])).toEqual([
 			'The lease releases jobs to the next waiter (1 waiting).'
 		]);
 		expect(losses(lease('b2'), [queue])).toEqual(['The lease leaves the queue for jobs.']);
 		expect(losses(lease('c3'), [queue])).toEqual([]);
-		const alone = { name, places: [place(3, 'a1')] };
+		const alone = { name, candidates: [candidate(3, 'a1')] };
 		expect(losses(lease('a1'), [alone])).toEqual([
 			'The lease releases jobs; no client is waiting.'
 		]);

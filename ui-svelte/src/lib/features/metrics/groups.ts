@@ -34,7 +34,7 @@ interface Input {
 	by: By;
 }
 
-/** The colours of the nodes. From the seventh node on, lines are dashed as well. No colour means trouble. */
+/** The colours of the nodes. From the seventh node on, lines are dashed as well. None of them signals an error. */
 const TONES: readonly ChartTone[] = ['accent', 'series-2', 'warn', 'ok', 'peer', 'learn'];
 
 const ms = (value: number) => (value < 9.95 ? String(Math.round(value * 10) / 10) : count(value));

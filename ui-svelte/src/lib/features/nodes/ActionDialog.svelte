@@ -6,7 +6,7 @@
 	import ConfirmType from '$lib/ui/ConfirmType.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { announce, failed, rejectionReason } from './actions.svelte';
-	import AskedDryRun from './AskedDryRun.svelte';
+	import LiveDryRun from './LiveDryRun.svelte';
 	import { ACTION_LABEL } from './availability';
 
 	let { action, name, onclose }: { action: Action; name: string; onclose: () => void } = $props();
@@ -88,7 +88,7 @@
 </script>
 
 {#snippet effect()}
-	<AskedDryRun bind:dry ask={(signal) => dryRun(name, action, signal)} {after} {moves} />
+	<LiveDryRun bind:dry ask={(signal) => dryRun(name, action, signal)} {after} {moves} />
 {/snippet}
 
 {#if action === 'decommission'}

@@ -3,7 +3,7 @@
 	import { resolve } from '$app/paths';
 	import { operationTitle } from '$lib/features/operations/labels';
 	import { live } from '$lib/live/cluster.svelte';
-	import Part from '$lib/ui/Part.svelte';
+	import Lazy from '$lib/ui/Lazy.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import { untrack } from 'svelte';
 	import { dialogs } from './actions.svelte';
@@ -30,5 +30,5 @@
 </script>
 
 {#if dialogs.open}
-	<Part load={() => import('./OpenDialog.svelte')} onfail={() => (dialogs.open = null)} />
+	<Lazy load={() => import('./OpenDialog.svelte')} onfail={() => (dialogs.open = null)} />
 {/if}

@@ -25,11 +25,11 @@
 	let started = $state.raw<Operation | null>(null);
 
 	// Once the node is added its name is taken, which is no error.
-	const wrong = $derived(started ? null : nameError(name, taken));
-	const error = $derived(wrong ?? (rejected?.name === name ? rejected.reason : null));
+	const invalid = $derived(started ? null : nameError(name, taken));
+	const error = $derived(invalid ?? (rejected?.name === name ? rejected.reason : null));
 
 	async function add() {
-		if (wrong !== null || busy) return;
+		if (invalid !== null || busy) return;
 		busy = true;
 		rejected = null;
 		try {
@@ -65,7 +65,7 @@
 
 {#snippet footer()}
 	<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-	<Button variant="primary" type="submit" {form} {busy} disabledReason={wrong}>Add node</Button>
+	<Button variant="primary" type="submit" {form} {busy} disabledReason={invalid}>Add node</Button>
 {/snippet}
 
 <Dialog

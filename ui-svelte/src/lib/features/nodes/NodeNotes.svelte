@@ -1,4 +1,4 @@
-<!-- Notes on a node: its trouble, a different view of the leader, and its running operation. -->
+<!-- Notes on a node: a diagnosis, a different view of the leader, and its running operation. -->
 <script lang="ts">
 	import { resolve } from '$app/paths';
 	import type { Node } from '$lib/api/types';
@@ -16,43 +16,43 @@
 
 	let { node }: { node: Node } = $props();
 
-	const { trouble, differs, operation } = $derived(
+	const { diagnosis, differs, operation } = $derived(
 		notesOf(node, live.cluster, live.operations, live.nameOf.bind(live), clock.now)
 	);
 	const step = $derived(operation ? currentStep(operation) : null);
 </script>
 
 <ul class="space-y-1 text-xs text-ink-2">
-	{#if trouble}
+	{#if diagnosis}
 		<li class="flex items-start gap-2">
-			{#if trouble.tone === 'crit'}
+			{#if diagnosis.tone === 'crit'}
 				<CircleX class="mt-px size-3.5 shrink-0 text-crit" aria-hidden="true" />
 			{:else}
 				<TriangleAlert class="mt-px size-3.5 shrink-0 text-warn" aria-hidden="true" />
 			{/if}
 			<div class="min-w-0 flex-1">
-				<span class="font-medium {trouble.tone === 'crit' ? 'text-crit' : 'text-warn'}"
-					>{trouble.text}.</span
+				<span class="font-medium {diagnosis.tone === 'crit' ? 'text-crit' : 'text-warn'}"
+					>{diagnosis.text}.</span
 				>
-				{#if trouble.next}{trouble.next}.{/if}
-				{#if trouble.lines.length > 0}
+				{#if diagnosis.next}{diagnosis.next}.{/if}
+				{#if diagnosis.lines.length > 0}
 					<details class="mt-0.5">
 						<summary class="cursor-pointer text-accent hover:underline"
-							>Last {trouble.lines.length} log lines</summary
+							>Last {diagnosis.lines.length} log lines</summary
 						>
 						<!-- svelte-ignore a11y_no_noninteractive_tabindex (a scrollable region must be focusable) -->
 						<pre
 							class="mt-1 max-h-72 overflow-auto rounded-ctl bg-inset p-2.5 num whitespace-pre-wrap text-ink-2"
 							tabindex="0"
 							role="region"
-							aria-label="Last log lines">{trouble.lines.join('\n')}</pre>
+							aria-label="Last log lines">{diagnosis.lines.join('\n')}</pre>
 					</details>
 				{:else}
 					<a class="text-accent underline" href={resolve(`/nodes/${node.id}/logs`)}>Show log</a>
 				{/if}
 			</div>
-			{#if trouble.remedy}
-				{@const { remedy } = trouble}
+			{#if diagnosis.remedy}
+				{@const { remedy } = diagnosis}
 				<Button
 					size="sm"
 					disabledReason={disabledReason(remedy, node)}

@@ -35,7 +35,7 @@
 
 	let open = $state(true);
 	let started = $state.raw<readonly NodeRestart[] | null>(null);
-	let over = $state(false);
+	let finished = $state(false);
 	let stopped = $state(false);
 
 	const restarts = $derived(started ?? waiting);
@@ -62,7 +62,7 @@
 				shouldContinue: () => !stopped
 			}
 		);
-		over = true;
+		finished = true;
 	}
 </script>
 
@@ -96,7 +96,7 @@
 		{#if !started}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
 			<Button variant="primary" onclick={() => void go()}>Restart</Button>
-		{:else if over}
+		{:else if finished}
 			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
 		{:else}
 			<Button

@@ -5,7 +5,7 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { failed, rejectionReason } from './actions.svelte';
-	import AskedDryRun from './AskedDryRun.svelte';
+	import LiveDryRun from './LiveDryRun.svelte';
 	import RunningOperation from './RunningOperation.svelte';
 
 	let { onclose }: { onclose: () => void } = $props();
@@ -51,7 +51,7 @@
 	{#if started}
 		<RunningOperation {started} onclose={() => (open = false)} />
 	{:else}
-		<AskedDryRun
+		<LiveDryRun
 			bind:dry
 			ask={dryRollingRestart}
 			after="During each restart"

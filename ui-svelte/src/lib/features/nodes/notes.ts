@@ -1,9 +1,9 @@
 import type { Cluster, Node, Operation } from '$lib/api/types';
 import { disagreement } from './member-views';
-import { troubleOf, type Trouble } from './trouble';
+import { diagnose, type Diagnosis } from './diagnosis';
 
 export interface Notes {
-	trouble: Trouble | null;
+	diagnosis: Diagnosis | null;
 	/** The node's view of the leader, if it differs from the cluster's. */
 	differs: string | null;
 	/** The running operation on the node. */
@@ -21,12 +21,12 @@ export function notesOf(
 	const here = (operation: Operation) =>
 		operation.state === 'running' && operation.node === node.id;
 	return {
-		trouble: troubleOf(node, now),
+		diagnosis: diagnose(node, now),
 		differs: disagreement(node, cluster, nameOf),
 		operation: operations.find(here) ?? null
 	};
 }
 
-export function hasNotes({ trouble, differs, operation }: Notes): boolean {
-	return trouble !== null || differs !== null || operation !== null;
+export function hasNotes({ diagnosis, differs, operation }: Notes): boolean {
+	return diagnosis !== null || differs !== null || operation !== null;
 }

@@ -56,7 +56,7 @@ export interface Section {
 
 const METHODS = ['get', 'put', 'post', 'delete'];
 
-/** The codes that every endpoint can answer are left out of the lists. */
+/** The status codes that every endpoint can return are left out of the lists. */
 const COMMON = new Set(['401', '403', '406', '408', '414', '431']);
 
 /** Returns the endpoints by tag, in the order of the document. */

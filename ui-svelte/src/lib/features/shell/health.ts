@@ -34,11 +34,11 @@ export function healthMark(cluster: Cluster | null): HealthMark {
 	}
 }
 
-/** Returns what the title of the window begins with, so that trouble shows in a tab in the background. */
+/** Returns what the title of the window begins with, so that a background tab shows an unhealthy cluster. */
 export function titlePrefix(cluster: Cluster | null): string {
 	const { word, level } = healthMark(cluster);
-	const isTrouble = cluster?.health !== 'healthy' && level !== 'unknown';
-	return isTrouble ? `${word} · ` : '';
+	const unhealthy = cluster?.health !== 'healthy' && level !== 'unknown';
+	return unhealthy ? `${word} · ` : '';
 }
 
 /** Returns the start of a cluster id, which is enough to distinguish clusters. */

@@ -1,4 +1,4 @@
-import { EVERYWHERE, type Shortcut } from '$lib/state/shortcuts.svelte';
+import { GLOBAL, type Shortcut } from '$lib/state/shortcuts.svelte';
 
 export type Group = { scope: string; list: { label: string; keys: string[] }[] };
 
@@ -12,5 +12,5 @@ export function grouped(shortcuts: readonly Shortcut[]): Group[] {
 		if (line) line.keys.push(keys);
 		else group.list.push({ label, keys: [keys] });
 	}
-	return groups.sort((a, b) => Number(a.scope === EVERYWHERE) - Number(b.scope === EVERYWHERE));
+	return groups.sort((a, b) => Number(a.scope === GLOBAL) - Number(b.scope === GLOBAL));
 }

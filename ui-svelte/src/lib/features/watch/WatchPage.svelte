@@ -11,13 +11,13 @@
 	import { count, plural, rate } from '$lib/format/count';
 	import { display, toBytes } from '$lib/format/key';
 	import { keyId } from '$lib/keys/range';
-	import { dataHref, parsePlace, watchHref } from '$lib/keys/url';
+	import { dataHref, parseViewState, watchHref } from '$lib/keys/url';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import VirtualList from '$lib/ui/VirtualList.svelte';
 	import ChangeRow from './ChangeRow.svelte';
 	import { Feed, type FeedRow } from './feed.svelte';
@@ -26,8 +26,8 @@
 
 	const ROW_PX = 36;
 
-	const place = $derived(parsePlace(page.url.search));
-	const prefixId = $derived(keyId(place.prefix));
+	const view = $derived(parseViewState(page.url.search));
+	const prefixId = $derived(keyId(view.prefix));
 	/** The first revision to show, from the URL. */
 	const from = $derived.by(() => {
 		const found = Number(page.url.searchParams.get('from') ?? Number.NaN);
@@ -44,10 +44,10 @@
 	$effect(() => {
 		void prefixId;
 		const begin = from;
-		const fresh = untrack(() => new Feed(place.prefix, begin));
+		const fresh = untrack(() => new Feed(view.prefix, begin));
 		feed = fresh;
 		untrack(() => {
-			typedPrefix = display(place.prefix).text;
+			typedPrefix = display(view.prefix).text;
 			typedFrom = begin === null ? '' : String(begin);
 		});
 		return fresh.start();
@@ -64,8 +64,8 @@
 
 	function submit() {
 		// A binary prefix cannot be typed: keep the one from the URL.
-		const same = typedPrefix === display(place.prefix).text;
-		const href = watchHref(same ? place.prefix : toBytes(typedPrefix));
+		const same = typedPrefix === display(view.prefix).text;
+		const href = watchHref(same ? view.prefix : toBytes(typedPrefix));
 		const begin = /^[1-9]\d*$/.test(typedFrom) ? typedFrom : null;
 		const query = begin === null ? '' : `${href.includes('?') ? '&' : '?'}from=${begin}`;
 		void goto(`${href}${query}`, { keepFocus: true, noScroll: true });
@@ -81,12 +81,12 @@
 <div class="flex flex-col gap-4 lg:h-[calc(100dvh-3.25rem-var(--banners))] lg:min-h-[30rem]">
 	<PageHeader title="Watch">
 		{#snippet sub()}
-			{place.prefix.length === 0 ? 'Changes to all keys' : 'Changes under'}
-			{#if place.prefix.length > 0}<span class="num">{display(place.prefix).text}</span>{/if}, as
-			they happen
+			{view.prefix.length === 0 ? 'Changes to all keys' : 'Changes under'}
+			{#if view.prefix.length > 0}<span class="num">{display(view.prefix).text}</span>{/if}, as they
+			happen
 		{/snippet}
 		{#snippet actions()}
-			<Button icon={Database} href={dataHref({ prefix: place.prefix })}>Keys</Button>
+			<Button icon={Database} href={dataHref({ prefix: view.prefix })}>Keys</Button>
 			<Button
 				variant={feed.paused ? 'primary' : 'secondary'}
 				icon={feed.paused ? Play : Pause}
@@ -142,11 +142,11 @@
 		</form>
 		{#if feed.state.phase === 'ended'}
 			<div class="border-b border-line p-3">
-				<Trouble error={feed.state.error} what="The watch failed">
+				<ErrorBanner error={feed.state.error} what="The watch failed">
 					{#snippet actions()}
 						<Button size="sm" onclick={() => feed.restart()}>Watch from the latest revision</Button>
 					{/snippet}
-				</Trouble>
+				</ErrorBanner>
 			</div>
 		{/if}
 		<div class="relative min-h-0 flex-1">

@@ -8,7 +8,7 @@
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { PrefixDelete } from './bulk.svelte';
 	import StepsView from './StepsView.svelte';
 
@@ -29,7 +29,7 @@
 
 	const word = $derived(prefix.length === 0 ? 'every key' : display(prefix).text);
 	const stage = $derived(job?.steps.stage ?? 'ready');
-	const over = $derived(job?.steps.finished ?? false);
+	const finished = $derived(job?.steps.finished ?? false);
 	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
@@ -59,7 +59,7 @@
 			}}
 		>
 			{#if job.countError !== null}
-				<Trouble error={job.countError} what="The keys could not be counted" />
+				<ErrorBanner error={job.countError} what="The keys could not be counted" />
 			{:else if stage === 'ready'}
 				<p>
 					{#if job.count === null}
@@ -95,14 +95,14 @@
 							the delete.
 						{/if}
 					</p>
-				{:else if over && job.left !== null}
+				{:else if finished && job.left !== null}
 					<p>{count(job.left)} keys remain.</p>
 				{/if}
 			{/if}
 		</form>
 	{/if}
 	{#snippet footer()}
-		{#if over}
+		{#if finished}
 			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
 		{:else if busy}
 			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>

@@ -23,7 +23,7 @@
 	});
 
 	const stage = $derived(job?.steps.stage ?? 'ready');
-	const over = $derived(job?.steps.finished ?? false);
+	const finished = $derived(job?.steps.finished ?? false);
 	const chosen = $derived(job?.entries ?? []);
 
 	async function run() {
@@ -54,7 +54,7 @@
 				total={chosen.length}
 				failure="Not all keys were deleted"
 			/>
-			{#if over}
+			{#if finished}
 				<p class="mt-3" role="status">Deleted {plural(job.deleted, 'key')}.</p>
 				{#if job.changed.length > 0}
 					<p class="mt-1 text-warn">
@@ -70,7 +70,7 @@
 		{/if}
 	{/if}
 	{#snippet footer()}
-		{#if over}
+		{#if finished}
 			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
 		{:else if stage === 'ready'}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>

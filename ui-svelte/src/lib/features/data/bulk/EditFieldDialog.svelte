@@ -11,7 +11,7 @@
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { jsonError } from '../value/json';
 	import {
 		applyChanges,
@@ -157,7 +157,7 @@
 				A key has been modified since the preview. Preview again.
 			</Banner>
 		{/if}
-		{#if error !== null}<Trouble {error} what="The values were not changed" />{/if}
+		{#if error !== null}<ErrorBanner {error} what="The values were not changed" />{/if}
 		{#if preview !== null}
 			<p role="status">
 				{plural(changes.length, 'value')} would change{#if preview.same > 0}, {count(preview.same)}

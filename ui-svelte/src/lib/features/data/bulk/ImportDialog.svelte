@@ -10,14 +10,14 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { Import } from './bulk.svelte';
-	import { BATCH_PAIRS } from './jsonl';
+	import { BATCH_KEYS } from './jsonl';
 	import StepsView from './StepsView.svelte';
 
 	type Props = { open: boolean; ondone: () => void };
 
 	let { open = $bindable(), ondone }: Props = $props();
 
-	const WRONG_SHOWN = 20;
+	const LISTED_MAX = 20;
 
 	let job = $state.raw<Import | null>(null);
 	let input = $state<HTMLInputElement>();
@@ -27,13 +27,13 @@
 	});
 
 	const stage = $derived(job?.steps.stage ?? 'ready');
-	const over = $derived(job?.scanned === true && job.steps.finished);
+	const finished = $derived(job?.scanned === true && job.steps.finished);
 	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const reason = $derived.by(() => {
 		if (live.canWrite.reason !== null) return live.canWrite.reason;
 		if (job === null) return 'Choose a file first';
 		if (!job.scanned) return 'The file is still being validated';
-		return job.pairs === 0 ? 'The file contains no keys to import' : null;
+		return job.entries === 0 ? 'The file contains no keys to import' : null;
 	});
 
 	function take(files: FileList | null) {
@@ -93,12 +93,12 @@
 				/>
 			{:else}
 				<p role="status">
-					{plural(job.pairs, 'key')} to import, in batches of up to {count(BATCH_PAIRS)}.
+					{plural(job.entries, 'key')} to import, in batches of up to {count(BATCH_KEYS)}.
 				</p>
 				{#if job.existing !== null && stage === 'ready'}
 					{@const { compared, overwritten, same } = job.existing}
 					<div role="status" class="text-ink-2">
-						{compared < job.pairs ? `Of the first ${count(compared)} keys, ` : ''}<b
+						{compared < job.entries ? `Of the first ${count(compared)} keys, ` : ''}<b
 							class={overwritten.length > 0 ? 'font-semibold text-warn' : 'font-normal'}
 							>{plural(overwritten.length, 'existing value')} would be overwritten</b
 						>, {count(same)}
@@ -106,28 +106,28 @@
 						{compared - overwritten.length - same === 1 ? 'is' : 'are'} new.
 						{#if overwritten.length > 0}
 							<ul class="mt-1 max-h-32 overflow-y-auto num text-xs" aria-label="Overwritten keys">
-								{#each overwritten.slice(0, WRONG_SHOWN) as key (keyId(key))}
+								{#each overwritten.slice(0, LISTED_MAX) as key (keyId(key))}
 									<li class="truncate">{display(key).text}</li>
 								{/each}
-								{#if overwritten.length > WRONG_SHOWN}
-									<li>… and {count(overwritten.length - WRONG_SHOWN)} more</li>
+								{#if overwritten.length > LISTED_MAX}
+									<li>… and {count(overwritten.length - LISTED_MAX)} more</li>
 								{/if}
 							</ul>
 						{/if}
 					</div>
 				{/if}
-				{#if job.wrongCount > 0}
+				{#if job.invalidCount > 0}
 					<Banner
 						tone="warn"
 						inline
-						title={`${plural(job.wrongCount, 'line')} cannot be imported and will be skipped`}
+						title={`${plural(job.invalidCount, 'line')} cannot be imported and will be skipped`}
 					>
 						<ul class="mt-1 max-h-40 overflow-y-auto text-xs" aria-label="Skipped lines">
-							{#each job.wrong.slice(0, WRONG_SHOWN) as { line, reason: why } (line)}
+							{#each job.invalid.slice(0, LISTED_MAX) as { line, reason: why } (line)}
 								<li>Line <span class="num">{count(line)}</span> {why}.</li>
 							{/each}
-							{#if job.wrongCount > WRONG_SHOWN}
-								<li>… and {count(job.wrongCount - WRONG_SHOWN)} more.</li>
+							{#if job.invalidCount > LISTED_MAX}
+								<li>… and {count(job.invalidCount - LISTED_MAX)} more.</li>
 							{/if}
 						</ul>
 					</Banner>
@@ -137,12 +137,12 @@
 						steps={job.steps}
 						label="Keys imported"
 						done={job.written}
-						total={job.pairs}
+						total={job.entries}
 						failure={`The import stopped at line ${count(job.line)}`}
 					/>
-					{#if over}
+					{#if finished}
 						<p role="status">
-							Imported {plural(job.written, 'key')}{job.written < job.pairs
+							Imported {plural(job.written, 'key')}{job.written < job.entries
 								? `; the lines from ${count(job.line)} on were not imported`
 								: ''}.
 						</p>
@@ -152,14 +152,14 @@
 		{/if}
 	</div>
 	{#snippet footer()}
-		{#if over}
+		{#if finished}
 			<Button variant="primary" onclick={() => (open = false)}>Close</Button>
 		{:else if busy}
 			<Button onclick={() => job?.steps.cancel()}>Cancel</Button>
 		{:else}
 			<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
 			<Button variant="primary" disabledReason={reason} onclick={run}
-				>Import {job?.pairs ? plural(job.pairs, 'key') : ''}</Button
+				>Import {job?.entries ? plural(job.entries, 'key') : ''}</Button
 			>
 		{/if}
 	{/snippet}

@@ -4,7 +4,7 @@
 	import { count } from '$lib/format/count';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import type { Steps } from './bulk.svelte';
 
 	type Props = {
@@ -42,11 +42,11 @@
 		>
 			{problemText(steps.error, '').text} Retrying is safe: each batch is idempotent.
 			{#snippet actions()}
-				<Button size="sm" onclick={() => steps.again()}>Retry</Button>
+				<Button size="sm" onclick={() => steps.retry()}>Retry</Button>
 			{/snippet}
 		</Banner>
 	{:else if steps.stage === 'failed'}
-		<Trouble error={steps.error} what={failure} />
+		<ErrorBanner error={steps.error} what={failure} />
 	{:else if steps.stage === 'cancelled'}
 		<p class="text-warn" role="status">Cancelled. Completed batches are not undone.</p>
 	{/if}

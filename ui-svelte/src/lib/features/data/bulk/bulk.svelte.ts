@@ -13,7 +13,7 @@ import {
 } from '$lib/api/kv';
 import { isConflict, isUnknown } from '$lib/api/problem';
 import { successor, type Bytes } from '$lib/keys/range';
-import { Batcher, Lines, parseLine, type Pair } from './jsonl';
+import { Batcher, Lines, parseLine, type ImportEntry } from './jsonl';
 
 /** Keys that one step deletes, at one revision. */
 const STEP_KEYS = 1_000;
@@ -28,7 +28,7 @@ export class Steps {
 	error = $state.raw<unknown>(null);
 	done = $state(0);
 	#cancelled = false;
-	#decide: ((again: boolean) => void) | null = null;
+	#decide: ((retry: boolean) => void) | null = null;
 
 	async run(work: () => Promise<void>): Promise<void> {
 		this.stage = 'running';
@@ -58,7 +58,7 @@ export class Steps {
 	}
 
 	/** Retries the step that had no response. */
-	again(): void {
+	retry(): void {
 		this.#decide?.(true);
 	}
 
@@ -85,11 +85,11 @@ export class Steps {
 	async #waitForUser(error: unknown): Promise<boolean> {
 		this.error = error;
 		this.stage = 'stuck';
-		const again = await new Promise<boolean>((resolve) => (this.#decide = resolve));
+		const retry = await new Promise<boolean>((resolve) => (this.#decide = resolve));
 		this.#decide = null;
 		this.error = null;
 		this.stage = 'running';
-		return again;
+		return retry;
 	}
 }
 
@@ -177,13 +177,13 @@ export class SelectionDelete {
 	}
 }
 
-export interface WrongLine {
+export interface InvalidLine {
 	readonly line: number;
 	readonly reason: string;
 }
 
 /** The most invalid lines that are listed; the others are only counted. */
-const WRONG_LINES_MAX = 100;
+const INVALID_LINES_MAX = 100;
 
 /** The keys of an import that are compared with the stored ones, and how many at a time. */
 const COMPARED_MAX = 1_024;
@@ -199,12 +199,12 @@ export interface Existing {
 	readonly same: number;
 }
 
-/** Compares the first pairs of an import with the stored values. */
-async function compareExisting(pairs: readonly Pair[]): Promise<Existing> {
+/** Compares the first entries of an import with the stored values. */
+async function compareExisting(entries: readonly ImportEntry[]): Promise<Existing> {
 	const overwritten: Bytes[] = [];
 	let same = 0;
-	for (let from = 0; from < pairs.length; from += COMPARED_AT_ONCE) {
-		const some = pairs.slice(from, from + COMPARED_AT_ONCE);
+	for (let from = 0; from < entries.length; from += COMPARED_AT_ONCE) {
+		const some = entries.slice(from, from + COMPARED_AT_ONCE);
 		const success = some.map(({ key }) => ({ get: keyFields(key) }));
 		const { results } = await txn({ compare: [], success });
 		some.forEach(({ key, value }, at) => {
@@ -216,7 +216,7 @@ async function compareExisting(pairs: readonly Pair[]): Promise<Existing> {
 			else overwritten.push(key);
 		});
 	}
-	return { compared: pairs.length, overwritten, same };
+	return { compared: entries.length, overwritten, same };
 }
 
 /** Imports a file of JSON lines in transactions. */
@@ -224,32 +224,32 @@ export class Import {
 	readonly steps = new Steps();
 	/** Bytes of the file that this pass has read. */
 	readBytes = $state(0);
-	pairs = $state(0);
+	entries = $state(0);
 	written = $state(0);
-	wrongCount = $state(0);
-	wrong = $state.raw<readonly WrongLine[]>([]);
+	invalidCount = $state(0);
+	invalid = $state.raw<readonly InvalidLine[]>([]);
 	/** The first line of the current transaction. */
 	line = $state(0);
 	scanned = $state(false);
-	/** What becomes of existing keys; null: unknown. */
+	/** The effect on existing keys; null: unknown. */
 	existing = $state.raw<Existing | null>(null);
 
 	constructor(readonly file: File) {}
 
 	/** Checks the file without writing anything. */
 	async scan(): Promise<void> {
-		const first: Pair[] = [];
+		const first: ImportEntry[] = [];
 		await this.steps.run(async () => {
 			await this.#lines((text, number) => {
 				const line = parseLine(text);
-				if (line.kind === 'pair') {
-					this.pairs += 1;
-					if (first.length < COMPARED_MAX) first.push(line.pair);
+				if (line.kind === 'entry') {
+					this.entries += 1;
+					if (first.length < COMPARED_MAX) first.push(line.entry);
 				}
-				if (line.kind !== 'wrong') return;
-				this.wrongCount += 1;
-				if (this.wrong.length < WRONG_LINES_MAX) {
-					this.wrong = [...this.wrong, { line: number, reason: line.reason }];
+				if (line.kind !== 'invalid') return;
+				this.invalidCount += 1;
+				if (this.invalid.length < INVALID_LINES_MAX) {
+					this.invalid = [...this.invalid, { line: number, reason: line.reason }];
 				}
 			});
 			// Without a quorum the keys cannot be compared, and not be imported either.
@@ -265,8 +265,8 @@ export class Import {
 			this.line = 1;
 			await this.#lines(async (text, number) => {
 				const line = parseLine(text);
-				if (line.kind !== 'pair') return;
-				const batch = batcher.add(line.pair);
+				if (line.kind !== 'entry') return;
+				const batch = batcher.add(line.entry);
 				if (batch === null) return;
 				await this.#write(batch);
 				this.line = number;
@@ -275,7 +275,7 @@ export class Import {
 		});
 	}
 
-	async #write(batch: readonly Pair[]): Promise<void> {
+	async #write(batch: readonly ImportEntry[]): Promise<void> {
 		if (batch.length === 0) return;
 		const success = batch.map(({ key, value }) => ({
 			put: { ...keyFields(key), ...valueFields(value) }

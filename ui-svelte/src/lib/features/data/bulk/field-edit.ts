@@ -63,7 +63,7 @@ export function fieldText(text: string, path: string): string {
 
 /** Applies the changes; null: one of the keys was changed since, and nothing was written. */
 export async function applyChanges(changes: readonly FieldChange[]): Promise<number | null> {
-	const answer = await txn(
+	const response = await txn(
 		{
 			compare: changes.map(({ key, revision }) => ({
 				...keyFields(key),
@@ -77,7 +77,7 @@ export async function applyChanges(changes: readonly FieldChange[]): Promise<num
 		},
 		{ idempotencyKey: newIdempotencyKey() }
 	);
-	return answer.succeeded ? answer.revision : null;
+	return response.succeeded ? response.revision : null;
 }
 
 /** Returns the changes that undo `changes`, which were written at `revision`. */

@@ -1,19 +1,22 @@
 import { describe, expect, it } from 'vitest';
 import { toBytes } from '$lib/format/key';
-import { BATCH_BYTES, BATCH_PAIRS, Batcher, Lines, parseLine, type Pair } from './jsonl';
+import { BATCH_BYTES, BATCH_KEYS, Batcher, Lines, parseLine, type ImportEntry } from './jsonl';
 
-const pair = (key: string, value = ''): Pair => ({ key: toBytes(key), value: toBytes(value) });
+const entry = (key: string, value = ''): ImportEntry => ({
+	key: toBytes(key),
+	value: toBytes(value)
+});
 
 describe('a line of JSON', () => {
-	it('is a pair of text or base64; other fields are ignored', () => {
+	it('is an entry of text or base64; other fields are ignored', () => {
 		expect(parseLine('{"key":"a/ü","value":"","mod_revision":3,"version":1}')).toEqual({
-			kind: 'pair',
-			pair: pair('a/ü')
+			kind: 'entry',
+			entry: entry('a/ü')
 		});
 		const line = '{"key":"/w==","key_encoding":"base64","value":"AP8=","encoding":"base64"}\r';
 		expect(parseLine(line)).toEqual({
-			kind: 'pair',
-			pair: { key: Uint8Array.of(255), value: Uint8Array.of(0, 255) }
+			kind: 'entry',
+			entry: { key: Uint8Array.of(255), value: Uint8Array.of(0, 255) }
 		});
 		expect(parseLine('  ')).toEqual({ kind: 'blank' });
 	});
@@ -32,31 +35,31 @@ describe('a line of JSON', () => {
 			['{"key":"\\ud800","value":"b"}', 'has a “key” with an unpaired surrogate']
 		];
 		for (const [line, reason] of reasons)
-			expect(parseLine(line)).toEqual({ kind: 'wrong', reason });
+			expect(parseLine(line)).toEqual({ kind: 'invalid', reason });
 	});
 });
 
 describe('batches', () => {
-	it('hold as many pairs as a transaction allows, in order', () => {
+	it('hold as many entries as a transaction allows, in order', () => {
 		const batcher = new Batcher();
-		const batches: (readonly Pair[])[] = [];
-		for (let i = 0; i < BATCH_PAIRS * 2 + 1; i += 1) {
-			const full = batcher.add(pair(`k${i}`));
+		const batches: (readonly ImportEntry[])[] = [];
+		for (let i = 0; i < BATCH_KEYS * 2 + 1; i += 1) {
+			const full = batcher.add(entry(`k${i}`));
 			if (full) batches.push(full);
 		}
 		batches.push(batcher.take());
-		expect(batches.map((batch) => batch.length)).toEqual([BATCH_PAIRS, BATCH_PAIRS, 1]);
+		expect(batches.map((batch) => batch.length)).toEqual([BATCH_KEYS, BATCH_KEYS, 1]);
 		expect(batches.flat().map((one) => one.key.length > 0)).not.toContain(false);
 	});
 
 	it('end before a duplicate key, and before they are too large', () => {
 		const batcher = new Batcher();
-		expect(batcher.add(pair('a', '1'))).toBeNull();
-		expect(batcher.add(pair('a', '2'))).toEqual([pair('a', '1')]);
+		expect(batcher.add(entry('a', '1'))).toBeNull();
+		expect(batcher.add(entry('a', '2'))).toEqual([entry('a', '1')]);
 		const large = { key: toBytes('b'), value: new Uint8Array(BATCH_BYTES) };
-		expect(batcher.add(large)).toEqual([pair('a', '2')]);
-		expect(batcher.add(pair('c'))).toEqual([large]);
-		expect(batcher.take()).toEqual([pair('c')]);
+		expect(batcher.add(large)).toEqual([entry('a', '2')]);
+		expect(batcher.add(entry('c'))).toEqual([large]);
+		expect(batcher.take()).toEqual([entry('c')]);
 		expect(batcher.take()).toEqual([]);
 	});
 });

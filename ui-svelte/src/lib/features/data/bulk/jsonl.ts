@@ -2,23 +2,23 @@
  * Parses keys and values from JSON lines, in the format of the API's export: `{"key":..,"value":..}`, with
  * `key_encoding` and `encoding` for base64. Other fields are ignored.
  *
- * No line is dropped silently: it is a pair, blank, or invalid with a reason.
+ * No line is dropped silently: it is an entry, blank, or invalid with a reason.
  */
 import { asText, toBytes } from '$lib/format/key';
 import { keyId, type Bytes } from '$lib/keys/range';
 
 /** The most operations in a transaction. */
-export const BATCH_PAIRS = 128;
+export const BATCH_KEYS = 128;
 /** The most bytes of keys and values in a transaction: well below the limit of a command. */
 export const BATCH_BYTES = 2 << 20;
 
-export interface Pair {
+export interface ImportEntry {
 	readonly key: Bytes;
 	readonly value: Bytes;
 }
 
 export type Line =
-	{ kind: 'pair'; pair: Pair } | { kind: 'blank' } | { kind: 'wrong'; reason: string };
+	{ kind: 'entry'; entry: ImportEntry } | { kind: 'blank' } | { kind: 'invalid'; reason: string };
 
 /** Parses one line. */
 export function parseLine(line: string): Line {
@@ -27,18 +27,18 @@ export function parseLine(line: string): Line {
 	try {
 		document = JSON.parse(line);
 	} catch {
-		return { kind: 'wrong', reason: 'is not valid JSON' };
+		return { kind: 'invalid', reason: 'is not valid JSON' };
 	}
 	if (typeof document !== 'object' || document === null || Array.isArray(document)) {
-		return { kind: 'wrong', reason: 'is not a JSON object' };
+		return { kind: 'invalid', reason: 'is not a JSON object' };
 	}
 	const members = new Map<string, unknown>(Object.entries(document));
 	const key = member(members, 'key', 'key_encoding');
-	if (typeof key === 'string') return { kind: 'wrong', reason: key };
-	if (key.length === 0) return { kind: 'wrong', reason: 'has an empty key' };
+	if (typeof key === 'string') return { kind: 'invalid', reason: key };
+	if (key.length === 0) return { kind: 'invalid', reason: 'has an empty key' };
 	const value = member(members, 'value', 'encoding');
-	if (typeof value === 'string') return { kind: 'wrong', reason: value };
-	return { kind: 'pair', pair: { key, value } };
+	if (typeof value === 'string') return { kind: 'invalid', reason: value };
+	return { kind: 'entry', entry: { key, value } };
 }
 
 /** Returns the bytes of a member, or the reason why it is invalid. */
@@ -60,34 +60,34 @@ function member(members: Map<string, unknown>, name: string, encoding: string): 
 	}
 }
 
-/** Collects pairs into transactions. A transaction may write each key only once. */
+/** Collects entries into transactions. A transaction may write each key only once. */
 export class Batcher {
-	#pairs: Pair[] = [];
+	#entries: ImportEntry[] = [];
 	#keys = new Set<string>();
 	#bytes = 0;
 
-	/** Adds a pair. If it does not fit into the current batch, returns that batch and starts a new one. */
-	add(pair: Pair): readonly Pair[] | null {
-		const bytes = pair.key.length + pair.value.length;
-		const id = keyId(pair.key);
+	/** Adds an entry. If it does not fit into the current batch, returns that batch and starts a new one. */
+	add(entry: ImportEntry): readonly ImportEntry[] | null {
+		const bytes = entry.key.length + entry.value.length;
+		const id = keyId(entry.key);
 		const full =
-			this.#pairs.length >= BATCH_PAIRS ||
-			(this.#pairs.length > 0 && this.#bytes + bytes > BATCH_BYTES) ||
+			this.#entries.length >= BATCH_KEYS ||
+			(this.#entries.length > 0 && this.#bytes + bytes > BATCH_BYTES) ||
 			this.#keys.has(id);
 		const done = full ? this.take() : null;
-		this.#pairs.push(pair);
+		this.#entries.push(entry);
 		this.#keys.add(id);
 		this.#bytes += bytes;
 		return done;
 	}
 
 	/** Returns the current batch and starts a new one. */
-	take(): readonly Pair[] {
-		const pairs = this.#pairs;
-		this.#pairs = [];
+	take(): readonly ImportEntry[] {
+		const entries = this.#entries;
+		this.#entries = [];
 		this.#keys = new Set();
 		this.#bytes = 0;
-		return pairs;
+		return entries;
 	}
 }
 

@@ -7,8 +7,8 @@
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
-	import Difference from '../value/Difference.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
+	import Diff from '../value/Diff.svelte';
 	import type { Changed, OpenKey } from './detail.svelte';
 	import type { Draft } from './draft.svelte';
 	import ThreeWay from './ThreeWay.svelte';
@@ -69,12 +69,12 @@
 </Banner>
 <Dialog bind:open={comparing} title="Changes" size="xl">
 	{#if error !== null}
-		<Trouble {error} what="The new value could not be read" />
+		<ErrorBanner {error} what="The new value could not be read" />
 	{:else if values}
 		{#if draft && mine?.ok}
 			<ThreeWay common={draft.original} theirs={values.now} mine={mine.bytes} />
 		{:else}
-			<Difference
+			<Diff
 				before={{ name: 'the shown value', value: values.before }}
 				after={{ name: 'the stored value', value: values.now }}
 			/>

@@ -11,7 +11,7 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 
 	type Props = {
 		open: boolean;
@@ -118,14 +118,14 @@
 	{#if error !== null}
 		<div class="mt-3">
 			{#if isUnknown(error)}
-				<Trouble {error} what="The key may have been deleted" tone="warn">
+				<ErrorBanner {error} what="The key may have been deleted" tone="warn">
 					{#snippet actions()}<Button size="sm" {busy} onclick={check}>Check</Button>{/snippet}
-				</Trouble>
+				</ErrorBanner>
 				{#if checked}<p class="mt-2 text-xs text-ink-2" role="status">{checked}</p>{/if}
 			{:else if isConflict(error)}
-				<Trouble {error} what="Not deleted: the key has been modified" tone="warn" />
+				<ErrorBanner {error} what="Not deleted: the key has been modified" tone="warn" />
 			{:else}
-				<Trouble {error} what="Not deleted" />
+				<ErrorBanner {error} what="Not deleted" />
 			{/if}
 		</div>
 	{/if}

@@ -25,7 +25,7 @@
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { prettyJson } from '../value/json';
 	import ValueView, { type Form } from '../value/ValueView.svelte';
 	import ChangedBanner from './ChangedBanner.svelte';
@@ -113,10 +113,10 @@
 	</div>
 	{#if open.error !== null}
 		<div class="p-3">
-			<Trouble error={open.error} what="The key could not be read">
+			<ErrorBanner error={open.error} what="The key could not be read">
 				{#snippet actions()}<Button size="sm" onclick={() => open.load()}>Try again</Button
 					>{/snippet}
-			</Trouble>
+			</ErrorBanner>
 		</div>
 	{/if}
 	{#if props.draft !== null}

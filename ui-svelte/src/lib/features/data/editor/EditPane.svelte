@@ -6,7 +6,7 @@
 	import type { OpenKey } from './detail.svelte';
 	import type { Draft } from './draft.svelte';
 	import InvalidJson from './InvalidJson.svelte';
-	import SaveTrouble from './SaveTrouble.svelte';
+	import SaveError from './SaveError.svelte';
 	import ValueEditor from './ValueEditor.svelte';
 
 	type Props = {
@@ -47,13 +47,13 @@
 	{#if stopped && draft.jsonError !== null}
 		<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
 	{/if}
-	<SaveTrouble
+	<SaveError
 		{draft}
 		disabledReason={live.canWrite.reason}
 		onreload={ondiscard}
 		onoverwrite={overwrite}
 		oncheck={() => finish(draft.check(open.key))}
-		onagain={() => finish(draft.again(open.key))}
+		onretry={() => finish(draft.retry(open.key))}
 	/>
 	{#if open.changed !== null && draft.saving.state === 'editing'}
 		<ChangedBanner {open} changed={open.changed} {draft} />

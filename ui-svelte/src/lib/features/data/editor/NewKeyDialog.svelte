@@ -10,7 +10,7 @@
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import { Draft } from './draft.svelte';
 	import InvalidJson from './InvalidJson.svelte';
-	import SaveTrouble from './SaveTrouble.svelte';
+	import SaveError from './SaveError.svelte';
 	import ValueEditor from './ValueEditor.svelte';
 
 	type Props = {
@@ -47,7 +47,7 @@
 	});
 
 	const key = $derived(form === 'text' ? toBytes(typed) : fromEscapes(typed));
-	const wrong = $derived.by(() => {
+	const invalid = $derived.by(() => {
 		if (key === null) return 'Valid escapes are \\xNN, \\n, \\r, \\t, \\0 and \\\\.';
 		if (key.length === 0) return 'The key must not be empty.';
 		// The prefix that the dialog starts with is not a key yet.
@@ -56,7 +56,7 @@
 	});
 	const changed = $derived(open && (typed !== display(start).text || draft.changed));
 	const value = $derived(draft.bytes());
-	const reason = $derived(live.canWrite.reason ?? wrong ?? (value.ok ? null : value.reason));
+	const reason = $derived(live.canWrite.reason ?? invalid ?? (value.ok ? null : value.reason));
 
 	async function finish(attempt: Promise<number | null>, made: Bytes) {
 		const revision = await attempt;
@@ -87,7 +87,7 @@
 				<Field
 					label="Key"
 					hint={form === 'text' ? undefined : 'Use \\xNN for binary data.'}
-					error={touched ? wrong : null}
+					error={touched ? invalid : null}
 				>
 					<Input
 						bind:value={typed}
@@ -113,7 +113,7 @@
 		{#if stopped && draft.jsonError !== null}
 			<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
 		{/if}
-		<SaveTrouble
+		<SaveError
 			{draft}
 			disabledReason={live.canWrite.reason}
 			onreload={() => {
@@ -126,7 +126,7 @@
 				}
 			}}
 			oncheck={() => key !== null && finish(draft.check(key), key)}
-			onagain={() => key !== null && finish(draft.again(key), key)}
+			onretry={() => key !== null && finish(draft.retry(key), key)}
 		/>
 	</div>
 	{#snippet footer()}

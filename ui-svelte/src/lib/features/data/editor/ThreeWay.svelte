@@ -1,6 +1,6 @@
 <script lang="ts">
-	// The three values of a conflict: the one that was edited, what became of it here, and what others stored.
-	import Difference from '../value/Difference.svelte';
+	// A three-way diff of a conflict: the common base, the local edit and the stored value.
+	import Diff from '../value/Diff.svelte';
 
 	type Props = {
 		/** The value that both sides started from; null: there was none. */
@@ -18,19 +18,19 @@
 </script>
 
 {#if common === null}
-	<Difference before={stored} after={yours} />
+	<Diff before={stored} after={yours} />
 {:else}
 	<div class="grid gap-5 lg:grid-cols-2">
 		<section class="min-w-0" aria-labelledby="your-changes">
 			<h3 id="your-changes" class="mb-1 font-medium">Your changes</h3>
-			<Difference before={opened} after={yours} />
+			<Diff before={opened} after={yours} />
 		</section>
 		<section class="min-w-0" aria-labelledby="their-changes">
 			<h3 id="their-changes" class="mb-1 font-medium">Their changes</h3>
 			{#if theirs === null}
 				<p class="text-ink-2">The key was deleted.</p>
 			{:else}
-				<Difference before={opened} after={stored} />
+				<Diff before={opened} after={stored} />
 			{/if}
 		</section>
 	</div>

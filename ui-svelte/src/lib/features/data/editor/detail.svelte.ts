@@ -60,7 +60,7 @@ export class OpenKey {
 		return this.opened && { ...this.opened.entry, size: this.opened.size };
 	}
 
-	get #freshness() {
+	get #readOptions() {
 		return { consistency: this.read, revision: this.past ?? undefined };
 	}
 
@@ -93,7 +93,7 @@ export class OpenKey {
 		if (shown === null || shown.whole) return shown?.value ?? null;
 		this.loadingRest = true;
 		try {
-			const found = await getKey(this.key, this.#freshness);
+			const found = await getKey(this.key, this.#readOptions);
 			const { entry } = found ?? {};
 			if (entry?.mod_revision !== shown.entry.mod_revision) {
 				await this.load();
@@ -117,7 +117,7 @@ export class OpenKey {
 	}
 
 	async #get(preview: number, signal: AbortSignal): Promise<void> {
-		const found = await getKey(this.key, { ...this.#freshness, preview }, signal);
+		const found = await getKey(this.key, { ...this.#readOptions, preview }, signal);
 		if (found === null) {
 			this.opened = null;
 			this.source = null;

@@ -174,7 +174,7 @@ export class Draft {
 	}
 
 	/** Retries the last save with the same request. */
-	again(key: Bytes): Promise<number | null> {
+	retry(key: Bytes): Promise<number | null> {
 		return this.#send(key);
 	}
 

@@ -1,5 +1,5 @@
 <script lang="ts">
-	// What has changed under a prefix since a moment in the past: who, when, the difference, and a way back.
+	// What has changed under a prefix since a moment in the past: author, time, diff and restore.
 	import { getKey } from '$lib/api/kv';
 	import { getRevisionTimes, type RevisionTimes } from '$lib/api/metrics';
 	import { count, plural } from '$lib/format/count';
@@ -10,8 +10,8 @@
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
-	import Difference, { type Named } from '../value/Difference.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
+	import Diff, { type Named } from '../value/Diff.svelte';
 	import { ChangesSince, CHANGES_MAX, type ChangedKey } from './changes-since.svelte';
 	import { restore } from './restore';
 	import { timeOf, whenText } from './revision-times';
@@ -90,7 +90,7 @@
 			};
 		});
 
-	const bringBack = (row: ChangedKey) =>
+	const restoreKey = (row: ChangedKey) =>
 		attempt(row, (before, after) => {
 			const now = { value: after, revision: row.after?.revision ?? null };
 			return restore(row.key, before, now, `revision ${count(since)}`, () => {
@@ -107,18 +107,18 @@
 	description={`Since ${from === null ? '' : `${moment(from, clock.now)}, `}revision ${count(since)}`}
 >
 	{#if error !== null}
-		<div class="mb-3"><Trouble {error} what="The key could not be read" tone="warn" /></div>
+		<div class="mb-3"><ErrorBanner {error} what="The key could not be read" tone="warn" /></div>
 	{/if}
 	{#if compared !== null}
 		<div class="mb-3 flex items-center gap-3">
 			<Button size="sm" onclick={() => (compared = null)}>Back to the list</Button>
 			<h3 class="min-w-0 num font-medium break-all">{display(compared.row.key).text}</h3>
 		</div>
-		<Difference before={compared.before} after={compared.after} columns />
+		<Diff before={compared.before} after={compared.after} columns />
 	{:else if found === null || found.stage === 'reading'}
 		<p role="status">Loading changes…</p>
 	{:else if found.stage === 'failed'}
-		<Trouble error={found.error} what="The changes could not be read" />
+		<ErrorBanner error={found.error} what="The changes could not be read" />
 	{:else if rows.length === 0}
 		<p role="status">Nothing has changed.</p>
 	{:else}
@@ -162,7 +162,7 @@
 								<Button
 									size="sm"
 									disabledReason={live.canWrite.reason}
-									onclick={() => void bringBack(row)}>Restore</Button
+									onclick={() => void restoreKey(row)}>Restore</Button
 								>
 							</td>
 						</tr>

@@ -1,5 +1,5 @@
 <script lang="ts">
-	// The versions of a key: who wrote them and when, any two side by side, and a way back to each.
+	// The versions of a key: their authors and times, a diff of any two, and restore.
 	import GitCompare from '@lucide/svelte/icons/git-compare-arrows';
 	import Undo2 from '@lucide/svelte/icons/undo-2';
 	import { getKey, history, type Consistency, type Version } from '$lib/api/kv';
@@ -14,8 +14,8 @@
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
-	import Difference, { type Named } from '../value/Difference.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
+	import Diff, { type Named } from '../value/Diff.svelte';
 	import { prettyJson } from '../value/json';
 	import ValueView from '../value/ValueView.svelte';
 	import { restore } from './restore';
@@ -128,7 +128,7 @@
 		});
 	}
 
-	function bringBack(revision: number) {
+	function restoreKey(revision: number) {
 		void attempt(revision, async () => {
 			if (latest === undefined) return;
 			const now = latest.deleted ? null : revisionOf(latest);
@@ -162,11 +162,11 @@
 	<div class="min-h-0 flex-1 overflow-y-auto">
 		{#if pastError !== null}
 			<div class="p-3">
-				<Trouble error={pastError} what="The version could not be read" tone="warn" />
+				<ErrorBanner error={pastError} what="The version could not be read" tone="warn" />
 			</div>
 		{/if}
 		{#if error !== null}
-			<div class="p-3"><Trouble {error} what="The history could not be read" /></div>
+			<div class="p-3"><ErrorBanner {error} what="The history could not be read" /></div>
 		{/if}
 		<ol class="text-xs" aria-label="Versions, newest first">
 			{#each versions as version, at (revisionOf(version))}
@@ -206,7 +206,7 @@
 								icon={Undo2}
 								label={`Restore ${nameOf(revision)}`}
 								disabledReason={live.canWrite.reason ?? (busy === null ? null : 'Please wait')}
-								onclick={() => bringBack(revision)}
+								onclick={() => restoreKey(revision)}
 							/>
 						{:else}
 							<span class="size-7 touch shrink-0"></span>
@@ -250,6 +250,6 @@
 		size="xl"
 		onclose={() => (compared = null)}
 	>
-		<Difference before={compared.before} after={compared.after} columns />
+		<Diff before={compared.before} after={compared.after} columns />
 	</Dialog>
 {/if}

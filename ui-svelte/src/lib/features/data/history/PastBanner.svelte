@@ -1,5 +1,5 @@
 <script lang="ts">
-	// Says that the page shows the keys as they were.
+	// Marks a view of an earlier revision.
 	import Clock from '@lucide/svelte/icons/history';
 	import { getRevisionTimes, type RevisionTimes } from '$lib/api/metrics';
 	import { count } from '$lib/format/count';

@@ -8,7 +8,7 @@
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { revisionAt } from './revision-times';
 
 	type Props = { open: boolean; ongo: (revision: number) => void };
@@ -80,7 +80,7 @@
 				<Button size="sm" onclick={() => (typed = local(Date.now() - ms))}>{label}</Button>
 			{/each}
 		</div>
-		{#if error !== null}<Trouble {error} what="The revisions could not be loaded" />{/if}
+		{#if error !== null}<ErrorBanner {error} what="The revisions could not be loaded" />{/if}
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>

@@ -1,4 +1,4 @@
-/** Sets a key to an earlier state, only if nobody has changed it meanwhile; and undoes that. */
+/** Sets a key to an earlier state by compare-and-swap, with undo. */
 import { deleteKey, newIdempotencyKey, putKey } from '$lib/api/kv';
 import { isConflict, isUnknown, problemText } from '$lib/api/problem';
 import { display } from '$lib/format/key';

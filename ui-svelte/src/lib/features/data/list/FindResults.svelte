@@ -8,7 +8,7 @@
 	import { keyId, type Bytes } from '$lib/keys/range';
 	import Button from '$lib/ui/Button.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import VirtualList from '$lib/ui/VirtualList.svelte';
 	import type { Find } from './find.svelte';
 
@@ -33,7 +33,9 @@
 	{/if}
 </div>
 {#if find.stage === 'failed'}
-	<div class="flex-1 p-3"><Trouble error={find.error} what="The keys could not be searched" /></div>
+	<div class="flex-1 p-3">
+		<ErrorBanner error={find.error} what="The keys could not be searched" />
+	</div>
 {:else if find.matches.length === 0 && find.stage === 'done'}
 	<div class="flex-1">
 		<Empty

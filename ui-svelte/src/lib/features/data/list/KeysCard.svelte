@@ -19,7 +19,7 @@
 	import Menu from '$lib/ui/Menu.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import type { DialogRequest } from './dialog-request';
 	import type { Find } from './find.svelte';
 	import FindResults from './FindResults.svelte';
@@ -35,7 +35,7 @@
 		openKey: Bytes | null;
 		writeReason: string | null;
 		onask: (what: DialogRequest) => void;
-		/** The search inside the keys; null: the list is shown. */
+		/** The search of key names; null: the list is shown. */
 		find: Find | null;
 		onfind: (text: string | null) => void;
 		onsearch: (prefix: Bytes) => void;
@@ -68,7 +68,7 @@
 	let table = $state<KeyTable>();
 	let seen = $state({ from: 0, to: 0 });
 	let typed = $state('');
-	/** Whether the text is searched for inside the keys, and not at their start. */
+	/** Whether the text is matched as a substring of key names, not as a prefix. */
 	let inside = $state(false);
 	let typing: ReturnType<typeof setTimeout> | undefined;
 	const prefixId = $derived(keyId(prefix));
@@ -121,7 +121,7 @@
 		else onsearch(toBytes(typed));
 	}
 
-	/** Switches between a search at the start of the keys and one inside them. */
+	/** Switches between prefix search and substring search. */
 	function switchSearch() {
 		inside = !inside;
 		if (inside) typed = '';
@@ -230,10 +230,10 @@
 		<FindResults {find} {openKey} {onopen} />
 	{:else if list.error !== null}
 		<div class="flex-1 p-3">
-			<Trouble error={list.error} what="The keys could not be read">
+			<ErrorBanner error={list.error} what="The keys could not be read">
 				{#snippet actions()}<Button size="sm" onclick={() => list.refresh()}>Try again</Button
 					>{/snippet}
-			</Trouble>
+			</ErrorBanner>
 			{#if list.read === 'linearizable'}
 				<p class="mt-2 text-xs text-ink-2">
 					Local reads work without a leader: switch to Local above to read possibly stale data from
@@ -277,10 +277,10 @@
 		/>
 		{#if list.moreError !== null}
 			<div class="border-t border-line p-2">
-				<Trouble error={list.moreError} what="More keys could not be read" tone="warn">
+				<ErrorBanner error={list.moreError} what="More keys could not be read" tone="warn">
 					{#snippet actions()}<Button size="sm" onclick={() => list.refresh(top())}>Refresh</Button
 						>{/snippet}
-				</Trouble>
+				</ErrorBanner>
 			</div>
 		{/if}
 	{/if}

@@ -8,12 +8,12 @@
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import { keyId, type Bytes } from '$lib/keys/range';
-	import { parsePlace } from '$lib/keys/url';
+	import { parseViewState } from '$lib/keys/url';
 	import { pins } from '$lib/state/pins.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Select from '$lib/ui/Select.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { branchesInView, ownPart, type Branch, type PrefixTree } from './tree.svelte';
 
 	type Props = {
@@ -98,7 +98,7 @@
 {#if pins.all.length > 0}
 	<ul aria-label="Pinned prefixes" class="mb-1 border-b border-line pb-1">
 		{#each pins.all as pin (pin)}
-			{@const pinned = parsePlace(`?prefix=${pin}`).prefix}
+			{@const pinned = parseViewState(`?prefix=${pin}`).prefix}
 			<li>
 				<button
 					type="button"
@@ -113,7 +113,7 @@
 	</ul>
 {/if}
 {#if tree.root.error !== null}
-	<Trouble error={tree.root.error} what="The prefixes could not be read" />
+	<ErrorBanner error={tree.root.error} what="The prefixes could not be read" />
 {:else if tree.root.revision === null}
 	<div class="space-y-2 p-2">
 		{#each [1, 2, 3, 4] as n (n)}<Skeleton class="h-4 w-full" />{/each}
@@ -170,7 +170,7 @@
 {#each levels.filter((level) => level.next !== null || (level.error !== null && level !== tree.root)) as level (level.id)}
 	<div class="border-t border-line px-2 py-1.5 text-xs text-ink-3">
 		{#if level.error !== null}
-			<Trouble error={level.error} what="The prefixes could not be read" />
+			<ErrorBanner error={level.error} what="The prefixes could not be read" />
 		{/if}
 		{#if level.next !== null}
 			<p>

@@ -1,6 +1,6 @@
 /**
- * Searches inside the keys of a prefix. The store has no index for that, so all keys are streamed, without their
- * values, and compared here.
+ * Searches the key names under a prefix for a substring. The store has no index for that, so all keys
+ * are streamed without their values and compared here.
  *
  * * It can be cancelled, and ends after `MATCHES_MAX` matches.
  * * Keys are never collected: only the matches are kept.

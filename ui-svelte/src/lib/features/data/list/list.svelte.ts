@@ -155,7 +155,7 @@ export class KeyList {
 		const { source } = this;
 		if (source === null || this.loading || this.past !== null) return;
 		const signal = this.#request.signal;
-		const { consistency, node } = this.#freshness(source);
+		const { consistency, node } = this.#readOptions(source);
 		const query = { prefix: this.prefix, consistency, node, limit: 1, keysOnly: true };
 		// A failed check is ignored: the list is unaffected.
 		const page = await getPage(query, signal).catch(() => null);
@@ -206,7 +206,7 @@ export class KeyList {
 		};
 	}
 
-	#freshness(source: Source | null) {
+	#readOptions(source: Source | null) {
 		const consistency = this.read;
 		if (source === null) return { consistency, revision: this.past ?? undefined } as const;
 		// For local reads, only the node that returned this revision certainly has it.
@@ -220,14 +220,14 @@ export class KeyList {
 		signal: AbortSignal,
 		source: Source | null = null
 	): Promise<EntryPage> {
-		const freshness = this.#freshness(source);
-		const query = { ...range, ...freshness, reverse, limit: PAGE_ROWS, preview: PREVIEW_BYTES };
+		const readOptions = this.#readOptions(source);
+		const query = { ...range, ...readOptions, reverse, limit: PAGE_ROWS, preview: PREVIEW_BYTES };
 		return getPage(query, signal);
 	}
 
 	async #count(signal: AbortSignal): Promise<void> {
 		try {
-			const query = { prefix: this.prefix, ...this.#freshness(this.source) };
+			const query = { prefix: this.prefix, ...this.#readOptions(this.source) };
 			const { count } = await countKeys(query, signal);
 			if (signal.aborted) return;
 			this.total = { state: 'known', count };

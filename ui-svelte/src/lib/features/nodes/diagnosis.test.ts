@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { aNode } from '$lib/testing/shapes';
-import { troubleOf } from './trouble';
+import { diagnose } from './diagnosis';
 
 const exit = {
 	code: 1,
@@ -10,14 +10,14 @@ const exit = {
 };
 
 it('is null for a healthy node', () => {
-	expect(troubleOf(aNode(), 5_000)).toBeNull();
-	expect(troubleOf(aNode({ exit }), 5_000), 'an earlier exit').toBeNull();
-	expect(troubleOf(aNode({ state: 'stopped', pid: null }), 5_000)).toBeNull();
+	expect(diagnose(aNode(), 5_000)).toBeNull();
+	expect(diagnose(aNode({ exit }), 5_000), 'an earlier exit').toBeNull();
+	expect(diagnose(aNode({ state: 'stopped', pid: null }), 5_000)).toBeNull();
 });
 
 it('distinguishes a process that hangs from one that has exited', () => {
 	const hanging = aNode({ state: 'unhealthy', role: null, pid: 4711 });
-	expect(troubleOf(hanging, 5_000)).toMatchObject({
+	expect(diagnose(hanging, 5_000)).toMatchObject({
 		tone: 'crit',
 		text: 'Process is running but not responding (PID 4711)',
 		lines: []
@@ -31,7 +31,7 @@ it('distinguishes a process that hangs from one that has exited', () => {
 		next_start: 7_000,
 		trouble: 'could not start (code 1): port 9000 is taken'
 	});
-	expect(troubleOf(crashed, 5_000)).toEqual({
+	expect(diagnose(crashed, 5_000)).toEqual({
 		tone: 'crit',
 		text: 'Process exited (code 1): port 9000 is taken',
 		next: 'Restarting in 2 s (3 consecutive failures)',
@@ -42,11 +42,11 @@ it('distinguishes a process that hangs from one that has exited', () => {
 
 it('offers to replace a damaged node, and to start or restart another one', () => {
 	const down = aNode({ state: 'crashed', pid: null, role: null, failures: 5, exit });
-	expect(troubleOf(down, 5_000)?.remedy).toBe('start');
+	expect(diagnose(down, 5_000)?.remedy).toBe('start');
 	const damaged = { ...exit, code: 3 };
-	expect(troubleOf({ ...down, exit: damaged }, 5_000)?.remedy).toBe('replace');
-	expect(troubleOf({ ...down, exit: damaged, state: 'starting' }, 5_000)?.remedy).toBe('replace');
-	expect(troubleOf(aNode({ state: 'unhealthy', role: null }), 5_000)?.remedy).toBe('restart');
+	expect(diagnose({ ...down, exit: damaged }, 5_000)?.remedy).toBe('replace');
+	expect(diagnose({ ...down, exit: damaged, state: 'starting' }, 5_000)?.remedy).toBe('replace');
+	expect(diagnose(aNode({ state: 'unhealthy', role: null }), 5_000)?.remedy).toBe('restart');
 });
 
 it('names the signal of a kill, and says when the node is not restarted', () => {
@@ -59,7 +59,7 @@ it('names the signal of a kill, and says when the node is not restarted', () => 
 		failures: 1,
 		trouble: killed.text
 	});
-	expect(troubleOf(node, 5_000)).toMatchObject({
+	expect(diagnose(node, 5_000)).toMatchObject({
 		text: 'Process was killed (signal 9)',
 		next: 'No automatic restart'
 	});
@@ -67,7 +67,7 @@ it('names the signal of a kill, and says when the node is not restarted', () => 
 
 it('recognizes a node that responds but is not ready', () => {
 	const node = aNode({ state: 'unhealthy', ready: false, role: 'follower' });
-	expect(troubleOf(node, 5_000)).toMatchObject({
+	expect(diagnose(node, 5_000)).toMatchObject({
 		tone: 'warn',
 		text: 'Responding, but not ready'
 	});

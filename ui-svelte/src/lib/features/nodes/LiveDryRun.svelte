@@ -37,10 +37,10 @@
 		const request = new AbortController();
 		let recheck: ReturnType<typeof setTimeout> | undefined;
 		ask(request.signal).then(
-			(answer) => {
-				dry = answer;
+			(response) => {
+				dry = response;
 				error = null;
-				if (!answer.allowed) recheck = setTimeout(() => (tries += 1), RECHECK_MS);
+				if (!response.allowed) recheck = setTimeout(() => (tries += 1), RECHECK_MS);
 			},
 			(reason: unknown) => {
 				if (request.signal.aborted) return;

@@ -5,7 +5,7 @@
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
-	import Trouble from '$lib/ui/Trouble.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import type { Draft } from './draft.svelte';
 	import ThreeWay from './ThreeWay.svelte';
 
@@ -15,10 +15,10 @@
 		onreload: () => void;
 		onoverwrite: () => void;
 		oncheck: () => void;
-		onagain: () => void;
+		onretry: () => void;
 	};
 
-	let { draft, disabledReason, onreload, onoverwrite, oncheck, onagain }: Props = $props();
+	let { draft, disabledReason, onreload, onoverwrite, oncheck, onretry }: Props = $props();
 
 	let comparing = $state(false);
 	const saving = $derived(draft.saving);
@@ -90,9 +90,9 @@
 		</p>
 		<div class="mt-2 flex flex-wrap gap-2">
 			<Button size="sm" busy={saving.checking} onclick={oncheck}>Check</Button>
-			<Button size="sm" {disabledReason} onclick={onagain}>Retry</Button>
+			<Button size="sm" {disabledReason} onclick={onretry}>Retry</Button>
 		</div>
 	</Banner>
 {:else if saving.state === 'failed'}
-	<Trouble error={saving.error} what="Not saved" />
+	<ErrorBanner error={saving.error} what="Not saved" />
 {/if}

@@ -1,10 +1,10 @@
-// Describes what is wrong with a node. A process that hangs is distinguished from one that has exited. Pure
+// Diagnoses an unhealthy node. A process that hangs is distinguished from one that has exited. Pure
 // functions.
 
 import type { Node } from '$lib/api/types';
 import { age } from '$lib/format/duration';
 
-export interface Trouble {
+export interface Diagnosis {
 	tone: 'warn' | 'crit';
 	/** The problem, as a sentence without a full stop. */
 	text: string;
@@ -12,15 +12,15 @@ export interface Trouble {
 	next: string | null;
 	/** The last log lines, if the process has exited. */
 	lines: readonly string[];
-	/** The action that helps; null: none, or the launcher is at it. */
+	/** The action that helps; null: none, or the launcher is already restarting the node. */
 	remedy: 'start' | 'restart' | 'replace' | null;
 }
 
-/** The exit code of a node that has halted because its data or disk is damaged. */
-const DAMAGED = 3;
+/** The exit code of a node that has halted because of corrupt data or a disk failure. */
+const CORRUPT = 3;
 
 /** Returns what is wrong with a node; null if nothing is, or if its state is intended. */
-export function troubleOf(node: Node, now: number): Trouble | null {
+export function diagnose(node: Node, now: number): Diagnosis | null {
 	switch (node.state) {
 		case 'crashed':
 			return {
@@ -28,19 +28,19 @@ export function troubleOf(node: Node, now: number): Trouble | null {
 				text: ended(node),
 				next: restartText(node, now),
 				lines: node.exit?.lines ?? [],
-				remedy: node.exit?.code === DAMAGED ? 'replace' : node.next_start === null ? 'start' : null
+				remedy: node.exit?.code === CORRUPT ? 'replace' : node.next_start === null ? 'start' : null
 			};
 		case 'starting':
-			if (node.failures === 0) return node.trouble ? wrong('warn', node.trouble) : null;
+			if (node.failures === 0) return node.trouble ? notice('warn', node.trouble) : null;
 			return {
 				tone: 'warn',
 				text: `Restarting after the process ${exitText(node)}`,
 				next: node.failures > 1 ? `${node.failures} consecutive failures` : null,
 				lines: node.exit?.lines ?? [],
-				remedy: node.exit?.code === DAMAGED ? 'replace' : null
+				remedy: node.exit?.code === CORRUPT ? 'replace' : null
 			};
 		case 'unhealthy':
-			if (node.role !== null) return wrong('warn', node.trouble ?? 'Responding, but not ready');
+			if (node.role !== null) return notice('warn', node.trouble ?? 'Responding, but not ready');
 			return {
 				tone: 'crit',
 				text: `Process is running but not responding${pidText(node)}`,
@@ -49,13 +49,13 @@ export function troubleOf(node: Node, now: number): Trouble | null {
 				remedy: 'restart'
 			};
 		case 'removed':
-			return wrong('warn', 'Removed from the cluster; will not be restarted');
+			return notice('warn', 'Removed from the cluster; will not be restarted');
 		default:
-			return node.trouble ? wrong('warn', node.trouble) : null;
+			return node.trouble ? notice('warn', node.trouble) : null;
 	}
 }
 
-function wrong(tone: Trouble['tone'], text: string): Trouble {
+function notice(tone: Diagnosis['tone'], text: string): Diagnosis {
 	return { tone, text, next: null, lines: [], remedy: null };
 }
 
