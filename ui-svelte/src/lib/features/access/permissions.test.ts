@@ -13,7 +13,7 @@ it('parses the lines that it writes', () => {
 
 it('explains an invalid line', () => {
 	expect(parseLines('read a\nall')).toContain('“all”');
-	expect(parseLines('admin a')).toContain('no keys');
+	expect(parseLines('admin a')).toContain('no key');
 });
 
 it('does not edit ranges and binary keys', () => {
