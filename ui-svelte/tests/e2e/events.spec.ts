@@ -1,4 +1,4 @@
-// The events page: story 20.
+// The events page: filters, live updates and details.
 
 import { readFile } from 'node:fs/promises';
 import type { Page } from '@playwright/test';
@@ -14,13 +14,13 @@ async function list(cluster: Cluster, query = ''): Promise<Event[]> {
 
 /** Sends a request as `actor`, and waits for the end of the operation. */
 async function requestAs(cluster: Cluster, actor: string, path: string): Promise<void> {
-	const answer = await cluster.send('POST', `${path}?wait=true`, undefined, {
+	const response = await cluster.send('POST', `${path}?wait=true`, undefined, {
 		'x-axon-actor': actor
 	});
-	expect(answer.status, await answer.text()).toBeLessThan(300);
+	expect(response.status, await response.text()).toBeLessThan(300);
 }
 
-test('20 requests are listed with their actor, filtered, kept in the URL and exported @smoke', async ({
+test('requests are listed with their actor, filtered, kept in the URL and exported @smoke', async ({
 	page,
 	cluster
 }) => {

@@ -1,4 +1,4 @@
-// The page of leases: locks with their holder and queue, and what a revocation hits.
+// The page of leases: locks with their holder and queue, and the effects of revoking a lease.
 
 import { expect, test } from './fixtures';
 
@@ -7,7 +7,7 @@ interface Lock {
 	lease: string;
 }
 
-test('30 a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
+test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 	const lock = (wait: number) =>
 		cluster.json<Lock>('POST', '/api/v1/locks/jobs%2Fnightly', { ttl: 600, wait });
 	const first = await lock(0);
@@ -24,7 +24,7 @@ test('30 a revoked lease passes its lock on @smoke', async ({ page, cluster }) =
 	await page.getByRole('button', { name: `Revoke ${first.lease}` }).click();
 	const dialog = page.getByRole('dialog');
 	await expect(dialog).toContainText(
-		'It releases jobs/nightly to the next in the queue (1 waiting).'
+		'The lease releases jobs/nightly to the next waiter (1 waiting).'
 	);
 	await dialog.getByRole('button', { name: 'Revoke lease' }).click();
 	const next = await second;

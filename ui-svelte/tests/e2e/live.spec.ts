@@ -1,9 +1,9 @@
-// Live updates, and what the page shows without them: stories 1, 3, 4, 5, 18, 19, 26 and 30.
+// Live updates, and what the page shows without them.
 
 import type { Page } from '@playwright/test';
 import { tcpProxy } from './tcp-proxy';
 import { expect, test, until } from './fixtures';
-import { fetchedAhead } from './prefetch';
+import { prefetched } from './prefetch';
 
 /** A node's row in a table of nodes. */
 function row(page: Page, name: string) {
@@ -30,7 +30,7 @@ async function typeKey(page: Page, key: string, value: string): Promise<void> {
 	await newKey(page).locator('.cm-content').fill(value);
 }
 
-test('1 the Overview shows what the API says @smoke', async ({ page, cluster }) => {
+test('the Overview shows what the API says @smoke', async ({ page, cluster }) => {
 	await page.goto('/');
 	await expect(page.getByRole('heading', { level: 1, name: 'Overview' })).toBeVisible();
 	await expect(health(page)).toContainText('Healthy');
@@ -43,13 +43,13 @@ test('1 the Overview shows what the API says @smoke', async ({ page, cluster }) 
 	await expect(page.getByRole('table').getByText('Leader', { exact: true })).toHaveCount(1);
 });
 
-test('18 a broken stream resumes where it was', async ({ page, cluster, checks }) => {
+test('a broken stream resumes where it was', async ({ page, cluster, checks }) => {
 	checks.expectDown();
 	const proxy = await tcpProxy(cluster.port);
 	try {
 		await page.goto(proxy.url);
 		await expect(connection(page)).toHaveText(LIVE);
-		await fetchedAhead(page);
+		await prefetched(page);
 		const again = page.waitForResponse(/\/api\/v1\/stream$/);
 		proxy.breakAll();
 		await expect(connection(page)).toContainText(/Reconnecting \(\d+\)/);
@@ -64,10 +64,7 @@ test('18 a broken stream resumes where it was', async ({ page, cluster, checks }
 	}
 });
 
-test('19 eight tabs share one stream, and a ninth page still loads', async ({
-	context,
-	cluster
-}) => {
+test('eight tabs share one stream, and a ninth page still loads', async ({ context, cluster }) => {
 	let streams = 0;
 	context.on('request', (request) => {
 		if (new URL(request.url()).pathname === '/api/v1/stream') streams += 1;
@@ -97,16 +94,16 @@ test('19 eight tabs share one stream, and a ninth page still loads', async ({
 	expect(streams).toBe(2);
 });
 
-test('26 a page of another site cannot control a node @smoke', async ({ cluster }) => {
+test('a page of another site cannot control a node @smoke', async ({ cluster }) => {
 	const stop = '/api/v1/nodes/node1/actions/stop';
 	for (const headers of [
 		{ origin: 'http://another.example' },
 		{ origin: 'null' },
 		{ 'sec-fetch-site': 'cross-site' }
 	]) {
-		const answer = await cluster.send('POST', stop, undefined, headers);
-		const { code } = (await answer.json()) as { code: string };
-		expect([answer.status, code]).toEqual([403, 'forbidden']);
+		const response = await cluster.send('POST', stop, undefined, headers);
+		const { code } = (await response.json()) as { code: string };
+		expect([response.status, code]).toEqual([403, 'forbidden']);
 	}
 	expect((await cluster.node('node1')).desired_running).toBe(true);
 });
@@ -114,7 +111,7 @@ test('26 a page of another site cannot control a node @smoke', async ({ cluster 
 test.describe('failures', () => {
 	test.use({ clusterOptions: { own: true } });
 
-	test('3 a dead or stalled follower is shown immediately', async ({ page, cluster }) => {
+	test('a dead or stalled follower is shown immediately', async ({ page, cluster }) => {
 		const follower = await cluster.follower();
 		await page.goto('/');
 		await expect(health(page)).toContainText('Healthy');
@@ -125,7 +122,7 @@ test.describe('failures', () => {
 		await expect(incident).toBeVisible({ timeout: 5_000 });
 		await expect(row(page, follower)).toContainText('Online');
 		await expect(health(page)).toContainText('Healthy');
-		await expect(incident).toContainText(/Outage at .* lasted/, { timeout: 20_000 });
+		await expect(incident).toContainText(/Outage at .* resolved after/, { timeout: 20_000 });
 		await expect(incident).toContainText('no request failed');
 		await page.reload();
 		await incident.getByRole('button', { name: 'Acknowledge' }).click();
@@ -144,7 +141,7 @@ test.describe('failures', () => {
 		await expect(health(page)).toContainText('Healthy');
 	});
 
-	test('4 after a leader dies another is elected, and typed text can be saved', async ({
+	test('after a leader dies another is elected, and typed text can be saved', async ({
 		page,
 		cluster,
 		openContext
@@ -173,7 +170,7 @@ test.describe('failures', () => {
 		expect(await cluster.get('typed/before')).toBe('the value');
 	});
 
-	test('5 without a quorum no typed text is lost, and local reads work', async ({
+	test('without a quorum no typed text is lost, and local reads work', async ({
 		page,
 		cluster,
 		checks
@@ -215,11 +212,11 @@ test.describe('failures', () => {
 		expect(await cluster.get('kept')).toBe('from before');
 	});
 
-	test('18 the page reconnects to a restarted launcher', async ({ page, cluster, checks }) => {
+	test('the page reconnects to a restarted launcher', async ({ page, cluster, checks }) => {
 		checks.expectDown();
 		await page.goto('/');
 		await expect(connection(page)).toHaveText(LIVE);
-		await fetchedAhead(page);
+		await prefetched(page);
 		// The nodes keep running while the launcher is down.
 		await cluster.stopLauncher('SIGKILL');
 		await expect(connection(page)).toHaveText(/Reconnecting \(\d+\)/);
@@ -254,7 +251,7 @@ test.describe('failures', () => {
 		await expect(health(page)).toContainText('Healthy');
 	});
 
-	test('30 a node added in one browser appears in another within a second', async ({
+	test('a node added in one browser appears in another within a second', async ({
 		page,
 		cluster,
 		openContext
@@ -289,7 +286,7 @@ test.describe('behind a token', () => {
 		await page.keyboard.press('Enter');
 		await expect(page).toHaveURL(/\/nodes$/);
 		await expect(connection(page)).toHaveText(LIVE);
-		await fetchedAhead(page);
+		await prefetched(page);
 
 		// The session ends elsewhere; the next request fails.
 		await page.evaluate(() => fetch('/sign-out', { method: 'POST' }));

@@ -1,4 +1,4 @@
-// The metrics page: story 17.
+// The metrics page.
 
 import type { Page } from '@playwright/test';
 import { expect, test, until, type Cluster } from './fixtures';
@@ -30,7 +30,7 @@ async function counted(cluster: Cluster): Promise<number> {
 	return sum;
 }
 
-test('17 under load the charts match the metrics of the nodes', async ({ page, cluster }) => {
+test('under load the charts match the metrics of the nodes', async ({ page, cluster }) => {
 	await page.goto('/metrics');
 	await expect(chart(page, 'Throughput')).toBeVisible();
 	const load = cluster.load({ prefix: 'metrics/', perSecond: 40 });
@@ -63,7 +63,7 @@ test('17 under load the charts match the metrics of the nodes', async ({ page, c
 	await expect.poll(() => shown(page, 'Throughput', 'writes')).toBeLessThan(5);
 });
 
-test('17 the time range is shared by all charts and kept', async ({ page }) => {
+test('the time range is shared by all charts and kept', async ({ page }) => {
 	await page.goto('/metrics');
 	await range(page, '1m').check();
 	await expect(chart(page, 'Throughput')).toContainText('last minute');
@@ -79,9 +79,7 @@ test('17 the time range is shared by all charts and kept', async ({ page }) => {
 	await expect(range(page, '5m')).toBeChecked();
 });
 
-test('the metrics of hours are there at the first look, and the range has a link', async ({
-	page
-}) => {
+test('long-range metrics are shown at once, and the range has a link', async ({ page }) => {
 	await page.goto('/metrics?range=6h');
 	await expect(chart(page, 'CPU')).toContainText('last 6 hours');
 	for (const name of ['5m', '1h', '24h']) {
@@ -94,7 +92,7 @@ test('the metrics of hours are there at the first look, and the range has a link
 	await expect(page).toHaveURL(/range=24h/);
 });
 
-test('17 charts do not change while paused, and miss nothing afterwards', async ({
+test('charts do not change while paused, and miss nothing afterwards', async ({
 	page,
 	cluster
 }) => {
@@ -140,6 +138,6 @@ test('the metrics of every node are linked', async ({ page, cluster }) => {
 			`http://${address}/metrics`
 		);
 	}
-	const answer = await fetch((await links.first().getAttribute('href')) ?? '');
-	expect(await answer.text()).toContain('axon_http_requests_total');
+	const response = await fetch((await links.first().getAttribute('href')) ?? '');
+	expect(await response.text()).toContain('axon_http_requests_total');
 });

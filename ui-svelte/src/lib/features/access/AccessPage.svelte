@@ -1,4 +1,4 @@
-<!-- Who may do what: users, roles, and the tokens of the user who is signed in. -->
+<!-- Access control: users, roles, and the tokens of the user who is signed in. -->
 <script lang="ts">
 	import Plus from '@lucide/svelte/icons/plus';
 	import Trash from '@lucide/svelte/icons/trash-2';
@@ -180,8 +180,8 @@
 	>
 		<p class="text-sm text-ink-2">
 			{removed.kind === 'user'
-				? 'Its tokens and sessions end immediately.'
-				: 'Its users lose the permissions immediately.'}
+				? 'The user’s tokens and sessions are revoked immediately.'
+				: 'Users with this role lose its permissions immediately.'}
 		</p>
 	</ConfirmType>
 {/if}

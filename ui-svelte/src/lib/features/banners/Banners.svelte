@@ -7,9 +7,8 @@
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
-	import { PARTS } from '$lib/features/shell/prefetch';
 	import Button from '$lib/ui/Button.svelte';
-	import Part from '$lib/ui/Part.svelte';
+	import Lazy from '$lib/ui/Lazy.svelte';
 	import LauncherGone from './LauncherGone.svelte';
 
 	/** An ordinary election is over before this. */
@@ -28,7 +27,7 @@
 
 {#if live.signInNeeded}
 	<Banner tone="info" icon={LogIn} role="alert" title="Sign in to continue">
-		Your session has ended, or the cluster now requires a sign-in.
+		Your session has expired, or the cluster now requires a sign-in.
 		{#snippet actions()}
 			<!-- A page of the launcher, not of this application. -->
 			<Button variant="primary" href={signIn} reload>Sign in</Button>
@@ -46,7 +45,7 @@
 	</Banner>
 {/if}
 {#if live.cluster?.health === 'no_quorum'}
-	<Part load={PARTS.quorumLost} />
+	<Lazy load={() => import('./QuorumLost.svelte')} />
 {:else if leaderlessMs >= ELECTION_MS}
 	<Banner tone="warn" role="status" title="Electing a leader">
 		No leader for <span class="num">{age(leaderlessMs)}</span>. Writes wait until one is elected.

@@ -1,6 +1,6 @@
 <script lang="ts">
-	// When something becomes an incident, and who is notified: a webhook, and this browser.
-	import { ApiError } from '$lib/api/client';
+	// The thresholds of alerts, and their targets: a webhook, and this browser.
+	import { messageOf } from '$lib/api/client';
 	import { getAlerts, putAlerts, testAlerts } from '$lib/api/incidents';
 	import type { AlertSettings } from '$lib/api/types';
 	import { prefs } from '$lib/state/prefs.svelte';
@@ -27,9 +27,6 @@
 	let error = $state<string | null>(null);
 	let denied = $state(false);
 
-	const textOf = (reason: unknown) =>
-		reason instanceof ApiError ? reason.message : String(reason);
-
 	$effect(() => {
 		if (!open) return;
 		loaded = false;
@@ -40,14 +37,14 @@
 				for (const { name } of LIMITS) limits[name] = String(found[name]);
 				loaded = true;
 			},
-			(reason: unknown) => (error = textOf(reason))
+			(reason: unknown) => (error = messageOf(reason))
 		);
 	});
 
-	const wrong = $derived(LIMITS.find(({ name }) => !/^[1-9]\d{0,8}$/.test(limits[name])) ?? null);
+	const invalid = $derived(LIMITS.find(({ name }) => !/^[1-9]\d{0,8}$/.test(limits[name])) ?? null);
 	const reason = $derived.by(() => {
 		if (!loaded) return 'The settings are not loaded yet';
-		return wrong ? `${wrong.label} needs a number above 0` : null;
+		return invalid ? `${invalid.label} must be a positive integer` : null;
 	});
 
 	async function notifyHere(box: HTMLInputElement) {
@@ -72,7 +69,7 @@
 			else open = false;
 			toasts.add({ tone: 'ok', title: test ? 'Test message delivered' : 'Alert settings saved' });
 		} catch (failure) {
-			error = textOf(failure);
+			error = messageOf(failure);
 		} finally {
 			busy = false;
 		}
@@ -99,7 +96,7 @@
 		</div>
 		<Field
 			label="Webhook"
-			hint="Receives JSON with “text” and “incident” when an incident begins or ends."
+			hint="Receives JSON with “text” and “incident” when an incident opens or is resolved."
 			{error}
 		>
 			<Input
@@ -117,7 +114,7 @@
 			onchange={(event) => void notifyHere(event.currentTarget)}
 		/>
 		{#if denied}
-			<p class="text-xs text-warn" role="status">The browser does not allow notifications.</p>
+			<p class="text-xs text-warn" role="status">Notifications are blocked in this browser.</p>
 		{/if}
 	</form>
 	{#snippet footer()}

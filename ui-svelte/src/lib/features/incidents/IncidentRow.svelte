@@ -1,6 +1,7 @@
 <script lang="ts">
-	// An incident: when, why, its effect, what was done, and what to do next.
+	// An incident: its time, causes, impact, timeline and next step.
 	import { resolve } from '$app/paths';
+	import { messageOf } from '$lib/api/client';
 	import { listEvents } from '$lib/api/events';
 	import { acknowledge } from '$lib/api/incidents';
 	import type { Event, Incident } from '$lib/api/types';
@@ -23,12 +24,12 @@
 	let events = $state.raw<Event[] | null>(null);
 	let failed = $state(false);
 
-	const over = $derived(incident.ended !== null);
+	const resolved = $derived(incident.ended !== null);
 	const Mark = $derived(
-		over ? CircleCheck : incident.severity === 'error' ? OctagonX : TriangleAlert
+		resolved ? CircleCheck : incident.severity === 'error' ? OctagonX : TriangleAlert
 	);
 	const tone = $derived(
-		over ? 'text-ink-3' : incident.severity === 'error' ? 'text-crit' : 'text-warn'
+		resolved ? 'text-ink-3' : incident.severity === 'error' ? 'text-crit' : 'text-warn'
 	);
 
 	async function confirm() {
@@ -37,7 +38,7 @@
 			// The stream returns the change.
 			await acknowledge(incident.id);
 		} catch (error) {
-			toasts.add({ tone: 'crit', title: 'Not acknowledged', text: String(error) });
+			toasts.add({ tone: 'crit', title: 'Not acknowledged', text: messageOf(error) });
 		} finally {
 			busy = false;
 		}
@@ -60,7 +61,7 @@
 		<h3 class="font-medium">
 			{incidentTitle(incident)}
 			<span class="font-normal text-ink-2">
-				{over ? 'at' : 'since'}
+				{resolved ? 'at' : 'since'}
 				<time
 					class="num"
 					datetime={new Date(incident.started).toISOString()}
@@ -76,9 +77,7 @@
 			<p class="mt-0.5 text-xs text-ink-3">Acknowledged by {incident.acknowledged_by}</p>
 		{/if}
 		<details class="mt-1" ontoggle={(event) => event.currentTarget.open && void load()}>
-			<summary class="min-h-6 cursor-pointer text-xs text-accent hover:underline"
-				>What happened and what was done</summary
-			>
+			<summary class="min-h-6 cursor-pointer text-xs text-accent hover:underline">Timeline</summary>
 			{#if failed}
 				<p class="text-xs text-crit">The events could not be loaded.</p>
 			{:else if events !== null}

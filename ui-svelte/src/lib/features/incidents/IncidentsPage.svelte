@@ -1,4 +1,5 @@
 <script lang="ts">
+	import { messageOf } from '$lib/api/client';
 	import { listIncidents } from '$lib/api/incidents';
 	import type { Incident } from '$lib/api/types';
 	import { live } from '$lib/live/cluster.svelte';
@@ -25,7 +26,7 @@
 				error = null;
 			},
 			(reason: unknown) => {
-				if (!ended.signal.aborted) error = String(reason);
+				if (!ended.signal.aborted) error = messageOf(reason);
 			}
 		);
 		return () => ended.abort();
@@ -45,7 +46,7 @@
 		{:else if stored === null}
 			<div class="space-y-3 p-4"><Skeleton class="h-5 w-full" /></div>
 		{:else if stored.length === 0}
-			<Empty icon={CircleCheck} title="No incidents" text="Nothing has needed attention." />
+			<Empty icon={CircleCheck} title="No incidents" text="Outages and alerts appear here." />
 		{:else}
 			<div class="divide-y divide-line">
 				{#each stored as incident (incident.id)}<IncidentRow {incident} />{/each}

@@ -1,11 +1,11 @@
 <script lang="ts">
 	import LockKeyhole from '@lucide/svelte/icons/lock-keyhole';
 	import type { Lease } from '$lib/api/leases';
-	import Trouble from '$lib/features/data/Trouble.svelte';
 	import Card from '$lib/ui/Card.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import LeaseTable from './LeaseTable.svelte';
 	import { LeaseList } from './list.svelte';
 	import QueueTable from './QueueTable.svelte';
@@ -20,7 +20,7 @@
 <PageHeader title="Leases">
 	{#snippet sub()}Keys that expire, and the locks and elections that depend on them{/snippet}
 </PageHeader>
-{#if list.error}<Trouble error={list.error} what="The leases could not be read" />{/if}
+{#if list.error}<ErrorBanner error={list.error} what="The leases could not be read" />{/if}
 {#if list.page === null}
 	{#if !list.error}
 		<Card>
@@ -34,7 +34,7 @@
 		<Empty
 			icon={LockKeyhole}
 			title="No leases"
-			text="Keys with a time to live, locks and elections appear here."
+			text="Keys with a TTL, locks and elections appear here."
 		/>
 	</Card>
 {:else}

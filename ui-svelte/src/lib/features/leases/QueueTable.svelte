@@ -1,8 +1,8 @@
-<!-- Locks and elections, each with its holder and those who wait. -->
+<!-- Locks and elections, each with its holder and its waiters. -->
 <script lang="ts">
-	import KeyName from '$lib/features/data/KeyName.svelte';
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
+	import KeyName from '$lib/keys/KeyName.svelte';
 	import type { Queue } from './queues';
 
 	let { queues }: { queues: readonly Queue[] } = $props();
@@ -16,13 +16,13 @@
 			<tr class="border-t border-line bg-inset/50">
 				<th scope="col" class="py-1.5 pr-3 pl-4 text-left font-medium">Name</th>
 				<th scope="col" class="px-3 text-left font-medium">Holder</th>
-				<th scope="col" class="px-3 text-right font-medium">Token</th>
-				<th scope="col" class="px-3 pr-4 text-right font-medium">Waiting</th>
+				<th scope="col" class="px-3 text-right font-medium">Fencing token</th>
+				<th scope="col" class="px-3 pr-4 text-right font-medium">Waiters</th>
 			</tr>
 		</thead>
 		<tbody>
-			{#each queues as { name, places } (display(name).text)}
-				{@const holder = places[0]}
+			{#each queues as { name, candidates } (display(name).text)}
+				{@const holder = candidates[0]}
 				<tr class="h-10 border-t border-line">
 					<th scope="row" class="max-w-60 pr-3 pl-4 text-left font-normal"
 						><KeyName bytes={name} /></th
@@ -35,7 +35,7 @@
 						<span class="num text-ink-2">{holder?.lease}</span>
 					</td>
 					<td class="px-3 text-right num">{count(holder?.token)}</td>
-					<td class="px-3 pr-4 text-right num">{count(places.length - 1)}</td>
+					<td class="px-3 pr-4 text-right num">{count(candidates.length - 1)}</td>
 				</tr>
 			{/each}
 		</tbody>

@@ -1,5 +1,5 @@
 // The charts of the Metrics page, per node or for all nodes together. Pure functions.
-import type { LineSeries } from '$lib/charts/Line.svelte';
+import { combine, type LineSeries } from '$lib/charts/series';
 import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 import type { ChartTone } from '$lib/charts/tones';
 import { bytes } from '$lib/format/bytes';
@@ -34,26 +34,8 @@ interface Input {
 	by: By;
 }
 
-/** The colours of the nodes. From the seventh node on, lines are dashed as well. No colour means trouble. */
+/** The colours of the nodes. From the seventh node on, lines are dashed as well. None of them signals an error. */
 const TONES: readonly ChartTone[] = ['accent', 'series-2', 'warn', 'ok', 'peer', 'learn'];
-
-export function combine(
-	columns: readonly Float64Array[],
-	length: number,
-	how: 'sum' | 'max'
-): Float64Array {
-	const all = new Float64Array(length).fill(NaN);
-	for (const column of columns) {
-		for (let i = 0; i < length; i++) {
-			const value = column[i] ?? NaN;
-			const known = all[i] ?? NaN;
-			if (Number.isNaN(value)) continue;
-			if (Number.isNaN(known)) all[i] = value;
-			else all[i] = how === 'sum' ? known + value : Math.max(known, value);
-		}
-	}
-	return all;
-}
 
 const ms = (value: number) => (value < 9.95 ? String(Math.round(value * 10) / 10) : count(value));
 const percent = (share: number) => `${String(Math.round(share * 100))}%`;
@@ -84,7 +66,7 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 	return [
 		{
 			name: 'Requests',
-			note: 'All nodes together.',
+			note: 'Aggregated over all nodes.',
 			charts: [
 				{
 					title: 'Throughput',
@@ -173,14 +155,14 @@ export function groups({ seconds, names, gaps = [], by }: Input): Group[] {
 			charts: [
 				{
 					title: 'CPU',
-					sub: 'share of one core',
+					sub: '% of one core',
 					unit: '',
 					format: percent,
 					series: streamed('sum', 'cpu')
 				},
 				{
 					title: 'Memory',
-					sub: 'resident',
+					sub: 'resident set size',
 					unit: '',
 					format: bytes,
 					series: streamed('sum', 'rss')

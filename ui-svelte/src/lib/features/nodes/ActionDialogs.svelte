@@ -2,9 +2,8 @@
 <script lang="ts">
 	import { resolve } from '$app/paths';
 	import { operationTitle } from '$lib/features/operations/labels';
-	import { PARTS } from '$lib/features/shell/prefetch';
 	import { live } from '$lib/live/cluster.svelte';
-	import Part from '$lib/ui/Part.svelte';
+	import Lazy from '$lib/ui/Lazy.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import { untrack } from 'svelte';
 	import { dialogs } from './actions.svelte';
@@ -22,7 +21,7 @@
 				} else if (operation.state === 'cancelled') {
 					toasts.add({ tone: 'warn', title: `${title}: cancelled`, href });
 				} else {
-					const text = operation.error ?? 'The launcher gave no reason.';
+					const text = operation.error ?? 'No reason was given.';
 					toasts.add({ tone: 'crit', title: `${title}: failed`, text, href, timeoutMs: null });
 				}
 			});
@@ -31,5 +30,5 @@
 </script>
 
 {#if dialogs.open}
-	<Part load={PARTS.dialogs} onfail={() => (dialogs.open = null)} />
+	<Lazy load={() => import('./OpenDialog.svelte')} onfail={() => (dialogs.open = null)} />
 {/if}

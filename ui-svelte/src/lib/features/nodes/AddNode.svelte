@@ -1,7 +1,7 @@
 <!-- Adds a node: asks for its name and membership, then shows the steps. -->
 <script lang="ts">
 	import { addNode } from '$lib/api/nodes';
-	import { ApiError } from '$lib/api/client';
+	import { messageOf } from '$lib/api/client';
 	import type { Operation } from '$lib/api/types';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -25,17 +25,17 @@
 	let started = $state.raw<Operation | null>(null);
 
 	// Once the node is added its name is taken, which is no error.
-	const wrong = $derived(started ? null : nameError(name, taken));
-	const error = $derived(wrong ?? (rejected?.name === name ? rejected.reason : null));
+	const invalid = $derived(started ? null : nameError(name, taken));
+	const error = $derived(invalid ?? (rejected?.name === name ? rejected.reason : null));
 
 	async function add() {
-		if (wrong !== null || busy) return;
+		if (invalid !== null || busy) return;
 		busy = true;
 		rejected = null;
 		try {
 			started = await addNode({ id: name, learner: membership === 'learner' });
 		} catch (error) {
-			rejected = { name, reason: error instanceof ApiError ? error.message : String(error) };
+			rejected = { name, reason: messageOf(error) };
 		} finally {
 			busy = false;
 		}
@@ -65,7 +65,7 @@
 
 {#snippet footer()}
 	<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-	<Button variant="primary" type="submit" {form} {busy} disabledReason={wrong}>Add node</Button>
+	<Button variant="primary" type="submit" {form} {busy} disabledReason={invalid}>Add node</Button>
 {/snippet}
 
 <Dialog
@@ -112,7 +112,7 @@
 				{@render choice(
 					'learner',
 					'Learner only',
-					'Replicates the data and serves reads, without a vote.'
+					'Replicates the data and serves reads, but does not vote.'
 				)}
 			</fieldset>
 		</form>

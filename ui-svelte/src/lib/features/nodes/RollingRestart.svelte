@@ -5,7 +5,7 @@
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { failed, rejectionReason } from './actions.svelte';
-	import AskedDryRun from './AskedDryRun.svelte';
+	import LiveDryRun from './LiveDryRun.svelte';
 	import RunningOperation from './RunningOperation.svelte';
 
 	let { onclose }: { onclose: () => void } = $props();
@@ -16,7 +16,7 @@
 	let started = $state.raw<Operation | null>(null);
 
 	const reason = $derived.by(() => {
-		if (!dry) return 'Checking the effect';
+		if (!dry) return 'Waiting for the dry run';
 		return dry.allowed ? null : rejectionReason(dry);
 	});
 
@@ -51,10 +51,10 @@
 	{#if started}
 		<RunningOperation {started} onclose={() => (open = false)} />
 	{:else}
-		<AskedDryRun
+		<LiveDryRun
 			bind:dry
 			ask={dryRollingRestart}
-			after="While one is down"
+			after="During each restart"
 			moves="The leader transfers leadership before it restarts."
 		/>
 	{/if}

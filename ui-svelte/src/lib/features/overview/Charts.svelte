@@ -1,13 +1,14 @@
 <script lang="ts">
 	import type { Cluster, Event } from '$lib/api/types';
-	import Line, { type LineSeries } from '$lib/charts/Line.svelte';
+	import Line from '$lib/charts/Line.svelte';
 	import { greatest } from '$lib/charts/scale';
+	import { combine, type LineSeries } from '$lib/charts/series';
 	import { onlyWithLeader, type Gap } from '$lib/charts/timeline';
 	import { bytes } from '$lib/format/bytes';
 	import { rate } from '$lib/format/count';
 	import { live } from '$lib/live/cluster.svelte';
 	import type { Seconds } from '$lib/live/series.svelte';
-	import { clusterMarks, lastLeader, purgeMarks, slowest } from './figures';
+	import { clusterMarks, lastLeader, purgeMarks } from './figures';
 
 	interface Props {
 		cluster: Cluster;
@@ -42,9 +43,10 @@
 			tone: 'accent',
 			values: onlyWithLeader(
 				t,
-				slowest(
+				combine(
 					followers.map((name) => seconds.nodeColumn(name, 'lag')),
-					t.length
+					t.length,
+					'max'
 				),
 				gaps
 			)

@@ -1,0 +1,54 @@
+/** Texts for failed requests. */
+import { bytes } from '$lib/format/bytes';
+import { count } from '$lib/format/count';
+import { sentence } from '$lib/format/sentence';
+import { ApiError } from './client';
+
+export interface ProblemText {
+	readonly title: string;
+	readonly text: string;
+}
+
+/** The causes that a title names, by error code. */
+const CAUSES: Record<string, string> = {
+	no_quorum: 'no quorum',
+	no_leader: 'no leader',
+	too_large: 'too large',
+	compacted: 'the revision was compacted',
+	disk_full: 'the disk is full'
+};
+
+const number = (value: unknown) => (typeof value === 'number' ? value : null);
+
+/** Returns a title and a sentence for an error. `what` is what failed: `The key was not saved`. */
+export function problemText(error: unknown, what: string): ProblemText {
+	if (!(error instanceof ApiError)) return { title: what, text: String(error) };
+	const { code, details, message } = error;
+	const title = code in CAUSES ? `${what}: ${CAUSES[code]}` : what;
+	const limit = number(details['limit']);
+	if (code !== 'too_large' || limit === null) {
+		return { title, text: sentence(/[.!?]$/.test(message) ? message : `${message}.`) };
+	}
+	const got = number(details['got']);
+	const thing = typeof details['what'] === 'string' ? details['what'] : 'request';
+	const size = got === null ? 'is over' : `has ${count(got)} bytes, over`;
+	return {
+		title,
+		text: `The ${thing} ${size} the limit of ${count(limit)} bytes (${bytes(limit)}).`
+	};
+}
+
+/** Whether it is unknown if the write was applied. */
+export function isUnknown(error: unknown): boolean {
+	return error instanceof ApiError && error.outcome === 'unknown';
+}
+
+/** Whether a precondition of the write failed. */
+export function isConflict(error: unknown): boolean {
+	return error instanceof ApiError && error.code === 'precondition_failed';
+}
+
+/** Whether this page itself aborted the request. */
+export function isAborted(error: unknown): boolean {
+	return error instanceof DOMException && error.name === 'AbortError';
+}

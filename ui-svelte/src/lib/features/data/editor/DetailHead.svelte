@@ -1,0 +1,37 @@
+<script lang="ts">
+	// The version, revisions and size of a key, and for a local read the node that served it.
+	import { bytes } from '$lib/format/bytes';
+	import { count } from '$lib/format/count';
+	import type { OpenKey } from './detail.svelte';
+
+	let { open }: { open: OpenKey } = $props();
+
+	const figures = $derived.by(() => {
+		if (open.opened === null) return [];
+		const { entry, size } = open.opened;
+		return [
+			{ name: 'Version', text: count(entry.version) },
+			{ name: 'Modified at revision', text: count(entry.mod_revision) },
+			{ name: 'Size', text: bytes(size), title: `${count(size)} bytes` },
+			{ name: 'Created at revision', text: count(entry.create_revision) }
+		];
+	});
+</script>
+
+{#if figures.length > 0}
+	<dl class="grid grid-cols-[auto_minmax(0,1fr)] gap-x-5 gap-y-0.5 text-xs">
+		{#each figures as { name, text, title } (name)}
+			<div class="flex items-baseline gap-1.5" {title}>
+				<dt class="shrink-0 text-ink-3">{name}</dt>
+				<dd class="truncate num text-sm">{text}</dd>
+			</div>
+		{/each}
+	</dl>
+{/if}
+{#if open.read === 'local' && open.source}
+	<p class="mt-2 text-2xs text-warn">
+		Local read, served by <span class="num">{open.source.servedBy ?? 'an unknown node'}</span> at
+		applied index <span class="num">{count(open.source.appliedIndex)}</span>. The value may be
+		stale.
+	</p>
+{/if}

@@ -1,0 +1,73 @@
+<script lang="ts">
+	// Edits the value of an existing key in place.
+	import { live } from '$lib/live/cluster.svelte';
+	import Button from '$lib/ui/Button.svelte';
+	import ChangedBanner from './ChangedBanner.svelte';
+	import type { OpenKey } from './detail.svelte';
+	import type { Draft } from './draft.svelte';
+	import InvalidJson from './InvalidJson.svelte';
+	import SaveError from './SaveError.svelte';
+	import ValueEditor from './ValueEditor.svelte';
+
+	type Props = {
+		open: OpenKey;
+		draft: Draft;
+		onsaved: (revision: number) => void;
+		ondiscard: () => void;
+	};
+
+	let { open, draft, onsaved, ondiscard }: Props = $props();
+
+	/** Whether a text that is not valid JSON was about to be saved. */
+	let stopped = $state(false);
+	const now = $derived(draft.bytes());
+	const reason = $derived(live.canWrite.reason ?? (now.ok ? null : now.reason));
+
+	async function finish(attempt: Promise<number | null>) {
+		const revision = await attempt;
+		if (revision !== null) onsaved(revision);
+	}
+
+	function save(asText = false) {
+		if (reason !== null || draft.saving.state === 'saving') return;
+		stopped = draft.jsonError !== null && !asText;
+		if (!stopped) void finish(draft.save(open.key));
+	}
+
+	function overwrite() {
+		if (draft.saving.state === 'conflict') {
+			void finish(draft.overwrite(open.key, draft.saving.current));
+		}
+	}
+</script>
+
+<div class="min-h-28 flex-1"><ValueEditor {draft} focus onsave={save} /></div>
+<!-- Shrinks and scrolls, so that the buttons below stay in view. -->
+<div class="min-h-0 space-y-3 overflow-y-auto px-3 pt-3 empty:hidden">
+	{#if stopped && draft.jsonError !== null}
+		<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
+	{/if}
+	<SaveError
+		{draft}
+		disabledReason={live.canWrite.reason}
+		onreload={ondiscard}
+		onoverwrite={overwrite}
+		oncheck={() => finish(draft.check(open.key))}
+		onretry={() => finish(draft.retry(open.key))}
+	/>
+	{#if open.changed !== null && draft.saving.state === 'editing'}
+		<ChangedBanner {open} changed={open.changed} {draft} />
+	{/if}
+</div>
+<div class="flex shrink-0 items-center gap-2 p-3">
+	<Button
+		variant="primary"
+		busy={draft.saving.state === 'saving'}
+		disabledReason={reason}
+		onclick={() => save()}>Save</Button
+	>
+	<Button variant="ghost" onclick={ondiscard}>Cancel</Button>
+	{#if draft.restored}
+		<p class="ml-auto text-2xs text-ink-3" role="status">Unsaved draft restored</p>
+	{/if}
+</div>

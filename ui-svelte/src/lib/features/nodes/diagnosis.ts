@@ -1,0 +1,84 @@
+// Diagnoses an unhealthy node. A process that hangs is distinguished from one that has exited. Pure
+// functions.
+
+import type { Node } from '$lib/api/types';
+import { age } from '$lib/format/duration';
+
+export interface Diagnosis {
+	tone: 'warn' | 'crit';
+	/** The problem, as a sentence without a full stop. */
+	text: string;
+	/** What happens next, or what to do. */
+	next: string | null;
+	/** The last log lines, if the process has exited. */
+	lines: readonly string[];
+	/** The action that helps; null: none, or the launcher is already restarting the node. */
+	remedy: 'start' | 'restart' | 'replace' | null;
+}
+
+/** The exit code of a node that has halted because of corrupt data or a disk failure. */
+const CORRUPT = 3;
+
+/** Returns what is wrong with a node; null if nothing is, or if its state is intended. */
+export function diagnose(node: Node, now: number): Diagnosis | null {
+	switch (node.state) {
+		case 'crashed':
+			return {
+				tone: 'crit',
+				text: ended(node),
+				next: restartText(node, now),
+				lines: node.exit?.lines ?? [],
+				remedy: node.exit?.code === CORRUPT ? 'replace' : node.next_start === null ? 'start' : null
+			};
+		case 'starting':
+			if (node.failures === 0) return node.trouble ? notice('warn', node.trouble) : null;
+			return {
+				tone: 'warn',
+				text: `Restarting after the process ${exitText(node)}`,
+				next: node.failures > 1 ? `${node.failures} consecutive failures` : null,
+				lines: node.exit?.lines ?? [],
+				remedy: node.exit?.code === CORRUPT ? 'replace' : null
+			};
+		case 'unhealthy':
+			if (node.role !== null) return notice('warn', node.trouble ?? 'Responding, but not ready');
+			return {
+				tone: 'crit',
+				text: `Process is running but not responding${pidText(node)}`,
+				next: node.trouble,
+				lines: [],
+				remedy: 'restart'
+			};
+		case 'removed':
+			return notice('warn', 'Removed from the cluster; will not be restarted');
+		default:
+			return node.trouble ? notice('warn', node.trouble) : null;
+	}
+}
+
+function notice(tone: Diagnosis['tone'], text: string): Diagnosis {
+	return { tone, text, next: null, lines: [], remedy: null };
+}
+
+function pidText(node: Node): string {
+	return node.pid === null ? '' : ` (PID ${node.pid})`;
+}
+
+function exitText({ exit }: Node): string {
+	if (!exit) return 'exited';
+	return exit.code === null ? exit.text : `exited (code ${exit.code})`;
+}
+
+function ended(node: Node): string {
+	const { exit, trouble } = node;
+	const text = `Process ${exitText(node)}`;
+	if (!trouble || trouble === exit?.text) return text;
+	// The launcher's text is the exit and the last log line; only the line is added here.
+	const rest = exit ? trouble.replace(`${exit.text}: `, '') : trouble;
+	return `${text}: ${rest}`;
+}
+
+function restartText(node: Node, now: number): string {
+	const often = node.failures > 1 ? ` (${node.failures} consecutive failures)` : '';
+	if (node.next_start === null) return `No automatic restart${often}`;
+	return `Restarting in ${age(Math.max(0, node.next_start - now))}${often}`;
+}

@@ -1,0 +1,25 @@
+/** File names and commands for exported data. */
+import { percentEncode } from '$lib/api/client';
+import { display } from '$lib/format/key';
+
+/** Returns a curl command that reads the key. */
+export function curlOf(key: Uint8Array, origin = location.origin): string {
+	// Without this option curl removes `.` and `..` from the path.
+	return `curl --path-as-is '${origin}/api/v1/kv/${percentEncode(key)}'`;
+}
+
+/** Returns a safe file name for the value of `key`. */
+export function fileName(key: Uint8Array): string {
+	const { text } = display(key);
+	const last = text.slice(text.slice(0, -1).lastIndexOf('/') + 1);
+	const plain = last
+		.replace(/[^A-Za-z0-9._-]+/g, '_')
+		.replace(/^\.+/, '_')
+		.slice(0, 80);
+	return plain === '' || plain === '_' ? 'value' : plain;
+}
+
+/** Returns a file name for the keys of a prefix. */
+export function exportName(prefix: Uint8Array): string {
+	return `axon-${prefix.length === 0 ? 'all' : fileName(prefix)}.jsonl`;
+}

@@ -1,0 +1,58 @@
+/** Formats keys and values for one line. */
+import type { Entry } from '$lib/api/kv';
+import { asText, display } from '$lib/format/key';
+import { hexDigits } from './hex';
+
+const HEX_BYTES = 12;
+
+/**
+ * Splits a key at its last slash. With `prefix`, the part that all keys of the list have in common is left out:
+ * everything up to the last slash of the prefix.
+ */
+export function keyParts(key: Uint8Array, prefix?: Uint8Array): { above: string; own: string } {
+	const common = prefix === undefined ? '' : display(prefix).text.replace(/[^/]*$/, '');
+	const whole = display(key).text;
+	const text =
+		whole.length > common.length && whole.startsWith(common) ? whole.slice(common.length) : whole;
+	// A slash at the end belongs to the last part.
+	const at = text.slice(0, -1).lastIndexOf('/') + 1;
+	return { above: text.slice(0, at), own: text.slice(at) };
+}
+
+/** Bytes of a value that fit on one line. */
+const LINE_BYTES = 160;
+
+/** Returns the start of a value. */
+export function valuePreview(entry: Entry): string {
+	const { size } = entry;
+	if (entry.value === null) return '';
+	if (size === 0) return '(empty)';
+	const value = entry.value.subarray(0, LINE_BYTES);
+	const more = size !== null && size > value.length ? '…' : '';
+	const text = readable(value, value.length < entry.value.length);
+	if (text !== null)
+		return display(new TextEncoder().encode(text.replace(/\s+/g, ' '))).text + more;
+	const rest = value.length > HEX_BYTES ? ' …' : more;
+	return `0x${hexDigits(value.subarray(0, HEX_BYTES))}${rest}`;
+}
+
+/** Control characters: a value that contains one is shown as hex. */
+// eslint-disable-next-line no-control-regex -- matching them is the purpose
+const CONTROL = /[\u0000-\u0008\u000e-\u001f]/;
+
+/** Returns the bytes as text, if they are readable text. */
+function readable(bytes: Uint8Array, cut: boolean): string | null {
+	const text = beginningOf(bytes, cut);
+	return text === null || CONTROL.test(text) ? null : text;
+}
+
+/** Returns the bytes as text. With `cut`, an incomplete character at the end is left out. */
+function beginningOf(bytes: Uint8Array, cut: boolean): string | null {
+	const whole = asText(bytes);
+	if (whole !== null || !cut) return whole;
+	for (let less = 1; less <= 3; less += 1) {
+		const text = asText(bytes.subarray(0, bytes.length - less));
+		if (text !== null) return text;
+	}
+	return null;
+}
