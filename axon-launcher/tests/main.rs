@@ -3,6 +3,7 @@
 
 mod actions;
 mod cluster;
+mod documents;
 mod etcd_clients;
 mod guard;
 mod live;
