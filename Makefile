@@ -151,8 +151,8 @@ fault-tools:
 SIMULATE = $(CARGO) test --test sim --config profile.dev.package.axon-core.opt-level=1 \
 	--config profile.dev.package.validit.debug-assertions=true
 SIM      = $(SIMULATE) --workspace
-# With its own target directory, because the flags differ.
-MUTANTS  = env RUSTFLAGS="--cfg tokio_unstable --cfg planted_bugs" $(SIMULATE) -p axon-core --target-dir $(TARGET)/mutants
+# A copy of the sources with the planted bugs. Its own target directory keeps them out of every other build.
+MUTANTS  = $(TARGET)/mutants
 
 sim: ## Run simulated clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
 	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster
@@ -160,7 +160,12 @@ sim: ## Run simulated clusters with faults, one for each seed (SEEDS=2000; SEED=
 
 # How many seeds the simulation needs to find each known bug.
 mutants:
-	SIM_MUTANTS=$(SEEDS) $(MUTANTS) -- --nocapture planted
+	$(CARGO) test --workspace --test sim every_bug_can_be_planted
+	rm -rf $(MUTANTS)/source && mkdir -p $(MUTANTS)/source
+	git ls-files -co --exclude-standard | tar -cf - -T - | tar -xf - -C $(MUTANTS)/source
+	cp -R $(TARGET)/tmp/planted/. $(MUTANTS)/source/axon-core/src
+	SIM_MUTANTS=$(SEEDS) $(SIMULATE) -p axon-core --manifest-path $(MUTANTS)/source/Cargo.toml --target-dir $(MUTANTS) \
+		-- --ignored --nocapture planted_bugs_are_found
 
 screenshots: build ui ui-tools ## Update the screenshots of the dashboard in docs/
 	cd $(UI) && $(ON_DEBUG) npm run screenshots

@@ -20,7 +20,6 @@ use super::clock::ClusterTime;
 use super::commands::{CommandResult, Outcome};
 use super::rows::{Reader, put_varint};
 use super::{Batch, Context, ReadRows, Registers, corrupt};
-use crate::runtime::bug::{self, Bug};
 use crate::storage::{Result, Space};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::time::Duration;
@@ -60,8 +59,7 @@ pub fn apply_once<R: ReadRows>(
     let old = context.rows.get(Space::Sessions, &by_key(key))?;
     let known = old.as_ref().map(KeyRecord::decode).transpose()?;
     let now = context.registers.clock;
-    let ignored = bug::on(Bug::DropDedupe);
-    if let Some(known) = known.as_ref().filter(|known| !known.is_expired(now) && !ignored) {
+    if let Some(known) = known.as_ref().filter(|known| !known.is_expired(now)) {
         let same = known.fingerprint == fingerprint;
         return Ok(if same { known.outcome.clone() } else { Outcome::KeyReused }.into());
     }

@@ -5,7 +5,6 @@
 //! gets a new id if it asks again.
 
 use super::rows::{Reader, put_varint};
-use crate::runtime::bug::{self, Bug};
 use crate::storage::Result;
 use crate::types::NodeId;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -27,9 +26,7 @@ impl Joiners {
     pub fn allocate(&mut self, last: &mut NodeId, nonce: u128) -> NodeId {
         let known = self.nonces.iter().find(|(_, known)| **known == nonce).map(|(id, _)| *id);
         known.unwrap_or_else(|| {
-            if !bug::on(Bug::ReuseNodeId) {
-                *last = last.next();
-            }
+            *last = last.next();
             self.nonces.insert(*last, nonce);
             if self.nonces.len() > JOINERS_MAX {
                 self.nonces.pop_first();

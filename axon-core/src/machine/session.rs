@@ -20,7 +20,6 @@ use super::clock::ClusterTime;
 use super::commands::Outcome;
 use super::rows::{self, Reader, put_varint};
 use super::{Batch, ReadRows, corrupt};
-use crate::runtime::bug::{self, Bug};
 use crate::storage::{Result, Space};
 use crate::types::{RequestId, SessionId};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -106,7 +105,7 @@ impl Sessions {
         if request.sequence < session.floor {
             return Some(Outcome::Expired);
         }
-        let known = session.find(request.sequence).ok().filter(|_| !bug::on(Bug::DropDedupe))?;
+        let known = session.find(request.sequence).ok()?;
         Some(session.outcomes[known].1.clone())
     }
 

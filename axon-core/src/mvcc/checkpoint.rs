@@ -18,7 +18,6 @@ use super::overlay::Overlay;
 use super::row_checksums::seal;
 use super::{Core, Inner};
 use crate::error::StorageError;
-use crate::runtime::bug::{self, Bug};
 use crate::runtime::{self, Pace, lock};
 use crate::storage::{Result, RowChange, Space};
 use bytes::BytesMut;
@@ -232,14 +231,11 @@ impl CheckpointJob {
             .into_iter()
             .flat_map(|space| overlay.newest(space).map(move |(key, row)| (space, key, row)));
         let mut arena = BytesMut::with_capacity(ARENA_BYTES);
-        let mut changes = rows.map(|(space, key, row)| {
+        let changes = rows.map(|(space, key, row)| {
             runtime::give_way();
             let value = row.map(|row| seal(space, &key, &row, &mut arena));
             RowChange { space, key, value }
         });
-        if bug::on(Bug::AppliedNotAtomic) {
-            inner.store.commit(&mut changes)?;
-        }
         inner.store.commit(&mut changes.chain(summary.rows()))?;
         let Summary { position, totals, .. } = summary;
         // Before the new base is opened, which would keep the old file.

@@ -7,7 +7,6 @@
 
 use crate::machine::corrupt;
 use crate::machine::rows::{Reader, put_varint};
-use crate::runtime::bug::{self, Bug};
 use crate::storage::{Result, Space};
 use bytes::{BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
@@ -33,8 +32,7 @@ pub(crate) fn seal(space: Space, key: &[u8], row: &[u8], arena: &mut BytesMut) -
 pub(crate) fn unseal(space: Space, key: &[u8], mut sealed: Bytes) -> Result<Bytes> {
     let stored = sealed.last_chunk::<CHECKSUM_BYTES>().copied().map(u32::from_le_bytes);
     let row_bytes = sealed.len().saturating_sub(CHECKSUM_BYTES);
-    let matches = stored == Some(checksum(space, key, &sealed[..row_bytes]));
-    if !matches && !bug::on(Bug::IgnoreChecksum) {
+    if stored != Some(checksum(space, key, &sealed[..row_bytes])) {
         let key = key.escape_ascii();
         return Err(corrupt("a row's checksum does not match", format_args!("{space:?} {key}")));
     }

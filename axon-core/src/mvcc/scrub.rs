@@ -15,7 +15,6 @@ use super::base::{Base, Position, Summary};
 use super::row_checksums::{RowHasher, Totals, unseal};
 use crate::machine::corrupt;
 use crate::runtime;
-use crate::runtime::bug::{self, Bug};
 use crate::storage::{Result, Space, StateView, all_rows};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -62,7 +61,7 @@ impl Sum {
 }
 
 fn compare(found: Totals, expected: Totals) -> Result<()> {
-    if found == expected || bug::on(Bug::IgnoreChecksum) {
+    if found == expected {
         return Ok(());
     }
     let reason = format!("found {found:x?}, expected {expected:x?}");

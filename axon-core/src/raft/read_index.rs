@@ -8,9 +8,7 @@ use super::leader::{Leader, LeaderClient};
 use super::peers::message::{Reply, Request};
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime;
-use crate::runtime::bug::{self, Bug};
 use crate::types::LogIndex;
-use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -193,18 +191,8 @@ async fn read_index(leader_client: &LeaderClient, leader: &Leader) -> Result<Log
 
 /// Confirms with a quorum that this replica is the leader, and returns the index to wait for.
 async fn confirm(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
-    let (id, leases) = (leader_client.peers.myself().id.0, bug::on(Bug::WallClockLease));
-    if leases && bug::lease_holds(id, runtime::wall_clock_millis()) {
-        let applied = leader_client.raft.metrics().borrow_watched().last_applied;
-        return Ok(LogIndex(applied.map_or(0, |applied| applied.index)));
-    }
     match leader_client.confirm().await {
-        Ok(Some((_, index))) => {
-            if leases {
-                bug::renew_lease(id, runtime::wall_clock_millis());
-            }
-            Ok(index)
-        }
+        Ok(Some((_, index))) => Ok(index),
         Ok(None) => Err(RoundError::Retry),
         Err(halted) => Err(RoundError::Fatal(halted)),
     }

@@ -8,7 +8,6 @@
 //! * No other file calls `tokio::spawn`, `std::thread`, `Instant::now`, `SystemTime::now` or `rand`.
 //! * Decisions use only `tokio::time::Instant`, from [`now`].
 
-pub(crate) mod bug;
 #[doc(hidden)]
 pub mod codec;
 pub(crate) mod histogram;

@@ -9,7 +9,6 @@
 use super::{Lease, OpResult, Store, Transaction, WatchChange, WatchEvent};
 use crate::error::Error;
 use crate::runtime;
-use crate::runtime::bug::{self, Bug};
 use crate::txn::{Compare, KeyLease, Op, Relation};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
@@ -158,8 +157,7 @@ impl Place {
             let mine = mine
                 .filter(|at| places[*at].create_revision == self.token)
                 .ok_or_else(|| lost.clone())?;
-            let before = mine.checked_sub(1).filter(|_| !bug::on(Bug::SharedLock));
-            let Some(before) = before else { return Ok(()) };
+            let Some(before) = mine.checked_sub(1) else { return Ok(()) };
             let left =
                 deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(runtime::now()));
             tokio::select! {

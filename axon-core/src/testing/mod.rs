@@ -1,8 +1,6 @@
 //! For the tests of services ([`cluster::TestCluster`]) and of plug-ins (conformance suites), and the building
 //! blocks of Axon's own tests. Feature `testing`.
 
-#[cfg(planted_bugs)]
-pub mod bug;
 pub mod cluster;
 pub mod engine_suite;
 pub mod faulty_disk;

@@ -11,19 +11,19 @@
 //! * `lost_disks`: three replicas that are killed, emptied and started in any order;
 //! * `observer`: invariants that must always hold; `finish`: what must hold after all faults have ended;
 //! * `trace`: what happened, and the proof that a replay did the same;
-//! * `mutants`: whether all this finds planted bugs.
+//! * `bugs`: edits that break a guarantee; `mutants`: whether all this finds them.
 //!
 //! Not simulated: time within a write (a batch is written at one moment, or the power is cut in the middle of
 //! it), gossip, TCP and HTTP. The files with a replica's identity survive everything.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod bugs;
 mod client;
 mod engine;
 mod finish;
 mod lessee;
 mod lost_disks;
-#[cfg(planted_bugs)]
 mod mutants;
 mod nemesis;
 mod observer;

@@ -1,70 +1,82 @@
 //! Whether the simulation finds bugs: each planted bug is run until it is found.
 //!
-//! `make mutants` tries every bug with up to 200 seeds and prints which check found it, and after how many
-//! seeds. It is a separate build (`--cfg planted_bugs`): no other binary contains the bugs.
+//! `make mutants` builds a copy of the source with the [`BUGS`], tries every bug with up to 200 seeds, and
+//! prints which check found it, and after how many seeds. `SIM_BUG=LocalReads` tries only that one.
 
+use crate::bugs::{BUGS, Bug, Edit};
 use crate::number;
-use crate::run::{catch_panics, run, run_with_lessees};
-use axon_core::testing::bug::{self, Bug};
+use crate::run::catch_panics;
+use crate::world::Failure;
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fs, thread};
 
 /// The maximum number of seeds for a bug.
 const SEEDS_MAX: u64 = 200;
 
-/// Returns the bug that `SIM_BUG` names, to run only that one.
-fn wanted() -> Option<Bug> {
-    let name = std::env::var("SIM_BUG").ok()?;
-    Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name)
-}
-
-/// How a bug was found.
-struct Found {
-    seeds: u64,
-    check: &'static str,
-    text: String,
-}
-
-fn find(bug: Bug, seeds: u64) -> Option<Found> {
-    let run = match bug {
-        Bug::ForgottenLeases | Bug::EarlyExpiry | Bug::LateExpiry | Bug::SharedLock => {
-            run_with_lessees
+/// Also writes the edited files, which `make mutants` puts into its copy of the source.
+#[test]
+fn every_bug_can_be_planted() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut edited = BTreeMap::new();
+    for Bug { name, edits, .. } in &BUGS {
+        let is_active = format!("(std::thread::current().name() == Some({name:?}))");
+        for Edit { file, code, with } in *edits {
+            let read = || fs::read_to_string(source.join(file)).unwrap_or_default();
+            let text = edited.entry(file).or_insert_with(read);
+            let count = text.matches(code).count();
+            assert_eq!(count, 1, "{name}: `{code}` must occur once in {file}; update sim/bugs.rs");
+            *text = text.replace(code, &with.replace("$BUG", &is_active).replace("$CODE", code));
         }
-        _ => run,
-    };
+    }
+    let planted = Path::new(env!("CARGO_TARGET_TMPDIR")).join("planted");
+    let _ = fs::remove_dir_all(&planted);
+    for (file, text) in edited {
+        let path = planted.join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+}
+
+/// Returns the first seed that fails with `bug`, and its failure.
+fn find(bug: &'static Bug, seeds: u64) -> Option<(u64, Failure)> {
     (1..=seeds).find_map(|seed| {
-        bug::plant(Some(bug));
-        let failure = run(seed).failure;
-        bug::plant(None);
-        let failure = failure?;
-        let text = failure.text.lines().next().unwrap_or_default().to_owned();
-        Some(Found { seeds: seed, check: failure.check, text })
+        let with_bug = thread::Builder::new().name(bug.name.into());
+        let failure = with_bug.spawn(move || (bug.run)(seed).failure).unwrap().join().unwrap();
+        Some((seed, failure?))
     })
 }
 
 #[test]
+#[ignore = "needs the source with planted bugs: make mutants"]
 fn planted_bugs_are_found() {
     catch_panics();
     let seeds = number("SIM_MUTANTS").unwrap_or(SEEDS_MAX);
-    let bugs = wanted().map_or_else(|| Bug::ALL.to_vec(), |bug| vec![bug]);
+    let wanted = std::env::var("SIM_BUG").ok();
+    let is_wanted = |bug: &&Bug| wanted.as_ref().is_none_or(|name| name == bug.name);
+    let bugs: Vec<&Bug> = BUGS.iter().filter(is_wanted).collect();
+    assert!(!bugs.is_empty(), "no bug is named {wanted:?}");
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
+    let threads = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
                 while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let name = format!("{bug:?}");
-                    if let Some(Found { seeds, check, text }) = find(*bug, seeds) {
-                        println!("R3: {name:<16} found with seed {seeds} by {check:?}: {text}");
+                    let name = bug.name;
+                    if let Some((seed, Failure { check, text })) = find(bug, seeds) {
+                        let text = text.lines().next().unwrap_or_default();
+                        println!("{name:<16} found with seed {seed} by {check:?}: {text}");
                     } else {
-                        println!("R3: {name:<16} NOT found with {seeds} seeds");
-                        missed.lock().unwrap().push(*bug);
+                        println!("{name:<16} NOT found with {seeds} seeds");
+                        missed.lock().unwrap().push(name);
                     }
                 }
             });
         }
     });
     let missed = missed.into_inner().unwrap();
-    println!("R3: {} of {} planted bugs found", bugs.len() - missed.len(), bugs.len());
+    println!("{} of {} planted bugs found", bugs.len() - missed.len(), bugs.len());
     assert!(missed.is_empty(), "not found with {seeds} seeds: {missed:?}");
 }

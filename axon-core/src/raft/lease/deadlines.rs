@@ -6,7 +6,6 @@
 use crate::machine::leases::Lease;
 use crate::raft::peers::message::LeaseTimes;
 use crate::runtime;
-use crate::runtime::bug::{self, Bug};
 use crate::types::LeaseId;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -122,9 +121,7 @@ impl LeaseDeadlines {
     /// Gives a lease its full time, counted from `at`. Has no effect on one that has expired.
     pub(crate) fn renew(&mut self, lease: LeaseId, at: u64) {
         if let Some(known) = self.leases.get_mut(&lease).filter(|known| !known.expired) {
-            let ttl = if bug::on(Bug::EarlyExpiry) { known.ttl / 2 } else { known.ttl };
-            let ttl = if bug::on(Bug::LateExpiry) { ttl + 60_000 } else { ttl };
-            known.ends = known.ends.max(at.saturating_add(ttl));
+            known.ends = known.ends.max(at.saturating_add(known.ttl));
         }
     }
 

@@ -19,7 +19,6 @@ use crate::mvcc::View;
 use crate::raft::peers::message::LeaseQuery;
 use crate::raft::replica::Replica;
 use crate::runtime;
-use crate::runtime::bug::{self, Bug};
 use crate::storage::{self, Space};
 use crate::types::LeaseId;
 use std::ops::Bound;
@@ -220,7 +219,7 @@ fn read_leases(view: &View) -> storage::Result<LeaseDeadlines> {
     let (start, end) = leases::rows_after(None);
     for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
-        if let Some(lease) = leases::lease_of(&key).filter(|_| !bug::on(Bug::ForgottenLeases)) {
+        if let Some(lease) = leases::lease_of(&key) {
             deadlines.update(lease, Some(Lease::decode(&row)?), 0);
         }
     }

@@ -10,7 +10,6 @@ use crate::raft::engine::plausible::check_term;
 use crate::raft::engine::snapshot::{self, SnapshotCounters};
 use crate::raft::engine::types::{TypeConfig, Vote};
 use crate::runtime;
-use crate::runtime::bug::{self, Bug};
 use crate::transport::{Channel, Lane, rpc};
 use crate::types::{Member, NodeId};
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, stream};
@@ -103,11 +102,7 @@ impl PeerConnection {
         vote: Vote,
         request: &Request,
     ) -> Result<VoteResponse<TypeConfig>> {
-        let answer = self.ask(request, VOTE_DEADLINE).await;
-        if answer.is_err() && bug::on(Bug::QuorumHalf) {
-            return Ok(VoteResponse::new(vote, None, true));
-        }
-        match answer? {
+        match self.ask(request, VOTE_DEADLINE).await? {
             Reply::Vote(response) => {
                 check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
                 Ok(response)

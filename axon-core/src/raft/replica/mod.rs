@@ -32,9 +32,8 @@ use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use crate::config::Config;
 use crate::error::Error;
-use crate::machine::commands::{Command, LoggedCommand, Outcome, Put, PutOutcome};
+use crate::machine::commands::{LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
-use crate::runtime::bug::{self, Bug};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::runtime::{self, lock};
@@ -44,7 +43,6 @@ use crate::storage::disk::DiskSpace;
 use crate::storage::{LogMetrics, LogStore, StateStore};
 use crate::transport::Transport;
 use crate::types::{Limits, LogIndex, Member, NodeId};
-use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
@@ -160,12 +158,6 @@ impl Replica {
         if got > limit {
             return Err(Error::TooLarge { what: "command", limit, got });
         }
-        if bug::on(Bug::AckBeforeCommit)
-            && self.is_leader()
-            && let Command::Put(Put { key, .. }) = &command.command
-        {
-            return Box::pin(self.acknowledge_early(key, encoded, timeout)).await;
-        }
         let Some(trace) = Trace::current() else {
             return self.proposer.propose(encoded, timeout, None).await;
         };
@@ -173,20 +165,6 @@ impl Replica {
         let result = self.proposer.propose(encoded, timeout, Some(trace.clone())).await;
         log_result(&self.peers.myself().name, &trace, begun.elapsed(), &result);
         result
-    }
-
-    /// [`Bug::AckBeforeCommit`]: returns a guessed outcome once the put is in the local log.
-    async fn acknowledge_early(
-        &self,
-        key: &Bytes,
-        command: Bytes,
-        timeout: Duration,
-    ) -> Result<Outcome, Error> {
-        let view = self.reader.view();
-        let previous = view.get(key)?.map(|pair| pair.mod_revision);
-        let guess = Outcome::Put(PutOutcome { revision: view.revision().next(), previous });
-        let proposed = self.proposer.propose(command, timeout, None);
-        tokio::time::timeout(Duration::from_millis(1), proposed).await.unwrap_or(Ok(guess))
     }
 
     /// Returns the name of a member that does not understand `vocabulary`.
@@ -202,9 +180,6 @@ impl Replica {
     /// that accepts no commands, because its disk is full or hangs, may never get there: it fails early, so
     /// that the caller can use another replica.
     pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
-        if bug::on(Bug::LocalReads) {
-            return Ok(self.reader.view().position().index);
-        }
         let Some(paused) = self.paused() else { return self.read_index.linearize(timeout).await };
         match self.read_index.linearize(timeout.min(PAUSED_READ_DEADLINE)).await {
             Err(Error::Timeout { .. } | Error::NoLeader { .. }) => Err(paused),

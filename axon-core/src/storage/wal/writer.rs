@@ -15,7 +15,6 @@ use super::record::{self, Group, MARK_BYTES, Record};
 use super::segment::{Fill, HEAD_BYTES, Segment};
 use super::{Common, FilePosition, read_lock, whole_sectors, write_lock};
 use crate::error::StorageError;
-use crate::runtime::bug::{self, Bug};
 use crate::runtime::{self, WorkerQueue};
 use crate::storage::disk;
 use crate::storage::{Completion, LogRecord, LogState, PurgeMark, Result};
@@ -294,9 +293,7 @@ impl Writer {
         tracing::trace!(target: "axon_steps", bytes = written, "log write begins");
         self.group.seal(self.durable);
         self.write(self.group.bytes(), self.offset)?;
-        if !(self.updates.is_empty() && bug::on(Bug::SkipVoteSync)) {
-            self.sync()?;
-        }
+        self.sync()?;
         tracing::trace!(target: "axon_steps", "log synced");
         self.offset += written;
         self.durable = FilePosition { segment: self.segment.id, offset: self.offset };

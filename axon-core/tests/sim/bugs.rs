@@ -1,0 +1,225 @@
+//! The bugs that the simulation must find, as edits of the library's source.
+//!
+//! Each one breaks a line that upholds a guarantee. All are planted in one copy of the source, which is built
+//! once; a bug is active only on a thread that has its name.
+
+use crate::run::{Report, run, run_with_lessees};
+
+/// A bug to plant.
+pub struct Bug {
+    pub name: &'static str,
+    /// The simulation that must find it.
+    pub run: fn(u64) -> Report,
+    pub edits: &'static [Edit],
+}
+
+/// A replacement in one file.
+pub struct Edit {
+    /// The path below `src`.
+    pub file: &'static str,
+    /// Code that occurs exactly once in the file.
+    pub code: &'static str,
+    /// Its replacement, in which `$CODE` is that code, and `$BUG` is true while the bug is active.
+    pub with: &'static str,
+}
+
+/// Every bug.
+pub const BUGS: [Bug; 15] = [
+    // A vote is not synced before it is sent.
+    Bug {
+        name: "SkipVoteSync",
+        run,
+        edits: &[Edit {
+            file: "storage/wal/writer.rs",
+            code: "self.sync()?;",
+            with: "if !($BUG && self.updates.is_empty()) { $CODE }",
+        }],
+    },
+    // The leader acknowledges a put, with a guessed outcome, before a majority has it.
+    Bug {
+        name: "AckBeforeCommit",
+        run,
+        edits: &[Edit {
+            file: "raft/replica/mod.rs",
+            code: "let Some(trace) = Trace::current()",
+            with: "use crate::machine::commands::{Command, PutOutcome};
+                if $BUG && self.is_leader() && let Command::Put(put) = &command.command {
+                    let view = self.reader.view();
+                    let previous = view.get(&put.key)?.map(|pair| pair.mod_revision);
+                    let guess = Outcome::Put(PutOutcome { revision: view.revision().next(), previous });
+                    let proposed = Box::pin(self.proposer.propose(encoded, timeout, None));
+                    let proposed = tokio::time::timeout(Duration::from_millis(1), proposed);
+                    return proposed.await.unwrap_or(Ok(guess));
+                }
+                $CODE",
+        }],
+    },
+    // A replica reports entries as durable as soon as they are queued.
+    Bug {
+        name: "AckBeforeSync",
+        run,
+        edits: &[
+            Edit {
+                file: "raft/engine/log.rs",
+                code: "drop(tail);",
+                with: "$CODE
+                    let callback = if $BUG { callback.io_completed(Ok(())); None } else { Some(callback) };",
+            },
+            Edit {
+                file: "raft/engine/log.rs",
+                code: "callback.io_completed(result",
+                with: "let Some(callback) = callback else { return }; $CODE",
+            },
+        ],
+    },
+    // A linearizable read returns whatever this replica has applied.
+    Bug {
+        name: "LocalReads",
+        run,
+        edits: &[Edit {
+            file: "raft/replica/mod.rs",
+            code: "let Some(paused) = self.paused()",
+            with: "if $BUG { return Ok(self.reader.view().position().index); } $CODE",
+        }],
+    },
+    // A command is applied again although its request id or idempotency key was used.
+    Bug {
+        name: "DropDedupe",
+        run,
+        edits: &[
+            Edit {
+                file: "machine/session.rs",
+                code: "Some(session.outcomes[known]",
+                with: "if $BUG { session.outcomes.remove(known); return None; } $CODE",
+            },
+            Edit {
+                file: "machine/idempotency.rs",
+                code: "!known.is_expired(now)",
+                with: "$CODE && !$BUG",
+            },
+        ],
+    },
+    // A checkpoint commits its rows before the log position they belong to.
+    Bug {
+        name: "AppliedNotAtomic",
+        run,
+        edits: &[Edit {
+            file: "mvcc/checkpoint.rs",
+            code: "inner.store.commit(",
+            with: "let mut changes = changes; if $BUG { inner.store.commit(&mut changes)?; } $CODE",
+        }],
+    },
+    // The next joining node gets the last allocated node id again.
+    Bug {
+        name: "ReuseNodeId",
+        run,
+        edits: &[Edit {
+            file: "machine/nodes.rs",
+            code: "*last = last.next();",
+            with: "if !$BUG { $CODE }",
+        }],
+    },
+    // Checksums of rows, and the hash over all rows, are not verified.
+    Bug {
+        name: "IgnoreChecksum",
+        run,
+        edits: &[
+            Edit {
+                file: "mvcc/row_checksums.rs",
+                code: "stored != Some(checksum(",
+                with: "!$BUG && $CODE",
+            },
+            Edit { file: "mvcc/scrub.rs", code: "found == expected", with: "$CODE || $BUG" },
+        ],
+    },
+    // The log is purged up to the last applied entry, not up to the checkpoint.
+    Bug {
+        name: "PurgeEarly",
+        run,
+        edits: &[Edit {
+            file: "raft/engine/log.rs",
+            code: "let mark = PurgeMark {",
+            with: "let applied = || decode_opaque(&self.shared.state.view().position().log_id);
+                let log_id: LogId = if $BUG { applied()? } else { log_id };
+                $CODE",
+        }],
+    },
+    // A leader serves reads under a wall-clock lease, shorter than any election, without asking a quorum.
+    Bug {
+        name: "WallClockLease",
+        run,
+        edits: &[
+            Edit {
+                file: "raft/read_index.rs",
+                code: "match leader_client.confirm().await",
+                with: "use openraft::rt::WatchReceiver;
+                    type Leases = std::collections::BTreeMap<u64, u64>;
+                    thread_local!(static LEASES: std::cell::RefCell<Leases> = Default::default());
+                    let (id, now) = (leader_client.peers.myself().id.0, runtime::wall_clock_millis);
+                    if $BUG && LEASES.with_borrow(|leases| leases.get(&id) > Some(&now())) {
+                        let applied = leader_client.raft.metrics().borrow_watched().last_applied;
+                        return Ok(LogIndex(applied.map_or(0, |applied| applied.index)));
+                    }
+                    $CODE",
+            },
+            Edit {
+                file: "raft/read_index.rs",
+                code: "=> Ok(index),",
+                with: "=> { LEASES.with_borrow_mut(|leases| leases.insert(id, now() + 150)); Ok(index) }",
+            },
+        ],
+    },
+    // An unanswered vote request counts as granted.
+    Bug {
+        name: "QuorumHalf",
+        run,
+        edits: &[Edit {
+            file: "raft/peers/network.rs",
+            code: "self.ask(request, VOTE_DEADLINE).await",
+            with: "(match $CODE {
+                    Err(_) if $BUG => return Ok(VoteResponse::new(vote, None, true)),
+                    reply => reply,
+                })",
+        }],
+    },
+    // A new leader does not know the leases of its predecessors, so that they never end.
+    Bug {
+        name: "ForgottenLeases",
+        run: run_with_lessees,
+        edits: &[Edit {
+            file: "raft/lease/lessor.rs",
+            code: "leases::lease_of(&key)",
+            with: "$CODE.filter(|_| !$BUG)",
+        }],
+    },
+    // A keepalive is acknowledged, but gives its lease only half of its time.
+    Bug {
+        name: "EarlyExpiry",
+        run: run_with_lessees,
+        edits: &[Edit {
+            file: "raft/lease/deadlines.rs",
+            code: "at.saturating_add(known.ttl)",
+            with: "if $BUG { at + known.ttl / 2 } else { $CODE }",
+        }],
+    },
+    // A keepalive gives its lease a minute too much.
+    Bug {
+        name: "LateExpiry",
+        run: run_with_lessees,
+        edits: &[Edit {
+            file: "raft/lease/deadlines.rs",
+            code: "at.saturating_add(known.ttl)",
+            with: "$CODE + if $BUG { 60_000 } else { 0 }",
+        }],
+    },
+    // A lock is given to everybody who waits for it.
+    Bug {
+        name: "SharedLock",
+        run: run_with_lessees,
+        edits: &[Edit {
+            file: "store/queue.rs",
+            code: "mine.checked_sub(1)",
+            with: "$CODE.filter(|_| !$BUG)",
+        }],
+    },
+];
