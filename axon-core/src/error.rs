@@ -351,6 +351,14 @@ pub enum StorageError {
         /// What is wrong, and what to do.
         reason: String,
     },
+    /// An invariant is broken: a bug in Axon or in a plug-in.
+    #[error("{what} panicked: {message}")]
+    Panicked {
+        /// The part of the replica, such as `the log writer`.
+        what: &'static str,
+        /// The message of the panic.
+        message: String,
+    },
 }
 
 impl StorageError {

@@ -204,7 +204,7 @@ impl CheckpointJob {
         core.running = Some(Phase::Commits);
         drop(core);
         let began = runtime::now();
-        let written = self.write();
+        let written = runtime::catch_panic("a checkpoint", || self.write());
         let micros = began.elapsed().as_micros() as u64;
         let mut core = inner.core();
         // Dropped after the lock is released: apply must not wait while the engine closes a view.

@@ -40,7 +40,7 @@ use crate::error::StorageError;
 use crate::machine::commands::{Comparison, Outcome, packed};
 use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, leases};
 use crate::runtime::histogram::Histogram;
-use crate::runtime::{self, AbortOnDrop, Pacer, WorkerQueue};
+use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue};
 use crate::storage::{Result, Space, StateStore, StateView};
 use crate::types::{LeaseId, LogIndex};
 use bytes::Bytes;
@@ -51,7 +51,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::time::Instant;
 use transfer::VerifiedSnapshot;
-use view::{FaultLatch, Moment};
+use view::Moment;
 
 /// An entry of the log, as the state needs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -345,7 +345,7 @@ impl State {
             checkpoint_micros: Mutex::default(),
             core: Mutex::new(core),
         });
-        let timer = runtime::spawn(checkpoint::run_timer(Arc::downgrade(&inner)));
+        let timer = inner.faults.spawn(Box::pin(checkpoint::run_timer(Arc::downgrade(&inner))));
         Ok(Self { inner, _checkpoint_timer: AbortOnDrop(timer) })
     }
 
@@ -360,8 +360,8 @@ impl State {
         let inner = &self.inner;
         inner.faults.check()?;
         let mut core = inner.core();
-        let outcomes =
-            core.apply(entries, position).inspect_err(|error| inner.faults.latch(error))?;
+        let outcomes = runtime::catch_panic("the state machine", || core.apply(entries, position))
+            .inspect_err(|error| inner.faults.latch(error))?;
         core.dirty_since.get_or_insert_with(runtime::now);
         inner.publish(&core);
         if let Some(comparison) = core.comparison.take() {
@@ -436,3 +436,6 @@ impl State {
         Checkpointer { inner: self.inner.clone() }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,7 +16,7 @@ use crate::error::StorageError;
 use crate::machine::commands::Comparison;
 use crate::machine::rows::{self, KeyChange};
 use crate::machine::{Registers, corrupt};
-use crate::runtime::lock;
+use crate::runtime::{FaultLatch, lock};
 use crate::storage::{Result, Row, Space};
 use crate::types::{KeyValue, LogIndex, NodeId, Revision};
 use bytes::Bytes;
@@ -25,25 +25,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::watch;
-
-/// The first fault of the state. Everyone who shares it sees the same one.
-#[derive(Clone, Default)]
-pub(crate) struct FaultLatch(pub Arc<watch::Sender<Option<StorageError>>>);
-
-impl FaultLatch {
-    /// Stores `error`, if it is the first.
-    pub(crate) fn latch(&self, error: &StorageError) {
-        self.0.send_if_modified(|first| {
-            let is_first = first.is_none();
-            first.get_or_insert_with(|| error.clone());
-            is_first
-        });
-    }
-
-    pub(crate) fn check(&self) -> Result<()> {
-        self.0.borrow().clone().map_or(Ok(()), Err)
-    }
-}
 
 /// The hash of the state at one entry, which replicas compare.
 ///
@@ -266,9 +247,9 @@ impl StateReader {
         self.inner.scrubbed_at_open
     }
 
-    /// Halts the replica with `error`, unless it has halted already.
-    pub(crate) fn halt(&self, error: &StorageError) {
-        self.inner.faults.latch(error);
+    /// Returns the latch of the first fault, which halts the replica.
+    pub(crate) fn fault_latch(&self) -> &FaultLatch {
+        &self.inner.faults
     }
 
     /// Returns the position of the last checkpoint.

@@ -10,12 +10,14 @@
 
 #[doc(hidden)]
 pub mod codec;
+mod faults;
 pub(crate) mod histogram;
 mod pacing;
 mod scan_pool;
 pub(crate) mod system;
 pub(crate) mod trace;
 
+pub(crate) use faults::{FaultLatch, catch_panic};
 pub use pacing::give_way;
 pub(crate) use pacing::{Pace, Pacer, pace};
 pub(crate) use scan_pool::{ScanPool, in_task};
@@ -40,12 +42,18 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Spawns a task on the caller's runtime; under simulation, on the caller's node.
+///
+/// If the caller is a task of a replica, so is the new one: its panic halts that replica.
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
     // Boxed: tokio's code for a task would be compiled for each type of future, over a megabyte in all.
-    simulation::spawn(future.boxed())
+    let future = future.boxed();
+    match FaultLatch::current() {
+        Some(faults) => faults.spawn(future),
+        None => simulation::spawn(future),
+    }
 }
 
 /// The runtime of a replica's tasks. Cheap to clone; threads of its own end with the last clone.

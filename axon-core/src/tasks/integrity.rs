@@ -399,7 +399,7 @@ async fn handle_damage(replica: &Replica, error: &StorageError) {
             tokio::time::sleep(RETRY_AFTER).await;
         }
     }
-    replica.reader.halt(error);
+    replica.reader.fault_latch().latch(error);
 }
 
 #[cfg(test)]

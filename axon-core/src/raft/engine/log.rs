@@ -14,7 +14,7 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
 use crate::machine::commands::packed;
 use crate::mvcc::StateReader;
-use crate::runtime::codec;
+use crate::runtime::{codec, lock};
 use crate::storage::{Completion, LogRecord, LogStore, PurgeMark};
 use crate::types::LogIndex;
 use bytes::Bytes;
@@ -150,7 +150,7 @@ impl Log {
     }
 
     fn tail(&self) -> MutexGuard<'_, LogTail> {
-        self.shared.tail.lock().expect("no holder of the tail's lock panics")
+        lock(&self.shared.tail)
     }
 
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {

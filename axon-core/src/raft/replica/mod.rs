@@ -43,8 +43,7 @@ use crate::storage::disk::DiskSpace;
 use crate::storage::{LogMetrics, LogStore, StateStore};
 use crate::transport::Transport;
 use crate::types::{Limits, LogIndex, Member, NodeId};
-use futures_util::FutureExt;
-use openraft::errors::{Fatal, InitializeError, RaftError};
+use openraft::errors::{InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,9 +108,9 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Spawns `task`, which is aborted when the replica stops.
+    /// Spawns `task`, which is aborted when the replica stops. If it panics, the replica halts.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let handle = runtime::spawn(task);
+        let handle = self.reader.fault_latch().spawn(Box::pin(task));
         let mut tasks = lock(&self.tasks);
         tasks.retain(|task| !task.is_finished());
         tasks.push(handle);
@@ -338,22 +337,9 @@ impl Replica {
     /// Waits until the replica halts; returns the first cause.
     pub(crate) async fn faulted(&self) -> Error {
         let mut faults = self.reader.faults();
-        let mut metrics = self.raft.metrics();
         loop {
-            // A core that panics reports no error but closes its metrics. That is checked first, because a
-            // core that ends in any other way has reported its error before.
-            let ended = loop {
-                match metrics.changed().now_or_never() {
-                    Some(Ok(())) => {}
-                    Some(Err(_)) => break true,
-                    None => break false,
-                }
-            };
             if let Some(fault) = self.fault() {
                 return fault;
-            }
-            if ended {
-                return halted(&Fatal::Panicked);
             }
             // Polling is cheaper than waiting for the metrics, which change with every entry.
             let _ = tokio::time::timeout(FAULT_INTERVAL, faults.changed()).await;

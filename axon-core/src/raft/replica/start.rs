@@ -53,11 +53,21 @@ pub(crate) struct Parts {
 pub(crate) async fn start(
     parts: Parts,
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
-    let Parts { myself, storage, transport, config } = parts;
     let (durable, durable_receiver) = watch::channel(LogIndex(0));
-    let (state_store, state_config) = (storage.state.clone(), config.clone());
+    let (state_store, state_config) = (parts.storage.state.clone(), parts.config.clone());
     let state =
         runtime::blocking(move || State::open(state_store, durable_receiver, state_config)).await?;
+    let faults = state.reader().fault_latch().clone();
+    faults.supervise(Box::pin(start_tasks(parts, state, durable))).await
+}
+
+/// Starts the Raft core and the tasks around it. They inherit the caller's supervision.
+async fn start_tasks(
+    parts: Parts,
+    state: State,
+    durable: watch::Sender<LogIndex>,
+) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
+    let Parts { myself, storage, transport, config } = parts;
     let (reader, checkpointer) = (state.reader(), state.checkpointer());
     let log = Log::open(storage.log.clone(), reader.clone(), durable, config.log_cache_bytes)?;
     check_state_reaches_log(&log, &reader)?;
@@ -191,5 +201,32 @@ async fn purge_log(replica: Arc<Replica>) {
         if upto > 0 && without_log(raft.purge_log(upto)).await.is_err() {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::raft::replica::change::tests::start_alone;
+
+    async fn assert_halts(replica: &Replica) {
+        let fault = tokio::time::timeout(Duration::from_mins(1), replica.faulted()).await.unwrap();
+        assert!(fault.to_string().contains("panicked: broken invariant"), "{fault}");
+        replica.stop(true).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_panic_in_the_raft_core_halts_the_replica_with_its_message() {
+        let replica = start_alone().await;
+        replica.raft.external_request(|_| panic!("broken invariant")).await.unwrap();
+        assert_halts(&replica).await;
+    }
+
+    #[tokio::test]
+    async fn a_panic_in_the_child_of_a_task_halts_the_replica_with_its_message() {
+        let replica = start_alone().await;
+        replica.spawn(async { drop(runtime::spawn(async { panic!("broken invariant") })) });
+        assert_halts(&replica).await;
     }
 }

@@ -212,7 +212,7 @@ fn start_pool(common: &Arc<Common>, current: &Segment) -> WorkerQueue<SegmentJob
     let worker = Arc::clone(common);
     let jobs =
         runtime::background_worker("axon-log-pool", common.pool.pacer.clone(), move |jobs| {
-            worker.pool.work(jobs);
+            worker.latch_panic("the segment pool", || worker.pool.work(jobs));
         });
     let Segment { id, capacity, .. } = *current;
     // Cannot fail: the worker was just started.
@@ -232,7 +232,9 @@ fn start_writer(common: Arc<Common>, writer: Writer) -> Arc<Shared> {
         common,
     });
     let worker = Arc::clone(&shared);
-    let wake = runtime::worker("axon-log", move |_: Vec<()>| worker.process_queue());
+    let wake = runtime::worker("axon-log", move |_: Vec<()>| {
+        worker.common.latch_panic("the log writer", || worker.process_queue());
+    });
     lock(&shared.queue).wake = Some(wake);
     shared
 }
@@ -406,6 +408,17 @@ impl Common {
         self.failure.get_or_init(|| error).clone()
     }
 
+    /// Runs the work of a worker. A panic is a failure of the log, and the worker lives on to fail later calls.
+    fn latch_panic(&self, worker: &'static str, work: impl FnOnce()) {
+        let result = runtime::catch_panic(worker, || {
+            work();
+            Ok(())
+        });
+        if let Err(error) = result {
+            self.latch(error);
+        }
+    }
+
     fn counters(&self) -> MutexGuard<'_, LogCounters> {
         lock(&self.counters)
     }
@@ -428,4 +441,53 @@ fn complete(waiting: impl IntoIterator<Item = Completion>, result: &Result<()>) 
 fn closed(directory: &Path) -> StorageError {
     let error = io::Error::new(io::ErrorKind::NotConnected, "the log is closed");
     StorageError::io("cannot use", directory, &error)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::testing::faulty_disk::FaultyDisk;
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    fn open() -> Wal {
+        let (disk, directory): (Arc<dyn Disk>, _) =
+            (Arc::new(FaultyDisk::new()), Path::new("/log"));
+        Wal::create(&disk, directory, 1, WalConfig::default()).unwrap();
+        Wal::open(disk, directory, 1, WalConfig::default()).unwrap()
+    }
+
+    fn vote(wal: &Wal) -> Result<()> {
+        let (done, result) = mpsc::channel();
+        wal.save_vote("vote".into(), Box::new(move |result| drop(done.send(result))));
+        result.recv_timeout(Duration::from_mins(1)).unwrap()
+    }
+
+    #[test]
+    fn a_panic_in_the_writer_fails_the_call_and_the_log() {
+        let wal = open();
+        write_lock(&wal.shared.common.index).segments.clear();
+        let (done, result) = mpsc::channel();
+        let record = LogRecord { index: LogIndex(0), payload: Bytes::new() };
+        wal.append(vec![record], Box::new(move |result| drop(done.send(result))));
+        let error = result.recv_timeout(Duration::from_mins(1)).unwrap().unwrap_err();
+        assert!(matches!(error, StorageError::Panicked { .. }), "{error}");
+        assert_eq!(wal.failure(), Some(error.clone()));
+        assert_eq!(vote(&wal), Err(error));
+    }
+
+    #[test]
+    fn a_panic_in_a_completion_fails_the_log() {
+        let wal = open();
+        let (called, wait) = mpsc::channel();
+        let done = move |_| {
+            called.send(()).unwrap();
+            panic!("broken invariant");
+        };
+        wal.save_vote("vote".into(), Box::new(done));
+        wait.recv_timeout(Duration::from_mins(1)).unwrap();
+        let error = vote(&wal).unwrap_err();
+        assert!(error.to_string().contains("panicked: broken invariant"), "{error}");
+    }
 }

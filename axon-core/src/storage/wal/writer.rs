@@ -120,16 +120,17 @@ impl Writer {
     }
 
     /// Makes `requests` durable. Returns their completions in order, and the result for all of them.
-    pub(super) fn process(&mut self, requests: Vec<WriteRequest>) -> (Vec<Completion>, Result<()>) {
-        let mut waiting = Vec::with_capacity(requests.len());
-        let mut result = self.common.failure();
-        for request in requests {
-            if result.is_ok() {
-                result = self.stage(request.change);
-            }
-            waiting.extend(request.done);
-        }
-        let result = result.and_then(|()| self.flush()).map_err(|error| {
+    pub(super) fn process(
+        &mut self,
+        mut requests: Vec<WriteRequest>,
+    ) -> (Vec<Completion>, Result<()>) {
+        let waiting = requests.iter_mut().filter_map(|request| request.done.take()).collect();
+        let result = runtime::catch_panic("the log writer", || {
+            self.common.failure()?;
+            requests.into_iter().try_for_each(|request| self.stage(request.change))?;
+            self.flush()
+        });
+        let result = result.map_err(|error| {
             self.group.clear();
             self.updates.clear();
             self.common.latch(error)

@@ -1,0 +1,72 @@
+//! Turns panics into faults, so that a broken invariant halts the replica with its cause.
+//!
+//! Otherwise a panic would end only its own task or thread, and the rest of the replica would wait for it.
+//!
+//! * A task is supervised by a [`FaultLatch`], and so is every task that it spawns, openraft's included.
+//! * A worker runs its work in [`catch_panic`], and treats the error like a failed write.
+
+use super::simulation;
+use crate::error::StorageError;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+tokio::task_local! {
+    static SUPERVISOR: FaultLatch;
+}
+
+/// The first fault of a replica. Everyone who shares it sees the same one.
+#[derive(Clone, Default)]
+pub(crate) struct FaultLatch(pub Arc<watch::Sender<Option<StorageError>>>);
+
+impl FaultLatch {
+    /// Returns the latch that supervises the current task, if any.
+    pub(super) fn current() -> Option<Self> {
+        SUPERVISOR.try_with(Self::clone).ok()
+    }
+
+    /// Stores `error`, if it is the first.
+    pub(crate) fn latch(&self, error: &StorageError) {
+        self.0.send_if_modified(|first| {
+            let is_first = first.is_none();
+            first.get_or_insert_with(|| error.clone());
+            is_first
+        });
+    }
+
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
+        self.0.borrow().clone().map_or(Ok(()), Err)
+    }
+
+    /// Runs `future`. A panic in it, or in a task that it spawns, is latched and then continues to unwind.
+    pub(crate) async fn supervise<T>(self, future: BoxFuture<'_, T>) -> T {
+        let caught = SUPERVISOR.scope(self.clone(), AssertUnwindSafe(future).catch_unwind());
+        caught.await.unwrap_or_else(|panic| {
+            self.latch(&panicked("a task", &*panic));
+            resume_unwind(panic)
+        })
+    }
+
+    /// Spawns a [supervised](Self::supervise) task.
+    pub(crate) fn spawn<T: Send + 'static>(&self, task: BoxFuture<'static, T>) -> JoinHandle<T> {
+        simulation::spawn(self.clone().supervise(task).boxed())
+    }
+}
+
+/// Runs `work`, and returns its panic as an error of `what`. The caller must not use what `work` has changed.
+pub(crate) fn catch_panic<T>(
+    what: &'static str,
+    work: impl FnOnce() -> Result<T, StorageError>,
+) -> Result<T, StorageError> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panicked(what, &*panic)))
+}
+
+fn panicked(what: &'static str, panic: &(dyn Any + Send)) -> StorageError {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
+    StorageError::Panicked { what, message: message.unwrap_or("no message").to_owned() }
+}
