@@ -78,6 +78,7 @@ impl Edit {
     fn write(self, registers: &mut Registers, batch: &mut Batch, inlined: Option<Bytes>) {
         let revision = registers.revision;
         let Self { key, before, value, lease } = self;
+        assert!(before.is_some() || value.is_some(), "an absent key is removed");
         let lease_before = before.as_ref().and_then(|before| before.version.lease);
         if lease_before != lease {
             leases::move_key(registers, batch, &key, lease_before, lease);

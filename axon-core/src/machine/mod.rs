@@ -16,6 +16,7 @@ pub mod access;
 pub mod clock;
 pub mod commands;
 pub mod idempotency;
+mod invariants;
 pub mod kv;
 pub mod leases;
 pub mod nodes;
@@ -31,6 +32,7 @@ use crate::storage::{Result, Row, Space};
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
 use bytes::{Bytes, BytesMut};
 use clock::ClusterTime;
+use invariants::Before;
 use nodes::Joiners;
 use revision_times::RevisionTimes;
 use rows::{Reader, put_varint};
@@ -302,9 +304,11 @@ impl StateMachine {
         {
             return Ok(outcome);
         }
+        let before = Before::new(&self.registers, batch);
         let Self { registers, joiners, sessions, access } = self;
         let context = &mut Context { registers, joiners, sessions, access, rows, batch, index };
         let result = command.apply(context)?;
+        before.assert_step(&self.registers, batch, &result.stored);
         if let Some(request) = request {
             self.sessions.record(request, &result.stored);
         }

@@ -96,7 +96,8 @@ impl Sessions {
         let id = request.session;
         let Some(session) = self.open.get_mut(&id) else { return Some(Outcome::Expired) };
         if session.last_active != now {
-            self.by_idleness.remove(&(session.last_active, id));
+            let listed = self.by_idleness.remove(&(session.last_active, id));
+            assert!(listed, "an open session cannot expire");
             self.by_idleness.insert((now, id));
             session.last_active = now;
         }
@@ -112,7 +113,8 @@ impl Sessions {
     /// Stores the outcome of a request that was admitted.
     pub fn record(&mut self, request: RequestId, outcome: &Outcome) {
         let Some(session) = self.open.get_mut(&request.session) else { return };
-        let position = session.find(request.sequence).unwrap_or_else(|position| position);
+        assert!(request.sequence >= session.floor, "an expired request is applied");
+        let position = session.find(request.sequence).expect_err("a request is applied twice");
         session.outcomes.insert(position, (request.sequence, outcome.clone()));
         // A client that keeps to the window loses nothing here. For any other, a request that drops out
         // of the window is answered `Expired`: an unknown outcome is correct, applying it twice is not.

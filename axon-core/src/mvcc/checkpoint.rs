@@ -138,6 +138,8 @@ pub(crate) fn begin(inner: &Arc<Inner>, core: &mut Core) {
         return;
     }
     let moment = &mut core.moment;
+    assert!(moment.frozen.is_none(), "an unwritten overlay is dropped");
+    assert!(moment.position.covers(&moment.base.position), "a checkpoint goes back");
     let next = Arc::new(moment.active.successor());
     let overlay = std::mem::replace(&mut moment.active, next);
     moment.frozen = Some(overlay.clone());
@@ -227,6 +229,12 @@ impl CheckpointJob {
 
     fn write(&self) -> Result<Base> {
         let Self { inner, overlay, summary } = self;
+        let (index, durable) = (summary.position.index, *inner.durable.borrow());
+        // Not an assertion: a faulty leader can make the log go back.
+        if durable < index {
+            let reason = format!("checkpoint at entry {index} is ahead of the log at {durable}");
+            return Err(StorageError::mismatch("the state", reason));
+        }
         let rows = Space::ALL
             .into_iter()
             .flat_map(|space| overlay.newest(space).map(move |(key, row)| (space, key, row)));

@@ -159,6 +159,7 @@ impl Core {
             let rows = moment.layers();
             batch.position = position;
             outcomes.push(machine.apply(&rows, batch, *index, *stamp_millis, command)?);
+            assert!(batch.author.is_none(), "the author of a command is kept for the next one");
             self.take_changes();
             match self.batch.hash_request.take() {
                 Some(HashRequest::Note) => notes_hash = true,
@@ -212,6 +213,8 @@ impl Core {
         let Self { batch, hasher, moment, lease_changes, .. } = self;
         for change in batch.changes.drain(..) {
             let Change { space, ref key, ref old, ref new } = change;
+            let is_history = matches!(space, Space::History | Space::Changes);
+            assert!(!is_history || old.is_none() || new.is_none(), "history is rewritten");
             if let Some(old) = old {
                 moment.totals.remove(hasher, space, key, old);
             }

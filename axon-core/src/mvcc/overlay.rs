@@ -107,11 +107,13 @@ impl Overlay {
     /// Adds the new row of `change` as a version, which must be younger than every other.
     pub(crate) fn insert(&self, change: Change, sequence: u64) {
         let Change { space, key, old, new } = change;
+        assert_ne!(space, Space::Meta, "only a checkpoint writes these rows");
         let length = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
         let mut bytes = self.bytes() + VERSION_OVERHEAD + length(&new);
         let Table { keys, superseded } = &mut *write_lock(&self.spaces[space.place()].table);
         match keys.entry(key) {
             Entry::Occupied(mut known) => {
+                assert!(sequence > known.get().sequence, "a version is not the newest");
                 let older = u32::try_from(superseded.len()).expect("it is written long before");
                 let mut before =
                     known.insert(RowVersion { sequence, row: new, older: Some(older) });

@@ -134,6 +134,7 @@ impl LeaderClient {
         let entries =
             if self.vocabulary() >= packed::SINCE { packed::pack(&commands) } else { commands };
         let counts: Vec<usize> = entries.iter().map(|entry| packed::count(entry)).collect();
+        assert_eq!(counts.iter().sum::<usize>(), count, "packing loses or adds commands");
         let stamp_millis = self.clock.now_millis();
         let proposals = entries.into_iter().map(|command| Proposal { stamp_millis, command });
         let Ok(written) = without_log(self.raft.client_write_many(proposals)).await else {
@@ -144,6 +145,7 @@ impl LeaderClient {
         for count in counts {
             let failure = match written.next().await {
                 Some(Ok(Ok(applied))) => {
+                    assert_eq!(applied.response.len(), count, "the outcomes are of another entry");
                     results.extend(applied.response.into_iter().map(Proposed::Done));
                     continue;
                 }

@@ -229,6 +229,7 @@ struct BatchSender {
 impl BatchSender {
     async fn send(&self, leader: Leader, mut batch: Vec<PendingCommand>) {
         tracing::trace!(target: "axon_steps", commands = batch.len(), "batch formed");
+        assert!(batch.len() <= BATCH_COMMANDS_MAX, "the leader would reject so many commands");
         let deadline = batch.iter().map(|pending| pending.deadline).max();
         let deadline = deadline.unwrap_or_else(runtime::now);
         let commands: Vec<Bytes> = batch.iter().map(|pending| pending.command.clone()).collect();
@@ -254,6 +255,7 @@ impl BatchSender {
             Err(false) => vec![Proposed::NotLeader; batch.len()],
         };
         tracing::trace!(target: "axon_steps", "batch answered");
+        assert_eq!(results.len(), batch.len(), "not one result for each command");
         let mut again = Vec::new();
         for (mut pending, result) in batch.drain(..).zip(results) {
             match result {

@@ -405,7 +405,9 @@ impl TxnOutcome {
                 }
             }
         }
-        fill(&mut self.results, &mut reads.into_iter());
+        let mut reads = reads.into_iter();
+        fill(&mut self.results, &mut reads);
+        assert!(reads.next().is_none(), "a read belongs to no operation");
     }
 }
 

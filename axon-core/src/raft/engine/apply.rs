@@ -76,6 +76,8 @@ impl Applier {
         let Some(applied) = &self.applied else { return Ok(()) };
         let position = encode_position(applied, &self.membership);
         let mut outcomes = self.state.apply(&entries, position)?.into_iter();
+        let commands: usize = responders.iter().map(|(_, count)| count).sum();
+        assert_eq!(outcomes.len(), commands, "not one outcome for each command");
         self.clock.advance(self.state.reader().registers().clock.millis());
         for (responder, count) in responders {
             let outcomes = outcomes.by_ref().take(count);

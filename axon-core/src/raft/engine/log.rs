@@ -8,6 +8,9 @@
 //!   it immediately, and only later appends raise it. (It is also 0 before the first entry, which has index
 //!   0. No checkpoint is made there: the first node of a cluster applies that entry once its own log is
 //!   durable, and a joining node applies more than that in one step.)
+//!
+//! What a faulty leader can violate is an error, not an assertion: entries are consecutive (the store checks
+//! that), applied entries are not truncated, and a purge ends at the checkpoint.
 
 use super::entry;
 use super::types::{Entry, LogId, TypeConfig, Vote};
@@ -230,6 +233,7 @@ impl LogTail {
                 _ => break,
             }
         }
+        assert_eq!(self.cache.is_empty(), self.cache_bytes == 0, "the cache is miscounted");
     }
 
     fn truncate_cache(&mut self, last: Option<u64>) {
@@ -304,6 +308,8 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let term = self.tail().vote.map_or(0, |vote| vote.leader_id.term);
+        assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
         let (done, saved) = oneshot::channel();
         self.shared.store.save_vote(
             codec::encode(vote),
@@ -370,6 +376,13 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let upto = last_log_id.map(|last| last.index);
+        let applied = self.shared.state.view().position().clone();
+        if !applied.is_start() && upto < Some(applied.index.0) {
+            return Err(io::Error::other(format!(
+                "cannot truncate applied entry {}",
+                applied.index
+            )));
+        }
         let (last, history) = {
             let mut tail = self.tail();
             tail.truncate_cache(upto);
@@ -402,6 +415,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         }
         {
             let mut tail = self.tail();
+            let purged = tail.purged.map_or(0, |purged| purged.index);
+            assert!(log_id.index >= purged, "the purge mark goes back from {purged} to {log_id}");
             while tail.cache.front().is_some_and(|oldest| oldest.entry.log_id.index <= log_id.index)
             {
                 tail.cache_bytes -= tail.cache.pop_front().map_or(0, |oldest| oldest.bytes);

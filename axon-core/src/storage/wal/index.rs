@@ -89,6 +89,8 @@ impl Run {
 impl EntryIndex {
     /// Adds a segment, which becomes the newest one.
     pub(super) fn add_segment(&mut self, segment: Arc<Segment>) {
+        let follows = self.segments.back().is_none_or(|newest| newest.segment.id + 1 == segment.id);
+        assert!(follows, "segment ids are not consecutive");
         self.segments.push_back(Run { segment, first: 0, locations: Vec::new() });
     }
 
@@ -134,6 +136,7 @@ impl EntryIndex {
         {
             dropped.push(oldest.segment);
         }
+        assert!(self.is_complete(), "a dropped segment has live entries");
         dropped
     }
 

@@ -151,6 +151,7 @@ impl SegmentPool {
         needed: u64,
         fill: Fill,
     ) -> Result<()> {
+        assert!(id > files.taken, "a segment in use is created again");
         if files.next.as_ref().is_some_and(|next| next.id == id) {
             return Ok(());
         }

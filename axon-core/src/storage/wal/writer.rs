@@ -127,6 +127,7 @@ impl Writer {
         let waiting = requests.iter_mut().filter_map(|request| request.done.take()).collect();
         let result = runtime::catch_panic("the log writer", || {
             self.common.failure()?;
+            assert!(self.group.is_empty(), "the previous group is not durable");
             requests.into_iter().try_for_each(|request| self.stage(request.change))?;
             self.flush()
         });
@@ -258,6 +259,7 @@ impl Writer {
 
     /// Changes to the next segment, which gets space for its first records and `bytes` more.
     fn start_segment(&mut self, bytes: usize) -> Result<()> {
+        assert!(self.updates.is_empty(), "a group spans two segments");
         let LogState { purged, vote, committed, .. } = self.state.clone();
         let head = [
             purged.as_ref().map(|mark| Record::Purge { upto: mark.upto.0, mark: &mark.mark }),
@@ -291,6 +293,10 @@ impl Writer {
             return Ok(());
         }
         let written = self.group.len() as u64;
+        let start = FilePosition { segment: self.segment.id, offset: self.offset };
+        assert!(self.durable <= start, "a group overwrites durable data");
+        let end = whole_sectors(self.offset + written);
+        assert!(self.segment.fits_mark(end), "a group leaves no space for a mark");
         tracing::trace!(target: "axon_steps", bytes = written, "log write begins");
         self.group.seal(self.durable);
         self.write(self.group.bytes(), self.offset)?;
@@ -324,6 +330,9 @@ impl Writer {
                 IndexUpdate::Purge(upto) => index.purge(upto),
             }
         }
+        assert_eq!(index.bounds, self.bounds, "the index differs from what was written");
+        let end = index.last().map(|last| last + 1);
+        assert!(end.is_none() || end == self.bounds.next, "the next entry would leave a gap");
         let purged = index.drop_purged();
         drop(index);
         if !purged.is_empty() {
@@ -342,6 +351,8 @@ impl Writer {
     }
 
     fn write_mark_at(&mut self, offset: u64) -> Result<()> {
+        assert!(self.group.is_empty(), "a mark discards unwritten records");
+        assert!(offset >= self.offset, "a mark overwrites a group");
         if !self.segment.fits_mark(offset) {
             return Ok(());
         }
