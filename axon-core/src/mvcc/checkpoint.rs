@@ -18,7 +18,6 @@ use super::overlay::Overlay;
 use super::row_checksums::seal;
 use super::{Core, Inner};
 use crate::error::StorageError;
-use crate::runtime::bug::{self, Bug};
 use crate::runtime::{self, Pace, lock};
 use crate::storage::{Result, RowChange, Space};
 use bytes::BytesMut;
@@ -139,6 +138,8 @@ pub(crate) fn begin(inner: &Arc<Inner>, core: &mut Core) {
         return;
     }
     let moment = &mut core.moment;
+    assert!(moment.frozen.is_none(), "an unwritten overlay is dropped");
+    assert!(moment.position.covers(&moment.base.position), "a checkpoint goes back");
     let next = Arc::new(moment.active.successor());
     let overlay = std::mem::replace(&mut moment.active, next);
     moment.frozen = Some(overlay.clone());
@@ -205,7 +206,7 @@ impl CheckpointJob {
         core.running = Some(Phase::Commits);
         drop(core);
         let began = runtime::now();
-        let written = self.write();
+        let written = runtime::catch_panic("a checkpoint", || self.write());
         let micros = began.elapsed().as_micros() as u64;
         let mut core = inner.core();
         // Dropped after the lock is released: apply must not wait while the engine closes a view.
@@ -228,18 +229,21 @@ impl CheckpointJob {
 
     fn write(&self) -> Result<Base> {
         let Self { inner, overlay, summary } = self;
+        let (index, durable) = (summary.position.index, *inner.durable.borrow());
+        // Not an assertion: a faulty leader can make the log go back.
+        if durable < index {
+            let reason = format!("checkpoint at entry {index} is ahead of the log at {durable}");
+            return Err(StorageError::mismatch("the state", reason));
+        }
         let rows = Space::ALL
             .into_iter()
             .flat_map(|space| overlay.newest(space).map(move |(key, row)| (space, key, row)));
         let mut arena = BytesMut::with_capacity(ARENA_BYTES);
-        let mut changes = rows.map(|(space, key, row)| {
+        let changes = rows.map(|(space, key, row)| {
             runtime::give_way();
             let value = row.map(|row| seal(space, &key, &row, &mut arena));
             RowChange { space, key, value }
         });
-        if bug::on(Bug::AppliedNotAtomic) {
-            inner.store.commit(&mut changes)?;
-        }
         inner.store.commit(&mut changes.chain(summary.rows()))?;
         let Summary { position, totals, .. } = summary;
         // Before the new base is opened, which would keep the old file.

@@ -40,7 +40,7 @@ use crate::error::StorageError;
 use crate::machine::commands::{Comparison, Outcome, packed};
 use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, leases};
 use crate::runtime::histogram::Histogram;
-use crate::runtime::{self, AbortOnDrop, Pacer, WorkerQueue};
+use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue};
 use crate::storage::{Result, Space, StateStore, StateView};
 use crate::types::{LeaseId, LogIndex};
 use bytes::Bytes;
@@ -51,7 +51,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::time::Instant;
 use transfer::VerifiedSnapshot;
-use view::{FaultLatch, Moment};
+use view::Moment;
 
 /// An entry of the log, as the state needs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -159,6 +159,7 @@ impl Core {
             let rows = moment.layers();
             batch.position = position;
             outcomes.push(machine.apply(&rows, batch, *index, *stamp_millis, command)?);
+            assert!(batch.author.is_none(), "the author of a command is kept for the next one");
             self.take_changes();
             match self.batch.hash_request.take() {
                 Some(HashRequest::Note) => notes_hash = true,
@@ -213,6 +214,8 @@ impl Core {
         let Self { batch, hasher, moment, lease_changes, .. } = self;
         for change in batch.changes.drain(..) {
             let Change { space, ref key, ref old, ref new } = change;
+            let is_history = matches!(space, Space::History | Space::Changes);
+            assert!(!is_history || old.is_none() || new.is_none(), "history is rewritten");
             if let Some(old) = old {
                 moment.totals.remove(hasher, space, key, old);
             }
@@ -346,7 +349,7 @@ impl State {
             checkpoint_micros: Mutex::default(),
             core: Mutex::new(core),
         });
-        let timer = runtime::spawn(checkpoint::run_timer(Arc::downgrade(&inner)));
+        let timer = inner.faults.spawn(Box::pin(checkpoint::run_timer(Arc::downgrade(&inner))));
         Ok(Self { inner, _checkpoint_timer: AbortOnDrop(timer) })
     }
 
@@ -361,8 +364,8 @@ impl State {
         let inner = &self.inner;
         inner.faults.check()?;
         let mut core = inner.core();
-        let outcomes =
-            core.apply(entries, position).inspect_err(|error| inner.faults.latch(error))?;
+        let outcomes = runtime::catch_panic("the state machine", || core.apply(entries, position))
+            .inspect_err(|error| inner.faults.latch(error))?;
         core.dirty_since.get_or_insert_with(runtime::now);
         inner.publish(&core);
         if let Some(comparison) = core.comparison.take() {
@@ -438,3 +441,6 @@ impl State {
         Checkpointer { inner: self.inner.clone() }
     }
 }
+
+#[cfg(test)]
+mod tests;

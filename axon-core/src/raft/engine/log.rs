@@ -8,14 +8,16 @@
 //!   it immediately, and only later appends raise it. (It is also 0 before the first entry, which has index
 //!   0. No checkpoint is made there: the first node of a cluster applies that entry once its own log is
 //!   durable, and a joining node applies more than that in one step.)
+//!
+//! What a faulty leader can violate is an error, not an assertion: entries are consecutive (the store checks
+//! that), applied entries are not truncated, and a purge ends at the checkpoint.
 
 use super::entry;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
 use crate::machine::commands::packed;
 use crate::mvcc::StateReader;
-use crate::runtime::bug::{self, Bug};
-use crate::runtime::codec;
+use crate::runtime::{codec, lock};
 use crate::storage::{Completion, LogRecord, LogStore, PurgeMark};
 use crate::types::LogIndex;
 use bytes::Bytes;
@@ -151,7 +153,7 @@ impl Log {
     }
 
     fn tail(&self) -> MutexGuard<'_, LogTail> {
-        self.shared.tail.lock().expect("no holder of the tail's lock panics")
+        lock(&self.shared.tail)
     }
 
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -231,6 +233,7 @@ impl LogTail {
                 _ => break,
             }
         }
+        assert_eq!(self.cache.is_empty(), self.cache_bytes == 0, "the cache is miscounted");
     }
 
     fn truncate_cache(&mut self, last: Option<u64>) {
@@ -305,6 +308,8 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let term = self.tail().vote.map_or(0, |vote| vote.leader_id.term);
+        assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
         let (done, saved) = oneshot::channel();
         self.shared.store.save_vote(
             codec::encode(vote),
@@ -359,17 +364,11 @@ impl RaftLogStorage<TypeConfig> for Log {
         tail.mark_bytes(last, size as u64);
         drop(tail);
         let log = self.clone();
-        let mut callback = Some(callback);
-        if bug::on(Bug::AckBeforeSync) {
-            callback.take().into_iter().for_each(|callback| callback.io_completed(Ok(())));
-        }
         let done: Completion = Box::new(move |result| {
             if result.is_ok() {
                 log.appended(last, history);
             }
-            if let Some(callback) = callback {
-                callback.io_completed(result.map_err(io::Error::from));
-            }
+            callback.io_completed(result.map_err(io::Error::from));
         });
         self.shared.store.append(records, done);
         Ok(())
@@ -377,6 +376,13 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let upto = last_log_id.map(|last| last.index);
+        let applied = self.shared.state.view().position().clone();
+        if !applied.is_start() && upto < Some(applied.index.0) {
+            return Err(io::Error::other(format!(
+                "cannot truncate applied entry {}",
+                applied.index
+            )));
+        }
         let (last, history) = {
             let mut tail = self.tail();
             tail.truncate_cache(upto);
@@ -409,6 +415,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         }
         {
             let mut tail = self.tail();
+            let purged = tail.purged.map_or(0, |purged| purged.index);
+            assert!(log_id.index >= purged, "the purge mark goes back from {purged} to {log_id}");
             while tail.cache.front().is_some_and(|oldest| oldest.entry.log_id.index <= log_id.index)
             {
                 tail.cache_bytes -= tail.cache.pop_front().map_or(0, |oldest| oldest.bytes);
@@ -421,10 +429,6 @@ impl RaftLogStorage<TypeConfig> for Log {
             // A purge beyond the end follows the installation of a snapshot, whose checkpoint is durable.
             tail.durable = tail.durable.max(log_id.index);
             self.shared.durable.send_replace(LogIndex(tail.durable));
-        }
-        let mut log_id = log_id;
-        if bug::on(Bug::PurgeEarly) {
-            log_id = decode_opaque(&self.shared.state.view().position().log_id)?;
         }
         let mark = PurgeMark { upto: LogIndex(log_id.index), mark: codec::encode(&log_id) };
         self.shared.store.purge(mark, Box::new(|_| {}));

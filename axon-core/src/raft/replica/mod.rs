@@ -32,9 +32,8 @@ use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use crate::config::Config;
 use crate::error::Error;
-use crate::machine::commands::{Command, LoggedCommand, Outcome, Put, PutOutcome};
+use crate::machine::commands::{LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
-use crate::runtime::bug::{self, Bug};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::runtime::{self, lock};
@@ -44,9 +43,7 @@ use crate::storage::disk::DiskSpace;
 use crate::storage::{LogMetrics, LogStore, StateStore};
 use crate::transport::Transport;
 use crate::types::{Limits, LogIndex, Member, NodeId};
-use bytes::Bytes;
-use futures_util::FutureExt;
-use openraft::errors::{Fatal, InitializeError, RaftError};
+use openraft::errors::{InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,9 +108,9 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Spawns `task`, which is aborted when the replica stops.
+    /// Spawns `task`, which is aborted when the replica stops. If it panics, the replica halts.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let handle = runtime::spawn(task);
+        let handle = self.reader.fault_latch().spawn(Box::pin(task));
         let mut tasks = lock(&self.tasks);
         tasks.retain(|task| !task.is_finished());
         tasks.push(handle);
@@ -160,12 +157,6 @@ impl Replica {
         if got > limit {
             return Err(Error::TooLarge { what: "command", limit, got });
         }
-        if bug::on(Bug::AckBeforeCommit)
-            && self.is_leader()
-            && let Command::Put(Put { key, .. }) = &command.command
-        {
-            return Box::pin(self.acknowledge_early(key, encoded, timeout)).await;
-        }
         let Some(trace) = Trace::current() else {
             return self.proposer.propose(encoded, timeout, None).await;
         };
@@ -173,20 +164,6 @@ impl Replica {
         let result = self.proposer.propose(encoded, timeout, Some(trace.clone())).await;
         log_result(&self.peers.myself().name, &trace, begun.elapsed(), &result);
         result
-    }
-
-    /// [`Bug::AckBeforeCommit`]: returns a guessed outcome once the put is in the local log.
-    async fn acknowledge_early(
-        &self,
-        key: &Bytes,
-        command: Bytes,
-        timeout: Duration,
-    ) -> Result<Outcome, Error> {
-        let view = self.reader.view();
-        let previous = view.get(key)?.map(|pair| pair.mod_revision);
-        let guess = Outcome::Put(PutOutcome { revision: view.revision().next(), previous });
-        let proposed = self.proposer.propose(command, timeout, None);
-        tokio::time::timeout(Duration::from_millis(1), proposed).await.unwrap_or(Ok(guess))
     }
 
     /// Returns the name of a member that does not understand `vocabulary`.
@@ -202,9 +179,6 @@ impl Replica {
     /// that accepts no commands, because its disk is full or stalled, may never get there: it fails early, so
     /// that the caller can use another replica.
     pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
-        if bug::on(Bug::LocalReads) {
-            return Ok(self.reader.view().position().index);
-        }
         let Some(paused) = self.paused() else { return self.read_index.linearize(timeout).await };
         match self.read_index.linearize(timeout.min(PAUSED_READ_DEADLINE)).await {
             Err(Error::Timeout { .. } | Error::NoLeader { .. }) => Err(paused),
@@ -363,22 +337,9 @@ impl Replica {
     /// Waits until the replica halts; returns the first cause.
     pub(crate) async fn faulted(&self) -> Error {
         let mut faults = self.reader.faults();
-        let mut metrics = self.raft.metrics();
         loop {
-            // A core that panics reports no error but closes its metrics. That is checked first, because a
-            // core that ends in any other way has reported its error before.
-            let ended = loop {
-                match metrics.changed().now_or_never() {
-                    Some(Ok(())) => {}
-                    Some(Err(_)) => break true,
-                    None => break false,
-                }
-            };
             if let Some(fault) = self.fault() {
                 return fault;
-            }
-            if ended {
-                return halted(&Fatal::Panicked);
             }
             // Polling is cheaper than waiting for the metrics, which change with every entry.
             let _ = tokio::time::timeout(FAULT_INTERVAL, faults.changed()).await;

@@ -15,7 +15,6 @@ use super::record::{self, Group, MARK_BYTES, Record};
 use super::segment::{Fill, HEAD_BYTES, Segment};
 use super::{Common, FilePosition, read_lock, whole_sectors, write_lock};
 use crate::error::StorageError;
-use crate::runtime::bug::{self, Bug};
 use crate::runtime::{self, WorkerQueue};
 use crate::storage::disk;
 use crate::storage::{Completion, LogRecord, LogState, PurgeMark, Result};
@@ -121,16 +120,18 @@ impl Writer {
     }
 
     /// Makes `requests` durable. Returns their completions in order, and the result for all of them.
-    pub(super) fn process(&mut self, requests: Vec<WriteRequest>) -> (Vec<Completion>, Result<()>) {
-        let mut waiting = Vec::with_capacity(requests.len());
-        let mut result = self.common.failure();
-        for request in requests {
-            if result.is_ok() {
-                result = self.stage(request.change);
-            }
-            waiting.extend(request.done);
-        }
-        let result = result.and_then(|()| self.flush()).map_err(|error| {
+    pub(super) fn process(
+        &mut self,
+        mut requests: Vec<WriteRequest>,
+    ) -> (Vec<Completion>, Result<()>) {
+        let waiting = requests.iter_mut().filter_map(|request| request.done.take()).collect();
+        let result = runtime::catch_panic("the log writer", || {
+            self.common.failure()?;
+            assert!(self.group.is_empty(), "the previous group is not durable");
+            requests.into_iter().try_for_each(|request| self.stage(request.change))?;
+            self.flush()
+        });
+        let result = result.map_err(|error| {
             self.group.clear();
             self.updates.clear();
             self.common.latch(error)
@@ -258,6 +259,7 @@ impl Writer {
 
     /// Changes to the next segment, which gets space for its first records and `bytes` more.
     fn start_segment(&mut self, bytes: usize) -> Result<()> {
+        assert!(self.updates.is_empty(), "a group spans two segments");
         let LogState { purged, vote, committed, .. } = self.state.clone();
         let head = [
             purged.as_ref().map(|mark| Record::Purge { upto: mark.upto.0, mark: &mark.mark }),
@@ -291,12 +293,14 @@ impl Writer {
             return Ok(());
         }
         let written = self.group.len() as u64;
+        let start = FilePosition { segment: self.segment.id, offset: self.offset };
+        assert!(self.durable <= start, "a group overwrites durable data");
+        let end = whole_sectors(self.offset + written);
+        assert!(self.segment.fits_mark(end), "a group leaves no space for a mark");
         tracing::trace!(target: "axon_steps", bytes = written, "log write begins");
         self.group.seal(self.durable);
         self.write(self.group.bytes(), self.offset)?;
-        if !(self.updates.is_empty() && bug::on(Bug::SkipVoteSync)) {
-            self.sync()?;
-        }
+        self.sync()?;
         tracing::trace!(target: "axon_steps", "log synced");
         self.offset += written;
         self.durable = FilePosition { segment: self.segment.id, offset: self.offset };
@@ -326,6 +330,9 @@ impl Writer {
                 IndexUpdate::Purge(upto) => index.purge(upto),
             }
         }
+        assert_eq!(index.bounds, self.bounds, "the index differs from what was written");
+        let end = index.last().map(|last| last + 1);
+        assert!(end.is_none() || end == self.bounds.next, "the next entry would leave a gap");
         let purged = index.drop_purged();
         drop(index);
         if !purged.is_empty() {
@@ -344,6 +351,8 @@ impl Writer {
     }
 
     fn write_mark_at(&mut self, offset: u64) -> Result<()> {
+        assert!(self.group.is_empty(), "a mark discards unwritten records");
+        assert!(offset >= self.offset, "a mark overwrites a group");
         if !self.segment.fits_mark(offset) {
             return Ok(());
         }
