@@ -6,10 +6,12 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
-use crate::config::Promotion;
+use crate::config::{Origin, Promotion};
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::peers::ask_address;
 use crate::raft::peers::message::{self, Announcement, Claim, JoinRequest, Reply, Request};
+use crate::raft::replica::Replica;
+use crate::runtime::{self, simulation};
 use crate::transport::memory::MemNetwork;
 use crate::transport::rpc::{Handler, Hello};
 use crate::transport::{Lane, rpc};
