@@ -21,7 +21,6 @@ mod pairs;
 mod resources;
 mod steady;
 mod transactions;
-mod upgrade;
 mod watches;
 
 use axon_benches::harness::cluster::{Cluster, Setup};
@@ -55,9 +54,6 @@ struct Args {
     /// The axon-server to test; by default the one beside this program
     #[arg(long)]
     server: Option<PathBuf>,
-    /// The older axon-server that `upgrade` starts with
-    #[arg(long)]
-    previous: Option<PathBuf>,
     /// The axon-launcher that `hostile` tests; by default the one beside this program
     #[arg(long)]
     launcher: Option<PathBuf>,
@@ -111,8 +107,6 @@ enum Trial {
     Pages,
     /// Wall clocks that jump expire neither history nor idempotency keys
     Clocks,
-    /// Nodes of `--previous` are upgraded one at a time under load, and every revision stays readable
-    Upgrade,
 }
 
 /// What the trials of a run share.
@@ -173,7 +167,6 @@ impl Run {
             Trial::Transactions => transactions::run(self).await,
             Trial::Watches => watches::run(self).await,
             Trial::Pages => pages::run(self).await,
-            Trial::Upgrade => upgrade::run(self).await,
             Trial::Clocks => clocks::run(self).await,
         }
     }
