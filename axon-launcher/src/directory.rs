@@ -26,7 +26,7 @@
 //!   marker of that name and cluster. It is first renamed into `trash/`, so that a crash leaves no partly
 //!   deleted directory under a live name.
 
-use crate::manifest::{FileError, NodeName, at, if_exists, replace_file, sync_directory};
+use crate::manifest::{FileError, Manifest, NodeName, at, if_exists, replace_file, sync_directory};
 use axon_core::types::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
@@ -54,8 +54,13 @@ struct Marker {
 }
 
 impl DataDir {
-    /// Creates the directory if needed, and locks it for this process.
+    /// Creates the directory if needed, and locks it for this process. That of an earlier build stays untouched.
     pub fn open(root: &Path) -> Result<Self, FileError> {
+        if let Err(error @ FileError::EarlierBuild { .. }) =
+            Manifest::load(&root.join("cluster.json"))
+        {
+            return Err(error);
+        }
         private_directory(root).map_err(at(root))?;
         let root = root.canonicalize().map_err(at(root))?;
         let path = root.join("launcher.lock");
@@ -317,6 +322,19 @@ mod tests {
         let root = data.root().to_path_buf();
         drop(data);
         DataDir::open(&root).unwrap();
+    }
+
+    #[test]
+    fn a_directory_of_an_earlier_build_is_refused_untouched() {
+        let directory = tempfile::tempdir().unwrap();
+        let manifest = directory.path().join("cluster.json");
+        let earlier = r#"{"format":1,"cluster_id":"0123456789abcdef0123456789abcdef","formed":true,"base_port":9000,
+            "nodes":[{"name":"node1","api_port":9000,"peer_port":9001,"desired":"running"}]}"#;
+        fs::write(&manifest, earlier).unwrap();
+        let error = DataDir::open(directory.path()).unwrap_err();
+        assert!(error.to_string().contains("an earlier build of Axon"), "{error}");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_to_string(&manifest).unwrap(), earlier);
     }
 
     #[test]

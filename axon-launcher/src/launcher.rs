@@ -9,7 +9,7 @@ use crate::guard::Access;
 use crate::live::Live;
 use crate::operations::Operations;
 use crate::probe::NodeClient;
-use crate::secret::{self, RunningNode, Shared};
+use crate::secret::{self, Shared};
 use crate::supervisor::Supervisor;
 use crate::{first_start, rolling_restart};
 use axon_core::config::Secret;
@@ -39,8 +39,6 @@ pub struct Launcher {
     pub tls: Arc<Tls>,
     /// The file with the cluster's secret.
     secret: WatchedFile,
-    /// The nodes that run without the launcher's own token.
-    outdated: Arc<[RunningNode]>,
 }
 
 impl Launcher {
@@ -60,7 +58,7 @@ impl Launcher {
     ) -> Result<Self, StartError> {
         let manifest = first_start::load_or_create(&data, base_port, nodes)?;
         let watched = WatchedFile::new(data.secret());
-        let Shared { secret, own, outdated } = secret::share(&data, &manifest, access.token())?;
+        let Shared { secret, own } = secret::share(&data, &manifest, access.token())?;
         let accepted = access.token().into_iter().chain([&own]).map(|token| token.token.clone());
         let accepted = accepted.collect();
         let client = NodeClient::new(own);
@@ -73,8 +71,7 @@ impl Launcher {
         let operations = Operations::default();
         let live = Arc::new(Live::new(supervisor.clone(), operations.clone()));
         let actions = Actions { operations, supervisor };
-        let (tls, outdated) = (Arc::new(tls), outdated.into());
-        Ok(Self { access, accepted, actions, live, tls, secret: watched, outdated })
+        Ok(Self { access, accepted, actions, live, tls: Arc::new(tls), secret: watched })
     }
 
     /// Creates the cluster if it does not exist, and starts the nodes that should run.
@@ -87,17 +84,11 @@ impl Launcher {
         self.live.start();
         let (secret, client) = (self.secret.clone(), supervisor.client.clone());
         tokio::spawn(follow(secret, client, self.tls.clone()));
-        let renewed = rolling_restart::renew(supervisor.clone(), self.outdated.clone());
         if supervisor.manifest.get().formed {
             supervisor.start_desired().await;
-            tokio::spawn(renewed);
         } else {
             let exists = first_start::init(supervisor).await?;
-            let started = first_start::start_nodes(supervisor.clone(), exists);
-            tokio::spawn(async move {
-                renewed.await;
-                started.await;
-            });
+            tokio::spawn(first_start::start_nodes(supervisor.clone(), exists));
         }
         tokio::spawn(action_handlers::resume(supervisor.clone()));
         Ok(())

@@ -126,6 +126,7 @@ pub struct RollingRestart {
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
     /// The format of this file, [`FORMAT`].
+    #[serde(rename = "manifest_format")]
     pub format: u64,
     /// The cluster. The id is chosen before anything else is created.
     #[serde(with = "axon_server::wire::cluster_id")]
@@ -179,6 +180,15 @@ pub enum FileError {
         path: PathBuf,
         /// What is wrong with it.
         reason: String,
+    },
+    /// A build before format 1 wrote the manifest, and the nodes' data.
+    #[error(
+        "an earlier build of Axon wrote {} in a format that is not supported. Nothing was changed. Use \
+         that build, or choose another --data-dir", path.display()
+    )]
+    EarlierBuild {
+        /// The file.
+        path: PathBuf,
     },
     /// A later launcher wrote the manifest.
     #[error(
@@ -244,8 +254,12 @@ impl Manifest {
         let garbled = |reason: String| FileError::Garbled { path: path.to_path_buf(), reason };
         let value: serde_json::Value =
             serde_json::from_slice(bytes).map_err(|error| garbled(error.to_string()))?;
+        // Builds before format 1 named the field `format`.
+        if value.get("format").is_some() {
+            return Err(FileError::EarlierBuild { path: path.to_path_buf() });
+        }
         // The format first: the rest of a newer manifest may have any structure.
-        if let Some(found) = value["format"].as_u64().filter(|found| *found > FORMAT) {
+        if let Some(found) = value["manifest_format"].as_u64().filter(|found| *found > FORMAT) {
             return Err(FileError::Newer { path: path.to_path_buf(), found });
         }
         let manifest: Self =
@@ -412,7 +426,7 @@ mod tests {
     #[test]
     fn a_newer_manifest_is_rejected_whatever_else_it_holds() {
         let (_directory, path) = path();
-        std::fs::write(&path, r#"{"format":2,"shards":[]}"#).unwrap();
+        std::fs::write(&path, r#"{"manifest_format":2,"shards":[]}"#).unwrap();
         let error = Manifest::load(&path).unwrap_err();
         assert!(matches!(error, FileError::Newer { found: 2, .. }), "{error}");
     }
@@ -434,7 +448,7 @@ mod tests {
             &|v| v["nodes"][1]["api_port"] = 9001.into(),
             &|v| v["nodes"] = serde_json::json!([]),
             &|v| v["cluster_id"] = "short".into(),
-            &|v| v["format"] = "1".into(),
+            &|v| v["manifest_format"] = "1".into(),
             &|v| v["unheard_of"] = true.into(),
         ];
         for bad in bad {

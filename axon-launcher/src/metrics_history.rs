@@ -54,7 +54,6 @@ struct Level {
 
 /// The content of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Saved {
     /// The seconds of the stream.
     pub seconds: Vec<Tick>,

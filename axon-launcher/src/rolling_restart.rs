@@ -8,10 +8,8 @@ use crate::error::ControlError;
 use crate::manifest::{Desired, RollingRestart};
 use crate::operations::{Cancel, Run};
 use crate::quorum::rolling_order;
-use crate::secret::RunningNode;
 use crate::supervisor::Supervisor;
 use crate::wire::{Event, Severity};
-use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Restarts the nodes in `order`.
@@ -55,35 +53,6 @@ fn should_run(supervisor: &Supervisor, name: &str) -> bool {
             && node.desired == Desired::Running
             && node.decommission.is_none()
     })
-}
-
-/// Restarts nodes that an earlier launcher has started and that do not accept this one's requests: one at a time, each
-/// once the former is ready.
-///
-/// The state of the cluster may be unknown until then, so the quorum is not checked. Nodes of another version may not
-/// connect to each other: then none is ready before a majority is restarted, and the next one follows after
-/// [`READY_TIMEOUT`].
-pub async fn renew(supervisor: Supervisor, outdated: Arc<[RunningNode]>) {
-    for RunningNode { name, pid, .. } in &*outdated {
-        let Ok(node) = supervisor.nodes.find(name) else { continue };
-        let _taking_down = supervisor.taking_down.lock().await;
-        let order = Arc::clone(&node.order).lock_owned().await;
-        // Somebody may have stopped or restarted it meanwhile.
-        if node.view().pid != Some(*pid) || !should_run(&supervisor, name) {
-            continue;
-        }
-        let text =
-            format!("{name} is restarted: an earlier launcher started it with other options");
-        let event = Event::new(Severity::Info, "rolling_restart", text);
-        supervisor.events.record(event.node(node.name()));
-        node.stop().await;
-        if let Err(error) = bring_up(&node, order).await {
-            let text = format!("{error}; other nodes of an earlier launcher are not restarted");
-            supervisor.events.record(Event::new(Severity::Error, "rolling_restart", text));
-            return;
-        }
-        node.until(READY_TIMEOUT, |view| view.observed.ready()).await;
-    }
 }
 
 /// Waits until every other node that should run is ready.

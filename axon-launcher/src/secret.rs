@@ -10,8 +10,7 @@
 //! reject it and the cluster would lose its members one by one; so the launcher refuses to start and says
 //! what to do.
 //!
-//! The launcher's own token is only between it and its nodes. They take up a new one by themselves; a node that was
-//! started without the token's file is restarted ([`rolling_restart::renew`](crate::rolling_restart::renew)).
+//! The launcher's own token is only between it and its nodes. They take up a new one by themselves.
 
 use crate::directory::DataDir;
 use crate::manifest::{Manifest, if_exists, replace_file};
@@ -85,8 +84,6 @@ pub struct Shared {
     pub secret: Secret,
     /// The launcher's own token.
     pub own: AccessToken,
-    /// The nodes that run without the launcher's own token.
-    pub outdated: Vec<RunningNode>,
 }
 
 /// Writes the files that the nodes share, before any node is started: the cluster's secret, the access token
@@ -99,12 +96,12 @@ pub fn share(
     manifest: &Manifest,
     token: Option<&AccessToken>,
 ) -> Result<Shared, String> {
-    let running = |option: &str, path: &Path| -> Vec<RunningNode> {
+    let running = |path: &Path| -> Vec<RunningNode> {
         let nodes = manifest.nodes.iter().filter_map(|node| {
             let process = Process::adopt("--data-dir", &data.replica(&node.name))?;
             // An `init` that a killed launcher left does not connect to peers.
             let serves = process.was_given("run", Path::new("--name"));
-            let has_secret = process.was_given(option, path);
+            let has_secret = process.was_given(OPTION, path);
             serves.then(|| RunningNode {
                 name: node.name.to_string(),
                 pid: process.pid(),
@@ -114,11 +111,9 @@ pub fn share(
         nodes.collect()
     };
     let path = data.secret();
-    provide(&path, &running(OPTION, &path))?;
+    provide(&path, &running(&path))?;
     let path = data.launcher_token();
     provide(&path, &[])?;
-    let mut outdated = running(LAUNCHER_OPTION, &path);
-    outdated.retain(|node| !node.has_secret);
     let digits = axon_server::auth::read_private(&path, Token::BYTES_MIN, Token::BYTES_MAX)?;
     let own = String::from_utf8(digits).ok().and_then(|text| Some((Token::new(&text)?, text)));
     let own = own.ok_or_else(|| format!("{} is garbled", path.display()))?;
@@ -130,7 +125,7 @@ pub fn share(
     };
     saved.map_err(|error| format!("{}: {error}", path.display()))?;
     let secret = access::secret(&data.secret())?;
-    Ok(Shared { secret, own: AccessToken::new(own), outdated })
+    Ok(Shared { secret, own: AccessToken::new(own) })
 }
 
 /// Checks the secret at `path`, which the nodes are started with, or creates it when no node runs.
@@ -171,11 +166,11 @@ fn provide(path: &Path, running: &[RunningNode]) -> Result<(), String> {
 
 /// A node that runs before the launcher has started any.
 #[derive(Debug)]
-pub struct RunningNode {
+struct RunningNode {
     /// Its name.
-    pub name: String,
+    name: String,
     /// Its process.
-    pub pid: u32,
+    pid: u32,
     /// Whether it was started with the secret's file.
     has_secret: bool,
 }

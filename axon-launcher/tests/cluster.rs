@@ -229,7 +229,7 @@ async fn a_second_launcher_and_a_lost_manifest_are_rejected() {
     let error = site.rejected(&[]);
     assert!(error.contains("(node1, node2, node3) but no cluster.json"), "{error}");
     assert!(!manifest.exists(), "no new manifest");
-    std::fs::write(&manifest, r#"{"format":99}"#).unwrap();
+    std::fs::write(&manifest, r#"{"manifest_format":99}"#).unwrap();
     assert!(site.rejected(&[]).contains("format 99"));
     std::fs::rename(&aside, &manifest).unwrap();
     let nodes = site.data().join("nodes");

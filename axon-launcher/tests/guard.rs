@@ -1,13 +1,11 @@
 //! The launcher with a token and real servers: which clients are served.
 
 use crate::support::Site;
-use axon_launcher::process::Process;
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const TOKEN: &str = "a-token-for-this-test-alone";
@@ -143,46 +141,18 @@ async fn a_lost_secret_is_not_replaced_while_nodes_run() {
 }
 
 #[tokio::test]
-async fn nodes_that_an_earlier_launcher_started_without_its_token_are_restarted() {
-    restart_nodes_of_an_earlier_launcher(Site::new()).await;
-    // These do not answer the new launcher before they are restarted.
-    restart_nodes_of_an_earlier_launcher(Site::with_token(TOKEN)).await;
+async fn running_nodes_take_up_a_new_token_of_the_launcher() {
+    replace_the_launchers_token(Site::new()).await;
+    replace_the_launchers_token(Site::with_token(TOKEN)).await;
 }
 
-async fn restart_nodes_of_an_earlier_launcher(site: Site) {
+async fn replace_the_launchers_token(site: Site) {
     let launcher = site.launch().await;
     let names = ["node1", "node2", "node3"];
     for name in names {
         launcher.until_node(name, |node| node["ready"] == true).await;
     }
-    assert_eq!(site.put(site.base_port, "k", "v").await, 200);
-    launcher.kill();
-    let mut earlier = Vec::new();
-    for name in names {
-        let data = site.data().join("nodes").join(name).join("data");
-        let mut process = Process::adopt("--data-dir", &data).unwrap();
-        let line = fs::read_to_string(format!("/proc/{}/cmdline", process.pid())).unwrap();
-        process.terminate();
-        process.exited().await;
-        let mut args: Vec<&str> = line.trim_end_matches('\0').split('\0').collect();
-        let option = args.iter().position(|arg| *arg == "--launcher-token-file").unwrap();
-        args.drain(option..option + 2);
-        let mut command = Command::new(args[0]);
-        command.args(&args[1..]).stdout(Stdio::null()).stderr(Stdio::null());
-        earlier.push(command.spawn().unwrap());
-    }
-    fs::remove_file(site.data().join("launcher.token")).unwrap();
-
-    let launcher = site.launch().await;
-    for (name, earlier) in names.iter().zip(&mut earlier) {
-        let is_new = |node: &Value| node["ready"] == true && node["pid"] != earlier.id();
-        launcher.until_node(name, is_new).await;
-        assert_eq!(earlier.wait().unwrap().code(), Some(0), "{name} was stopped in order");
-    }
-    assert_eq!(site.get(site.base_port, "k").await.as_deref(), Some("v"));
     let before = launcher.nodes().await;
-
-    // Nodes that know the file take up a new token by themselves.
     launcher.kill();
     fs::remove_file(site.data().join("launcher.token")).unwrap();
     let launcher = site.launch().await;
