@@ -106,7 +106,7 @@ pub use cluster::Cluster;
 pub use config::Config;
 pub use error::Error;
 pub use lifecycle::{backup, recovery};
-pub use machine::commands::VOCABULARY;
+pub use machine::commands::CLUSTER_VERSION;
 pub use runtime::trace::Trace;
 pub use store::Store;
 pub use txn::{Compare, Op};

@@ -47,12 +47,18 @@ number! {
     LogIndex
 }
 number! {
-    /// The store's version: 0 when empty, +1 for each committed command that changed something.
+    /// The store's version: 1 when empty, +1 for each committed command that changed something. 0 stands for none.
     Revision
 }
 number! {
     /// Identifies a client session: the index of the log entry that opened it.
     SessionId
+}
+
+impl Revision {
+    /// The revision of an empty store, as in etcd, whose clients take 0 for none. It has no changes: the first write
+    /// makes revision 2.
+    pub const INITIAL: Self = Self(1);
 }
 
 /// Identifies a lease: a number from 1 to [`i64::MAX`], shown in hexadecimal digits, as etcd's clients do.
@@ -116,8 +122,8 @@ pub struct Member {
     pub address: String,
     /// The address for its peers, in the transport's notation.
     pub peer_address: String,
-    /// The newest version of the replicated commands that it understands ([`VOCABULARY`](crate::VOCABULARY)).
-    pub vocabulary: u16,
+    /// The newest cluster version that it supports ([`CLUSTER_VERSION`](crate::CLUSTER_VERSION)).
+    pub cluster_version: u16,
 }
 
 /// A key with its value and its versions.
@@ -134,8 +140,6 @@ pub struct KeyValue {
     /// 1 at creation, +1 with each change. Starts over after a delete.
     pub version: u64,
     /// The lease that removes the key when it ends.
-    // Not part of the derived encoding, which is older: see `commands/txn.rs`.
-    #[serde(skip)]
     pub lease: Option<LeaseId>,
 }
 

@@ -277,7 +277,7 @@ async fn a_file_of_format_1_can_be_restored() {
     assert_eq!(restored.keys, 2);
     let cluster = open(dir.path()).await;
     let found = cluster.store().get("a").await.unwrap().unwrap();
-    assert_eq!((found.value.as_ref(), found.mod_revision), (&b"2"[..], Revision(2)));
+    assert_eq!((found.value.as_ref(), found.mod_revision), (&b"2"[..], Revision(3)));
     let every: Vec<u8> = (0..=255).collect();
     assert_eq!(cluster.store().get("b").await.unwrap().unwrap().value, Bytes::from(every));
 

@@ -198,9 +198,9 @@ async fn a_cluster_recovers_everything_after_all_replicas_crashed() {
             assert_eq!(found.value, format!("value {number}"));
         }
     }
-    assert_eq!(converge(&cluster).await.revision, Revision(50));
+    assert_eq!(converge(&cluster).await.revision, Revision(51));
     let written = cluster[2].store().put("one more", "x").await.unwrap();
-    assert_eq!(written.revision, Revision(51));
+    assert_eq!(written.revision, Revision(52));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -276,7 +276,7 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
     assert!(count_events(&first, EventKind::SnapshotSent) >= 1);
     assert_eq!(count_events(&first, EventKind::LogPurged), 1, "at most one event a minute");
     let status = converge(&[first, second]).await;
-    assert_eq!(status.revision, Revision(written.load(Ordering::Relaxed)));
+    assert_eq!(status.revision, Revision(written.load(Ordering::Relaxed) + 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -314,7 +314,7 @@ async fn a_single_replica_can_be_extended_to_a_cluster() {
     .await;
     assert_eq!(converge(&cluster).await.cluster_id, cluster_id);
     let found = cluster[2].store().get("since").await.unwrap().unwrap();
-    assert_eq!((found.value.as_ref(), found.mod_revision), (&b"the first day"[..], Revision(1)));
+    assert_eq!((found.value.as_ref(), found.mod_revision), (&b"the first day"[..], Revision(2)));
 
     // Any of them can be missing now, including the first one.
     cluster.remove(0).shutdown().await.unwrap();
@@ -451,7 +451,7 @@ async fn a_put_is_applied_once_while_leadership_moves() {
             interval.tick().await;
             // A transfer during another one may fail; the next one follows.
             count += u64::from(mover.transfer_leadership(Some(*to)).await.is_ok());
-            if mover.status().unwrap().revision >= Revision(PUTS) {
+            if mover.status().unwrap().revision > Revision(PUTS) {
                 break;
             }
         }
@@ -460,11 +460,11 @@ async fn a_put_is_applied_once_while_leadership_moves() {
     let store = cluster[2].store();
     for number in 1..=PUTS {
         let written = store.put("counter", number.to_string()).await.unwrap();
-        assert_eq!(written.revision, Revision(number), "one put, one revision");
+        assert_eq!(written.revision, Revision(number + 1), "one put, one revision");
     }
     let count = moving.await.unwrap();
     assert!(count >= 3, "leadership moved only {count} times");
-    assert_eq!(converge(&cluster).await.revision, Revision(PUTS));
+    assert_eq!(converge(&cluster).await.revision, Revision(PUTS + 1));
     let found = store.get("counter").await.unwrap().unwrap();
     assert_eq!((found.version, found.value.as_ref()), (PUTS, PUTS.to_string().as_bytes()));
 }

@@ -255,7 +255,7 @@ async fn a_shutdown_that_is_given_up_still_ends() {
     for round in 1..=5 {
         let cluster = Cluster::open(dir.path()).await.unwrap();
         let written = cluster.store().put("k", "v").await.unwrap();
-        assert_eq!(written.revision.0, round, "nothing is lost");
+        assert_eq!(written.revision.0, round + 1, "nothing is lost");
         let _ = polled(cluster.shutdown(), 1).await;
         let stopped = tokio::time::timeout(DEADLINE, cluster.stopped()).await;
         assert_eq!(stopped, Ok(Error::ShutDown));
@@ -278,7 +278,7 @@ async fn a_dropped_replica_can_be_started_again_immediately() {
     for round in 1..=20 {
         let cluster = builder.clone().start().await.unwrap();
         cluster.wait_ready(DEADLINE).await.unwrap();
-        assert_eq!(cluster.store().put("k", "v").await.unwrap().revision.0, round);
+        assert_eq!(cluster.store().put("k", "v").await.unwrap().revision.0, round + 1);
     }
     assert_no_panic();
 }

@@ -156,7 +156,7 @@ fn two_clients_count_by_compare_and_swap() {
         world.network.heal();
         let found = world.store(1).get("counter").await.unwrap().unwrap();
         assert_eq!((number(&found.value), found.version), (2 * each, 2 * each));
-        assert_eq!(world.converge().await.revision, Revision(2 * each));
+        assert_eq!(world.converge().await.revision, Revision(1 + 2 * each));
     });
 }
 
@@ -216,7 +216,7 @@ fn two_keys_that_change_together_are_always_equal() {
         tokio::join!(counting, looking);
         assert!(looks > 100, "{looks}");
         let status = world.converge().await;
-        assert_eq!(status.revision, Revision(2 * each));
+        assert_eq!(status.revision, Revision(1 + 2 * each));
         let found = world.store(1).get("right").await.unwrap().unwrap();
         assert_eq!(number(&found.value), 2 * each);
     });
@@ -236,10 +236,10 @@ fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
             });
             let written = try_join_all(sent).await.unwrap();
             assert!(written.iter().all(|one| *one == written[0]), "{written:?}");
-            assert_eq!(written[0].revision, Revision(put + 1));
+            assert_eq!(written[0].revision, Revision(put + 2));
         }
         assert!(world.applied() > 3 * PUTS + 20, "{}: nothing was sent again", world.applied());
-        assert_eq!(world.converge().await.revision, Revision(PUTS));
+        assert_eq!(world.converge().await.revision, Revision(PUTS + 1));
         let key = stores[0].with_idempotency_key("put 0").unwrap();
         assert_eq!(key.put("key 0", "other").await, Err(Error::IdempotencyMismatch));
         assert_eq!(key.delete("key 0").await, Err(Error::IdempotencyMismatch));
@@ -256,7 +256,7 @@ fn a_write_is_retried_internally_and_applied_once() {
             let last = (write - 1).to_string();
             if write % 2 == 1 {
                 let written = store.put("k", write.to_string()).await.unwrap();
-                assert_eq!(written.revision, Revision(write));
+                assert_eq!(written.revision, Revision(write + 1));
                 continue;
             }
             let txn = store.txn().then([
@@ -266,21 +266,18 @@ fn a_write_is_retried_internally_and_applied_once() {
                 Op::delete("absent"),
             ]);
             let TxnResult { revision, results, .. } = txn.commit().await.unwrap();
-            assert_eq!(revision, Revision(write));
+            assert_eq!(revision, Revision(write + 1));
             let [OpResult::Get(Some(before)), OpResult::Put { version, previous }, ..] =
                 &results[..]
             else {
                 panic!("{results:?}")
             };
-            assert_eq!(
-                (before.value.as_ref(), before.mod_revision.0),
-                (last.as_bytes(), write - 1)
-            );
-            assert_eq!((*version, *previous), (write, Some(Revision(write - 1))));
+            assert_eq!((before.value.as_ref(), before.mod_revision.0), (last.as_bytes(), write));
+            assert_eq!((*version, *previous), (write, Some(Revision(write))));
             assert_eq!(results[2..], [OpResult::Get(None), OpResult::Delete { existed: false }]);
         }
         assert!(world.applied() > WRITES + 20, "{}: nothing was sent again", world.applied());
-        assert_eq!(world.converge().await.revision, Revision(WRITES));
+        assert_eq!(world.converge().await.revision, Revision(WRITES + 1));
     });
 }
 
@@ -322,7 +319,7 @@ fn answers_larger_than_a_message_arrive() {
         for own in 10..30 {
             check_seven(&read_seven(&store, own).commit().await.unwrap(), own);
         }
-        assert_eq!(world.converge().await.revision, Revision(6 + 8 + 20));
+        assert_eq!(world.converge().await.revision, Revision(1 + 6 + 8 + 20));
     });
 }
 
@@ -336,7 +333,7 @@ fn a_range_is_deleted_in_steps_and_once_under_a_key() {
         world.break_channels(20.0);
         let once = store.with_idempotency_key("clean up").unwrap();
         let done = once.delete_range(KeyRange::prefix("k")).await.unwrap();
-        assert_eq!((done.deleted, done.revision), (2_500, Revision(2_504)), "in three steps");
+        assert_eq!((done.deleted, done.revision), (2_500, Revision(2_505)), "in three steps");
         store.put(key(7), "new").await.unwrap();
         let elsewhere = world.store(3).with_idempotency_key("clean up").unwrap();
         assert_eq!(elsewhere.delete_range(KeyRange::prefix("k")).await.unwrap(), done);
@@ -344,9 +341,9 @@ fn a_range_is_deleted_in_steps_and_once_under_a_key() {
         assert_eq!(other, Err(Error::IdempotencyMismatch));
 
         let rest = store.range(KeyRange::all()).delete().await.unwrap();
-        assert_eq!((rest.deleted, rest.revision), (2, Revision(2_506)));
+        assert_eq!((rest.deleted, rest.revision), (2, Revision(2_507)));
         let nothing = store.delete_range(KeyRange::all()).await.unwrap();
-        assert_eq!((nothing.deleted, nothing.revision), (0, Revision(2_506)));
+        assert_eq!((nothing.deleted, nothing.revision), (0, Revision(2_507)));
         world.converge().await;
     });
 }
@@ -374,7 +371,7 @@ fn invalid_writes_are_rejected_without_effect() {
         let empty = store.put_if("", Expect::Absent, "v").await;
         assert_eq!(empty, Err(Error::EmptyKey));
         assert_eq!(store.get("k").await.unwrap(), None);
-        assert_eq!(world.converge().await.revision, Revision(0));
+        assert_eq!(world.converge().await.revision, Revision(1));
     });
 }
 
@@ -386,13 +383,13 @@ fn a_failed_conditional_write_returns_the_current_pair() {
         let Ok(Swap::Done(first)) = store.put_if("k", Expect::Version(0), "1").await else {
             panic!()
         };
-        assert_eq!((first.revision, first.previous), (Revision(1), None));
+        assert_eq!((first.revision, first.previous), (Revision(2), None));
         let found = store.get("k").await.unwrap();
         for expected in [
             Expect::Absent,
             Expect::Version(2),
             Expect::Value("2".into()),
-            Expect::ModRevision(Revision(2)),
+            Expect::ModRevision(Revision(3)),
         ] {
             let swap = store.put_if("k", expected.clone(), "2").await;
             assert_eq!(swap, Ok(Swap::Conflict(found.clone())), "{expected:?}");
@@ -400,18 +397,18 @@ fn a_failed_conditional_write_returns_the_current_pair() {
             assert_eq!(swap, Ok(Swap::Conflict(found.clone())));
         }
         for (expected, revision) in [
-            (Expect::Present, 2),
-            (Expect::Version(2), 3),
-            (Expect::Value("v".into()), 4),
-            (Expect::ModRevision(Revision(4)), 5),
+            (Expect::Present, 3),
+            (Expect::Version(2), 4),
+            (Expect::Value("v".into()), 5),
+            (Expect::ModRevision(Revision(5)), 6),
         ] {
             let Ok(Swap::Done(written)) = store.put_if("k", expected, "v").await else { panic!() };
             assert_eq!(written.revision, Revision(revision));
             assert_eq!(written.previous, Some(Revision(revision - 1)));
         }
         let Ok(Swap::Done(gone)) = store.delete_if("k", Expect::Present).await else { panic!() };
-        assert_eq!((gone.revision, gone.existed), (Revision(6), true));
+        assert_eq!((gone.revision, gone.existed), (Revision(7), true));
         let Ok(Swap::Done(gone)) = store.delete_if("k", Expect::Absent).await else { panic!() };
-        assert_eq!((gone.revision, gone.existed), (Revision(6), false));
+        assert_eq!((gone.revision, gone.existed), (Revision(7), false));
     });
 }

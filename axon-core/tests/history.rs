@@ -175,7 +175,7 @@ fn latest_only_keeps_no_history() {
         })
         .await;
         let metrics = replicas.converge().await;
-        assert_eq!(metrics.swept_revision.0, 800);
+        assert_eq!(metrics.swept_revision.0, 801);
     });
 }
 
@@ -191,8 +191,8 @@ fn history_ages_without_writes() {
         let mut gone = begun;
         until("it is gone", || {
             let metrics = replicas.metrics();
-            assert!(metrics.iter().all(|one| one.compacted_revision.0 <= 40));
-            if metrics.iter().any(|one| one.compacted_revision.0 == 40) && gone == begun {
+            assert!(metrics.iter().all(|one| one.compacted_revision.0 <= 41));
+            if metrics.iter().any(|one| one.compacted_revision.0 == 41) && gone == begun {
                 gone = runtime::now();
             }
             metrics.iter().all(|one| one.history_bytes == 0).then_some(())

@@ -7,6 +7,7 @@ mod cluster;
 mod discovery;
 mod disk_space;
 mod exactly_once;
+mod formats;
 mod golden;
 mod history;
 mod history_checker;
@@ -28,7 +29,6 @@ mod state_conformance;
 mod tls;
 mod transport_conformance;
 mod unauthenticated;
-mod upgrade;
 mod views;
 mod watch;
 

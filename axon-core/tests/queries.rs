@@ -335,7 +335,7 @@ async fn past_revisions_are_readable_and_future_ones_are_rejected() {
         assert_eq!(query.clone().list("/").await.err(), Some(error.clone()));
         assert_eq!(query.stream().await.err(), Some(error));
     }
-    let empty = store.snapshot_at(Revision(0)).await.unwrap();
+    let empty = store.snapshot_at(Revision::INITIAL).await.unwrap();
     assert_eq!(empty.page(&KeyRange::all(), 9, 999).unwrap(), []);
     cluster.shutdown().await.unwrap();
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The bytes that both ends send before the first frame.
-const PREAMBLE: &[u8] = b"AXN\x02";
+const PREAMBLE: &[u8] = b"AXP\x01";
 /// The start of a TLS handshake, and of the client's hello in it.
 const CLIENT_HELLO: &[u8] = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03";
 /// Connections of a flood: more than may wait for authentication concurrently, and more than half of a usual
@@ -108,8 +108,8 @@ async fn an_unauthenticated_client_learns_and_changes_nothing() {
         CLIENT_HELLO.to_vec(),
         [PREAMBLE, &hello].concat(),
         // An old version of the protocol, and a future one.
-        [b"AXN\x01", &hello[..]].concat(),
-        [b"AXN\x09", &hello[..]].concat(),
+        [b"AXP\x00", &hello[..]].concat(),
+        [b"AXP\x09", &hello[..]].concat(),
         [PREAMBLE, CLIENT_HELLO, &[0xff; 1 << 12]].concat(),
         [PREAMBLE, CLIENT_HELLO, &vec![0; 8 << 20]].concat(),
     ];

@@ -150,5 +150,5 @@ async fn measurements_have_the_conventional_names() {
         }
     }
     let revision = measurements.iter().find(|it| it.name == "axon_revision").unwrap();
-    assert_eq!(revision.value, axon_core::status::MeasuredValue::Gauge(1.0));
+    assert_eq!(revision.value, axon_core::status::MeasuredValue::Gauge(2.0));
 }

@@ -35,7 +35,7 @@ async fn an_idle_watcher_uses_at_most_2_kib_and_their_number_is_limited() {
             with_previous: false,
             progress_interval: Duration::from_hours(1),
         };
-        Feed::from(&hub, interest, Revision(1))
+        Feed::from(&hub, interest, Revision(2))
     };
     let before = resident_bytes();
     let mut feeds = Vec::new();

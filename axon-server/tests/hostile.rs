@@ -177,7 +177,7 @@ async fn pipelined_requests_are_answered_in_order() {
     let get = "GET /kv/a HTTP/1.1\r\nhost: localhost\r\n\r\n";
     client.send(format!("{put}{get}{get}rubbish\r\n\r\n").as_bytes()).await;
     for body in [
-        r#"{"status":"success","revision":1}"#,
+        r#"{"status":"success","revision":2}"#,
         r#"{"key":"a","value":"v"}"#,
         r#"{"key":"a","value":"v"}"#,
     ] {

@@ -15,24 +15,24 @@ async fn a_pair_can_be_written_read_and_deleted() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let written = client.call("PUT", "/kv/greeting", &put("hello")).await;
-    assert_eq!((written.status, written.text()), (200, r#"{"status":"success","revision":1}"#));
-    assert_eq!(written.header("x-axon-revision"), Some("1"));
+    assert_eq!((written.status, written.text()), (200, r#"{"status":"success","revision":2}"#));
+    assert_eq!(written.header("x-axon-revision"), Some("2"));
     assert_eq!(written.header("content-type"), Some("application/json"));
 
     let read = client.call("GET", "/kv/greeting", "").await;
     assert_eq!((read.status, read.text()), (200, r#"{"key":"greeting","value":"hello"}"#));
-    assert_eq!(read.header("x-axon-revision"), Some("1"));
+    assert_eq!(read.header("x-axon-revision"), Some("2"));
     let head = client.call("HEAD", "/kv/greeting", "").await;
     assert_eq!(head.header("content-length"), read.header("content-length"));
 
     let second = client.call("PUT", "/kv/greeting", &put("again")).await;
-    assert_eq!(second.json()["revision"], 2);
+    assert_eq!(second.json()["revision"], 3);
     for _ in 0..2 {
         let deleted = client.call("DELETE", "/kv/greeting", "").await;
         assert_eq!((deleted.status, deleted.text()), (200, r#"{"status":"success"}"#));
         assert_eq!(
             deleted.header("x-axon-revision"),
-            Some("3"),
+            Some("4"),
             "deleting a missing key creates no revision"
         );
     }
@@ -45,7 +45,7 @@ async fn reads_return_the_revision_of_the_store() {
     let mut client = server.client().await;
     let absent = client.call("GET", "/kv/a", "").await;
     absent.is_problem(404, "not_found");
-    assert_eq!(absent.header("x-axon-revision"), Some("0"));
+    assert_eq!(absent.header("x-axon-revision"), Some("1"));
     client.call("PUT", "/kv/a", &put("1")).await;
     server.cluster.store().put("binary", &b"\xff"[..]).await.unwrap();
     client.call("DELETE", "/kv/gone", "").await;
@@ -54,7 +54,7 @@ async fn reads_return_the_revision_of_the_store() {
             let read = client.call(method, path, "").await;
             assert_eq!(
                 (read.status, read.header("x-axon-revision")),
-                (status, Some("2")),
+                (status, Some("3")),
                 "{path}"
             );
         }
@@ -214,7 +214,7 @@ async fn binary_values_are_answered_406_or_omitted_and_counted() {
     let all = server.call("GET", "/kv", "").await;
     assert_eq!((all.status, all.text()), (200, r#"{"text":"t"}"#));
     assert_eq!(all.header("x-axon-skipped"), Some("2"));
-    assert_eq!(all.header("x-axon-revision"), Some("3"));
+    assert_eq!(all.header("x-axon-revision"), Some("4"));
     assert!(all.header("x-axon-applied-index").unwrap().parse::<u64>().unwrap() >= 3);
 }
 
@@ -272,7 +272,7 @@ async fn status_and_members_have_the_documented_form() {
     let status = status.json();
     assert_eq!(status["raft_state"], "leader");
     assert_eq!(status["membership"], "voter");
-    assert_eq!(status["revision"], 1);
+    assert_eq!(status["revision"], 2);
     assert_eq!(status["leader"]["id"], status["node_id"]);
     assert_eq!(status["voters"], json!([status["node_id"]]));
     assert_eq!(status["cluster_id"].as_str().unwrap().len(), 32);

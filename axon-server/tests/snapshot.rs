@@ -41,9 +41,9 @@ async fn restore_creates_a_cluster_from_a_snapshot() {
     let answer = snapshot(&server).await;
     assert_eq!(answer.status, 200);
     assert_eq!(answer.header("content-type"), Some("application/octet-stream"));
-    assert_eq!(answer.header("x-axon-revision"), Some("2"));
+    assert_eq!(answer.header("x-axon-revision"), Some("3"));
     let cluster_id = status["cluster_id"].as_str().unwrap();
-    let name = format!("attachment; filename=\"{cluster_id}-2.axon\"");
+    let name = format!("attachment; filename=\"{cluster_id}-3.axon\"");
     assert_eq!(answer.header("content-disposition"), Some(name.as_str()));
     let metrics = server.call("GET", "/metrics", "").await;
     let counted = r#"axon_http_requests_total{method="GET",route="/v1/snapshot",status="200"} 1"#;
@@ -84,14 +84,14 @@ async fn after_a_restore_etags_and_event_ids_of_lost_writes_are_invalid() {
 
     let mut client = Client::to(address).await;
     let path = "/v1/kv/color";
-    let known = client.call_with("GET", path, &[("if-none-match", "\"1\"")], b"").await;
+    let known = client.call_with("GET", path, &[("if-none-match", "\"2\"")], b"").await;
     assert_eq!(known.status, 304, "an older entity tag is still valid");
     assert_eq!(client.call_with("PUT", path, &[], b"blue").await.status, 200);
-    let lost = client.call_with("GET", path, &[("if-none-match", "\"2\"")], b"").await;
+    let lost = client.call_with("GET", path, &[("if-none-match", "\"3\"")], b"").await;
     assert_eq!((lost.status, &lost.body[..]), (200, &b"blue"[..]));
-    let made_of_lost = client.call_with("PUT", path, &[("if-match", "\"2\"")], b"x").await;
+    let made_of_lost = client.call_with("PUT", path, &[("if-match", "\"3\"")], b"x").await;
     assert_eq!(made_of_lost.status, 412);
-    let watch = client.call_with("GET", "/v1/watch", &[("last-event-id", "2")], b"").await;
+    let watch = client.call_with("GET", "/v1/watch", &[("last-event-id", "3")], b"").await;
     watch.is_problem(410, "compacted");
 }
 

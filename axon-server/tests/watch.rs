@@ -39,28 +39,28 @@ async fn each_revision_arrives_once_and_in_order() {
     assert_eq!(head.status, 200);
     assert_eq!(head.header("content-type"), Some("text/event-stream"));
     assert_eq!(head.header("cache-control"), Some("no-store"));
-    assert_eq!(head.header("x-axon-revision"), Some("0"));
+    assert_eq!(head.header("x-axon-revision"), Some("1"));
     for number in 0..20 {
         store.put(format!("k{}", number % 3), number.to_string()).await.unwrap();
     }
     store.delete("k0").await.unwrap();
     store.put(&b"\xff"[..], &b"\xfe"[..]).await.unwrap();
-    let changes = changes_up_to(&mut stream, 22).await;
+    let changes = changes_up_to(&mut stream, 23).await;
     let ids: Vec<_> = changes.iter().map(|(id, _)| id.unwrap()).collect();
-    assert_eq!(ids, (1..=22).collect::<Vec<_>>());
+    assert_eq!(ids, (2..=23).collect::<Vec<_>>());
     assert!(changes.iter().all(|(id, data)| data["revision"] == id.unwrap()));
     assert_eq!(
         changes[3].1["changes"],
-        json!([{"type": "put", "key": "k0", "value": "3", "create_revision": 1, "mod_revision": 4, "version": 2}])
+        json!([{"type": "put", "key": "k0", "value": "3", "create_revision": 2, "mod_revision": 5, "version": 2}])
     );
     assert_eq!(
         changes[20].1["changes"],
-        json!([{"type": "delete", "key": "k0", "mod_revision": 21}])
+        json!([{"type": "delete", "key": "k0", "mod_revision": 22}])
     );
     assert_eq!(
         changes[21].1["changes"],
         json!([{"type": "put", "key": "/w==", "key_encoding": "base64", "value": "/g==", "encoding": "base64",
-            "create_revision": 22, "mod_revision": 22, "version": 1}])
+            "create_revision": 23, "mod_revision": 23, "version": 1}])
     );
 }
 
@@ -71,18 +71,18 @@ async fn a_client_that_resumes_misses_nothing() {
     for number in 0..5 {
         store.put("k", number.to_string()).await.unwrap();
     }
-    let (_, mut stream) = server.client().await.open("/v1/watch?from=2", &[]).await;
-    let seen = changes_up_to(&mut stream, 3).await;
-    assert_eq!(seen.iter().map(|(id, _)| id.unwrap()).collect::<Vec<_>>(), [2, 3]);
+    let (_, mut stream) = server.client().await.open("/v1/watch?from=3", &[]).await;
+    let seen = changes_up_to(&mut stream, 4).await;
+    assert_eq!(seen.iter().map(|(id, _)| id.unwrap()).collect::<Vec<_>>(), [3, 4]);
     drop(stream);
     store.put("k", "while away").await.unwrap();
-    for query in ["from=2", "initial=true", ""] {
+    for query in ["from=3", "initial=true", ""] {
         let path = format!("/v1/watch?{query}");
-        let (_, mut stream) = server.client().await.open(&path, &[("last-event-id", "3")]).await;
-        let seen = changes_up_to(&mut stream, 6).await;
+        let (_, mut stream) = server.client().await.open(&path, &[("last-event-id", "4")]).await;
+        let seen = changes_up_to(&mut stream, 7).await;
         assert_eq!(
             seen.iter().map(|(id, _)| id.unwrap()).collect::<Vec<_>>(),
-            [4, 5, 6],
+            [5, 6, 7],
             "{query}"
         );
     }
@@ -101,19 +101,19 @@ async fn a_watch_can_start_with_the_existing_pairs() {
     let progress = loop {
         let (name, id, data) = stream.event().await.unwrap();
         if name == "progress" {
-            assert_eq!(data, json!({ "revision": 5 }));
+            assert_eq!(data, json!({ "revision": 6 }));
             break id;
         }
         assert_eq!((name.as_str(), id), ("change", None), "the initial state cannot be resumed");
         let changes = data["changes"].as_array().unwrap();
         keys.extend(changes.iter().map(|change| change["key"].as_str().unwrap().to_owned()));
     };
-    assert_eq!((keys, progress), (vec!["a/1".to_owned(), "a/3".to_owned()], Some(5)));
+    assert_eq!((keys, progress), (vec!["a/1".to_owned(), "a/3".to_owned()], Some(6)));
     store.put("b/2", "not watched").await.unwrap();
     store.put("a/4", "v").await.unwrap();
-    let next = changes_up_to(&mut stream, 7).await;
+    let next = changes_up_to(&mut stream, 8).await;
     assert_eq!(next.len(), 1);
-    assert_eq!(next[0].0, Some(7));
+    assert_eq!(next[0].0, Some(8));
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn a_transaction_is_one_event_with_the_previous_pairs_on_request() {
     store.put("a", "old").await.unwrap();
     let (_, mut stream) = server.client().await.open("/v1/watch?previous=true", &[]).await;
     store.txn().then([Op::put("a", "new"), Op::put("b", "1")]).commit().await.unwrap();
-    let changes = changes_up_to(&mut stream, 2).await;
+    let changes = changes_up_to(&mut stream, 3).await;
     assert_eq!(changes.len(), 1);
     let changes = &changes[0].1["changes"];
     assert_eq!((&changes[0]["key"], &changes[1]["key"]), (&json!("a"), &json!("b")));
@@ -181,16 +181,16 @@ async fn a_watch_of_compacted_history_is_answered_410() {
         store.put("k", number.to_string()).await.unwrap();
     }
     let compacted = async {
-        while server.call("GET", "/v1/status", "").await.json()["compacted_revision"] != 4 {}
+        while server.call("GET", "/v1/status", "").await.json()["compacted_revision"] != 5 {}
     };
     timeout(PATIENCE, compacted).await.unwrap();
     let mut client = server.client().await;
-    let gone = client.call("GET", "/v1/watch?from=4", "").await;
+    let gone = client.call("GET", "/v1/watch?from=5", "").await;
     gone.is_problem(410, "compacted");
-    assert_eq!(gone.json()["details"], json!({"requested": 4, "oldest": 5}));
-    let late = [("last-event-id", "2")];
+    assert_eq!(gone.json()["details"], json!({"requested": 5, "oldest": 6}));
+    let late = [("last-event-id", "3")];
     client.call_with("GET", "/v1/watch", &late, b"").await.is_problem(410, "compacted");
-    let (head, _) = client.open("/v1/watch?from=5", &[]).await;
+    let (head, _) = client.open("/v1/watch?from=6", &[]).await;
     assert_eq!(head.status, 200);
 }
 
@@ -205,7 +205,7 @@ async fn timeouts_do_not_end_a_stream_that_is_read() {
         assert_eq!(stream.event().await.unwrap().0, "progress");
     }
     server.cluster.store().put("a", "1").await.unwrap();
-    changes_up_to(&mut stream, 1).await;
+    changes_up_to(&mut stream, 2).await;
 }
 
 #[tokio::test]
@@ -244,7 +244,7 @@ async fn a_stalled_client_is_disconnected_and_does_not_delay_others() {
         loop {
             store.put("k", value.clone()).await.unwrap();
             stored += 1;
-            let read = changes_up_to(&mut reader, stored).await;
+            let read = changes_up_to(&mut reader, stored + 1).await;
             assert_eq!(read.len(), 1, "the other client is not affected");
             let metrics = monitor.call("GET", "/metrics", "").await;
             if metrics.text().contains("\naxon_http_connections 2\n") {

@@ -3,9 +3,9 @@
 //! Checkpoints are written to memory on their own thread. Times are per batch; throughput counts puts.
 
 use axon_core::Config;
+use axon_core::machine::commands::packed;
 use axon_core::machine::commands::{Command, LoggedCommand, OpenSession, Put};
 use axon_core::mvcc::{Position, State, StateEntry};
-use axon_core::runtime::codec;
 use axon_core::storage::memory::MemState;
 use axon_core::types::{LogIndex, RequestId, SessionId};
 use bytes::Bytes;
@@ -52,7 +52,7 @@ impl Source {
         let mut entries = Vec::with_capacity(commands.len());
         for command in commands {
             let index = LogIndex(self.next);
-            let command = Some(codec::encode(&command));
+            let command = Some(packed::single(&command));
             entries.push(StateEntry { index, stamp_millis: self.next / 64, command });
             self.next += 1;
         }

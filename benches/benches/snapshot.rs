@@ -10,10 +10,10 @@
 use axon_benches::{Replicas, bench, until};
 use axon_core::Config;
 use axon_core::Store;
+use axon_core::machine::commands::packed;
 use axon_core::machine::commands::{Command, LoggedCommand, Put};
 use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::mvcc::{Position, State, StateEntry};
-use axon_core::runtime::codec;
 use axon_core::storage::StateStore;
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::redb::RedbState;
@@ -178,7 +178,7 @@ impl Values {
 
     fn entry(&self, index: u64) -> StateEntry {
         let op = Command::Put(Put { key: key(index), value: self.of(index) });
-        let command = Some(codec::encode(&LoggedCommand::repeatable(op)));
+        let command = Some(packed::single(&LoggedCommand::repeatable(op)));
         StateEntry { index: LogIndex(index), stamp_millis: index / 64, command }
     }
 }

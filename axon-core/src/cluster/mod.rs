@@ -19,6 +19,7 @@ use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;
 use crate::lifecycle::life::{Phase, StopMode};
+use crate::storage::identity::DataDir;
 use crate::store::Store;
 use crate::types::ClusterId;
 use std::fmt;
@@ -96,6 +97,15 @@ impl Cluster {
     /// ```
     pub async fn init(config: Config) -> Result<ClusterId, Error> {
         Self::builder().config(config).create_cluster().await
+    }
+
+    /// Checks that no earlier build of Axon wrote the data directory `path`. Every start does so; call this before you
+    /// store files of your own there.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if an earlier build wrote it. The directory is never changed.
+    pub fn check_data_dir(path: &Path) -> Result<(), Error> {
+        Ok(DataDir::check_build(path)?)
     }
 
     /// Starts a replica with `config`. A joining replica is returned before it is a member: calls wait until

@@ -61,7 +61,7 @@ const RECOVERY_PAUSE: Duration = Duration::from_secs(1);
 const NAME: &str = "name";
 const ADDRESS: &str = "address";
 const VERSION: &str = "version";
-const VOCABULARY: &str = "vocabulary";
+const CLUSTER_VERSION: &str = "cluster_version";
 const RAFT_STATE: &str = "raft_state";
 const APPLIED_INDEX: &str = "applied_index";
 
@@ -75,7 +75,7 @@ pub(crate) struct LocalNode {
     pub(crate) address: String,
     pub(crate) peer_address: String,
     /// The newest version of commands that it supports.
-    pub(crate) vocabulary: u16,
+    pub(crate) cluster_version: u16,
     /// The interval between gossip rounds.
     pub(crate) interval: Duration,
 }
@@ -235,13 +235,13 @@ impl Discovery {
     }
 
     fn fixed_values(&self) -> Vec<(String, String)> {
-        let LocalNode { name, address, vocabulary, .. } = &self.me;
-        let vocabulary = vocabulary.to_string();
+        let LocalNode { name, address, cluster_version, .. } = &self.me;
+        let cluster_version = cluster_version.to_string();
         let values = [
             (NAME, name.as_str()),
             (ADDRESS, address),
             (VERSION, env!("CARGO_PKG_VERSION")),
-            (VOCABULARY, &vocabulary),
+            (CLUSTER_VERSION, &cluster_version),
         ];
         let short = values.into_iter().filter(|(_, value)| value.len() <= VALUE_BYTES_MAX);
         short.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()

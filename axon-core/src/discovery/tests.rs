@@ -72,7 +72,7 @@ impl Net {
             name: format!("node{id}"),
             address: format!("{address}:9000"),
             peer_address: address.to_owned(),
-            vocabulary: 2,
+            cluster_version: 1,
             interval: INTERVAL,
         });
         self.0.lock().unwrap().insert(address.to_owned(), discovery.inbox());

@@ -4,7 +4,7 @@
 //! counts and the hash over all rows:
 //!
 //! ```text
-//! "AXONBACK" | format u16 | (bytes u32 | chunk)* | 0 u32            little endian
+//! "AXONBKUP" | format u16 | (bytes u32 | chunk)* | 0 u32            little endian
 //! ```
 //!
 //! The final zero distinguishes a complete file from a truncated one. After it, a file that `etcdctl` has saved
@@ -19,7 +19,7 @@
 
 use crate::config;
 use crate::error::{Error, StorageError};
-use crate::machine::commands::VOCABULARY;
+use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::transfer::{CHUNK_FRAME_BYTES_MAX, SnapshotSink, SnapshotSource};
 use crate::raft::engine::offline::{self, NewCluster};
 use crate::raft::replica::Replica;
@@ -36,7 +36,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The magic bytes at the start of a backup.
-const MAGIC: &[u8; 8] = b"AXONBACK";
+const MAGIC: &[u8; 8] = b"AXONBKUP";
+/// How backups began in builds before format 1, whose data this Axon cannot read.
+const EARLIER_BUILD: &[u8; 8] = b"AXONBACK";
 /// The newest supported format.
 const FORMAT: u16 = 1;
 /// A backup that `etcdctl` has saved is padded to a multiple of this, before its digest.
@@ -196,6 +198,7 @@ pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restor
     let RestoreOptions { data_dir, name, cluster_id } = options;
     config::validate_name(name)?;
     let engine = DiskEngine::new(CACHE_BYTES);
+    DataDir::check_build(data_dir)?;
     if DataDir::holds_replica(data_dir) {
         let reason = "it already holds a replica; nothing was changed: choose an empty directory";
         return Err(Error::mismatch(data_dir, reason));
@@ -232,6 +235,11 @@ fn check_head(source: &mut impl Read) -> Result<(), Error> {
     source.read_exact(&mut head).map_err(|error| read_error(&error))?;
     let [magic @ .., low, high] = head;
     match u16::from_le_bytes([low, high]) {
+        _ if magic == *EARLIER_BUILD => Err(Error::mismatch(
+            "the backup",
+            "an earlier build of Axon wrote this backup in a format that is not supported; nothing was \
+             restored: use that build",
+        )),
         _ if magic != *MAGIC => Err(unusable("this is not a backup")),
         FORMAT => Ok(()),
         0 => Err(unusable("its header is damaged")),
@@ -310,7 +318,8 @@ impl PendingRestore {
                 ),
             ));
         }
-        let member = Member { name: name.into(), vocabulary: VOCABULARY, ..Member::default() };
+        let member =
+            Member { name: name.into(), cluster_version: CLUSTER_VERSION, ..Member::default() };
         let used = (NodeId(0), revision);
         let begun = start_new_cluster(directory, storage, cluster_id, member, used, log_id)?;
         let NewCluster { node_id, revision, keys } = begun;

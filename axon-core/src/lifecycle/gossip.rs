@@ -52,7 +52,7 @@ pub(crate) fn start(
         name: member.name.clone(),
         address: member.address.clone(),
         peer_address: member.peer_address.clone(),
-        vocabulary: member.vocabulary,
+        cluster_version: member.cluster_version,
         interval: config.gossip_interval,
     });
     // Without a network there is nobody to gossip with. It is also off under simulation: see the

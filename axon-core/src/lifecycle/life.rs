@@ -10,7 +10,7 @@ use super::resources::Resources;
 use super::startup::{self, OpenedReplica, Plugins};
 use crate::config::{Config, Promotion};
 use crate::error::{ConfigError, Error};
-use crate::machine::commands::VOCABULARY;
+use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::watch::Hub;
 use crate::raft::peers::Myself;
 use crate::raft::peers::claims;
@@ -205,7 +205,7 @@ impl Life {
             name: config.name.clone(),
             address: config.api_address.clone(),
             peer_address: config.advertise.clone().unwrap_or_else(local_address),
-            vocabulary: VOCABULARY,
+            cluster_version: CLUSTER_VERSION,
         };
         let engine = storage.clone();
         let opened = runtime::blocking(move || startup::open_or_create(&config, &*engine)).await;

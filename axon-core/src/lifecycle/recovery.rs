@@ -23,7 +23,7 @@
 
 use super::backup::{load_state, start_new_cluster};
 use crate::error::{Error, StorageError};
-use crate::machine::commands::VOCABULARY;
+use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::Summary;
 use crate::mvcc::transfer::SnapshotSource;
 pub use crate::raft::engine::offline::OfflineStatus;
@@ -313,7 +313,7 @@ async fn build(
     let certain = offline::replay(&*from.log, storage.state.clone()).await?;
     let known = members.iter().find(|(id, ..)| *id == old.node_id);
     let known = known.map_or_else(Member::default, |(_, member, _)| member.clone());
-    let member = Member { name: old.name.clone(), vocabulary: VOCABULARY, ..known };
+    let member = Member { name: old.name.clone(), cluster_version: CLUSTER_VERSION, ..known };
     let cluster_id = ClusterId(runtime::random_u128());
     let used = (used, certain);
     let begun = start_new_cluster(&new_directory, storage, cluster_id, member, used, log_id)?;

@@ -123,7 +123,7 @@ where
     let revision = registers.revision.next();
     registers.revision = revision;
     let author = batch.author.clone();
-    let inlines = registers.uses_vocabulary_7 && edits.as_ref().len() <= INLINED_KEYS_MAX;
+    let inlines = edits.as_ref().len() <= INLINED_KEYS_MAX;
     let mut copies = [const { None }; INLINED_KEYS_MAX];
     let changes = batch.row(|out| {
         rows::put_author(out, author.as_deref());

@@ -112,7 +112,7 @@ impl Batch {
 }
 
 /// The counters of the state machine. A checkpoint stores them as one row.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registers {
     /// The store's revision.
     pub revision: Revision,
@@ -136,18 +136,28 @@ pub struct Registers {
     pub leases: u64,
     /// The number of keys that are attached to a lease.
     pub leased_keys: u64,
-    /// Whether older commands follow the rules of vocabulary 7: versions are inlined (see [`kv`]). All
-    /// replicas set it at the same log entry.
-    pub uses_vocabulary_7: bool,
 }
 
-/// Layout 1 lacks the fields from `swept_revision` to `revision_times`, and layout 2 lacks those of leases:
-/// they are read as zero. Layout 4 is layout 3 with `uses_vocabulary_7` set. A state has the oldest
-/// layout that can express it, so that an older member can read its snapshot.
-const REGISTERS_FORMAT: u8 = 4;
-const REGISTERS_FORMAT_3: u8 = 3;
-const REGISTERS_FORMAT_2: u8 = 2;
-const REGISTERS_FORMAT_1: u8 = 1;
+const REGISTERS_FORMAT: u8 = 1;
+
+impl Default for Registers {
+    /// Those of an empty store. Like a restored one, it has no history up to its first revision.
+    fn default() -> Self {
+        Self {
+            revision: Revision::INITIAL,
+            compacted_revision: Revision::INITIAL,
+            clock: ClusterTime::default(),
+            cluster_id: None,
+            last_node_id: NodeId::default(),
+            swept_revision: Revision::INITIAL,
+            idempotency_first: 0,
+            idempotency_next: 0,
+            revision_times: RevisionTimes::default(),
+            leases: 0,
+            leased_keys: 0,
+        }
+    }
+}
 
 impl Registers {
     /// Counts the stored idempotency keys.
@@ -158,12 +168,7 @@ impl Registers {
     /// Encodes the counters as a row.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
-        let format = match (self.uses_vocabulary_7, self.leases) {
-            (true, _) => REGISTERS_FORMAT,
-            (false, 1..) => REGISTERS_FORMAT_3,
-            (false, 0) => REGISTERS_FORMAT_2,
-        };
-        out.extend_from_slice(&[format]);
+        out.extend_from_slice(&[REGISTERS_FORMAT]);
         put_varint(&mut out, self.revision.0);
         put_varint(&mut out, self.compacted_revision.0);
         put_varint(&mut out, self.clock.millis());
@@ -172,10 +177,8 @@ impl Registers {
         put_varint(&mut out, self.idempotency_first);
         put_varint(&mut out, self.idempotency_next);
         self.revision_times.encode(&mut out);
-        if format > REGISTERS_FORMAT_2 {
-            put_varint(&mut out, self.leases);
-            put_varint(&mut out, self.leased_keys);
-        }
+        put_varint(&mut out, self.leases);
+        put_varint(&mut out, self.leased_keys);
         if let Some(ClusterId(id)) = self.cluster_id {
             out.extend_from_slice(&id.to_be_bytes());
         }
@@ -184,29 +187,20 @@ impl Registers {
 
     /// Decodes the row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let format = match row.first() {
-            Some(&old @ (REGISTERS_FORMAT_1..=REGISTERS_FORMAT_3)) => old,
-            _ => REGISTERS_FORMAT,
-        };
-        let mut reader = Reader::new("registers", row, format)?;
+        let mut reader = Reader::new("registers", row, REGISTERS_FORMAT)?;
         let mut registers = Self {
             revision: Revision(reader.varint()?),
             compacted_revision: Revision(reader.varint()?),
             clock: ClusterTime::at(reader.varint()?),
             last_node_id: NodeId(reader.varint()?),
-            uses_vocabulary_7: format > REGISTERS_FORMAT_3,
-            ..Self::default()
+            swept_revision: Revision(reader.varint()?),
+            idempotency_first: reader.varint()?,
+            idempotency_next: reader.varint()?,
+            revision_times: RevisionTimes::decode(&mut reader)?,
+            leases: reader.varint()?,
+            leased_keys: reader.varint()?,
+            cluster_id: None,
         };
-        if format > REGISTERS_FORMAT_1 {
-            registers.swept_revision = Revision(reader.varint()?);
-            registers.idempotency_first = reader.varint()?;
-            registers.idempotency_next = reader.varint()?;
-            registers.revision_times = RevisionTimes::decode(&mut reader)?;
-        }
-        if format > REGISTERS_FORMAT_2 {
-            registers.leases = reader.varint()?;
-            registers.leased_keys = reader.varint()?;
-        }
         if reader.remaining() > 0 {
             registers.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
         }

@@ -2,9 +2,9 @@
 //!
 //! | space | key | row |
 //! |---|---|---|
-//! | kv | the key | version row: `1`, create, mod - create, version (varints), value; with a lease: `3`, the same three, lease (varint), value |
-//! | history | escaped key, mod revision (big endian) | the version row, or `2` for a tombstone |
-//! | changes | revision (big endian) | `1`, or `2` and the user's name after its length (varint); then for each key, in order: kind, revision it superseded or 0, length (varints), key; kind `3` is a put, followed by length (varint) and row of the version that it superseded |
+//! | kv | the key | version row: `1`, create, mod - create, version, lease or 0 (varints), value |
+//! | history | escaped key, mod revision (big endian) | the version row, or only `1` for a tombstone |
+//! | changes | revision (big endian) | `1`, the user's name after its length (varint; 0 if unknown); then for each key, in order: kind, revision it superseded or 0, length (varints), key; kind `3` is a put, followed by length (varint) and row of the version that it superseded |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
 //! | sessions | `fb`, kind, name | see [`access`](super::access) |
 //! | sessions | `fc`, lease; `fd`, lease (big endian), key | see [`leases`](super::leases) |
@@ -20,11 +20,7 @@ use crate::types::{KeyValue, LeaseId, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 
-const VERSION_ROW: u8 = 1;
-const TOMBSTONE_ROW: u8 = 2;
-const LEASED_VERSION_ROW: u8 = 3;
-const CHANGES_ROW: u8 = 1;
-const AUTHORED_CHANGES_ROW: u8 = 2;
+const FORMAT: u8 = 1;
 /// Stored instead of [`Kind::Put`] if the superseded version follows.
 const PUT_WITH_SUPERSEDED: u8 = 3;
 
@@ -133,26 +129,22 @@ impl Version {
 pub fn encode_version(version: &Version) -> Bytes {
     let mut row = BytesMut::with_capacity(1 + 4 * VARINT_BYTES_MAX + version.value.len());
     let out = &mut row;
-    out.put_u8(if version.lease.is_some() { LEASED_VERSION_ROW } else { VERSION_ROW });
+    out.put_u8(FORMAT);
     put_varint(out, version.create_revision.0);
     put_varint(out, version.mod_revision.0 - version.create_revision.0);
     put_varint(out, version.version);
-    if let Some(LeaseId(lease)) = version.lease {
-        put_varint(out, lease);
-    }
+    put_varint(out, version.lease.map_or(0, |lease| lease.0));
     out.extend_from_slice(&version.value);
     row.freeze()
 }
 
 /// Decodes a version row; the value shares its bytes.
 pub fn version(row: &Bytes) -> Result<Version> {
-    let is_leased = row.first() == Some(&LEASED_VERSION_ROW);
-    let layout = if is_leased { LEASED_VERSION_ROW } else { VERSION_ROW };
-    let mut reader = Reader::new("a version", row, layout)?;
+    let mut reader = Reader::new("a version", row, FORMAT)?;
     let create_revision = reader.varint()?;
     let since = reader.varint()?;
     let version = reader.varint()?;
-    let lease = if is_leased { Some(LeaseId(reader.varint()?)) } else { None };
+    let lease = Some(reader.varint()?).filter(|lease| *lease > 0).map(LeaseId);
     let mod_revision = create_revision
         .checked_add(since)
         .ok_or_else(|| corrupt("a version", "a revision out of range"))?;
@@ -167,12 +159,12 @@ pub fn version(row: &Bytes) -> Result<Version> {
 
 /// Returns the row of a tombstone: the key was removed at this revision.
 pub fn tombstone() -> Bytes {
-    Bytes::from_static(&[TOMBSTONE_ROW])
+    Bytes::from_static(&[FORMAT])
 }
 
 /// Decodes a history row; `None` is a tombstone.
 pub fn history(row: &Bytes) -> Result<Option<Version>> {
-    if row.as_ref() == [TOMBSTONE_ROW] { Ok(None) } else { version(row).map(Some) }
+    if row.as_ref() == [FORMAT] { Ok(None) } else { version(row).map(Some) }
 }
 
 /// Appends the history key of a version.
@@ -250,14 +242,10 @@ pub struct KeyChange {
 
 /// Starts a changes row with the user, if known.
 pub fn put_author(out: &mut BytesMut, author: Option<&[u8]>) {
-    match author {
-        None => out.put_u8(CHANGES_ROW),
-        Some(author) => {
-            out.put_u8(AUTHORED_CHANGES_ROW);
-            put_varint(out, author.len() as u64);
-            out.extend_from_slice(author);
-        }
-    }
+    let author = author.unwrap_or_default();
+    out.put_u8(FORMAT);
+    put_varint(out, author.len() as u64);
+    out.extend_from_slice(author);
 }
 
 /// Appends the fields of a [`KeyChange`] to a changes row. Only a put can have a `superseded` row, which comes last.
@@ -278,14 +266,9 @@ pub fn put_change(
 
 /// Starts to decode a changes row: reads the user who made the changes, if known.
 fn author_and_rest(row: &Bytes) -> Result<(Option<Bytes>, Reader)> {
-    let has_author = row.first() == Some(&AUTHORED_CHANGES_ROW);
-    let format = if has_author { AUTHORED_CHANGES_ROW } else { CHANGES_ROW };
-    let mut reader = Reader::new("a changes row", row, format)?;
-    if !has_author {
-        return Ok((None, reader));
-    }
+    let mut reader = Reader::new("a changes row", row, FORMAT)?;
     let len = reader.varint()?;
-    Ok((Some(reader.bytes(len)?), reader))
+    Ok(((len > 0).then(|| reader.bytes(len)).transpose()?, reader))
 }
 
 /// Reads the user who made the changes of a changes row, if known.

@@ -5,7 +5,7 @@
 //! exist, or nothing was ever applied and the engine is empty.
 
 use super::row_checksums::{Totals, seal, unseal};
-use super::scrub::{scrub, verify};
+use super::scrub::verify;
 use crate::machine::rows::{Reader, put_varint};
 use crate::machine::{Registers, StateMachine, corrupt, leases, nodes::Joiners};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
@@ -72,8 +72,6 @@ pub(crate) struct Summary {
     pub registers: Registers,
     pub joiners: Joiners,
     pub totals: Totals,
-    /// The totals are of layout 1, which has no bytes: they are zero.
-    pub uncounted: bool,
 }
 
 impl Summary {
@@ -102,16 +100,12 @@ impl Summary {
             None => Ok(None),
         };
         match (row(JOINERS)?, row(POSITION)?, row(REGISTERS)?, row(TOTALS)?) {
-            (Some(joiners), Some(position), Some(registers), Some(totals)) => {
-                let (totals, uncounted) = Totals::decode(&totals)?;
-                Ok(Some(Self {
-                    position: decode_position(&position)?,
-                    registers: Registers::decode(&registers)?,
-                    joiners: Joiners::decode(&joiners)?,
-                    totals,
-                    uncounted,
-                }))
-            }
+            (Some(joiners), Some(position), Some(registers), Some(totals)) => Ok(Some(Self {
+                position: decode_position(&position)?,
+                registers: Registers::decode(&registers)?,
+                joiners: Joiners::decode(&joiners)?,
+                totals: Totals::decode(&totals)?,
+            })),
             (None, None, None, None) if all_rows(view, None).next().transpose()?.is_none() => {
                 Ok(None)
             }
@@ -121,8 +115,7 @@ impl Summary {
 
     /// Reads the rows, and verifies all other rows against the totals.
     pub(crate) fn verified(view: &dyn StateView) -> Result<Option<Self>> {
-        let Some(mut summary) = Self::read(view)? else { return Ok(None) };
-        summary.count(view)?;
+        let Some(summary) = Self::read(view)? else { return Ok(None) };
         verify(view, summary.totals)?;
         Ok(Some(summary))
     }
@@ -137,19 +130,11 @@ impl Summary {
         let view = store.view()?;
         let mut summary =
             Self::read(&*view)?.ok_or_else(|| corrupt("meta", "nothing was ever applied"))?;
-        summary.count(&*view)?;
         drop(view);
         summary.renumber(store, certain)?;
         let result = change(&mut summary)?;
         store.commit(&mut summary.rows().into_iter())?;
         Ok(result)
-    }
-
-    fn count(&mut self, view: &dyn StateView) -> Result<()> {
-        if std::mem::take(&mut self.uncounted) {
-            self.totals.bytes = scrub(view)?.bytes;
-        }
-        Ok(())
     }
 }
 
@@ -171,9 +156,8 @@ impl Base {
 
 /// Reads a state from a view of the engine, and verifies every row if `scrub` is set.
 pub(crate) fn load(view: Arc<dyn StateView>, scrub: bool) -> Result<(Base, StateMachine)> {
-    let mut summary = Summary::read(&*view)?.unwrap_or_default();
-    summary.count(&*view)?;
-    let Summary { position, registers, joiners, totals, .. } = summary;
+    let Summary { position, registers, joiners, totals } =
+        Summary::read(&*view)?.unwrap_or_default();
     if scrub {
         verify(&*view, totals)?;
     }

@@ -147,7 +147,6 @@ pub(crate) fn begin(inner: &Arc<Inner>, core: &mut Core) {
         registers: moment.registers.clone(),
         joiners: core.machine.joiners.clone(),
         totals: moment.totals,
-        uncounted: false,
     };
     core.running = Some(Phase::Waits);
     core.dirty_since = None;

@@ -375,10 +375,10 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::machine::Change;
+    use crate::machine::commands::packed;
     use crate::machine::commands::{Command, Delete, LoggedCommand, Put};
     use crate::machine::rows::{KeyChange, Kind};
     use crate::mvcc::{Position, State, StateEntry};
-    use crate::runtime::codec;
     use crate::runtime::simulation;
     use crate::storage::memory::MemState;
     use crate::types::LogIndex;
@@ -408,7 +408,7 @@ mod tests {
                     Some(value) => Command::Put(Put { key, value: value.into() }),
                     None => Command::Delete(Delete { key }),
                 };
-                let command = Some(codec::encode(&LoggedCommand::repeatable(op)));
+                let command = Some(packed::single(&LoggedCommand::repeatable(op)));
                 StateEntry { index: LogIndex(index), stamp_millis: index, command }
             })
             .collect();
@@ -467,7 +467,7 @@ mod tests {
                 [("a", put("1")), ("b", put("2")), ("a", put("3")), ("a", None), ("c", put("5"))];
             let later = [("a", put("6")), ("b", None), ("a", put("8")), ("c", put("9"))];
             let changes: Vec<_> = changes.into_iter().chain(later).collect();
-            for compacted in (0..=9).map(Revision) {
+            for compacted in (1..=10).map(Revision) {
                 let state = state(&changes);
                 let view = state.reader().view();
                 let unswept = view.with_revisions(compacted, view.revision());
@@ -484,18 +484,18 @@ mod tests {
             let changes = [("a", put("1")), ("a", put("2")), ("a", None), ("a", put("4"))];
             let view = state(&changes).reader().view();
             let shown = |compacted, below| {
-                let view = view.with_revisions(Revision(compacted), Revision(4));
+                let view = view.with_revisions(Revision(compacted), Revision(5));
                 let versions = view.history(b"a", below).unwrap();
                 versions.map(|version| version.unwrap().0.0).collect::<Vec<_>>()
             };
-            assert_eq!(shown(0, None), [4, 3, 2, 1]);
-            assert_eq!(shown(1, None), [4, 3, 2, 1], "1 was current at 1");
-            assert_eq!(shown(2, None), [4, 3, 2]);
-            assert_eq!(shown(3, None), [4], "the key was absent at 3");
-            assert_eq!(shown(4, None), [4]);
-            assert_eq!(shown(2, Some(Revision(3))), [2]);
-            assert_eq!(shown(2, Some(Revision(2))), [0; 0], "1 is compacted");
-            assert_eq!(shown(4, Some(Revision(4))), [0; 0]);
+            assert_eq!(shown(1, None), [5, 4, 3, 2]);
+            assert_eq!(shown(2, None), [5, 4, 3, 2], "2 was current at 2");
+            assert_eq!(shown(3, None), [5, 4, 3]);
+            assert_eq!(shown(4, None), [5], "the key was absent at 4");
+            assert_eq!(shown(5, None), [5]);
+            assert_eq!(shown(3, Some(Revision(4))), [3]);
+            assert_eq!(shown(3, Some(Revision(3))), [0; 0], "2 is compacted");
+            assert_eq!(shown(5, Some(Revision(5))), [0; 0]);
         });
     }
 }

@@ -60,8 +60,7 @@ pub struct StateEntry {
     pub index: LogIndex,
     /// The cluster time that the leader stamped it with.
     pub stamp_millis: u64,
-    /// An encoded [`LoggedCommand`](crate::machine::commands::LoggedCommand), or several [`packed`] ones; `None` for a
-    /// blank or membership entry.
+    /// Its [`packed`] commands; `None` for a blank or membership entry.
     pub command: Option<Bytes>,
 }
 
@@ -148,9 +147,6 @@ impl Core {
 
     fn apply_entry(&mut self, entry: &StateEntry, outcomes: &mut Vec<Outcome>) -> Result<()> {
         let StateEntry { index, stamp_millis, command } = entry;
-        // A leader packs entries only if all members have that vocabulary.
-        self.machine.registers.uses_vocabulary_7 |=
-            command.as_deref().is_some_and(packed::is_packed);
         let commands = command.iter().flat_map(|entry| packed::unpack(entry)).map(Some);
         let blank = command.is_none().then_some(None);
         let mut notes_hash = false;

@@ -69,9 +69,7 @@ pub struct Totals {
     pub bytes: [u64; 4],
 }
 
-/// Layout 1 has no bytes: they must be counted.
-const TOTALS_FORMAT: u8 = 2;
-const TOTALS_FORMAT_1: u8 = 1;
+const TOTALS_FORMAT: u8 = 1;
 
 impl Totals {
     /// Returns the bytes of the history: superseded versions and change records.
@@ -103,22 +101,14 @@ impl Totals {
         out.freeze()
     }
 
-    /// Decodes the row. The flag is set if it is of layout 1, and the bytes must be counted.
-    pub(crate) fn decode(row: &Bytes) -> Result<(Self, bool)> {
-        let uncounted = row.first() == Some(&TOTALS_FORMAT_1);
-        let format = if uncounted { TOTALS_FORMAT_1 } else { TOTALS_FORMAT };
-        let mut reader = Reader::new("totals", row, format)?;
+    pub(crate) fn decode(row: &Bytes) -> Result<Self> {
+        let mut reader = Reader::new("totals", row, TOTALS_FORMAT)?;
         let mut totals = Self { hash: u128::from_be_bytes(reader.array()?), ..Self::default() };
-        for rows in &mut totals.rows {
-            *rows = reader.varint()?;
-        }
-        if !uncounted {
-            for bytes in &mut totals.bytes {
-                *bytes = reader.varint()?;
-            }
+        for number in totals.rows.iter_mut().chain(&mut totals.bytes) {
+            *number = reader.varint()?;
         }
         reader.end()?;
-        Ok((totals, uncounted))
+        Ok(totals)
     }
 
     /// Adds a row, unless it is one of `meta`.
@@ -204,15 +194,16 @@ mod tests {
         two.remove(&mut hasher, Space::Kv, b"c", b"3");
         assert_eq!(one, two);
         assert_eq!(one.bytes, [4, 0, 0, 0]);
-        assert_eq!(Totals::decode(&one.encode()).unwrap(), (one, false));
+        assert_eq!(Totals::decode(&one.encode()).unwrap(), one);
     }
 
     #[test]
-    fn totals_of_layout_1_have_no_bytes() {
+    fn totals_keep_their_layout() {
         let mut row = vec![1];
         row.extend_from_slice(&7_u128.to_be_bytes());
-        row.extend_from_slice(&[3, 0x80, 1, 2, 1]);
-        let expected = Totals { hash: 7, rows: [3, 128, 2, 1], bytes: [0; 4] };
-        assert_eq!(Totals::decode(&Bytes::from(row)).unwrap(), (expected, true));
+        row.extend_from_slice(&[3, 0x80, 1, 2, 1, 4, 5, 6, 7]);
+        let expected = Totals { hash: 7, rows: [3, 128, 2, 1], bytes: [4, 5, 6, 7] };
+        assert_eq!(expected.encode(), row);
+        assert_eq!(Totals::decode(&Bytes::from(row)).unwrap(), expected);
     }
 }

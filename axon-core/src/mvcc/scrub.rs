@@ -100,7 +100,7 @@ impl Scrub {
         }
         compare(self.sum.found, *totals)?;
         let summary = Summary::read(&**view)?.unwrap_or_default();
-        if summary.position != *position || (!summary.uncounted && summary.totals != *totals) {
+        if summary.position != *position || summary.totals != *totals {
             return Err(corrupt("meta", "it differs from what the last checkpoint wrote"));
         }
         Ok(true)

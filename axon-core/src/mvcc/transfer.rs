@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! crc32c u32 | number u32 | kind u8 | bytes u32 | content, compressed (lz4 block)    little endian
-//! 0  header   "AXON", format u16, rows' hash u128, cluster id (0 or 1 and u128), index u64,
+//! 0  header   "AXSN", format u16, rows' hash u128, cluster id (0 or 1 and u128), index u64,
 //!             length u32 and log id, membership
 //! 1  rows     space u8, key length u32, row length u32, key, sealed row; sorted, no duplicates
 //! 2  trailer  rows in the stream u64
@@ -32,13 +32,13 @@ use std::sync::Arc;
 pub const SNAPSHOT_FORMAT: u16 = 1;
 /// A chunk ends once its content has this size. It is compressed and encrypted without a pause.
 pub const CHUNK_BYTES: usize = 64 << 10;
-/// The largest content of a chunk: 1 MiB, as in older backups, and one row of the largest command.
-pub const CHUNK_BYTES_MAX: usize = 19 << 20;
+/// The largest content of a chunk: it may end with the row of the largest command.
+pub const CHUNK_BYTES_MAX: usize = CHUNK_BYTES + (18 << 20);
 
 /// The longest chunk: its frame, and the overhead of content that cannot be compressed.
 pub const CHUNK_FRAME_BYTES_MAX: usize = FRAME_BYTES + CHUNK_BYTES_MAX + CHUNK_BYTES_MAX / 100 + 64;
 
-const MAGIC: &[u8; 4] = b"AXON";
+const MAGIC: &[u8; 4] = b"AXSN";
 const HEADER: u8 = 0;
 const ROWS: u8 = 1;
 const TRAILER: u8 = 2;
@@ -327,13 +327,9 @@ impl SnapshotSink {
         let header = header.ok_or_else(|| broken("the trailer is missing"))?;
         let summary = Summary::read(&MetaRows(self.meta))?;
         let summary = summary.ok_or_else(|| broken("the rows of `meta` are missing"))?;
-        let mut expected = summary.totals;
-        if summary.uncounted {
-            expected.bytes = self.totals.bytes;
-        }
         let consistent = summary.position == header.position
             && summary.registers.cluster_id == header.cluster_id
-            && expected == self.totals
+            && summary.totals == self.totals
             && header.hash == self.totals.hash;
         if !consistent {
             return Err(broken("its hash, its position or its cluster does not match its rows"));

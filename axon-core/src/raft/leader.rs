@@ -131,8 +131,7 @@ impl LeaderClient {
 
     async fn append(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
         let count = commands.len();
-        let entries =
-            if self.vocabulary() >= packed::SINCE { packed::pack(&commands) } else { commands };
+        let entries = packed::pack(&commands);
         let counts: Vec<usize> = entries.iter().map(|entry| packed::count(entry)).collect();
         let stamp_millis = self.clock.now_millis();
         let proposals = entries.into_iter().map(|command| Proposal { stamp_millis, command });
@@ -181,7 +180,7 @@ impl LeaderClient {
         command: &LoggedCommand,
     ) -> Result<Option<Outcome>, Error> {
         let proposal =
-            Proposal { stamp_millis: self.clock.now_millis(), command: codec::encode(command) };
+            Proposal { stamp_millis: self.clock.now_millis(), command: packed::single(command) };
         let (responder, written) = OneshotResponder::new_pair();
         let write = self.raft.write(proposal).with_leader(term).responder(responder);
         without_log(write.into_future()).await.map_err(|fatal| halted(&fatal))?;
@@ -201,11 +200,11 @@ impl LeaderClient {
         let begun = runtime::now();
         self.counters.forwarded_in.fetch_add(commands.len() as u64, Ordering::Relaxed);
         let mut results = if matches!(self.leader(), Some(Leader::Here)) {
-            let vocabulary = self.vocabulary();
+            let cluster_version = self.cluster_version();
             let mut rejected = Vec::new();
             let mut valid = Vec::with_capacity(commands.len());
             for (position, encoded) in commands.into_iter().enumerate() {
-                match commands::check(&encoded, &self.limits, vocabulary) {
+                match commands::check(&encoded, &self.limits, cluster_version) {
                     Ok(()) => valid.push(encoded),
                     Err(reason) => rejected.push((position, reason)),
                 }
@@ -238,12 +237,12 @@ impl LeaderClient {
         tokio::time::timeout(FORWARDED_DEADLINE, write).await.unwrap_or(unknown)
     }
 
-    /// Returns the highest vocabulary that every member understands.
-    fn vocabulary(&self) -> u16 {
+    /// Returns the highest cluster version that every member supports.
+    fn cluster_version(&self) -> u16 {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership().nodes();
-        members.map(|(_, member)| member.vocabulary).min().unwrap_or(0)
+        members.map(|(_, member)| member.cluster_version).min().unwrap_or(0)
     }
 }
 

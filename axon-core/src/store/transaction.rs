@@ -267,7 +267,7 @@ impl Store {
     /// store.put("job/1", "x").await?;
     /// store.put("job/2", "y").await?;
     /// let done = store.delete_range(KeyRange::prefix("job/")).await?;
-    /// assert_eq!((done.deleted, done.revision.0), (2, 3));
+    /// assert_eq!((done.deleted, done.revision.0), (2, 4));
     /// # Ok(()) }
     /// ```
     pub async fn delete_range(&self, range: KeyRange) -> Result<DeletedRange, Error> {
@@ -453,7 +453,9 @@ mod tests {
         cluster.wait_ready(Duration::from_secs(10)).await.unwrap();
         let store = cluster.store();
         let replica = store.inner.replica().unwrap();
-        let old = Member { name: "old".into(), vocabulary: 1, ..Member::default() };
+        store.put("k", "v").await.unwrap();
+        // Every command is newer than this member.
+        let old = Member { name: "old".into(), cluster_version: 0, ..Member::default() };
         let join = ChangeMembers::AddNodes(BTreeMap::from([(9, old)]));
         change_membership(&replica, join).await.unwrap();
 
@@ -463,11 +465,6 @@ mod tests {
         assert_eq!(store.delete_range(KeyRange::all()).await, Err(needed.clone()));
         let once = store.with_idempotency_key("key").unwrap();
         assert_eq!(once.put("k", "v").await, Err(needed));
-        assert_eq!(
-            store.put("k", "v").await.unwrap().revision,
-            Revision(1),
-            "an old member knows puts"
-        );
 
         let leave = ChangeMembers::RemoveNodes(BTreeSet::from([9]));
         change_membership(&replica, leave).await.unwrap();

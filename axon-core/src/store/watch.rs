@@ -239,10 +239,7 @@ impl Watch {
         let (replica, left) = store.replica(store.timeout).await?;
         let store = store.with_timeout(left);
         let next = match from {
-            Some(from) => {
-                wait_for_start(&store, &replica, from).await?;
-                from
-            }
+            Some(from) => wait_for_start(&store, &replica, from).await?,
             None => store.snapshot().await?.revision().next(),
         };
         let hub = store.inner.hub()?;
@@ -253,15 +250,21 @@ impl Watch {
     }
 }
 
-/// Waits until a watch can start with the changes of `from` on this replica.
-async fn wait_for_start(store: &Store, replica: &Replica, from: Revision) -> Result<(), Error> {
+/// Waits until a watch can start with the changes of `from` on this replica. Returns the first revision to deliver.
+async fn wait_for_start(
+    store: &Store,
+    replica: &Replica,
+    from: Revision,
+) -> Result<Revision, Error> {
     let view = store.view_of(replica, Revision(from.0.saturating_sub(1)), store.timeout).await?;
     let (newest, compacted) = (view.revision(), view.compacted_revision());
     if from > newest.next() {
         return Err(Error::FutureRevision { requested: from, newest });
     }
-    if from <= compacted {
+    // The revision of the empty store has no changes that could be lost.
+    let first = if from == Revision::INITIAL { from.next() } else { from };
+    if first <= compacted {
         return Err(Error::Compacted { requested: from, oldest: compacted.next() });
     }
-    Ok(())
+    Ok(first)
 }

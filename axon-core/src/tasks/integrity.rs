@@ -38,7 +38,7 @@ use crate::runtime;
 use crate::status::events::EventKind;
 use crate::storage::identity::DataDir;
 use crate::storage::identity::quarantine::{Quarantine, Resolution};
-use crate::types::{LogIndex, Member, NodeId};
+use crate::types::{LogIndex, Member, NodeId, Revision};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,7 +152,7 @@ async fn compare(replica: Arc<Replica>, revisions: u64) {
         }
         let note = replica.reader.last_note();
         let due = || {
-            let since = note.map_or(0, |note| note.revision.0);
+            let since = note.map_or(Revision::INITIAL, |note| note.revision).0;
             let written = replica.reader.view().revision().0.saturating_sub(since);
             (revisions > 0 && written >= revisions)
                 || again.is_some_and(|again| runtime::now() >= again)

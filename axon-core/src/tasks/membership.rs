@@ -35,7 +35,7 @@
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{
-    AllocateNode, Bootstrap, LoggedCommand, Outcome, SettleNode, VOCABULARY,
+    AllocateNode, Bootstrap, CLUSTER_VERSION, LoggedCommand, Outcome, SettleNode,
 };
 use crate::raft::peers::message::{Announcement, JoinRequest, Reply, Request};
 use crate::raft::replica::change::{ChangeMembers, change_membership};
@@ -221,11 +221,10 @@ async fn admit(
     replaces: bool,
 ) -> Decided {
     let JoinRequest { nonce, member } = join;
-    if member.vocabulary < VOCABULARY {
+    if member.cluster_version < CLUSTER_VERSION {
         return Err(rejected(format!(
-            "{} supports commands up to version {}, this cluster uses \
-             {VOCABULARY}: start a newer Axon",
-            member.name, member.vocabulary
+            "{} supports cluster version {}, this cluster uses {CLUSTER_VERSION}: start a newer Axon",
+            member.name, member.cluster_version
         )));
     }
     let members = replica.members();

@@ -1,6 +1,6 @@
 //! Channels over TCP, encrypted with TLS 1.3.
 //!
-//! On the wire: a preamble of 4 bytes in each direction (`AXN` and the version of the framing), the TLS handshake, in
+//! On the wire: a preamble of 4 bytes in each direction (`AXP` and the version of the framing), the TLS handshake, in
 //! which both ends prove the cluster's secret ([`tls`]), then frames, each after its length in 4 bytes, little-endian.
 //! Order and completeness come from TCP, secrecy and integrity from TLS.
 //!
@@ -36,7 +36,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::Instant;
 
 /// The first bytes from both ends; the last one is the version of the framing.
-const PREAMBLE: [u8; 4] = *b"AXN\x02";
+const PREAMBLE: [u8; 4] = *b"AXP\x01";
 
 /// How long an unauthenticated connection may take to prove the secret, and then to be accepted.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -169,7 +169,7 @@ fn check_preamble(theirs: [u8; PREAMBLE.len()]) -> io::Result<()> {
     let [.., version] = PREAMBLE;
     match theirs {
         PREAMBLE => Ok(()),
-        [b'A', b'X', b'N', found] => Err(io::Error::other(format!(
+        [b'A', b'X', b'P', found] => Err(io::Error::other(format!(
             "it frames by version {found} of the peer protocol, this replica by {version}"
         ))),
         _ => Err(io::Error::other("it does not speak the peer protocol")),
@@ -210,7 +210,7 @@ impl Greeter {
     async fn authenticate(&self, mut socket: TcpStream, peer: SocketAddr) -> io::Result<()> {
         let mut theirs = [0; PREAMBLE.len()];
         socket.read_exact(&mut theirs).await?;
-        if theirs.starts_with(b"AXN") {
+        if theirs.starts_with(b"AXP") {
             // Another version of the framing gets ours, so that it can report the difference.
             socket.write_all(&PREAMBLE).await?;
         }

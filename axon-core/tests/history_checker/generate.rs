@@ -69,7 +69,8 @@ struct Generator<'a> {
 pub fn generate(params: Params, rng: &mut Rng) -> Generated {
     let small = params.operations < 1_000;
     let store = if small { Store::new() } else { Store::without_past() };
-    let generated = Generated { history: History::new(), store, times: vec![0] };
+    let history = History { revision: store.revision(), ..History::new() };
+    let generated = Generated { history, store, times: vec![0] };
     let clients = (0..params.clients).map(|_| None).collect();
     let retries = (0..params.clients).map(|_| None).collect();
     let mut generator =

@@ -12,6 +12,9 @@ use axon_core::types::{KeyRange, Revision};
 use bytes::Bytes;
 use std::time::Duration;
 
+/// A superseded value of this size gets a row in `history`.
+const NOT_INLINED_BYTES: usize = 3_000;
+
 impl Replica {
     fn try_apply(&mut self, op: Command) -> Result<Outcome> {
         self.apply_bytes(Some(&codec::encode(&LoggedCommand::repeatable(op))))
@@ -44,31 +47,31 @@ fn the_compacted_revision_never_decreases_or_exceeds_the_newest() {
     for value in ["1", "2", "3"] {
         replica.put("k", value);
     }
-    assert_eq!(replica.compact(2), Outcome::Compacted(Revision(2)));
-    assert_eq!(replica.compact(1), Outcome::Compacted(Revision(2)));
-    assert_eq!(replica.compact(u64::MAX), Outcome::Compacted(Revision(3)));
-    assert_eq!(replica.machine.registers.revision, Revision(3));
+    assert_eq!(replica.compact(3), Outcome::Compacted(Revision(3)));
+    assert_eq!(replica.compact(2), Outcome::Compacted(Revision(3)));
+    assert_eq!(replica.compact(u64::MAX), Outcome::Compacted(Revision(4)));
+    assert_eq!(replica.machine.registers.revision, Revision(4));
     assert_eq!(replica.count(Space::Changes), 3, "nothing is swept yet");
 }
 
 #[test]
 fn a_sweep_deletes_what_the_oldest_revisions_superseded() {
     let mut replica = Replica::default();
-    assert_eq!(replica.sweep(9), (0, false), "the store is empty");
+    assert_eq!(replica.sweep(9), (1, false), "the store is empty");
     for value in ["1", "2", "3", "4"] {
-        replica.put("k", value);
+        replica.put("k", value.repeat(NOT_INLINED_BYTES));
     }
     replica.apply(None, Command::Delete(Delete { key: "k".into() }));
     replica.put("k", "6");
-    assert_eq!(replica.sweep(9), (0, false), "nothing is compacted");
-    replica.compact(5);
-    assert_eq!(replica.sweep(0), (0, true));
-    assert_eq!(replica.sweep(3), (3, true));
+    assert_eq!(replica.sweep(9), (1, false), "nothing is compacted");
+    replica.compact(6);
+    assert_eq!(replica.sweep(0), (1, true));
+    assert_eq!(replica.sweep(3), (4, true));
     assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (3, 3));
-    assert_eq!(replica.sweep(u64::MAX), (5, false));
+    assert_eq!(replica.sweep(u64::MAX), (6, false));
     assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (1, 0));
     assert_eq!(replica.count(Space::Kv), 1);
-    assert_eq!(replica.sweep(9), (5, false), "another sweep is harmless");
+    assert_eq!(replica.sweep(9), (6, false), "another sweep is harmless");
 }
 
 #[test]
@@ -78,16 +81,16 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
         replica.put("small", number.to_string());
     }
     replica.compact(u64::MAX);
-    assert_eq!(replica.sweep(u64::MAX), (SWEEP_REVISIONS_MAX, true));
-    assert_eq!(replica.sweep(u64::MAX), (SWEEP_REVISIONS_MAX + 5, false));
+    assert_eq!(replica.sweep(u64::MAX), (SWEEP_REVISIONS_MAX + 1, true));
+    assert_eq!(replica.sweep(u64::MAX), (SWEEP_REVISIONS_MAX + 6, false));
 
     let mut replica = Replica::default();
     for _ in 0..10 {
         replica.put("large", vec![7; SWEEP_BYTES_MAX / 2]);
     }
     replica.compact(u64::MAX);
-    assert_eq!(replica.sweep(9), (3, true), "two superseded values fit the limit");
-    assert_eq!(replica.sweep(9), (5, true));
+    assert_eq!(replica.sweep(9), (4, true), "two superseded values fit the limit");
+    assert_eq!(replica.sweep(9), (6, true));
 
     // One revision that changed more keys than a step has rows.
     let mut replica = Replica::default();
@@ -100,11 +103,11 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
         .apply(None, Command::DeleteRange(DeleteRange { range: KeyRange::all(), limit: u64::MAX }));
     assert_eq!(replica.count(Space::Kv), 0, "under one revision");
     replica.compact(u64::MAX);
-    while replica.machine.registers.swept_revision < Revision(keys) {
+    while replica.machine.registers.swept_revision <= Revision(keys) {
         replica.sweep(u64::MAX);
     }
     assert_eq!(replica.count(Space::History), 2 * SWEEP_ROWS_MAX);
-    assert_eq!(replica.sweep(1), (keys + 1, false));
+    assert_eq!(replica.sweep(1), (keys + 2, false));
     assert_eq!(replica.count(Space::History), 0);
 }
 
@@ -113,9 +116,9 @@ fn a_missing_row_halts_the_replica() {
     for space in [Space::Changes, Space::History] {
         let mut replica = Replica::default();
         for value in ["1", "2", "3"] {
-            replica.put("k", value);
+            replica.put("k", value.repeat(NOT_INLINED_BYTES));
         }
-        replica.compact(3);
+        replica.compact(4);
         let lost = replica.store.0.keys().find(|(found, _)| *found == space).unwrap().clone();
         replica.store.0.remove(&lost);
         let error = replica.try_apply(Command::Sweep(Sweep { limit: 9 })).unwrap_err();
@@ -144,15 +147,15 @@ fn history_ages_by_the_stamps_and_never_gets_younger() {
     }
     assert_eq!(replica.machine.registers.clock.millis(), last);
     let (early, late) = (old(&replica, HOUR), old(&replica, HOUR + 120_000));
-    assert_eq!((early, late), (Some(Revision(0)), Some(Revision(2))), "two minutes in");
+    assert_eq!((early, late), (Some(Revision(1)), Some(Revision(3))), "two minutes in");
     // Without further writes everything becomes old.
-    assert_eq!(old(&replica, last + HOUR - 1), Some(Revision(58)));
-    assert_eq!(old(&replica, last + HOUR), Some(Revision(63)));
+    assert_eq!(old(&replica, last + HOUR - 1), Some(Revision(59)));
+    assert_eq!(old(&replica, last + HOUR), Some(Revision(64)));
     // The same while commands advance the time, but change nothing.
     for stamp in [last + HOUR, last + HOUR + HOUR / 2] {
         replica.stamp = stamp;
         replica.apply(None, Command::Delete(Delete { key: "absent".into() }));
     }
-    assert_eq!(old(&replica, last + HOUR + HOUR / 2), Some(Revision(59)));
-    assert_eq!(old(&replica, last + 2 * HOUR), Some(Revision(63)));
+    assert_eq!(old(&replica, last + HOUR + HOUR / 2), Some(Revision(60)));
+    assert_eq!(old(&replica, last + 2 * HOUR), Some(Revision(64)));
 }

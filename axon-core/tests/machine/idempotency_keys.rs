@@ -114,12 +114,12 @@ fn the_oldest_of_too_many_keys_is_removed() {
         Outcome::Put(PutOutcome { revision, .. }) => revision,
         other => panic!("{other:?}"),
     };
-    assert_eq!(again(&mut replica, "oldest"), Revision(1), "this many keys are stored");
-    assert_eq!(again(&mut replica, "new"), Revision(4));
+    assert_eq!(again(&mut replica, "oldest"), Revision(2), "this many keys are stored");
+    assert_eq!(again(&mut replica, "new"), Revision(5));
     assert_eq!(replica.machine.registers.idempotency_keys(), KEYS_MAX);
-    assert_eq!(again(&mut replica, "second"), Revision(2));
-    assert_eq!(again(&mut replica, "oldest"), Revision(5), "its key was removed");
-    assert_eq!(again(&mut replica, "third"), Revision(3));
+    assert_eq!(again(&mut replica, "second"), Revision(3));
+    assert_eq!(again(&mut replica, "oldest"), Revision(6), "its key was removed");
+    assert_eq!(again(&mut replica, "third"), Revision(4));
 }
 
 #[test]
@@ -150,10 +150,10 @@ fn idempotency_keys_keep_their_layout() {
     let mut replica = Replica { stamp: 5, ..Replica::default() };
     replica.apply(None, once("key", 7, put(b"k", b"v")));
     let rows = replica.session_rows().map(|((_, key), row)| (hex(key), hex(row)));
-    // Format and key; format, fingerprint, number, cluster time, and a put at revision 1.
+    // Format and key; format, fingerprint, number, cluster time, and a put at revision 2.
     let expected = [
         ("fe0000000000000000", "016b6579"),
-        ("ff6b6579", "01000000000000000000000000000000070005020100"),
+        ("ff6b6579", "01000000000000000000000000000000070005020200"),
     ];
     assert_eq!(rows.collect::<Vec<_>>(), expected.map(|(key, row)| (key.into(), row.into())));
 }

@@ -131,7 +131,7 @@ fn a_lease_is_created_once_and_a_missing_one_changes_nothing() {
     assert_eq!(replica.apply(None, attach("k", KeyLease::Keep)), Outcome::KeyNotFound);
     let keep_value = TxnOp::PutLeased { key: "k".into(), value: None, lease: A.into() };
     assert_eq!(replica.apply(None, txn(vec![keep_value])), Outcome::KeyNotFound);
-    assert_eq!(replica.machine.registers.revision, Revision(0));
+    assert_eq!(replica.machine.registers.revision, Revision(1));
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
     assert_eq!(rows::version(row).unwrap().value, "v");
     replica.apply(None, put(b"k", b"w"));
     assert_eq!(lease(&replica), None);
-    assert_eq!(replica.apply(None, revoke(B)), revoked(4, 0, false), "it has no keys any more");
+    assert_eq!(replica.apply(None, revoke(B)), revoked(5, 0, false), "it has no keys any more");
 }
 
 #[test]
@@ -215,5 +215,5 @@ fn leases_keep_their_layout() {
     let expected = [("fc0000000000000102", "0188278827"), ("fd00000000000001026b", "01")];
     assert_eq!(rows.collect::<Vec<_>>(), expected.map(|(key, row)| (key.into(), row.into())));
     // Format, creation, later changes, version, lease, value.
-    assert_eq!(hex(&replica.store.0[&(Space::Kv, Bytes::from("k"))]), "03010001820276");
+    assert_eq!(hex(&replica.store.0[&(Space::Kv, Bytes::from("k"))]), "01020001820276");
 }

@@ -232,7 +232,7 @@ proptest! {
         revisions in any::<(u64, u64)>(),
         version in any::<u64>(),
         value in vec(any::<u8>(), 0..40),
-        lease in any::<Option<u64>>(),
+        lease in prop::option::of(1..=u64::MAX),
     ) {
         let (created, modified) = (revisions.0.min(revisions.1), revisions.0.max(revisions.1));
         let (create_revision, mod_revision) = (Revision(created), Revision(modified));
@@ -266,7 +266,7 @@ proptest! {
 #[test]
 fn only_changes_increment_the_revision() {
     let mut replica = Replica::default();
-    let nothing = Outcome::Deleted(DeleteOutcome { revision: Revision(0), previous: None });
+    let nothing = Outcome::Deleted(DeleteOutcome { revision: Revision(1), previous: None });
     assert_eq!(replica.apply(None, delete(b"absent")), nothing);
     assert_eq!(replica.apply_bytes(None).unwrap(), Outcome::Done);
     replica.apply(None, put(b"k", b"1"));
@@ -274,11 +274,11 @@ fn only_changes_increment_the_revision() {
     let outcome = replica.apply(None, put(b"k", b"2"));
     assert_eq!(
         outcome,
-        Outcome::Put(PutOutcome { revision: Revision(2), previous: Some(Revision(1)) })
+        Outcome::Put(PutOutcome { revision: Revision(3), previous: Some(Revision(2)) })
     );
     replica.apply(None, delete(b"k"));
     let outcome = replica.apply(None, put(b"k", b"3"));
-    assert_eq!(outcome, Outcome::Put(PutOutcome { revision: Revision(4), previous: None }));
+    assert_eq!(outcome, Outcome::Put(PutOutcome { revision: Revision(5), previous: None }));
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn a_window_is_bounded() {
     let oldest = replica.apply(request(session, 2, 0), put(b"k", b"v"));
     assert_eq!(
         oldest,
-        Outcome::Put(PutOutcome { revision: Revision(2), previous: Some(Revision(1)) })
+        Outcome::Put(PutOutcome { revision: Revision(3), previous: Some(Revision(2)) })
     );
     replica.end_batch();
     assert_eq!(replica.reload(), replica.machine);

@@ -16,12 +16,17 @@ use std::collections::BTreeMap;
 type Versions = BTreeMap<u64, Option<KeyValue>>;
 type Pairs = BTreeMap<Bytes, KeyValue>;
 
-#[derive(Default)]
 pub struct Model {
     pub revision: u64,
     now: Pairs,
     versions: BTreeMap<Bytes, Versions>,
     changes: BTreeMap<u64, Vec<(Bytes, Kind, Option<Revision>)>>,
+}
+
+impl Default for Model {
+    fn default() -> Self {
+        Self { revision: 1, now: Pairs::new(), versions: BTreeMap::new(), changes: BTreeMap::new() }
+    }
 }
 
 impl Model {
@@ -136,9 +141,18 @@ impl Model {
                 expected.insert(place, (key.clone(), pair.clone()));
             }
         }
-        let found = store.iter().filter(|((space, _), _)| *space != Space::Changes);
-        let found = found.filter(|((space, _), _)| *space != Space::Sessions);
-        let found: BTreeMap<_, _> = found
+        // An inlined version counts as a row of `history`.
+        let mut versions = store.clone();
+        versions.retain(|(space, _), _| matches!(space, Space::Kv | Space::History));
+        let changes = store.iter().filter(|((space, _), _)| *space == Space::Changes);
+        for change in changes.clone().flat_map(|(_, row)| rows::changes(row).unwrap()) {
+            if let Some(row) = change.superseded {
+                let key = history_key(&change.key, change.previous.unwrap().0);
+                assert_eq!(versions.insert((Space::History, key), row), None);
+            }
+        }
+        let found: BTreeMap<_, _> = versions
+            .iter()
             .map(|((space, key), row)| {
                 let name = match space {
                     Space::Kv => key.clone(),
@@ -149,7 +163,6 @@ impl Model {
             })
             .collect();
         assert_eq!(found, expected, "every version has one row, and there are no others");
-        let changes = store.iter().filter(|((space, _), _)| *space == Space::Changes);
         let changes: BTreeMap<_, Vec<_>> = changes
             .map(|((_, key), row)| {
                 let changes = rows::changes(row).unwrap().into_iter();

@@ -222,17 +222,17 @@ fn reads_see_earlier_operations_and_compares_do_not() {
         then: vec![TxnOp::get("k"), TxnOp::put("k", "new"), TxnOp::txn(inner)],
         or_else: vec![],
     };
-    let pair = |value: &'static str, revision: u64| {
-        let (create_revision, mod_revision) = (Revision(1), Revision(revision));
+    let pair = |value: &'static str, version: u64| {
+        let (create_revision, mod_revision) = (Revision(2), Revision(version + 1));
         let (key, value) = (Bytes::from("k"), Bytes::from(value));
-        KeyValue { key, value, create_revision, mod_revision, version: revision, lease: None }
+        KeyValue { key, value, create_revision, mod_revision, version, lease: None }
     };
     let results = vec![
         OpOutcome::Got(Some(pair("old", 1))),
-        OpOutcome::Put { version: 2, previous: Some(Revision(1)) },
+        OpOutcome::Put { version: 2, previous: Some(Revision(2)) },
         OpOutcome::Txn { succeeded: true, results: vec![OpOutcome::Got(Some(pair("new", 2)))] },
     ];
-    let done = TxnOutcome { succeeded: true, revision: Revision(2), results };
+    let done = TxnOutcome { succeeded: true, revision: Revision(3), results };
     assert_eq!(replica.apply(None, Command::Txn(txn)), Outcome::Txn(done));
 }
 
@@ -251,7 +251,7 @@ fn a_key_can_be_removed_several_times_but_is_counted_once() {
         OpOutcome::Deleted { previous: None },
         OpOutcome::Got(None),
     ];
-    let done = TxnOutcome { succeeded: true, revision: Revision(3), results };
+    let done = TxnOutcome { succeeded: true, revision: Revision(4), results };
     let txn = Command::Txn(Txn { then, ..Txn::default() });
     assert_eq!(replica.apply(None, txn), Outcome::Txn(done));
 }
@@ -330,10 +330,10 @@ fn removals_are_bounded_in_bytes() {
     let deleted = |revision, deleted, more| {
         Outcome::DeletedRange(DeleteRangeOutcome { revision: Revision(revision), deleted, more })
     };
-    assert_eq!(replica.apply(None, step(u64::MAX)), deleted(18, 15, true));
-    assert_eq!(replica.apply(None, step(0)), deleted(19, 1, true));
-    assert_eq!(replica.apply(None, step(1)), deleted(20, 1, false));
-    assert_eq!(replica.apply(None, step(1)), deleted(20, 0, false));
+    assert_eq!(replica.apply(None, step(u64::MAX)), deleted(19, 15, true));
+    assert_eq!(replica.apply(None, step(0)), deleted(20, 1, true));
+    assert_eq!(replica.apply(None, step(1)), deleted(21, 1, false));
+    assert_eq!(replica.apply(None, step(1)), deleted(21, 0, false));
 }
 
 #[test]
@@ -350,10 +350,10 @@ fn an_answer_is_bounded_and_has_revisions_in_place_of_further_values() {
     let first = ask(Command::Txn(Txn { then, ..Txn::default() }));
     let inline = first.iter().filter(|result| matches!(result, OpOutcome::Got(Some(_)))).count();
     assert_eq!(inline, 3, "four values fit, their keys do not");
-    assert_eq!(first[3..5], [OpOutcome::GotAt(Revision(5)), OpOutcome::GotAt(Revision(5))]);
+    assert_eq!(first[3..5], [OpOutcome::GotAt(Revision(6)), OpOutcome::GotAt(Revision(6))]);
     assert_eq!(first[5], OpOutcome::Got(None));
     let again = ask(Command::OpenSession(OpenSession));
-    assert_eq!(again, vec![OpOutcome::GotAt(Revision(5)); 6], "values are not stored");
+    assert_eq!(again, vec![OpOutcome::GotAt(Revision(6)); 6], "values are not stored");
     replica.end_batch();
     assert_eq!(replica.reload(), replica.machine);
 }
@@ -382,8 +382,8 @@ fn stored_outcomes_keep_their_layout() {
     let row = &replica.store.0[&(Space::Sessions, rows::number_key(SessionId(1).0))];
     let reason = hex(b"more than 8 transactions inside each other");
     // Format, floor, last active; of the transaction: sequence, tag, succeeded, revision, results:
-    // got at 0, put of version 1, deleted nothing, deleted none, a transaction without results.
-    let txn = "0007010105010002010003000400050100";
-    assert_eq!(hex(row), format!("010100{txn}01080201000106{:02x}{reason}", reason.len() / 2));
+    // got at 1, put of version 1, deleted nothing, deleted none, a transaction without results.
+    let txn = "0007010205010102010003000400050100";
+    assert_eq!(hex(row), format!("010100{txn}01080301000106{:02x}{reason}", reason.len() / 2));
     assert_eq!(history_key(b"k", 1).len(), 11, "the history key");
 }

@@ -60,7 +60,7 @@ proptest! {
         attack in prop::collection::vec(any::<u8>(), 0..2_000),
         valid_start in 0..3,
     ) {
-        let start = [&b""[..], b"AXN\x02", &[b"AXN\x02", CLIENT_HELLO].concat()][valid_start as usize].to_vec();
+        let start = [&b""[..], b"AXP\x01", &[b"AXP\x01", CLIENT_HELLO].concat()][valid_start as usize].to_vec();
         run(Attack::Bytes([start, attack].concat()));
     }
 
@@ -74,7 +74,7 @@ proptest! {
 
 #[test]
 fn megabytes_in_a_handshake_are_harmless() {
-    run(Attack::Bytes([b"AXN\x02", CLIENT_HELLO, &vec![0; 5 << 20]].concat()));
+    run(Attack::Bytes([b"AXP\x01", CLIENT_HELLO, &vec![0; 5 << 20]].concat()));
 }
 
 #[tokio::test(start_paused = true)]

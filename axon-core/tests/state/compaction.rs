@@ -1,7 +1,6 @@
 //! Compaction deletes exactly the compacted rows, and the bytes of the history are counted.
 
-use super::support::{Map, Replica, config, delete, logged, put, rows, sample_commands, simulate};
-use axon_core::Config;
+use super::support::{Map, Replica, logged, put, rows, sample_commands, simulate};
 use axon_core::machine::Registers;
 use axon_core::machine::commands::{
     Command, Compact, Delete, DeleteOutcome, LoggedCommand, Outcome, Put, PutOutcome, Sweep,
@@ -11,20 +10,18 @@ use axon_core::machine::rows::{history_key, number};
 use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::mvcc::{Totals, View, scrub};
 use axon_core::storage::memory::MemState;
-use axon_core::storage::{RowChange, Space, StateStore};
+use axon_core::storage::{Space, StateStore};
 use axon_core::types::Revision;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// The versions of a key by revision; `None`: it was removed.
 type Versions = BTreeMap<u64, Option<Bytes>>;
 
 /// A model that is never compacted.
-#[derive(Default)]
 struct Model {
     revision: u64,
     compacted: u64,
@@ -33,6 +30,10 @@ struct Model {
 }
 
 impl Model {
+    fn new() -> Self {
+        Self { revision: 1, compacted: 1, swept: 1, keys: BTreeMap::new() }
+    }
+
     fn run(&mut self, op: &Command, outcome: &Outcome) {
         match (op, outcome) {
             (Command::Put(Put { key, value }), Outcome::Put(PutOutcome { revision, .. })) => {
@@ -153,7 +154,7 @@ proptest! {
             let commands: Vec<_> = ops.iter().cloned().map(logged).collect();
             let store = MemState::new();
             let mut replica = Replica::open(store.clone()).unwrap();
-            let (mut model, mut done) = (Model::default(), 0);
+            let (mut model, mut done) = (Model::new(), 0);
             for (count, event) in steps {
                 let batch = &commands[done..(done + count).min(commands.len())];
                 if batch.is_empty() {
@@ -243,84 +244,20 @@ fn the_bytes_of_history_survive_checkpoints_restarts_and_snapshots() {
     });
 }
 
-/// A row of `meta` as the engine stores it.
-fn sealed(key: &[u8], row: &[u8]) -> RowChange {
-    let mut head = vec![Space::Meta as u8];
-    head.put_u32_le(key.len() as u32);
-    let checksum = crc32c::crc32c(&[&head, key, row].concat());
-    let mut value = BytesMut::from(row);
-    value.put_u32_le(checksum);
-    let key = Bytes::copy_from_slice(key);
-    RowChange { space: Space::Meta, key, value: Some(value.freeze()) }
-}
-
-/// Rewrites registers and totals in layout 1, without history limits.
-fn rewrite_as_layout_1(store: &MemState, totals: Totals) {
-    let view = store.view().unwrap();
-    let row = view.get(Space::Meta, b"registers").unwrap().unwrap();
-    let registers = Registers::decode(&row.slice(..row.len() - 4)).unwrap();
-    let varint = |out: &mut BytesMut, number: u64| {
-        axon_core::machine::rows::put_varint(out, number);
-    };
-    let mut old = BytesMut::from(&[1][..]);
-    varint(&mut old, registers.revision.0);
-    varint(&mut old, 0);
-    varint(&mut old, registers.clock.millis());
-    varint(&mut old, registers.last_node_id.0);
-    old.put_u128(registers.cluster_id.unwrap().0);
-    let mut old_totals = BytesMut::from(&[1][..]);
-    old_totals.put_u128(totals.hash);
-    for rows in totals.rows {
-        varint(&mut old_totals, rows);
-    }
-    let rows = [sealed(b"registers", &old), sealed(b"totals", &old_totals)];
-    store.commit(&mut rows.into_iter()).unwrap();
-}
-
+/// This layout is in every checkpoint: it must never change.
 #[test]
-fn a_checkpoint_of_layout_1_can_be_opened_and_sent() {
-    simulate(async {
-        let store = MemState::new();
-        let mut replica = Replica::open(store.clone()).unwrap();
-        replica.apply(&sample_commands(80));
-        replica.checkpoint().await;
-        let totals = expect(&replica, &store);
-        drop(replica);
-        rewrite_as_layout_1(&store, totals);
-        for scrub_bytes_max in [0, u64::MAX] {
-            let config = Config { scrub_bytes_max, ..config() };
-            let replica = Replica::open_with(Arc::new(store.clone()), config).unwrap();
-            assert_eq!(expect(&replica, &store), totals);
-        }
-        let other = MemState::new();
-        let mut receiver = Replica::open(other.clone()).unwrap();
-        let snapshot = transfer(&store, &other).verify().unwrap();
-        receiver.state.install(snapshot).await.unwrap();
-        assert_eq!(expect(&receiver, &other), totals);
-
-        let mut replica = Replica::open(store.clone()).unwrap();
-        receiver.next = replica.next;
-        for replica in [&mut replica, &mut receiver] {
-            replica.apply(&compact_and_sweep());
-            replica.apply(&[delete("key-1")]);
-            assert_eq!(replica.reader().view().swept_revision(), Revision(25));
-            replica.checkpoint().await;
-        }
-        assert_eq!(expect(&replica, &store), expect(&receiver, &other));
-        drop(replica);
-        Replica::open(store).unwrap();
-    });
-}
-
-#[test]
-fn registers_of_layout_1_start_without_history() {
-    let mut row = vec![1, 7, 0, 0xac, 2, 3];
-    row.extend_from_slice(&9_u128.to_be_bytes());
-    let registers = Registers::decode(&Bytes::from(row)).unwrap();
-    assert_eq!((registers.revision, registers.swept_revision), (Revision(7), Revision(0)));
+fn registers_keep_their_layout() {
+    // Format, revision, compacted, clock, last node, swept, idempotency keys (2), samples, leases (2).
+    let mut row = vec![1, 7, 4, 0xac, 2, 3, 2, 5, 6, 0, 8, 9];
+    row.extend_from_slice(&10_u128.to_be_bytes());
+    let registers = Registers::decode(&Bytes::from(row.clone())).unwrap();
+    let Registers { revision, compacted_revision, swept_revision, .. } = registers;
+    assert_eq!([revision.0, compacted_revision.0, swept_revision.0], [7, 4, 2]);
     assert_eq!((registers.clock.millis(), registers.last_node_id.0), (300, 3));
-    assert_eq!(registers.cluster_id.unwrap().0, 9);
-    assert_eq!(Registers::decode(&registers.encode()).unwrap(), registers);
-    let impossible = Registers { swept_revision: Revision(1), ..registers };
+    assert_eq!((registers.idempotency_first, registers.idempotency_next), (5, 6));
+    assert_eq!((registers.leases, registers.leased_keys), (8, 9));
+    assert_eq!(registers.cluster_id.unwrap().0, 10);
+    assert_eq!(registers.encode(), row);
+    let impossible = Registers { swept_revision: Revision(5), ..registers };
     assert!(Registers::decode(&impossible.encode()).is_err(), "swept, but not compacted");
 }

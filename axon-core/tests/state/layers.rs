@@ -40,10 +40,10 @@ fn reads_merge_the_base_the_frozen_and_the_active_overlay() {
             assert_eq!(view.get(&pair.key).unwrap().as_ref(), Some(pair));
         }
         let c = &all[3];
-        assert_eq!((c.version, c.create_revision, &c.value[..]), (1, Revision(8), &b"3"[..]));
+        assert_eq!((c.version, c.create_revision, &c.value[..]), (1, Revision(9), &b"3"[..]));
         assert_eq!(view.get(b"d").unwrap(), None);
         assert_eq!(view.get(b"e").unwrap(), None);
-        assert_eq!(view.revision(), Revision(11));
+        assert_eq!(view.revision(), Revision(12));
         replica.durable.send_replace(LogIndex(u64::MAX));
         waiting.await.unwrap().unwrap();
         let after = replica.reader().view();

@@ -1,7 +1,7 @@
 //! Reads at earlier revisions (ranges in both directions, single keys and histories), against a model
 //! that stores the whole key space of every revision.
 
-use super::support::{PACKED_FROM, Replica, logged, put, settle, simulate};
+use super::support::{Replica, logged, put, settle, simulate};
 use axon_core::machine::commands::{Compact, Delete, Put, Sweep};
 use axon_core::mvcc::View;
 use axon_core::storage::memory::MemState;
@@ -33,12 +33,12 @@ const KEYS: [&[u8]; 14] = [
     b"\xff\xff",
 ];
 
-/// The key space after each revision, from 0 on.
+/// The key space after each revision. There is no revision 0.
 struct Model(Vec<BTreeMap<Bytes, KeyValue>>);
 
 impl Model {
     fn new() -> Self {
-        Self(vec![BTreeMap::new()])
+        Self(vec![BTreeMap::new(); 2])
     }
 
     fn revision(&self) -> Revision {
@@ -305,14 +305,14 @@ fn few_versions_are_read_however_many_a_key_has() {
         replica.apply(&[put("c", "1")]);
         replica.checkpoint().await;
         let view = replica.reader().view();
-        for (at, reverse) in [(1, false), (1_500, false), (3_001, false), (1, true), (1_500, true)]
+        for (at, reverse) in [(2, false), (1_501, false), (3_002, false), (2, true), (1_501, true)]
         {
             store.read.store(0, Ordering::Relaxed);
             let page = view.page_at(&KeyRange::all(), Revision(at), reverse, 9, 9_999).unwrap();
-            assert_eq!(page.len(), 1 + usize::from(at > 1), "c is younger");
+            assert_eq!(page.len(), 1 + usize::from(at > 2), "c is younger");
             let read = store.read.load(Ordering::Relaxed);
             assert!(read <= 12, "{read} rows for the versions of one key");
-            assert_eq!(view.get_at(b"b", Revision(at)).unwrap().is_some(), at > 1);
+            assert_eq!(view.get_at(b"b", Revision(at)).unwrap().is_some(), at > 2);
         }
         store.read.store(0, Ordering::Relaxed);
         assert_eq!(view.page(&KeyRange::all(), 9, 9_999).unwrap().len(), 3);
@@ -328,7 +328,6 @@ fn few_versions_are_read_however_many_a_key_has() {
 fn most_small_versions_are_stored_with_the_revision_that_superseded_them() {
     simulate(async {
         let mut replica = Replica::open(MemState::new()).unwrap();
-        replica.apply(&vec![logged(Sweep { limit: 1 }); PACKED_FROM as usize]);
         let mut rows_of_history_after = |key: &str, value: &str| {
             replica.apply(&vec![put(key, value); 81]);
             replica.reader().view().totals().rows[1]

@@ -7,7 +7,6 @@ use axon_core::machine::commands::{
     AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put,
 };
 use axon_core::mvcc::{Position, State, StateEntry, StateReader, View};
-use axon_core::runtime::codec;
 use axon_core::runtime::simulation;
 use axon_core::storage::memory::MemState;
 use axon_core::storage::{Replacement, Result, RowChange, Space, StateStore, StateView};
@@ -81,9 +80,6 @@ impl StateStore for RecordingStore {
     }
 }
 
-/// The first packed entry: the layout of the history changes there, so that tests have rows of both.
-pub const PACKED_FROM: u64 = 6;
-
 /// A state with a log whose durability the test controls.
 pub struct Replica {
     pub state: State,
@@ -121,11 +117,7 @@ impl Replica {
             .map(|(index, command)| StateEntry {
                 index: LogIndex(index),
                 stamp_millis: index * 300,
-                command: if index < PACKED_FROM {
-                    Some(codec::encode(command))
-                } else {
-                    packed::pack(&[codec::encode(command)]).pop()
-                },
+                command: Some(packed::single(command)),
             })
             .collect();
         let last = self.next + commands.len() as u64 - 1;

@@ -37,7 +37,7 @@ fn a_put_wakes_one_of_ten_thousand_watchers_of_other_keys() {
             .filter(|number| feeds[*number].next().now_or_never().is_some())
             .collect();
         assert_eq!(woken, [77]);
-        assert_eq!(next_batch(&mut feeds[77]).await, 3);
+        assert_eq!(next_batch(&mut feeds[77]).await, 4);
     });
 }
 
@@ -62,12 +62,12 @@ fn without_watchers_the_hub_does_not_read_the_state() {
         assert_eq!(world.hub.metrics().looks, looks);
 
         // Earlier changes can still be read on request.
-        let mut feed = world.feed(all(), 2);
-        for revision in 2..=12 {
+        let mut feed = world.feed(all(), 3);
+        for revision in 3..=13 {
             assert_eq!(next_batch(&mut feed).await, revision);
         }
         world.replica.apply(&[put("a", "4")]);
-        assert_eq!(next_batch(&mut feed).await, 13);
+        assert_eq!(next_batch(&mut feed).await, 14);
     });
 }
 
@@ -84,12 +84,12 @@ fn a_reader_slower_than_the_history_gets_a_resync() {
             world.replica.apply(&[put("a/large", &"x".repeat(1 << 20))]);
             settle().await;
         }
-        world.replica.apply(&[compact(4)]);
+        world.replica.apply(&[compact(5)]);
         settle().await;
-        let resync = WatchEvent::Resync { from: Revision(2), to: Revision(4) };
+        let resync = WatchEvent::Resync { from: Revision(3), to: Revision(5) };
         assert_eq!(next(&mut feed).await, resync, "from the first change in its range");
-        assert_eq!(next_batch(&mut feed).await, 5);
-        for revision in 6..=17 {
+        assert_eq!(next_batch(&mut feed).await, 6);
+        for revision in 7..=18 {
             assert_eq!(next_batch(&mut feed).await, revision);
         }
         assert_eq!(soon(&mut feed).await, None);
@@ -104,13 +104,13 @@ fn a_prompt_reader_misses_nothing_without_history() {
         let mut world = World::new();
         let mut idle = world.feed_now(KeyRange::key("rare"));
         let mut feed = world.feed_now(all());
-        for revision in 1..=20 {
+        for revision in 2..=21 {
             world.replica.apply(&[put("a", "1"), compact(revision)]);
             assert_eq!(next_batch(&mut feed).await, revision);
         }
         // A feed without changes has missed nothing.
         world.replica.apply(&[put("rare", "1")]);
-        assert_eq!(next_batch(&mut idle).await, 21);
+        assert_eq!(next_batch(&mut idle).await, 22);
         assert_eq!(world.hub.metrics().resyncs, 0);
     });
 }
@@ -120,19 +120,19 @@ fn only_feeds_that_need_swept_revisions_get_a_resync() {
     simulate(async {
         let mut world = World::new();
         world.replica.apply(&[put("a", "1"), put("b", "1")]);
-        let mut feeds: Vec<_> = [3, 3, 6].map(|next| world.feed(all(), next)).into();
+        let mut feeds: Vec<_> = [4, 4, 7].map(|next| world.feed(all(), next)).into();
         assert_eq!(feeds[0].next().now_or_never(), None, "one waits, the others do not");
-        assert_eq!(next_batch(&mut world.feed(all(), 1)).await, 1);
+        assert_eq!(next_batch(&mut world.feed(all(), 2)).await, 2);
         let sweep = logged(Sweep { limit: 100 });
-        world.replica.apply(&[put("a", "3"), put("a", "4"), put("a", "5"), compact(4), sweep]);
+        world.replica.apply(&[put("a", "3"), put("a", "4"), put("a", "5"), compact(5), sweep]);
         world.replica.apply(&[put("a", "6")]);
         for feed in &mut feeds[..2] {
-            let resync = WatchEvent::Resync { from: Revision(3), to: Revision(4) };
+            let resync = WatchEvent::Resync { from: Revision(4), to: Revision(5) };
             assert_eq!(next(feed).await, resync);
-            assert_eq!(next_batch(feed).await, 5);
+            assert_eq!(next_batch(feed).await, 6);
         }
         for feed in &mut feeds {
-            assert_eq!(next_batch(feed).await, 6);
+            assert_eq!(next_batch(feed).await, 7);
             assert_eq!(soon(feed).await, None);
         }
     });
@@ -157,7 +157,7 @@ fn the_initial_state_comes_first_at_one_revision() {
         loop {
             match next(&mut feed).await {
                 WatchEvent::Batch { revision, changes, .. } => {
-                    assert_eq!(revision, Revision(2_502));
+                    assert_eq!(revision, Revision(2_503));
                     assert!(changes.len() <= 1_000);
                     batches += 1;
                     for change in changes {
@@ -169,7 +169,7 @@ fn the_initial_state_comes_first_at_one_revision() {
                     }
                 }
                 WatchEvent::Progress(revision) => {
-                    assert_eq!(revision, Revision(2_502));
+                    assert_eq!(revision, Revision(2_503));
                     break;
                 }
                 other @ WatchEvent::Resync { .. } => panic!("{other:?}"),
@@ -178,14 +178,14 @@ fn the_initial_state_comes_first_at_one_revision() {
         let expected: Vec<_> = (1..2_500).map(|number| format!("a/{number:04}")).collect();
         assert_eq!(keys, expected);
         assert_eq!(batches, 3);
-        assert_eq!(next_batch(&mut feed).await, 2_503);
         assert_eq!(next_batch(&mut feed).await, 2_504);
+        assert_eq!(next_batch(&mut feed).await, 2_505);
         assert_eq!(soon(&mut feed).await, None);
 
         let nothing = interest(KeyRange::key("absent"));
         let view = world.replica.reader().view();
         let mut feed = Feed::with_initial_state(&world.hub, nothing, view).unwrap();
-        assert_eq!(next(&mut feed).await, WatchEvent::Progress(Revision(2_505)));
+        assert_eq!(next(&mut feed).await, WatchEvent::Progress(Revision(2_506)));
     });
 }
 
@@ -201,15 +201,15 @@ fn a_quiet_feed_sends_correct_progress() {
             waiting = tokio::time::Instant::now();
             (event, waited >= PROGRESS_INTERVAL)
         };
-        assert_eq!(next_timed(&mut feed).await, (WatchEvent::Progress(Revision(0)), true));
+        assert_eq!(next_timed(&mut feed).await, (WatchEvent::Progress(Revision(1)), true));
         world.replica.apply(&[put("b", "1"), put("c", "1")]);
-        assert_eq!(next_timed(&mut feed).await, (WatchEvent::Progress(Revision(2)), true));
+        assert_eq!(next_timed(&mut feed).await, (WatchEvent::Progress(Revision(3)), true));
         tokio::time::sleep(PROGRESS_INTERVAL / 2).await;
         world.replica.apply(&[put("a", "1")]);
         assert!(matches!(next_timed(&mut feed).await, (WatchEvent::Batch { .. }, false)));
         assert_eq!(
             next_timed(&mut feed).await,
-            (WatchEvent::Progress(Revision(3)), true),
+            (WatchEvent::Progress(Revision(4)), true),
             "since the last event"
         );
     });
@@ -228,16 +228,16 @@ fn a_search_for_a_rare_key_sends_progress() {
         let range = KeyRange::key("rare");
         let progress_interval = Duration::from_millis(1);
         let interest = Interest { range, with_previous: false, progress_interval, budget: None };
-        let mut feed = Feed::from(&world.hub, interest, Revision(1)).unwrap();
+        let mut feed = Feed::from(&world.hub, interest, Revision(2)).unwrap();
         let mut progress = 0;
         loop {
             match next(&mut feed).await {
                 WatchEvent::Progress(revision) => {
-                    assert!(revision.0 <= REVISIONS, "the rare change is still to come");
+                    assert!(revision.0 <= REVISIONS + 1, "the rare change is still to come");
                     progress += 1;
                 }
                 WatchEvent::Batch { revision, .. } => {
-                    assert_eq!(revision.0, REVISIONS + 1);
+                    assert_eq!(revision.0, REVISIONS + 2);
                     break;
                 }
                 other @ WatchEvent::Resync { .. } => panic!("{other:?}"),
@@ -255,14 +255,14 @@ fn a_feed_ends_with_one_error() {
         assert_eq!(feeds[0].next().now_or_never(), None, "one waits, the others do not");
         world.replica.apply(&[put("a", "1")]);
         settle().await;
-        assert_eq!(next_batch(&mut feeds[1]).await, 1);
+        assert_eq!(next_batch(&mut feeds[1]).await, 2);
         let cause = Error::Halted { cause: "a bad disk".into() };
         world.hub.close(&cause);
         world.hub.close(&Error::ShutDown);
         for feed in &mut feeds {
             assert_eq!(end(feed).await, cause);
         }
-        let late = Feed::from(&world.hub, interest(all()), Revision(1));
+        let late = Feed::from(&world.hub, interest(all()), Revision(2));
         assert_eq!(late.err(), Some(cause));
         drop(feeds);
         assert_eq!(world.hub.metrics().watchers, 0);
@@ -299,24 +299,24 @@ fn an_installed_snapshot_delivers_its_changes() {
         let mut behind = Replica::open(store.clone()).unwrap();
         let hub = Hub::new(behind.reader());
         axon_core::runtime::spawn(hub.clone().run());
-        let feed = |range| Feed::from(&hub, interest(range), Revision(1)).unwrap();
+        let feed = |range| Feed::from(&hub, interest(range), Revision(2)).unwrap();
         let (mut everything, mut rare) = (feed(all()), feed(KeyRange::key("rare")));
 
         let beginning = [put("a", "1"), put("rare", "1")];
         ahead.apply(&beginning);
         behind.apply(&beginning);
-        assert_eq!(next_batch(&mut everything).await, 1);
-        assert_eq!(next_batch(&mut rare).await, 2);
+        assert_eq!(next_batch(&mut everything).await, 2);
+        assert_eq!(next_batch(&mut rare).await, 3);
         for number in 3..=1_000 {
             ahead.apply(&[put("a", &number.to_string())]);
         }
         ahead.apply(&[put("rare", "2")]);
         ahead.checkpoint().await;
         install(&from, &store, &mut behind).await;
-        for revision in 2..=1_001 {
+        for revision in 3..=1_002 {
             assert_eq!(next_batch(&mut everything).await, revision);
         }
-        assert_eq!(next_batch(&mut rare).await, 1_001);
+        assert_eq!(next_batch(&mut rare).await, 1_002);
 
         // The same, but the history was compacted there.
         let mut waiting = feed(KeyRange::key("b"));
@@ -324,17 +324,17 @@ fn an_installed_snapshot_delivers_its_changes() {
         for number in 1_002..=2_000 {
             ahead.apply(&[put("a", &number.to_string())]);
         }
-        ahead.apply(&[compact(1_500)]);
+        ahead.apply(&[compact(1_501)]);
         ahead.checkpoint().await;
         install(&from, &store, &mut behind).await;
         // The rows are not swept yet: existing feeds get the changes, new ones do not.
-        for revision in 1_002..=2_000 {
+        for revision in 1_003..=2_001 {
             assert_eq!(next_batch(&mut everything).await, revision);
         }
-        let resync = WatchEvent::Resync { from: Revision(1), to: Revision(1_500) };
+        let resync = WatchEvent::Resync { from: Revision(2), to: Revision(1_501) };
         assert_eq!(next(&mut feed(all())).await, resync);
         behind.apply(&[put("b", "1")]);
-        assert_eq!(next_batch(&mut waiting).await, 2_001);
+        assert_eq!(next_batch(&mut waiting).await, 2_002);
     });
 }
 
@@ -350,7 +350,7 @@ async fn no_wake_up_is_lost() {
     let wanted = Arc::new(Semaphore::new(0));
     let wants = wanted.clone();
     let writing = tokio::spawn(async move {
-        for revision in 0_u64.. {
+        for revision in 1_u64.. {
             wants.acquire().await.unwrap().forget();
             replica.apply(&[put(&format!("key-{}", revision % WATCHERS), "x")]);
         }
@@ -394,14 +394,14 @@ fn a_slow_reader_reads_older_changes_from_the_state() {
         let large = |number: u64| format!("{number}").repeat(1 << 19);
         for number in 10..40 {
             world.replica.apply(&[put("a", &large(number))]);
-            assert_eq!(next_batch(&mut prompt).await, number - 9);
+            assert_eq!(next_batch(&mut prompt).await, number - 8);
         }
         world.replica.checkpoint().await;
         for number in 10..40 {
             let WatchEvent::Batch { revision, changes, .. } = next(&mut feed).await else {
                 panic!("a batch");
             };
-            assert_eq!(revision.0, number - 9);
+            assert_eq!(revision.0, number - 8);
             let WatchChange::Put { pair, .. } = &changes[0] else { panic!("a put") };
             assert!(pair.value == large(number).as_bytes());
         }

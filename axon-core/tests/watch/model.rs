@@ -21,15 +21,18 @@ use std::time::Duration;
 const KEYS: [&str; 8] = ["a", "a/1", "a/2", "a/2/x", "b", "b/1", "c", "\u{7f}"];
 
 /// The changes of each revision with the previous versions, and the current pairs.
-#[derive(Default)]
 struct Model {
-    /// The changes of revision N are at N - 1.
+    /// The changes of revision N are at N - 1. Revision 1 has none.
     revisions: Vec<Vec<WatchChange>>,
     pairs: BTreeMap<Bytes, KeyValue>,
     compacted: u64,
 }
 
 impl Model {
+    fn new() -> Self {
+        Self { revisions: vec![Vec::new()], pairs: BTreeMap::new(), compacted: 1 }
+    }
+
     fn revision(&self) -> u64 {
         self.revisions.len() as u64
     }
@@ -165,7 +168,7 @@ struct Scenario {
 
 impl Scenario {
     fn new(seed: u64) -> Self {
-        let (model, rng) = (Model::default(), Rng::new(seed));
+        let (model, rng) = (Model::new(), Rng::new(seed));
         Self { world: World::new(), model, watchers: Vec::new(), rng }
     }
 
@@ -290,7 +293,7 @@ impl Scenario {
             self.watchers.push(Watcher { feed, range, with_previous, next, initial });
         } else {
             // From any revision, past or future.
-            let next = 1 + rng.below(self.model.revision() + 4);
+            let next = 2 + rng.below(self.model.revision() + 3);
             let feed = Feed::from(hub, interest, Revision(next)).unwrap();
             self.watchers.push(Watcher { feed, range, with_previous, next, initial: None });
         }

@@ -103,17 +103,17 @@ async fn a_watcher_of_a_follower_sees_everything_once_while_leaders_die() {
         })
     };
     for number in 1..=PUTS / 2 {
-        assert_eq!(next_value(&mut from_start).await, (number, number.to_string()));
+        assert_eq!(next_value(&mut from_start).await, (number + 1, number.to_string()));
     }
     // Resume on another replica.
     drop(from_start);
-    let resumed = cluster[1].store().prefix("n/").watch().from(PUTS / 2 + 1);
+    let resumed = cluster[1].store().prefix("n/").watch().from(PUTS / 2 + 2);
     let mut resumed = resumed.start().await.unwrap();
     for number in PUTS / 2 + 1..=PUTS {
-        assert_eq!(next_value(&mut resumed).await, (number, number.to_string()));
+        assert_eq!(next_value(&mut resumed).await, (number + 1, number.to_string()));
     }
     writing.await.unwrap();
-    assert_eq!(next_value(&mut others).await, (PUTS + 1, "last".to_owned()));
+    assert_eq!(next_value(&mut others).await, (PUTS + 2, "last".to_owned()));
     assert!(cluster[0].metrics().watch_events > PUTS / 2);
     assert_eq!(cluster[0].metrics().watchers, 1);
     assert_eq!(cluster[0].metrics().watch_resyncs, 0);
@@ -129,7 +129,7 @@ async fn a_watch_is_resumed_after_a_restart() {
     }
     let mut watcher = store.watch("k").from(1).start().await.unwrap();
     for number in 1..=4 {
-        assert_eq!(next_value(&mut watcher).await, (number, number.to_string()));
+        assert_eq!(next_value(&mut watcher).await, (number + 1, number.to_string()));
     }
     cluster.shutdown().await.unwrap();
     assert!(matches!(ended(&mut watcher).await, Error::ShutDown));
@@ -137,10 +137,10 @@ async fn a_watch_is_resumed_after_a_restart() {
     drop((cluster, store));
     let cluster =
         until("the directory is free", async || Cluster::open(dir.path()).await.ok()).await;
-    let mut resumed = cluster.store().watch("k").from(5).start().await.unwrap();
+    let mut resumed = cluster.store().watch("k").from(6).start().await.unwrap();
     cluster.store().put("k", "11").await.unwrap();
     for number in 5..=11 {
-        assert_eq!(next_value(&mut resumed).await, (number, number.to_string()));
+        assert_eq!(next_value(&mut resumed).await, (number + 1, number.to_string()));
     }
     drop(watcher);
 }
@@ -193,17 +193,21 @@ async fn an_impossible_start_revision_is_rejected() {
     let start = async |revision: u64| store.watch("k").from(revision).start().await.err();
     assert_eq!(
         start(0).await,
-        Some(Error::Compacted { requested: Revision(0), oldest: Revision(1) })
+        Some(Error::Compacted { requested: Revision(0), oldest: Revision(2) })
     );
     assert_eq!(start(1).await, None);
     assert_eq!(start(2).await, None);
-    let newest = Revision(1);
-    assert_eq!(start(3).await, Some(Error::FutureRevision { requested: Revision(3), newest }));
+    assert_eq!(start(3).await, None);
+    let newest = Revision(2);
+    assert_eq!(start(4).await, Some(Error::FutureRevision { requested: Revision(4), newest }));
     let both = store.watch("k").from(1).with_initial_state().start().await.err();
     assert!(matches!(both, Some(Error::Config(_))), "{both:?}");
     assert_eq!(store.watch("").start().await.err(), Some(Error::EmptyKey));
     let long = store.watch("k".repeat(5_000)).start().await.err();
     assert!(matches!(long, Some(Error::TooLarge { .. })), "{long:?}");
+    store.compact(newest).await.unwrap();
+    let lost = Error::Compacted { requested: Revision::INITIAL, oldest: Revision(3) };
+    assert_eq!(start(1).await, Some(lost));
     assert_eq!(cluster.metrics().watchers, 0, "rejected watches leave nothing behind");
 }
 

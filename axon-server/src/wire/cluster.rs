@@ -31,9 +31,6 @@ impl TransferRequest {
 }
 
 /// The response to `GET /v1/status`.
-///
-/// The launcher also reads the status of nodes with an older version, so a new field needs
-/// `#[serde(default)]`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Status {
     /// The id of the cluster.
@@ -374,8 +371,8 @@ pub struct EtcdHealth {
 pub struct Version {
     /// The server's version.
     pub version: &'static str,
-    /// The newest version of the replicated commands that it supports.
-    pub vocabulary: u16,
+    /// The newest cluster version that it supports.
+    pub cluster_version: u16,
     /// The version of etcd whose API it serves, for etcd's clients.
     pub etcdserver: &'static str,
     /// The same.
@@ -412,7 +409,7 @@ mod tests {
             name: "node1".into(),
             address: "127.0.0.1:9000".into(),
             peer_address: "127.0.0.1:9001".into(),
-            vocabulary: 1,
+            cluster_version: 1,
         }
     }
 
@@ -427,7 +424,7 @@ mod tests {
             leader: Some((NodeId(1), member())),
             term: 3,
             revision: Revision(17),
-            compacted_revision: Revision(0),
+            compacted_revision: Revision(1),
             last_log_index: LogIndex(40),
             committed_index: LogIndex(40),
             applied_index: LogIndex(40),

@@ -41,6 +41,25 @@ async fn the_first_write_has_revision_2() {
 }
 
 #[tokio::test]
+async fn a_write_has_the_same_revision_in_every_api() {
+    let mut etcd = Gateway::start().await;
+    assert_eq!(etcd.server.call("GET", "/v1/kv", "").await.json()["revision"], 1, "when empty");
+    let through_v1 = etcd.server.call("PUT", "/v1/kv/a", "1").await.json();
+    let request = json!({"key": encoded("b"), "value": encoded("1")});
+    let through_etcd = etcd.call("kv/put", request).await;
+    assert_eq!(through_v1["revision"], 2);
+    assert_eq!(through_etcd["header"]["revision"], "3");
+    for (key, revision) in [("a", 2), ("b", 3)] {
+        let in_v1 = etcd.server.call("GET", &format!("/v1/kv?prefix={key}"), "").await.json();
+        assert_eq!(in_v1["items"][0]["mod_revision"], revision);
+        let in_etcd = etcd.range(key, "", json!({})).await;
+        assert_eq!(in_etcd["kvs"][0]["mod_revision"], revision.to_string());
+        let in_library = etcd.server.cluster.store().get(key).await.unwrap().unwrap();
+        assert_eq!(in_library.mod_revision.0, revision);
+    }
+}
+
+#[tokio::test]
 async fn ranges_are_sorted_filtered_limited_and_counted() {
     let mut etcd = Gateway::start().await;
     for key in ["b", "a", "d", "c", "a"] {

@@ -14,14 +14,14 @@ async fn a_history_lists_versions_and_deletions_newest_first() {
     client.call_with("DELETE", "/v1/kv/a/k", &[], b"").await;
     client.call_with("PUT", "/v1/kv/a/k", &[], b"5").await;
     let versions = [
-        json!({"key":"a/k","value":"5","create_revision":5,"mod_revision":5,"version":1}),
-        json!({"key":"a/k","mod_revision":4,"deleted":true}),
-        json!({"key":"a/k","value":"/w==","encoding":"base64","create_revision":1,"mod_revision":2,"version":2}),
-        json!({"key":"a/k","value":"1","create_revision":1,"mod_revision":1,"version":1}),
+        json!({"key":"a/k","value":"5","create_revision":6,"mod_revision":6,"version":1}),
+        json!({"key":"a/k","mod_revision":5,"deleted":true}),
+        json!({"key":"a/k","value":"/w==","encoding":"base64","create_revision":2,"mod_revision":3,"version":2}),
+        json!({"key":"a/k","value":"1","create_revision":2,"mod_revision":2,"version":1}),
     ];
     let all = request(&mut client, "GET", "/v1/history/a%2Fk", &[]).await;
     assert_eq!(all.json(), json!({ "versions": versions, "next": null }));
-    assert_eq!(all.header("x-axon-revision"), Some("5"));
+    assert_eq!(all.header("x-axon-revision"), Some("6"));
     assert_eq!(all.header("cache-control"), Some("no-store"));
 
     let mut paged = Vec::new();
@@ -37,7 +37,7 @@ async fn a_history_lists_versions_and_deletions_newest_first() {
         query = format!("limit=1&consistency=local&before={}", page["next"]);
     }
     assert_eq!(paged, versions);
-    let older = request(&mut client, "GET", "/v1/history/a/k?before=4", &[]).await;
+    let older = request(&mut client, "GET", "/v1/history/a/k?before=5", &[]).await;
     assert_eq!(older.json()["versions"], json!(versions[2..]));
     let none = request(&mut client, "GET", "/v1/history/never", &[]).await;
     assert_eq!((none.status, none.text()), (200, r#"{"versions":[],"next":null}"#));
@@ -62,7 +62,7 @@ async fn the_size_of_a_history_page_is_limited() {
         }
         path = format!("/v1/history/k?before={}", page["next"]);
     }
-    assert_eq!(revisions, (1..=12).rev().collect::<Vec<u64>>());
+    assert_eq!(revisions, (2..=13).rev().collect::<Vec<u64>>());
 }
 
 #[tokio::test]

@@ -30,7 +30,7 @@ async fn a_lease_is_granted_kept_alive_shown_and_revoked() {
     assert_eq!(kept.json(), json!({"ttl": 10}));
 
     let revoked = server.call("DELETE", &path, "").await;
-    assert_eq!(revoked.json(), json!({"deleted": 3, "revision": 4}));
+    assert_eq!(revoked.json(), json!({"deleted": 3, "revision": 5}));
     for (method, path) in
         [("DELETE", &path), ("GET", &path), ("POST", &format!("{path}/keepalive"))]
     {

@@ -31,7 +31,7 @@ async fn a_repeated_write_is_applied_once_and_has_the_same_response() {
         let name = name.replace(' ', "-");
         let first = client.call_with(method, path, &key(&name), body).await;
         assert!([200, 201].contains(&first.status), "{name}: {first:?}");
-        let revision = (number + 1).to_string();
+        let revision = (number + 2).to_string();
         assert_eq!(first.header("x-axon-revision"), Some(revision.as_str()), "{name}");
         for _ in 0..2 {
             let again = client.call_with(method, path, &key(&name), body).await;
@@ -41,7 +41,7 @@ async fn a_repeated_write_is_applied_once_and_has_the_same_response() {
                 assert_eq!(again.header(header), first.header(header), "{name}: {header}");
             }
         }
-        assert_eq!(server.cluster.status().unwrap().revision.0, number as u64 + 1, "{name}");
+        assert_eq!(server.cluster.status().unwrap().revision.0, number as u64 + 2, "{name}");
     }
 }
 
@@ -54,7 +54,7 @@ async fn a_failed_condition_is_repeated_in_the_response() {
     for _ in 0..2 {
         let lost = client.call_with("PUT", "/v1/kv/a", &headers, b"2").await;
         lost.is_problem(412, "precondition_failed");
-        assert_eq!(lost.header("etag"), Some("\"1\""));
+        assert_eq!(lost.header("etag"), Some("\"2\""));
         // The current value does not change the stored result.
         client.call_with("DELETE", "/v1/kv/a", &[], b"").await;
     }
@@ -80,7 +80,7 @@ async fn rejects_a_key_that_was_used_for_another_request() {
     }
     let same = client.call_with("PUT", "/kv/a", &key("x"), br#"{"value":"1"}"#).await;
     assert_eq!(same.status, 200, "the same write on another route counts as a repetition");
-    assert_eq!(server.cluster.status().unwrap().revision.0, 1);
+    assert_eq!(server.cluster.status().unwrap().revision.0, 2);
 }
 
 #[tokio::test]
@@ -101,5 +101,5 @@ async fn rejects_invalid_keys_on_every_route() {
             rejected.is_problem(400, "bad_request");
         }
     }
-    assert_eq!(server.cluster.status().unwrap().revision.0, 0);
+    assert_eq!(server.cluster.status().unwrap().revision.0, 1);
 }

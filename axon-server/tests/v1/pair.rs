@@ -14,17 +14,17 @@ async fn values_are_any_bytes_and_entity_tags_are_revisions() {
     let path = "/v1/kv/a%FF/b";
     let created = client.call_with("PUT", path, &[], &every_byte).await;
     assert_eq!(created.status, 201);
-    assert_eq!(created.text(), r#"{"revision":1,"previous_revision":null}"#);
-    assert_eq!(created.header("etag"), Some("\"1\""));
+    assert_eq!(created.text(), r#"{"revision":2,"previous_revision":null}"#);
+    assert_eq!(created.header("etag"), Some("\"2\""));
     let updated = client.call_with("PUT", path, &[("content-type", "text/plain")], b"").await;
-    assert_eq!((updated.status, updated.text()), (200, r#"{"revision":2,"previous_revision":1}"#));
+    assert_eq!((updated.status, updated.text()), (200, r#"{"revision":3,"previous_revision":2}"#));
     client.call_with("PUT", path, &[], &every_byte).await;
     for method in ["GET", "HEAD"] {
         let read = request(&mut client, method, path, &[]).await;
         assert_eq!(read.status, 200);
         let headers = [
-            ("etag", "\"3\""),
-            ("x-axon-revision", "3"),
+            ("etag", "\"4\""),
+            ("x-axon-revision", "4"),
             ("x-axon-served-by", "node1"),
             ("content-type", "application/octet-stream"),
             ("content-length", "256"),
@@ -39,7 +39,7 @@ async fn values_are_any_bytes_and_entity_tags_are_revisions() {
         assert!(method == "HEAD" || read.body == every_byte);
     }
     let envelope = request(&mut client, "GET", "/v1/kv/a%ff%2Fb", &[JSON]).await;
-    assert_eq!(envelope.header("etag"), Some("\"3\""), "the tag does not depend on the media type");
+    assert_eq!(envelope.header("etag"), Some("\"4\""), "the tag does not depend on the media type");
     assert_eq!(envelope.header("content-type"), Some("application/json"));
     let envelope = envelope.json();
     assert_eq!(envelope["key"], "Yf8vYg==");
@@ -47,16 +47,16 @@ async fn values_are_any_bytes_and_entity_tags_are_revisions() {
         (&envelope["key_encoding"], &envelope["encoding"]),
         (&json!("base64"), &json!("base64"))
     );
-    assert_eq!((&envelope["create_revision"], &envelope["version"]), (&json!(1), &json!(3)));
+    assert_eq!((&envelope["create_revision"], &envelope["version"]), (&json!(2), &json!(3)));
 
-    for (deleted, revision) in [(1, "4"), (0, "4")] {
+    for (deleted, revision) in [(1, "5"), (0, "5")] {
         let answer = request(&mut client, "DELETE", path, &[]).await;
         assert_eq!(answer.text(), format!(r#"{{"deleted":{deleted},"revision":{revision}}}"#));
         assert_eq!(answer.header("x-axon-revision"), Some(revision));
     }
     let gone = request(&mut client, "GET", path, &[]).await;
     gone.is_problem(404, "not_found");
-    assert_eq!((gone.header("x-axon-revision"), gone.header("etag")), (Some("4"), None));
+    assert_eq!((gone.header("x-axon-revision"), gone.header("etag")), (Some("5"), None));
     assert_eq!(gone.header("cache-control"), Some("no-store"));
 }
 
@@ -82,31 +82,31 @@ async fn a_write_is_applied_only_if_its_condition_holds() {
     let mut client = server.client().await;
     let absent = ("if-none-match", "*");
     let created = client.call_with("PUT", "/v1/kv/k", &[absent], b"1").await;
-    assert_eq!((created.status, created.header("etag")), (201, Some("\"1\"")));
+    assert_eq!((created.status, created.header("etag")), (201, Some("\"2\"")));
     client.call_with("PUT", "/v1/kv/other", &[], b"").await;
-    let swapped = client.call_with("PUT", "/v1/kv/k", &[("if-match", "\"1\"")], b"2").await;
-    assert_eq!((swapped.status, swapped.header("etag")), (200, Some("\"3\"")));
-    assert_eq!(swapped.json(), json!({ "revision": 3, "previous_revision": 1 }));
+    let swapped = client.call_with("PUT", "/v1/kv/k", &[("if-match", "\"2\"")], b"2").await;
+    assert_eq!((swapped.status, swapped.header("etag")), (200, Some("\"4\"")));
+    assert_eq!(swapped.json(), json!({ "revision": 4, "previous_revision": 2 }));
 
     for (method, condition) in [
         ("PUT", absent),
-        ("PUT", ("if-match", "\"1\"")),
-        ("PUT", ("if-match", "\"4\"")),
-        ("DELETE", ("if-match", "\"2\"")),
+        ("PUT", ("if-match", "\"2\"")),
+        ("PUT", ("if-match", "\"5\"")),
+        ("DELETE", ("if-match", "\"3\"")),
         ("DELETE", absent),
     ] {
         let lost = client.call_with(method, "/v1/kv/k", &[condition], b"lost").await;
         lost.is_problem(412, "precondition_failed");
-        assert_eq!(lost.header("etag"), Some("\"3\""), "{method} {condition:?}");
-        assert_eq!(lost.header("x-axon-revision"), Some("3"));
+        assert_eq!(lost.header("etag"), Some("\"4\""), "{method} {condition:?}");
+        assert_eq!(lost.header("x-axon-revision"), Some("4"));
         let document = lost.json();
-        assert_eq!(document["details"]["current_revision"], 3);
+        assert_eq!(document["details"]["current_revision"], 4);
         assert_eq!(
             (&document["outcome"], &document["retryable"]),
             (&json!("not_applied"), &json!(false))
         );
     }
-    for condition in [("if-match", "\"3\""), ("if-match", "*")] {
+    for condition in [("if-match", "\"4\""), ("if-match", "*")] {
         let lost = client.call_with("PUT", "/v1/kv/absent", &[condition], b"lost").await;
         lost.is_problem(412, "precondition_failed");
         assert_eq!(lost.header("etag"), None);
@@ -115,14 +115,14 @@ async fn a_write_is_applied_only_if_its_condition_holds() {
     let read = request(&mut client, "GET", "/v1/kv/k", &[]).await;
     assert_eq!(
         (read.text(), read.header("x-axon-revision")),
-        ("2", Some("3")),
+        ("2", Some("4")),
         "nothing was written"
     );
 
     let any = ("if-match", "*");
     assert_eq!(client.call_with("PUT", "/v1/kv/k", &[any], b"3").await.status, 200);
-    let deleted = request(&mut client, "DELETE", "/v1/kv/k", &[("if-match", "\"4\"")]).await;
-    assert_eq!(deleted.json(), json!({ "deleted": 1, "revision": 5 }));
+    let deleted = request(&mut client, "DELETE", "/v1/kv/k", &[("if-match", "\"5\"")]).await;
+    assert_eq!(deleted.json(), json!({ "deleted": 1, "revision": 6 }));
     request(&mut client, "DELETE", "/v1/kv/k", &[any]).await.is_problem(412, "precondition_failed");
 }
 
@@ -156,19 +156,19 @@ async fn an_unmodified_value_is_answered_304() {
     let server = Server::start().await;
     let mut client = server.client().await;
     client.call_with("PUT", "/v1/kv/k", &[], b"1").await;
-    for tags in ["\"1\"", "W/\"1\"", "\"9\", \"1\"", "*"] {
+    for tags in ["\"2\"", "W/\"2\"", "\"9\", \"2\"", "*"] {
         let known = request(&mut client, "GET", "/v1/kv/k", &[("if-none-match", tags)]).await;
         assert_eq!((known.status, known.body.len()), (304, 0), "{tags}");
-        assert_eq!(known.header("etag"), Some("\"1\""));
-        assert_eq!(known.header("x-axon-revision"), Some("1"));
+        assert_eq!(known.header("etag"), Some("\"2\""));
+        assert_eq!(known.header("x-axon-revision"), Some("2"));
         assert_eq!(known.header("cache-control"), Some("no-cache"));
     }
     client.call_with("PUT", "/v1/kv/k", &[], b"2").await;
-    let newer = request(&mut client, "GET", "/v1/kv/k", &[("if-none-match", "\"1\"")]).await;
+    let newer = request(&mut client, "GET", "/v1/kv/k", &[("if-none-match", "\"2\"")]).await;
     assert_eq!((newer.status, newer.text()), (200, "2"));
-    let other = request(&mut client, "GET", "/v1/kv/k", &[("if-match", "\"1\"")]).await;
+    let other = request(&mut client, "GET", "/v1/kv/k", &[("if-match", "\"2\"")]).await;
     other.is_problem(412, "precondition_failed");
-    assert_eq!(other.header("etag"), Some("\"2\""));
+    assert_eq!(other.header("etag"), Some("\"3\""));
     let absent = request(&mut client, "GET", "/v1/kv/absent", &[("if-none-match", "*")]).await;
     absent.is_problem(404, "not_found");
 }
@@ -183,13 +183,13 @@ async fn a_read_has_the_requested_consistency_and_revision() {
     request(&mut client, "DELETE", "/v1/kv/k", &[]).await;
     client.call_with("PUT", "/v1/kv/k", &[], b"4").await;
     for (query, value, revision) in [
-        ("consistency=linearizable", "4", "4"),
-        ("consistency=local", "4", "4"),
-        ("min_revision=4", "4", "4"),
-        ("consistency=local&min_revision=1", "4", "4"),
-        ("revision=4", "4", "4"),
-        ("revision=2", "2", "2"),
-        ("revision=1&consistency=local", "1", "1"),
+        ("consistency=linearizable", "4", "5"),
+        ("consistency=local", "4", "5"),
+        ("min_revision=5", "4", "5"),
+        ("consistency=local&min_revision=2", "4", "5"),
+        ("revision=5", "4", "5"),
+        ("revision=3", "2", "3"),
+        ("revision=2&consistency=local", "1", "2"),
     ] {
         let read = request(&mut client, "GET", &format!("/v1/kv/k?{query}"), &[]).await;
         assert_eq!((read.status, read.text()), (200, value), "{query}");
@@ -197,12 +197,12 @@ async fn a_read_has_the_requested_consistency_and_revision() {
         let local = query.contains("local") || query.contains("min");
         assert_eq!(read.header("x-axon-applied-index").is_some(), local, "{query}");
     }
-    let deleted = request(&mut client, "GET", "/v1/kv/k?revision=3", &[]).await;
+    let deleted = request(&mut client, "GET", "/v1/kv/k?revision=4", &[]).await;
     deleted.is_problem(404, "not_found");
-    assert_eq!(deleted.header("x-axon-revision"), Some("3"));
-    let future = request(&mut client, "GET", "/v1/kv/k?revision=5", &[]).await;
+    assert_eq!(deleted.header("x-axon-revision"), Some("4"));
+    let future = request(&mut client, "GET", "/v1/kv/k?revision=6", &[]).await;
     future.is_problem(400, "future_revision");
-    assert_eq!(future.json()["details"], json!({ "requested": 5, "newest": 4 }));
+    assert_eq!(future.json()["details"], json!({ "requested": 6, "newest": 5 }));
     for (query, parameter) in [
         ("revision=1&min_revision=1", "min_revision"),
         ("consistency=linearizable&min_revision=1", "min_revision"),
@@ -254,7 +254,7 @@ async fn rejects_unsupported_headers_and_parameters_of_writes() {
     let rejected = request(&mut client, "POST", "/v1/kv/k", &[]).await;
     rejected.is_problem(405, "method_not_allowed");
     assert_eq!(rejected.header("allow"), Some("GET, HEAD, PUT, DELETE"));
-    assert_eq!(server.cluster.status().unwrap().revision.0, 0, "nothing was written");
+    assert_eq!(server.cluster.status().unwrap().revision.0, 1, "nothing was written");
 }
 
 #[tokio::test]

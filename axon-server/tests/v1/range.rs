@@ -46,12 +46,12 @@ async fn all_pages_show_one_revision() {
     let keys: Vec<String> = (0..25).map(|number| format!("k/{number:05}")).collect();
     let mut client = server.client().await;
     let (paged, revision) = keys_of_pages(&mut client, "prefix=k/&limit=10").await;
-    assert_eq!((paged, revision), (keys.clone(), 2));
-    let at = "prefix=k/&limit=7&revision=2&consistency=local";
+    assert_eq!((paged, revision), (keys.clone(), 3));
+    let at = "prefix=k/&limit=7&revision=3&consistency=local";
     let mut reversed = keys.clone();
     reversed.reverse();
-    assert_eq!(keys_of_pages(&mut client, &format!("{at}&reverse=true")).await, (reversed, 2));
-    let between = "start=k/00003&end=k/00006&revision=2";
+    assert_eq!(keys_of_pages(&mut client, &format!("{at}&reverse=true")).await, (reversed, 3));
+    let between = "start=k/00003&end=k/00006&revision=3";
     let (paged, _) = keys_of_pages(&mut client, &format!("{between}&limit=2")).await;
     assert_eq!(paged, keys[3..6], "the end is exclusive");
     let (paged, _) = keys_of_pages(&mut client, "prefix=nothing").await;
@@ -71,29 +71,29 @@ async fn items_have_the_requested_parts() {
         page.json()["items"].clone()
     };
     let a =
-        json!({"key":"a b+","value":"h\u{e9}llo","create_revision":1,"mod_revision":1,"version":1});
+        json!({"key":"a b+","value":"h\u{e9}llo","create_revision":2,"mod_revision":2,"version":1});
     assert_eq!(items(&mut client, "prefix=a+b%2B").await, json!([a]));
     assert_eq!(
         items(&mut client, "prefix=%FF&keys_only=true").await,
         json!([
-            {"key":"/w==","key_encoding":"base64","create_revision":2,"mod_revision":2,"version":1}
+            {"key":"/w==","key_encoding":"base64","create_revision":3,"mod_revision":3,"version":1}
         ])
     );
     assert_eq!(
         items(&mut client, "preview=2").await,
         json!([
-            {"key":"a b+","value":"h","value_bytes":6,"create_revision":1,"mod_revision":1,"version":1},
+            {"key":"a b+","value":"h","value_bytes":6,"create_revision":2,"mod_revision":2,"version":1},
             {"key":"/w==","key_encoding":"base64","value":"/v0=","encoding":"base64","value_bytes":2,
-                "create_revision":2,"mod_revision":2,"version":1},
+                "create_revision":3,"mod_revision":3,"version":1},
         ])
     );
     let count = request(&mut client, "GET", "/v1/kv?count_only=true&consistency=local", &[]).await;
-    assert_eq!(count.text(), r#"{"items":[],"next":null,"revision":2,"count":2}"#);
+    assert_eq!(count.text(), r#"{"items":[],"next":null,"revision":3,"count":2}"#);
     assert!(count.header("x-axon-applied-index").is_some());
-    let counted = request(&mut client, "GET", "/v1/kv?count_only=true&end=b&revision=1", &[]).await;
+    let counted = request(&mut client, "GET", "/v1/kv?count_only=true&end=b&revision=2", &[]).await;
     assert_eq!(
         (counted.header("x-axon-revision"), &counted.json()["count"]),
-        (Some("1"), &json!(1))
+        (Some("2"), &json!(1))
     );
 }
 
@@ -158,7 +158,7 @@ async fn ndjson_streams_all_pairs_of_one_revision() {
     server.cluster.store().put(&b"\xff"[..], "last").await.unwrap();
     let all = request(&mut client, "GET", "/v1/kv?consistency=local", &[NDJSON]).await;
     assert_eq!(all.header("content-length"), None, "streamed");
-    assert_eq!(all.header("x-axon-revision"), Some("41"));
+    assert_eq!(all.header("x-axon-revision"), Some("42"));
     assert!(all.header("x-axon-applied-index").is_some());
     let lines: Vec<Value> =
         all.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -167,12 +167,12 @@ async fn ndjson_streams_all_pairs_of_one_revision() {
     let pages = request(&mut client, "GET", "/v1/kv?limit=10000", &[]).await.json();
     assert_eq!(json!(lines), pages["items"], "the lines equal the items of a page");
 
-    let some = "/v1/kv?prefix=k/0000&keys_only=true&revision=1";
+    let some = "/v1/kv?prefix=k/0000&keys_only=true&revision=2";
     let some = request(&mut client, "GET", some, &[NDJSON]).await;
-    assert_eq!((some.text().lines().count(), some.header("x-axon-revision")), (10, Some("1")));
+    assert_eq!((some.text().lines().count(), some.header("x-axon-revision")), (10, Some("2")));
     assert_eq!(
         some.text().lines().next(),
-        Some(r#"{"key":"k/00000","create_revision":1,"mod_revision":1,"version":1}"#)
+        Some(r#"{"key":"k/00000","create_revision":2,"mod_revision":2,"version":1}"#)
     );
     let back = request(&mut client, "GET", "/v1/kv?reverse=true", &[NDJSON]).await;
     let back: Vec<&str> = back.text().lines().rev().collect();
@@ -281,7 +281,7 @@ async fn rejects_invalid_parameters_by_name() {
         let rejected = request(&mut client, "GET", &format!("/v1/kv?cursor={cursor}"), &[]).await;
         rejected.is_problem(400, "bad_cursor");
     }
-    let future = request(&mut client, "GET", "/v1/kv?revision=1", &[]).await;
+    let future = request(&mut client, "GET", "/v1/kv?revision=2", &[]).await;
     future.is_problem(400, "future_revision");
     let rejected = request(&mut client, "POST", "/v1/kv", &[]).await;
     rejected.is_problem(405, "method_not_allowed");
@@ -318,22 +318,22 @@ async fn reads_of_compacted_revisions_are_answered_410() {
     let cursor = format!("limit=1&cursor={}", page["next"].as_str().unwrap());
     client.call_with("PUT", "/v1/kv/a", &[], b"3").await;
     let compacted = async {
-        while server.call("GET", "/v1/status", "").await.json()["compacted_revision"] != 4 {}
+        while server.call("GET", "/v1/status", "").await.json()["compacted_revision"] != 5 {}
     };
     timeout(PATIENCE, compacted).await.expect("the history is compacted");
     for (path, headers) in [
-        ("/v1/kv/a?revision=1", &[][..]),
-        ("/v1/kv?revision=1", &[]),
-        ("/v1/kv?revision=1", &[NDJSON]),
-        ("/v1/kv?count_only=true&revision=1", &[]),
+        ("/v1/kv/a?revision=2", &[][..]),
+        ("/v1/kv?revision=2", &[]),
+        ("/v1/kv?revision=2", &[NDJSON]),
+        ("/v1/kv?count_only=true&revision=2", &[]),
     ] {
         let gone = request(&mut client, "GET", path, headers).await;
         gone.is_problem(410, "compacted");
-        assert_eq!(gone.json()["details"], json!({ "requested": 1, "oldest": 4 }), "{path}");
+        assert_eq!(gone.json()["details"], json!({ "requested": 2, "oldest": 5 }), "{path}");
     }
     let gone = request(&mut client, "GET", &format!("/v1/kv?{cursor}"), &[]).await;
     gone.is_problem(410, "compacted");
-    assert_eq!(request(&mut client, "GET", "/v1/kv/a?revision=4", &[]).await.text(), "3");
+    assert_eq!(request(&mut client, "GET", "/v1/kv/a?revision=5", &[]).await.text(), "3");
     let history = request(&mut client, "GET", "/v1/history/a", &[]).await.json();
     assert_eq!(history["versions"].as_array().map(Vec::len), Some(1), "{history}");
 }

@@ -15,16 +15,16 @@ async fn the_documented_transaction_takes_each_branch() {
     }
     let body = include_str!("../fixtures/txn_request.json");
     let done = commit(&server, body).await;
-    assert_eq!((done.status, done.header("x-axon-revision")), (200, Some("5")));
+    assert_eq!((done.status, done.header("x-axon-revision")), (200, Some("6")));
     let results = json!([
-        {"put":{"mod_revision":5,"version":1}}, {"delete":{"deleted":0}}, {"delete_range":{"deleted":3}}
+        {"put":{"mod_revision":6,"version":1}}, {"delete":{"deleted":0}}, {"delete_range":{"deleted":3}}
     ]);
-    assert_eq!(done.json(), json!({ "succeeded": true, "revision": 5, "results": results }));
+    assert_eq!(done.json(), json!({ "succeeded": true, "revision": 6, "results": results }));
     assert_eq!(done.header("cache-control"), Some("no-store"));
 
     let lost = commit(&server, body).await.json();
-    let kv = json!({"key":"t1","value":"1","create_revision":5,"mod_revision":5,"version":1});
-    assert_eq!(lost, json!({"succeeded":false,"revision":5,"results":[{"get":{"kv":kv}}]}));
+    let kv = json!({"key":"t1","value":"1","create_revision":6,"mod_revision":6,"version":1});
+    assert_eq!(lost, json!({"succeeded":false,"revision":6,"results":[{"get":{"kv":kv}}]}));
 }
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn compares_see_one_revision_and_operations_the_previous_ones() {
     let body = json!({
         "compare": [
             {"key":"/w==","key_encoding":"base64","target":"value","op":"=","value":"/g==","encoding":"base64"},
-            {"key":"/w==","key_encoding":"base64","target":"mod_revision","op":"<","mod_revision":2},
+            {"key":"/w==","key_encoding":"base64","target":"mod_revision","op":"<","mod_revision":3},
             {"key":"/w==","key_encoding":"base64","target":"create_revision","op":"!=","create_revision":0},
             {"key":"a","target":"version","op":"=","version":0},
         ],
@@ -48,16 +48,16 @@ async fn compares_see_one_revision_and_operations_the_previous_ones() {
         ],
     });
     let done = commit(&server, &body.to_string()).await.json();
-    let a = json!({"key":"a","value":"1","create_revision":2,"mod_revision":2,"version":1});
+    let a = json!({"key":"a","value":"1","create_revision":3,"mod_revision":3,"version":1});
     let results = json!([
         {"get":{"kv":null}},
-        {"put":{"mod_revision":2,"version":1}},
+        {"put":{"mod_revision":3,"version":1}},
         {"get":{"kv":a}},
         {"txn":{"succeeded":true,"results":[{"delete":{"deleted":1}}]}},
     ]);
-    assert_eq!(done, json!({ "succeeded": true, "revision": 2, "results": results }));
+    assert_eq!(done, json!({ "succeeded": true, "revision": 3, "results": results }));
     let nothing = commit(&server, "{}").await.json();
-    assert_eq!(nothing, json!({ "succeeded": true, "revision": 2, "results": [] }));
+    assert_eq!(nothing, json!({ "succeeded": true, "revision": 3, "results": [] }));
     let read = r#"{"compare":[{"key":"b","target":"value","op":"!=","value":"x"}]}"#;
     let absent = commit(&server, read).await.json();
     assert_eq!(
@@ -117,7 +117,7 @@ async fn rejects_invalid_transactions_with_specific_codes() {
     let rejected = client.call("GET", "/v1/txn", "").await;
     rejected.is_problem(405, "method_not_allowed");
     assert_eq!(rejected.header("allow"), Some("POST"));
-    assert_eq!(server.cluster.status().unwrap().revision.0, 0, "nothing was written");
+    assert_eq!(server.cluster.status().unwrap().revision.0, 1, "nothing was written");
 }
 
 #[tokio::test]

@@ -16,7 +16,6 @@ pub struct AllocateNode {
 }
 
 impl ReplicatedCommand for AllocateNode {
-    const SINCE: u16 = 1;
     const ALLOWED_ON_FULL_DISK: bool = true;
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {

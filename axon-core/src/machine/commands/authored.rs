@@ -18,7 +18,9 @@ pub struct Authored {
 }
 
 impl ReplicatedCommand for Authored {
-    const SINCE: u16 = 6;
+    fn cluster_version(&self) -> u16 {
+        self.command.cluster_version()
+    }
 
     fn check(&self, limits: &Limits) -> Checked {
         check_name("user", &self.user).map_err(|reason| refused(&reason))?;

@@ -16,7 +16,6 @@ pub struct Bootstrap {
 }
 
 impl ReplicatedCommand for Bootstrap {
-    const SINCE: u16 = 1;
     const ALLOWED_ON_FULL_DISK: bool = true;
 
     /// The first node proposes it as the leader, so that it is never forwarded.

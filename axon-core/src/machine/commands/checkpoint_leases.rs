@@ -16,8 +16,6 @@ pub struct CheckpointLeases {
 }
 
 impl ReplicatedCommand for CheckpointLeases {
-    const SINCE: u16 = 4;
-
     fn check(&self, _: &Limits) -> Checked {
         Err(refused("only a leader records the remaining time of leases"))
     }

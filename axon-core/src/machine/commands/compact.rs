@@ -26,8 +26,6 @@ impl Compact {
 }
 
 impl ReplicatedCommand for Compact {
-    const SINCE: u16 = 2;
-
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         Self::raise(context.registers, self.upto);
         Ok(Outcome::Compacted(context.registers.compacted_revision).into())

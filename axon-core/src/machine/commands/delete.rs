@@ -28,7 +28,6 @@ pub struct DeleteOutcome {
 stored!(DeleteOutcome { revision, previous });
 
 impl ReplicatedCommand for Delete {
-    const SINCE: u16 = 1;
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn check(&self, limits: &Limits) -> Checked {

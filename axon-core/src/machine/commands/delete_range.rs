@@ -33,7 +33,6 @@ pub struct DeleteRangeOutcome {
 stored!(DeleteRangeOutcome { revision, deleted, more });
 
 impl ReplicatedCommand for DeleteRange {
-    const SINCE: u16 = 2;
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {

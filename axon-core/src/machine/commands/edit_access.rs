@@ -18,13 +18,8 @@ pub struct EditAccess {
 }
 
 impl ReplicatedCommand for EditAccess {
-    const SINCE: u16 = 6;
     // A stolen token must be revocable at any time.
     const ALLOWED_ON_FULL_DISK: bool = true;
-
-    fn vocabulary(&self) -> u16 {
-        if matches!(self.edit, Edit::Amend(_)) { 7 } else { Self::SINCE }
-    }
 
     fn check(&self, _: &Limits) -> Checked {
         self.edit.check().map_err(|reason| refused(&reason))

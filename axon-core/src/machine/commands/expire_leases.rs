@@ -22,8 +22,6 @@ pub struct ExpireLeases {
 }
 
 impl ReplicatedCommand for ExpireLeases {
-    const SINCE: u16 = 4;
-
     fn check(&self, _: &Limits) -> Checked {
         Err(refused("only a leader decides that a lease has expired"))
     }

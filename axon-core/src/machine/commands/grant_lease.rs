@@ -16,7 +16,6 @@ pub struct GrantLease {
 }
 
 impl ReplicatedCommand for GrantLease {
-    const SINCE: u16 = 4;
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn check(&self, _: &Limits) -> Checked {

@@ -46,8 +46,6 @@ pub enum Noted {
 }
 
 impl ReplicatedCommand for NoteHash {
-    const SINCE: u16 = 3;
-
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         context.batch.hash_request = Some(HashRequest::Note);
         Ok(Outcome::Done.into())
@@ -55,8 +53,6 @@ impl ReplicatedCommand for NoteHash {
 }
 
 impl ReplicatedCommand for CompareHashes {
-    const SINCE: u16 = 3;
-
     /// It makes replicas halt, so that only the leader that gathered the reports may propose it.
     fn check(&self, _: &Limits) -> Checked {
         Err(refused("only a leader compares hashes"))

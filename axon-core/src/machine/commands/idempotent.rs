@@ -20,7 +20,9 @@ pub struct Idempotent {
 }
 
 impl ReplicatedCommand for Idempotent {
-    const SINCE: u16 = 2;
+    fn cluster_version(&self) -> u16 {
+        self.command.cluster_version()
+    }
 
     fn check(&self, limits: &Limits) -> Checked {
         self.command.check(limits)

@@ -6,8 +6,9 @@
 //!
 //! * Both tables are append-only, and a field is never removed: a command's position in its table
 //!   is in every log, an outcome's number in stored rows and in messages between replicas.
-//! * A replica halts at a command that is newer than its own [`VOCABULARY`]. So a command is proposed
-//!   only when every member's vocabulary has it ([`Command::vocabulary`]).
+//! * A replica halts at a command that it does not know. So each member announces its [`CLUSTER_VERSION`], a new
+//!   command raises it, and a command is proposed only when every member supports the version that it needs
+//!   ([`Command::cluster_version`]).
 
 #[macro_use]
 mod table;
@@ -61,8 +62,8 @@ use crate::txn::Txn;
 use crate::types::{LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
 use serde::{Deserialize, Serialize};
 
-/// The newest vocabulary that this Axon understands.
-pub const VOCABULARY: u16 = 7;
+/// The newest cluster version that this Axon supports: the version of the replicated commands.
+pub const CLUSTER_VERSION: u16 = 1;
 
 commands! {
     OpenSession,
@@ -136,16 +137,14 @@ pub(crate) type Checked = Result<(), Error>;
 
 /// What each command defines.
 pub(crate) trait ReplicatedCommand: Sized {
-    /// The first vocabulary that has the command.
-    const SINCE: u16;
     /// Whether a client may send it under an idempotency key.
     const TAKES_IDEMPOTENCY_KEY: bool = false;
     /// Whether the cluster needs it even when the disk is full.
     const ALLOWED_ON_FULL_DISK: bool = false;
 
-    /// Returns the first vocabulary that has the command with these arguments.
-    fn vocabulary(&self) -> u16 {
-        Self::SINCE
+    /// Returns the first cluster version that has the command with these arguments.
+    fn cluster_version(&self) -> u16 {
+        1
     }
 
     /// Checks a command of a client or of another replica, before it enters the log.
@@ -186,12 +185,12 @@ impl LoggedCommand {
 ///
 /// # Errors
 /// Why it is rejected.
-pub(crate) fn check(encoded: &[u8], limits: &Limits, vocabulary: u16) -> Result<(), String> {
+pub(crate) fn check(encoded: &[u8], limits: &Limits, cluster_version: u16) -> Result<(), String> {
     let reason = |error: Error| error.to_string();
     check_len("command", encoded.len(), Limits::COMMAND_BYTES_MAX).map_err(reason)?;
     let LoggedCommand { command, .. } =
         codec::decode(encoded).map_err(|error| format!("not a command: {error}"))?;
-    if command.vocabulary() > vocabulary {
+    if command.cluster_version() > cluster_version {
         return Err("a member runs an older Axon that does not know this command".into());
     }
     command.check(limits).map_err(reason)
@@ -240,7 +239,7 @@ mod tests {
     const LIMITS: Limits = Limits { key_bytes_max: 4, value_bytes_max: 8 };
 
     fn checked(command: impl Into<Command>) -> Result<(), String> {
-        check(&codec::encode(&LoggedCommand::repeatable(command)), &LIMITS, VOCABULARY)
+        check(&codec::encode(&LoggedCommand::repeatable(command)), &LIMITS, CLUSTER_VERSION)
     }
 
     fn put(key: &'static str, value: &'static str) -> Command {
@@ -293,19 +292,16 @@ mod tests {
             assert!(error.contains(reason), "{error}");
         }
         let large = vec![0; Limits::COMMAND_BYTES_MAX + 1];
-        assert!(check(&large, &LIMITS, VOCABULARY).unwrap_err().contains("command has"));
+        assert!(check(&large, &LIMITS, CLUSTER_VERSION).unwrap_err().contains("command has"));
     }
 
     #[test]
     fn rejects_a_command_that_a_member_does_not_know() {
         let encoded = codec::encode(&LoggedCommand::repeatable(once(put("key", "value"))));
-        check(&encoded, &LIMITS, 2).unwrap();
-        assert!(check(&encoded, &LIMITS, 1).unwrap_err().contains("older Axon"));
-        let encoded_note = codec::encode(&LoggedCommand::repeatable(NoteHash));
-        check(&encoded_note, &LIMITS, 3).unwrap();
-        assert!(check(&encoded_note, &LIMITS, 2).unwrap_err().contains("older Axon"));
+        check(&encoded, &LIMITS, 1).unwrap();
+        assert!(check(&encoded, &LIMITS, 0).unwrap_err().contains("older Axon"));
         let newer = [&[codec::VERSION + 1][..], &encoded[1..]].concat();
-        assert!(check(&newer, &LIMITS, VOCABULARY).unwrap_err().contains("not a command"));
+        assert!(check(&newer, &LIMITS, CLUSTER_VERSION).unwrap_err().contains("not a command"));
     }
 
     /// These bytes are in the logs of running replicas: they must never change.
@@ -347,6 +343,7 @@ mod tests {
         let encoded = commands.map(|command| {
             let command = LoggedCommand { request: Some(request), command };
             let encoded = codec::encode(&command);
+            assert!(command.command.cluster_version() <= CLUSTER_VERSION);
             assert_eq!(codec::decode::<LoggedCommand>(&encoded), Ok(command));
             encoded.iter().fold(String::new(), |mut hex, byte| {
                 write!(hex, "{byte:02x}").unwrap();
@@ -381,7 +378,7 @@ mod tests {
     proptest! {
         #[test]
         fn an_accepted_command_can_be_decoded(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
-            if check(&bytes, &LIMITS, VOCABULARY).is_ok() {
+            if check(&bytes, &LIMITS, CLUSTER_VERSION).is_ok() {
                 prop_assert!(codec::decode::<LoggedCommand>(&bytes).is_ok());
             }
         }

@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 pub struct OpenSession;
 
 impl ReplicatedCommand for OpenSession {
-    const SINCE: u16 = 1;
-
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         let id = SessionId(context.index.0);
         context.sessions.open(id, context.registers.clock);

@@ -1,18 +1,13 @@
 //! Several commands in one log entry, so that Raft does its work once for all of them.
 //!
-//! A packed entry is [`MARKER`], then each encoded command after its length (`u32`, little endian). Any other entry is
-//! a single command. The commands of an entry are applied in order, and each has its own session, revision and outcome.
+//! An entry has each encoded command after its length (`u32`, little endian). The commands of an entry are applied in
+//! order, and each has its own session, revision and outcome.
 
 use super::{LoggedCommand, OpenSession};
 use crate::runtime::codec;
 use bytes::{BufMut, Bytes};
 use std::sync::LazyLock;
 
-/// The first vocabulary that has packed entries.
-pub const SINCE: u16 = 7;
-
-/// The first byte of a packed entry. To an older Axon it is an encoding version from the future.
-const MARKER: u8 = 0x80;
 const LENGTH_BYTES: usize = 4;
 /// Bytes of an entry, unless its only command is larger.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
@@ -25,7 +20,7 @@ static OPEN_SESSION: LazyLock<Bytes> =
 pub fn pack(mut commands: &[Bytes]) -> Vec<Bytes> {
     let mut entries = Vec::with_capacity(1);
     while !commands.is_empty() {
-        let (mut count, mut bytes) = (0, size_of_val(&MARKER));
+        let (mut count, mut bytes) = (0, 0);
         for command in commands {
             let with_it = bytes + LENGTH_BYTES + command.len();
             if count > 0 && with_it > ENTRY_BYTES_MAX {
@@ -37,7 +32,6 @@ pub fn pack(mut commands: &[Bytes]) -> Vec<Bytes> {
             }
         }
         let mut entry = Vec::with_capacity(bytes);
-        entry.push(MARKER);
         for command in &commands[..count] {
             entry.put_u32_le(command.len() as u32);
             entry.extend_from_slice(command);
@@ -48,23 +42,22 @@ pub fn pack(mut commands: &[Bytes]) -> Vec<Bytes> {
     entries
 }
 
-/// Reports whether [`pack`] made this entry.
-pub fn is_packed(entry: &[u8]) -> bool {
-    entry.first() == Some(&MARKER)
+/// Returns the entry that has only `command`.
+pub fn single(command: &LoggedCommand) -> Bytes {
+    pack(&[codec::encode(command)]).swap_remove(0)
 }
 
 /// Returns the encoded commands of an entry: at least one. A truncated command is empty, so it cannot be decoded.
 pub fn unpack(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = entry.strip_prefix(&[MARKER]);
-    let single = rest.is_none().then_some(entry);
-    single.into_iter().chain(std::iter::from_fn(move || {
+    let mut rest = Some(entry);
+    std::iter::from_fn(move || {
         let split = rest?
             .split_first_chunk::<LENGTH_BYTES>()
             .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
         let (command, after) = split.unwrap_or_default();
         rest = Some(after).filter(|after| !after.is_empty());
         Some(command)
-    }))
+    })
 }
 
 /// Returns the number of commands in a log entry.
@@ -92,8 +85,7 @@ mod tests {
 
     #[test]
     fn the_layout_never_changes() {
-        assert_eq!(pack(&["a".into(), "bc".into()]), [&b"\x80\x01\0\0\0a\x02\0\0\0bc"[..]]);
-        assert!(unpack(b"\x01single").eq([b"\x01single"]));
+        assert_eq!(pack(&["a".into(), "bc".into()]), [&b"\x01\0\0\0a\x02\0\0\0bc"[..]]);
     }
 
     proptest! {
@@ -105,7 +97,7 @@ mod tests {
 
         #[test]
         fn any_entry_has_a_command(bytes in vec(0_u8..3, 0..30)) {
-            prop_assert!(unpack(&[&[MARKER], &bytes[..]].concat()).count() > 0);
+            prop_assert!(unpack(&bytes).count() > 0);
         }
     }
 }

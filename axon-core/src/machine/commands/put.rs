@@ -30,7 +30,6 @@ pub struct PutOutcome {
 stored!(PutOutcome { revision, previous });
 
 impl ReplicatedCommand for Put {
-    const SINCE: u16 = 1;
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn check(&self, limits: &Limits) -> Checked {

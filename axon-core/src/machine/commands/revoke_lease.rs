@@ -29,7 +29,6 @@ pub struct RevokeLeaseOutcome {
 stored!(RevokeLeaseOutcome { revision, deleted, more });
 
 impl ReplicatedCommand for RevokeLease {
-    const SINCE: u16 = 4;
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {

@@ -14,7 +14,6 @@ pub struct SettleNode {
 }
 
 impl ReplicatedCommand for SettleNode {
-    const SINCE: u16 = 1;
     const ALLOWED_ON_FULL_DISK: bool = true;
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {

@@ -48,8 +48,6 @@ pub struct SweepOutcome {
 stored!(SweepOutcome { upto, more });
 
 impl ReplicatedCommand for Sweep {
-    const SINCE: u16 = 2;
-
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         let Context { registers, rows: store, batch, .. } = context;
         let compacted = registers.compacted_revision;

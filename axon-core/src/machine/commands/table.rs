@@ -13,8 +13,6 @@ macro_rules! commands {
         }
 
         $(
-            const _: () = assert!(<$name as ReplicatedCommand>::SINCE <= VOCABULARY);
-
             impl From<$name> for Command {
                 fn from(command: $name) -> Self {
                     Self::$name(command)
@@ -23,10 +21,10 @@ macro_rules! commands {
         )*
 
         impl Command {
-            /// Returns the vocabulary that every member must understand before this is proposed.
+            /// Returns the cluster version that every member must support before this is proposed.
             #[must_use]
-            pub fn vocabulary(&self) -> u16 {
-                match self { $(Self::$name(command) => ReplicatedCommand::vocabulary(command),)* }
+            pub fn cluster_version(&self) -> u16 {
+                match self { $(Self::$name(command) => ReplicatedCommand::cluster_version(command),)* }
             }
 
             /// Reports whether a client may send it under an idempotency key.

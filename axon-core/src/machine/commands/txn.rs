@@ -42,7 +42,7 @@ pub struct TxnOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpOutcome {
     /// The pair at that moment; `None` when the key was absent.
-    Got(#[serde(with = "pair")] Option<KeyValue>),
+    Got(Option<KeyValue>),
     /// The caller must read the key at this revision: the values would be too large, or the request is
     /// repeated, and values are not stored. It is the transaction's own revision if an earlier operation
     /// changed the key, and otherwise the one before.
@@ -74,45 +74,6 @@ pub enum OpOutcome {
     },
 }
 
-/// The encoding of an optional pair between replicas. Without a lease it is that of an `Option<KeyValue>`,
-/// which members without leases know.
-mod pair {
-    use super::{Deserialize, KeyValue, LeaseId, Serialize};
-    use serde::{Deserializer, Serializer};
-
-    #[derive(Serialize, Deserialize)]
-    enum Pair {
-        Absent,
-        Present(KeyValue),
-        Leased(KeyValue, LeaseId),
-    }
-
-    #[allow(clippy::ref_option, reason = "serde's signature")]
-    pub(super) fn serialize<S: Serializer>(
-        pair: &Option<KeyValue>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        let encoded = match pair {
-            None => Pair::Absent,
-            Some(pair) => match pair.lease {
-                None => Pair::Present(pair.clone()),
-                Some(lease) => Pair::Leased(pair.clone(), lease),
-            },
-        };
-        encoded.serialize(serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<KeyValue>, D::Error> {
-        Ok(match Pair::deserialize(deserializer)? {
-            Pair::Absent => None,
-            Pair::Present(pair) => Some(pair),
-            Pair::Leased(pair, lease) => Some(KeyValue { lease: Some(lease), ..pair }),
-        })
-    }
-}
-
 /// The ranges of a transaction hold more than it may remove.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeTooLarge {
@@ -125,7 +86,6 @@ pub struct RangeTooLarge {
 stored!(RangeTooLarge { limit, bytes });
 
 impl ReplicatedCommand for Txn {
-    const SINCE: u16 = 5;
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn check(&self, limits: &Limits) -> Checked {
@@ -485,24 +445,19 @@ mod tests {
     use super::*;
     use crate::runtime::codec;
 
-    /// Members without leases send and expect an `Option<KeyValue>`.
     #[test]
-    fn a_pair_without_a_lease_keeps_its_encoding() {
+    fn a_read_keeps_its_lease_between_replicas() {
         let pair = |lease| KeyValue {
             key: "k".into(),
             value: "v".into(),
-            create_revision: Revision(1),
-            mod_revision: Revision(2),
+            create_revision: Revision(2),
+            mod_revision: Revision(3),
             version: 2,
             lease,
         };
         for found in [None, Some(pair(None)), Some(pair(Some(LeaseId(9))))] {
-            let encoded = codec::encode(&OpOutcome::Got(found.clone()));
-            assert_eq!(codec::decode(&encoded), Ok(OpOutcome::Got(found.clone())));
-            if found.as_ref().is_none_or(|pair| pair.lease.is_none()) {
-                // Behind the version and the variant.
-                assert_eq!(encoded[2..], codec::encode(&found)[1..]);
-            }
+            let got = OpOutcome::Got(found);
+            assert_eq!(codec::decode(&codec::encode(&got)), Ok(got));
         }
     }
 }

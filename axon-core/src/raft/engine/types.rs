@@ -22,7 +22,7 @@ use tracing::instrument::{WithDispatch, WithSubscriber};
 pub(crate) struct Proposal {
     /// Cluster time at the leader when it was proposed.
     pub(crate) stamp_millis: u64,
-    /// One encoded command, or several [packed](crate::machine::commands::packed) ones.
+    /// The [packed](crate::machine::commands::packed) commands.
     pub(crate) command: Bytes,
 }
 

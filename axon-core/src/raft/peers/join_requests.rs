@@ -87,7 +87,7 @@ mod tests {
                 name: format!("node{number}"),
                 address: String::new(),
                 peer_address: format!("{}", number % 50),
-                vocabulary: 1,
+                cluster_version: 1,
             };
             join_requests.record(&member);
         }

@@ -136,11 +136,11 @@ impl Replica {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(in crate::raft) mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::config::Config;
-    use crate::peers::Myself;
+    use crate::raft::peers::Myself;
     use crate::raft::{Parts, start};
     use crate::storage::StorageEngine;
     use crate::storage::builtin::MemoryEngine;
@@ -183,7 +183,7 @@ pub(super) mod tests {
             name: name.into(),
             address: String::new(),
             peer_address: String::new(),
-            vocabulary: 2,
+            cluster_version: 1,
         }
     }
 

@@ -319,7 +319,7 @@ mod tests {
             name: name.into(),
             address: String::new(),
             peer_address: peer_address.into(),
-            vocabulary: 2,
+            cluster_version: 1,
         }
     }
 

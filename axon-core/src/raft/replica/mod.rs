@@ -149,10 +149,7 @@ impl Replica {
         command: &LoggedCommand,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
-        let needed = command.command.vocabulary();
-        if needed > 1
-            && let Some(member) = self.member_below(needed)
-        {
+        if let Some(member) = self.member_below(command.command.cluster_version()) {
             return Err(Error::UpgradeNeeded { member });
         }
         let encoded = codec::encode(command);
@@ -189,12 +186,12 @@ impl Replica {
         tokio::time::timeout(Duration::from_millis(1), proposed).await.unwrap_or(Ok(guess))
     }
 
-    /// Returns the name of a member that does not understand `vocabulary`.
-    fn member_below(&self, vocabulary: u16) -> Option<String> {
+    /// Returns the name of a member that does not support `cluster_version`.
+    fn member_below(&self, cluster_version: u16) -> Option<String> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let mut members = metrics.membership_config.membership().nodes();
-        let older = members.find(|(_, member)| member.vocabulary < vocabulary);
+        let older = members.find(|(_, member)| member.cluster_version < cluster_version);
         older.map(|(_, member)| member.name.clone())
     }
 

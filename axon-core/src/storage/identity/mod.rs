@@ -18,6 +18,8 @@
 //! * interrupted during creation, which the file `making` proves: creation starts again;
 //! * empty;
 //! * not Axon's: it is rejected and left unchanged.
+//!
+//! A directory of a build before format 1 is rejected before it is locked, and left unchanged.
 
 pub(crate) mod quarantine;
 
@@ -33,9 +35,16 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDv1";
-const JOINING_MAGIC: [u8; 8] = *b"AXONJOv1";
-const RECOVERY_MAGIC: [u8; 8] = *b"AXONREv1";
+const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDEN";
+const JOINING_MAGIC: [u8; 8] = *b"AXONJOIN";
+const RECOVERY_MAGIC: [u8; 8] = *b"AXONRECO";
+/// How these files began in builds before format 1, whose data this Axon cannot read.
+const EARLIER_BUILD: [(&str, &[u8; 8]); 4] = [
+    ("identity", b"AXONIDv1"),
+    ("joining", b"AXONJOv1"),
+    ("recovery", b"AXONREv1"),
+    (quarantine::NAME, b"AXONQUv1"),
+];
 /// The files that a directory without a replica may contain.
 const VACANT_FILES: [&str; 8] = [
     "lock",
@@ -100,12 +109,27 @@ impl DataDir {
         path.join("identity").exists()
     }
 
+    /// Rejects a directory of a build before format 1. Changes nothing.
+    pub(crate) fn check_build(path: &Path) -> Result<(), StorageError> {
+        // Other errors are reported when the file is needed.
+        let begins = |name, magic: &[u8; 8]| {
+            fs::read(path.join(name)).is_ok_and(|bytes| bytes.starts_with(magic))
+        };
+        if EARLIER_BUILD.into_iter().any(|(name, magic)| begins(name, magic)) {
+            let reason = "an earlier build of Axon wrote this directory in a format that is not \
+                          supported; nothing was changed: use that build, or an empty directory";
+            return Err(StorageError::mismatch(path, reason));
+        }
+        Ok(())
+    }
+
     /// Checks that a replica can be created in `path`: it is missing, empty, or an earlier creation was
     /// interrupted. Changes nothing.
     pub(crate) fn check_vacant(
         path: &Path,
         engine: &dyn StorageEngine,
     ) -> Result<(), StorageError> {
+        Self::check_build(path)?;
         let names = match fs::read_dir(path) {
             Ok(entries) => entries
                 .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()))
@@ -143,6 +167,7 @@ impl DataDir {
 
     /// Creates `path` if necessary, closes it to other users, and locks it against other processes.
     pub(crate) fn lock(path: &Path) -> Result<Self, StorageError> {
+        Self::check_build(path)?;
         let missing = !path.exists();
         fs::create_dir_all(path).map_err(failed("cannot create", path))?;
         if missing && let Some(parent) = path.parent().filter(|parent| parent.is_dir()) {
@@ -421,6 +446,19 @@ mod tests {
         fs::write(foreign.path().join("thesis.tex"), "").unwrap();
         let refused = vacant(foreign.path()).unwrap_err().to_string();
         assert!(refused.contains("thesis.tex"), "{refused}");
+    }
+
+    #[test]
+    fn each_file_of_an_earlier_build_keeps_the_directory_unlocked() {
+        for (name, magic) in EARLIER_BUILD {
+            let dir = tempfile::tempdir().unwrap();
+            fs::write(dir.path().join(name), magic).unwrap();
+            let vacant = DataDir::check_vacant(dir.path(), &DiskEngine::new(1 << 20));
+            for refused in [vacant.unwrap_err(), DataDir::lock(dir.path()).unwrap_err()] {
+                assert!(refused.to_string().contains("an earlier build"), "{refused}");
+            }
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "{name}");
+        }
     }
 
     #[test]

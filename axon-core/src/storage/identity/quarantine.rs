@@ -18,7 +18,7 @@ use std::fs;
 use std::path::Path;
 
 pub(super) const NAME: &str = "quarantine";
-const MAGIC: [u8; 8] = *b"AXONQUv1";
+const MAGIC: [u8; 8] = *b"AXONQUAR";
 /// Files that belong to the directory, not to the replica.
 const NOT_MOVED: [&str; 5] = ["lock", NAME, "quarantine.new", RESERVE_NAME, "lost+found"];
 /// The prefix of directories with quarantined files.

@@ -36,10 +36,8 @@ pub const FILE_NAME: &str = "state.redb";
 pub(super) const NEW_FILE_NAME: &str = "state.redb.new";
 
 /// The version of the file's layout: its tables. The rows have their own versions.
-const FORMAT: u32 = 2;
-/// The format of a file without overflow rows, which older versions can read.
-const FORMAT_1: u32 = 1;
-const ABOUT: TableDefinition<'static, &str, u32> = TableDefinition::new("axon");
+const FORMAT: u32 = 1;
+const ABOUT: TableDefinition<'static, &str, u32> = TableDefinition::new("about");
 const FORMAT_KEY: &str = "format";
 
 /// Bytes of rows that a replacement buffers before it writes them.
@@ -138,7 +136,7 @@ impl Engine {
             Ok(about.get(FORMAT_KEY)?.map(|format| format.value()))
         })?;
         match found {
-            Some(FORMAT_1 | FORMAT) => Ok(()),
+            Some(FORMAT) => Ok(()),
             Some(found) if found > FORMAT => Err(StorageError::NewerFormat {
                 path: self.path.display().to_string(),
                 found,
@@ -198,10 +196,7 @@ fn apply(
         }
         end.close()?;
     }
-    if overflow.finish()? {
-        transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT)?;
-    }
-    Ok(())
+    overflow.finish()
 }
 
 struct Shared {
@@ -325,7 +320,7 @@ impl StateStore for RedbState {
 struct RedbView {
     /// Indexed by [`Space::place`]. Dropped before the engine that they read.
     tables: Guarded<Vec<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
-    overflow: Guarded<Option<OverflowReader>>,
+    overflow: Guarded<OverflowReader>,
     engine: Arc<Engine>,
 }
 
@@ -337,9 +332,10 @@ impl RedbView {
         key: &[u8],
         value: &[u8],
     ) -> std::result::Result<Bytes, redb::Error> {
-        match &*self.overflow {
-            Some(overflow) if value.is_empty() => overflow.get(space, key),
-            _ => Ok(Bytes::copy_from_slice(value)),
+        if value.is_empty() {
+            self.overflow.get(space, key)
+        } else {
+            Ok(Bytes::copy_from_slice(value))
         }
     }
 }
@@ -400,7 +396,7 @@ impl Load {
         let transaction = guarded(&engine.path, || {
             let mut transaction = engine.database.begin_write()?;
             transaction.set_quick_repair(true);
-            transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT_1)?;
+            transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT)?;
             for space in Space::ALL {
                 transaction.open_table(table(space))?;
             }
@@ -546,6 +542,6 @@ mod tests {
         newer.unwrap();
         drop((store, engine));
         let error = RedbState::open(disk, directory.path(), CACHE_BYTES).err().unwrap();
-        assert!(matches!(error, StorageError::NewerFormat { found: 3, supported: 2, .. }));
+        assert!(matches!(error, StorageError::NewerFormat { found: 2, supported: 1, .. }));
     }
 }

@@ -17,8 +17,7 @@
 use crate::storage::Space;
 use bytes::{Buf, BufMut, Bytes};
 use redb::{
-    Error, ReadOnlyTable, ReadTransaction, ReadableTable, Table, TableDefinition, TableError,
-    WriteTransaction,
+    Error, ReadOnlyTable, ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction,
 };
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
@@ -71,12 +70,11 @@ pub(super) struct OverflowReader {
 }
 
 impl OverflowReader {
-    /// Returns `None` for a file of an older version, which lacks the tables.
-    pub(super) fn open(transaction: &ReadTransaction) -> Result<Option<Self>, Error> {
-        match transaction.open_table(OVERFLOW) {
-            Err(TableError::TableDoesNotExist(_)) => Ok(None),
-            rows => Ok(Some(Self { rows: rows?, chunks: transaction.open_table(CHUNKS)? })),
-        }
+    pub(super) fn open(transaction: &ReadTransaction) -> Result<Self, Error> {
+        Ok(Self {
+            rows: transaction.open_table(OVERFLOW)?,
+            chunks: transaction.open_table(CHUNKS)?,
+        })
     }
 
     /// Reads a row whose value in its own table is empty.
@@ -152,12 +150,12 @@ impl<'t> OverflowWriter<'t> {
         Ok(())
     }
 
-    /// Removes the chunks without a row. Returns whether there are any large rows.
-    pub(super) fn finish(mut self) -> Result<bool, Error> {
+    /// Removes the chunks without a row.
+    pub(super) fn finish(mut self) -> Result<(), Error> {
         for chunk in &self.released {
             self.chunks.remove(chunk.id)?;
         }
-        Ok(self.rows.first()?.is_some())
+        Ok(())
     }
 }
 
@@ -166,7 +164,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::storage::disk::Disk;
-    use crate::storage::redb::{ABOUT, FORMAT_KEY, RedbState};
+    use crate::storage::redb::RedbState;
     use crate::storage::{RowChange, StateStore, all_rows};
     use crate::testing::faulty_disk::FaultyDisk;
     use proptest::prelude::*;
@@ -204,16 +202,6 @@ mod tests {
         assert_eq!(chunks.last().unwrap().unwrap().0.value(), 19, "each value is written once");
         let stats = chunks.stats().unwrap();
         assert!(stats.fragmented_bytes() < stats.stored_bytes() / 100, "{stats:?}");
-    }
-
-    #[test]
-    fn only_a_large_row_raises_the_format() {
-        let store = created();
-        for (len, format) in [(ROW_BYTES_MIN - 1, 1), (ROW_BYTES_MIN, 2)] {
-            store.commit(&mut [change(Space::Kv, 0, Some((0, len)))].into_iter()).unwrap();
-            let about = store.engine().database.begin_read().unwrap().open_table(ABOUT).unwrap();
-            assert_eq!(about.get(FORMAT_KEY).unwrap().unwrap().value(), format);
-        }
     }
 
     #[test]

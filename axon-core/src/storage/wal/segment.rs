@@ -23,7 +23,7 @@ pub(super) const HEAD_BYTES: u64 = 512;
 /// The format that this Axon writes, and the newest that it reads.
 pub(super) const FORMAT: u32 = 1;
 
-const MAGIC: [u8; 8] = *b"AXONLOG\n";
+const MAGIC: [u8; 8] = *b"AXONWAL\n";
 /// The used bytes of the header; the last four are its checksum. The same in every format.
 const HEAD_USED: usize = 64;
 

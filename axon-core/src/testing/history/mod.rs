@@ -35,7 +35,7 @@
 //!
 //! let mut history = History::new();
 //! let put = history.begin(1, 10, Action::Put { key: "color".into(), value: "red".into() });
-//! let done = Answer::Done { revision: Some(Revision(1)), before: Found::Absent };
+//! let done = Answer::Done { revision: Some(Revision(2)), before: Found::Absent };
 //! history.answer(put, 20, done);
 //! let get = history.begin(2, 30, Action::Get { key: "color".into() });
 //! history.answer(get, 40, Answer::Got(Found::Present(Known::value("red"))));

@@ -120,10 +120,9 @@ pub struct Change {
 }
 
 /// Everything that was recorded, in the order in which it began.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The store's revision before the history.
-    #[serde(default)]
     pub revision: Revision,
     /// The contents of the store before the history.
     #[serde(default)]
@@ -135,11 +134,18 @@ pub struct History {
     pub watches: Vec<Watch>,
 }
 
+impl Default for History {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl History {
     /// Creates a history of an empty store that nobody else uses.
     #[must_use]
     pub fn new() -> Self {
-        Self::default()
+        let revision = Revision::INITIAL;
+        Self { revision, initial: Vec::new(), operations: Vec::new(), watches: Vec::new() }
     }
 
     /// Records that `client` is about to send `action`. Until its end is recorded, its outcome is unknown.

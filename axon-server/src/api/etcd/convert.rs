@@ -1,7 +1,4 @@
 //! Conversions between the messages and core's types.
-//!
-//! The first write of etcd has revision 2, that of Axon revision 1. So a revision here is one higher than in Axon's own
-//! API; 0 means none in both.
 
 use super::messages::{self, ResponseHeader};
 use super::status::Status;
@@ -10,14 +7,14 @@ use axon_core::types::{KeyRange, KeyValue, LeaseId, Revision};
 use bytes::Bytes;
 use std::ops::Bound;
 
-/// Returns etcd's number of `revision`.
+/// Returns `revision` as messages have it.
 pub(super) const fn revision(revision: Revision) -> i64 {
-    revision.0.cast_signed() + 1
+    revision.0.cast_signed()
 }
 
-/// Returns Axon's number of a revision of a request; `None` if there is none.
+/// Returns the revision of a request; `None` if there is none.
 pub(super) fn requested(revision: i64) -> Option<Revision> {
-    u64::try_from(revision).ok()?.checked_sub(1).map(Revision)
+    u64::try_from(revision).ok().filter(|revision| *revision > 0).map(Revision)
 }
 
 /// Returns the header of a response that shows `at`.
@@ -98,10 +95,8 @@ mod tests {
     }
 
     #[test]
-    fn the_first_write_has_revision_2() {
-        assert_eq!(revision(Revision(1)), 2);
-        assert_eq!(requested(2), Some(Revision(1)));
-        assert_eq!(requested(1), Some(Revision(0)));
+    fn a_revision_below_1_is_none() {
+        assert_eq!(requested(1), Some(Revision::INITIAL));
         assert_eq!((requested(0), requested(-1)), (None, None));
     }
 }

@@ -255,16 +255,9 @@ fn number(value: i64, relation: Relation) -> (u64, Relation) {
     }
 }
 
-/// Converts a compare with a revision. An absent key has revision 0, and no key has revision 1.
+/// Converts a compare with a revision that may be negative.
 fn revision(value: i64, relation: Relation) -> (Revision, Relation) {
-    let (value, relation) = match (value, relation) {
-        (1, Relation::Equal) => NEVER,
-        (1, Relation::NotEqual) => ALWAYS,
-        (1, Relation::Less) => (0, Relation::Equal),
-        (1, Relation::Greater) => (0, Relation::Greater),
-        (2.., relation) => number(value - 1, relation),
-        (value, relation) => number(value, relation),
-    };
+    let (value, relation) = number(value, relation);
     (Revision(value), relation)
 }
 
@@ -412,14 +405,14 @@ fn found(results: &mut vec::IntoIter<OpResult>) -> Result<Vec<KeyValue>, Status>
 mod tests {
     use super::*;
 
-    /// etcd's numbers are signed, its revisions are higher by one, and an absent key has revision 0.
+    /// etcd's numbers are signed, and an absent key has revision 0.
     #[test]
     fn compares_of_revisions_hold_as_in_etcd() {
         let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
         for relation in relations {
             for value in -2..5 {
                 let (core, converted) = revision(value, relation);
-                for known in [None, Some(Revision(1)), Some(Revision(2)), Some(Revision(3))] {
+                for known in [None, Some(Revision(2)), Some(Revision(3))] {
                     let etcd = known.map_or(0, convert::revision);
                     assert_eq!(
                         converted.holds(&known.unwrap_or_default(), &core),

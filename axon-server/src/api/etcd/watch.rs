@@ -191,8 +191,7 @@ impl Session {
             }
         };
         let next = newest.next();
-        let start =
-            convert::requested(request.start_revision).map_or(next, |start| start.max(Revision(1)));
+        let start = convert::requested(request.start_revision).unwrap_or(next);
         let interval = if request.progress_notify { PROGRESS_INTERVAL } else { NEVER };
         let watch = self.call.local.range(range).watch().budget(self.call.watch_budget());
         // A watch of the future starts now, and skips what comes before.

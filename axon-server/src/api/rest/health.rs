@@ -131,7 +131,7 @@ pub(crate) async fn usage(call: Arc<Call>, _: Request) -> Answer {
     responses((status = 200, description = "The version.", body = wire::Version), Problems),
 )]
 pub(crate) async fn version(_: Arc<Call>, _: Request) -> Answer {
-    let vocabulary = axon_core::VOCABULARY;
+    let cluster_version = axon_core::CLUSTER_VERSION;
     let (etcdserver, etcdcluster) = (wire::ETCD_VERSION, wire::ETCD_VERSION);
-    Ok(json(&Version { version: wire::VERSION, vocabulary, etcdserver, etcdcluster }))
+    Ok(json(&Version { version: wire::VERSION, cluster_version, etcdserver, etcdcluster }))
 }

@@ -8,9 +8,9 @@ use crate::cli::watched_file::WatchedFile;
 use crate::net::tls::{Certificates, Tls};
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
-use axon_core::Config;
 use axon_core::config::{self, History, Origin, RuntimeChoice, Secret};
 use axon_core::types::Limits;
+use axon_core::{Cluster, Config};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -310,6 +310,9 @@ impl Settings {
     pub async fn accept_invitation(&mut self) -> Result<(), String> {
         let Some(invitation) = self.invitation.take() else { return Ok(()) };
         // Before the invitation is used up.
+        if let Some(directory) = &self.config.data_dir {
+            Cluster::check_data_dir(directory).map_err(|error| error.to_string())?;
+        }
         self.in_data_dir(Credentials::create_file)?;
         let host = self.advertise.as_ref().map_or(&self.listen.host, |advertise| &advertise.host);
         self.set_credentials(invitation.accept(host.clone()).await?)?;

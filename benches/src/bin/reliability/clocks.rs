@@ -95,7 +95,7 @@ async fn check(cluster: &Cluster, first: u64, when: &str) -> Check {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let compacted = cluster.status_number(0, "compacted_revision").await?;
-    ensure!(compacted == 0, "{when}: the history is compacted to revision {compacted}");
+    ensure!(compacted == 1, "{when}: the history is compacted to revision {compacted}");
     for node in cluster.addresses() {
         let path = format!("{}?revision={first}", v1::kv_path(KEY));
         let answer = cluster.http.send(node, Call::new(Method::GET, path)).await?;

@@ -74,7 +74,7 @@ async fn steady(cluster: &mut Cluster, time: Duration) -> Check<String> {
     let compacted = cluster.status_number(0, "compacted_revision").await?;
     let written = rate * begun.elapsed().as_secs_f64() * VALUE_BYTES as f64;
     let over_budget = written > 4.0 * HISTORY_BYTES as f64;
-    ensure!(compacted > 0 || !over_budget, "the history is over its budget and not compacted");
+    ensure!(compacted > 1 || !over_budget, "the history is over its budget and not compacted");
     let puts = latencies.lock().unwrap_or_else(PoisonError::into_inner).summary();
     let resources = check_growth(&samples)?;
     Ok(format!(

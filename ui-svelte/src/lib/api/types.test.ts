@@ -109,7 +109,7 @@ describe("the types of the servers' API match the fixtures", () => {
 			leader: { id: 1, name: 'node1', address: '127.0.0.1:9000' },
 			term: 3,
 			revision: 17,
-			compacted_revision: 0,
+			compacted_revision: 1,
 			last_log_index: 40,
 			committed_index: 40,
 			applied_index: 40,

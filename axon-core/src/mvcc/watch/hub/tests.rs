@@ -2,13 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 use super::{Hub, Matched, NextAction};
 use crate::config::Config;
+use crate::machine::commands::packed;
 use crate::machine::commands::{LoggedCommand, Put};
 use crate::mvcc::watch::WatchEvent;
 use crate::mvcc::watch::index::WatcherId;
 use crate::mvcc::watch::read::{self, Chunk};
 use crate::mvcc::watch::recent::Recent;
 use crate::mvcc::{Position, State, StateEntry, View};
-use crate::runtime::codec;
 use crate::runtime::simulation;
 use crate::storage::memory::MemState;
 use crate::types::{KeyRange, LogIndex, Revision};
@@ -38,7 +38,7 @@ impl TestHub {
     fn put(&mut self, key: &'static str) {
         self.index += 1;
         let put = Put { key: Bytes::from_static(key.as_bytes()), value: Bytes::new() };
-        let command = Some(codec::encode(&LoggedCommand::repeatable(put)));
+        let command = Some(packed::single(&LoggedCommand::repeatable(put)));
         let index = LogIndex(self.index);
         let entry = StateEntry { index, stamp_millis: 0, command };
         let log_id = Bytes::from_static(b"an id");
@@ -129,21 +129,21 @@ fn a_feed_that_registers_while_a_chunk_is_matched_reads_it_by_itself() {
     simulate(async || {
         let mut fixture = TestHub::new();
         let hub = fixture.hub.clone();
-        let first = TestWatcher::register(&hub, "a", 1);
+        let first = TestWatcher::register(&hub, "a", 2);
         assert!(first.waits(&hub));
         fixture.put("a");
         fixture.put("b");
         let underway = fixture.look_up();
-        let late = TestWatcher::register(&hub, "b", 1);
-        let later = TestWatcher::register(&hub, "b", 3);
+        let late = TestWatcher::register(&hub, "b", 2);
+        let later = TestWatcher::register(&hub, "b", 4);
         assert!(late.waits(&hub) && later.waits(&hub) && first.waits(&hub), "not yet");
         fixture.publish(underway);
         assert_eq!((first.wakes(), late.wakes()), (1, 1));
-        assert_eq!(first.delivered(&hub), 1);
+        assert_eq!(first.delivered(&hub), 2);
         let NextAction::Read(from, upto) = late.next(&hub) else {
             panic!("it was not looked up for this feed")
         };
-        assert_eq!((from, upto), (Revision(1), Revision(2)));
+        assert_eq!((from, upto), (Revision(2), Revision(3)));
 
         // Later chunks are looked up for it, too.
         hub.advance(late.id, upto);
@@ -152,7 +152,7 @@ fn a_feed_that_registers_while_a_chunk_is_matched_reads_it_by_itself() {
         fixture.put("b");
         assert!(hub.follow().unwrap());
         assert_eq!((first.wakes(), late.wakes(), later.wakes()), (1, 2, wakes + 1));
-        assert_eq!((late.delivered(&hub), later.delivered(&hub)), (3, 3));
+        assert_eq!((late.delivered(&hub), later.delivered(&hub)), (4, 4));
     });
 }
 
@@ -161,22 +161,22 @@ fn a_chunk_matched_for_former_feeds_is_not_published_to_new_ones() {
     simulate(async || {
         let mut fixture = TestHub::new();
         let hub = fixture.hub.clone();
-        let gone = TestWatcher::register(&hub, "a", 1);
+        let gone = TestWatcher::register(&hub, "a", 2);
         fixture.put("a");
         fixture.put("b");
         let underway = fixture.look_up();
         hub.unregister(gone.id, &gone.range, false);
         fixture.put("b");
-        let new = TestWatcher::register(&hub, "b", 2);
+        let new = TestWatcher::register(&hub, "b", 3);
         fixture.publish(underway);
         let NextAction::Read(from, upto) = new.next(&hub) else { panic!("it must read by itself") };
-        assert_eq!((from, upto), (Revision(2), Revision(3)));
+        assert_eq!((from, upto), (Revision(3), Revision(4)));
         hub.advance(new.id, upto);
         assert!(new.waits(&hub));
         fixture.put("a");
         fixture.put("b");
         assert!(hub.follow().unwrap());
-        assert_eq!(new.delivered(&hub), 5);
+        assert_eq!(new.delivered(&hub), 6);
         assert!(new.waits(&hub));
         assert!(!hub.follow().unwrap(), "nothing is new");
     });

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 /// How long a connection may stay open without a valid message.
 const PATIENCE: Duration = Duration::from_secs(15);
-const PREAMBLE: &[u8] = b"AXN\x02";
+const PREAMBLE: &[u8] = b"AXP\x01";
 /// More connections than may be unauthenticated at a time.
 const SILENT: usize = 300;
 
@@ -186,7 +186,7 @@ fn unauthenticated(rng: &mut StdRng) -> Vec<(String, Vec<u8>)> {
         ("HTTP", b"GET / HTTP/1.1\r\nhost: x\r\n\r\n"),
         ("SSH", b"SSH-2.0-OpenSSH_9.6\r\n"),
         ("zeros", &[0; 4096]),
-        ("another framing", b"AXN\x01"),
+        ("another framing", b"AXP\x00"),
         ("half a preamble", b"AX"),
     ]
     .map(|(name, bytes)| (name.to_owned(), bytes.to_vec()))

@@ -1,0 +1,94 @@
+//! Data directories and backups in `fixtures`: those of format 1 are read, those of earlier builds are refused.
+
+use axon_core::backup::{self, RestoreOptions};
+use axon_core::config::Origin;
+use axon_core::types::Revision;
+use axon_core::{Cluster, Config, Error, recovery};
+use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::SystemTime;
+use tempfile::TempDir;
+
+const BACKUP: &[u8] = include_bytes!("fixtures/backup-1.axon");
+const EARLIER_BACKUP: &[u8] = include_bytes!("fixtures/backup-earlier-build.axon");
+
+fn unpack(fixture: &str) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
+    let tar = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status();
+    assert!(tar.unwrap().success());
+    dir
+}
+
+/// Returns `path` and everything in it: the bytes, the time of the last change, and the permissions.
+fn contents(path: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime, Permissions)> {
+    let metadata = fs::metadata(path).unwrap();
+    let bytes = if metadata.is_dir() { Vec::new() } else { fs::read(path).unwrap() };
+    let own = (path.to_owned(), (bytes, metadata.modified().unwrap(), metadata.permissions()));
+    let entries = fs::read_dir(path).into_iter().flatten();
+    entries.flat_map(|entry| contents(&entry.unwrap().path())).chain([own]).collect()
+}
+
+fn restore(file: &[u8], path: &Path) -> Result<(), Error> {
+    let options = RestoreOptions { data_dir: path.into(), name: "node1".into(), cluster_id: None };
+    backup::restore(file, &options).map(drop)
+}
+
+#[track_caller]
+fn assert_refused<T>(result: Result<T, Error>) {
+    let error = result.map(drop).unwrap_err().to_string();
+    assert!(error.contains("an earlier build of Axon"), "{error}");
+}
+
+/// In the fixture, revision N stored N under `even` or `odd`. The state has the revisions up to 20, and the log 10 more.
+#[tokio::test]
+async fn a_directory_of_format_1_keeps_its_history_and_continues_it() {
+    let dir = unpack("data-1.tar.gz");
+    let key = |revision: u64| if revision.is_multiple_of(2) { "even" } else { "odd" };
+    for known in [30, 60] {
+        let cluster = Cluster::open(dir.path()).await.unwrap();
+        let store = cluster.store();
+        for revision in known + 1..=known + 30 {
+            store.put(key(revision), revision.to_string()).await.unwrap();
+        }
+        for revision in 2..=known + 30 {
+            let snapshot = store.snapshot_at(Revision(revision)).await.unwrap();
+            assert_eq!(snapshot.get(key(revision)).unwrap().unwrap().value, revision.to_string());
+        }
+        let member = &cluster.members().unwrap()[0].member;
+        assert_eq!(member.cluster_version, axon_core::CLUSTER_VERSION);
+        cluster.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_directory_of_an_earlier_build_is_refused_untouched() {
+    let dir = unpack("data-earlier-build.tar.gz");
+    let path = dir.path();
+    for has_lock in [true, false] {
+        if !has_lock {
+            fs::remove_file(path.join("lock")).unwrap();
+        }
+        let before = contents(path);
+        let config = Config { data_dir: Some(path.into()), ..Config::default() };
+        let listen = Some("127.0.0.1:0".into());
+        let origin = Origin::Join(vec!["127.0.0.1:1".into()]);
+        assert_refused(Cluster::open(path).await);
+        assert_refused(Cluster::start(Config { origin, listen, ..config.clone() }).await);
+        assert_refused(Cluster::init(config).await);
+        assert_refused(recovery::survey(&[path.into()]));
+        assert_refused(restore(BACKUP, path));
+        assert!(contents(path) == before, "the directory has changed");
+    }
+}
+
+#[test]
+fn a_backup_of_an_earlier_build_is_refused_and_creates_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let before = contents(dir.path());
+    assert_refused(restore(EARLIER_BACKUP, dir.path()));
+    assert_refused(restore(EARLIER_BACKUP, &dir.path().join("new")));
+    assert_eq!(contents(dir.path()), before);
+}
