@@ -99,7 +99,7 @@ impl Scrub {
         }
         compare(self.sum.found, *totals)?;
         let summary = Summary::read(&**view)?.unwrap_or_default();
-        if summary.position != *position || (!summary.uncounted && summary.totals != *totals) {
+        if summary.position != *position || summary.totals != *totals {
             return Err(corrupt("meta", "does not match the last checkpoint"));
         }
         Ok(true)

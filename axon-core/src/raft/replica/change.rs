@@ -183,7 +183,7 @@ pub(in crate::raft) mod tests {
             name: name.into(),
             address: String::new(),
             peer_address: String::new(),
-            vocabulary: 2,
+            cluster_version: 1,
         }
     }
 
