@@ -1,6 +1,6 @@
 //! Errors of actions and of the start, and the HTTP status of each.
 
-use crate::manifest::{FileError, NodeName};
+use crate::data_dir::manifest::{FileError, NodeName};
 use crate::wire::Effect;
 use axon_server::wire::problem::{Code, Problem};
 use tokio::task::JoinError;

@@ -1,17 +1,18 @@
 //! The parts of a launcher, put together.
 
-use crate::action_handlers;
 use crate::actions::Actions;
-use crate::directory::DataDir;
+use crate::actions::rolling_restart;
+use crate::actions::steps;
+use crate::auth::guard::Access;
+use crate::data_dir::DataDir;
 use crate::error::StartError;
-use crate::events::EventLog;
-use crate::guard::Access;
-use crate::live::Live;
-use crate::operations::Operations;
-use crate::probe::NodeClient;
-use crate::secret::{self, RunningNode, Shared};
+use crate::journal::events::EventLog;
+use crate::journal::operations::Operations;
+use crate::monitor::live::Live;
 use crate::supervisor::Supervisor;
-use crate::{first_start, rolling_restart};
+use crate::supervisor::client::NodeClient;
+use crate::supervisor::first_start;
+use crate::supervisor::secret::{self, RunningNode, Shared};
 use axon_core::config::Secret;
 use axon_server::Token;
 use axon_server::cli::args::access;
@@ -99,7 +100,7 @@ impl Launcher {
                 started.await;
             });
         }
-        tokio::spawn(action_handlers::resume(supervisor.clone()));
+        tokio::spawn(steps::resume(supervisor.clone()));
         Ok(())
     }
 }

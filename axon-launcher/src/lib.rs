@@ -5,78 +5,45 @@
 //! its own directory and ports. The launcher holds no data and takes no part in consensus. If it is killed, the
 //! cluster continues, and the next launcher adopts the nodes.
 //!
-//! Each module uses only modules above it:
+//! The modules, lowest layer first. Each uses only those before it.
 //!
 //! | module | |
 //! |---|---|
-//! | [`args`], [`wire`] | the command line; the JSON types of `/api/v1` |
-//! | [`manifest`], [`directory`], [`secret`] | the files: the desired cluster, the layout and lock, secrets |
-//! | [`logs`], [`proc`], [`process`], [`lifecycle`] | logs, resources, processes, and the state machine of a process |
-//! | [`probe`], [`events`], [`operations`] | requests to nodes; what happened; what is under way |
-//! | [`node_view`], [`node`], [`nodes`], [`manifest_store`] | the state and the task of one node; all nodes; the saved manifest |
-//! | [`action`], [`report`], [`node_list`], [`quorum`], [`health`] | the state of the cluster and what an action does to it; pure |
-//! | [`supervisor`] | runs the nodes of the manifest |
-//! | [`first_start`], [`decommission`], [`action_handlers`], [`rolling_restart`] | changes of the cluster, step by step |
-//! | [`actions`] | starts actions as operations |
-//! | [`event_collector`], [`metrics_collector`], [`metrics_history`] | what the nodes report, and the last 24 hours of it |
-//! | [`alerts`], [`incidents`], [`live`] | what needs attention, and who is notified; the live state for the stream |
-//! | [`launcher`] | all of these, put together |
-//! | [`users`], [`session`], [`sign_in`], [`guard`] | decides which requests are served |
-//! | [`ui`], [`api`], [`serve`] | HTTP |
-//! | [`recover`] | a new cluster from the survivor of one that lost its majority |
+//! | [`wire`] | the JSON types of `/api/v1` |
+//! | [`error`] | the errors, and the HTTP status of each |
+//! | [`data_dir`] | the files: layout and lock, the manifest, the nodes' logs |
+//! | [`args`] | the command line |
+//! | [`journal`] | the event log, and operations in progress |
+//! | [`supervisor`] | keeps the nodes of the manifest running, and probes them |
+//! | [`actions`] | what an operator can do: checked against the quorum, then run step by step |
+//! | [`monitor`] | health, metrics, incidents, alerts, and the live state for the stream |
+//! | [`auth`] | decides which requests are served |
+//! | [`launcher`] | puts these together |
+//! | [`http`] | the API and the dashboard |
 
 #![deny(missing_docs)]
 
-pub mod action;
-pub mod action_handlers;
 pub mod actions;
-pub mod alerts;
-pub mod api;
 pub mod args;
-pub mod decommission;
-pub mod directory;
+pub mod auth;
+pub mod data_dir;
 pub mod error;
-pub mod event_collector;
-pub mod events;
-pub mod first_start;
-pub mod guard;
-pub mod health;
-pub mod incidents;
+pub mod http;
+pub mod journal;
 pub mod launcher;
-pub mod lifecycle;
-pub mod live;
-pub mod logs;
-pub mod manifest;
-pub mod manifest_store;
-pub mod metrics_collector;
-pub mod metrics_history;
-pub mod node;
-pub mod node_list;
-pub mod node_view;
-pub mod nodes;
-pub mod operations;
-pub mod probe;
-pub mod proc;
-pub mod process;
-pub mod quorum;
-pub mod recover;
-pub mod report;
-pub mod rolling_restart;
-pub mod secret;
-pub mod serve;
-pub mod session;
-pub mod sign_in;
+pub mod monitor;
 pub mod supervisor;
-pub mod ui;
-pub mod users;
 pub mod wire;
 
+use actions::recover;
 use args::{Args, TOKEN_VARIABLE, find_server};
-use directory::DataDir;
+use auth::guard::Access;
+use data_dir::DataDir;
+use data_dir::manifest::{Desired, Manifest};
 use error::StartError;
-use guard::Access;
+use http::ui::Ui;
+use http::{api, serve};
 use launcher::Launcher;
-use manifest::{Desired, Manifest};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -84,7 +51,6 @@ use std::time::Instant;
 use supervisor::Supervisor;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use ui::Ui;
 
 /// The exit code after a second signal.
 const KILLED: u8 = 130;

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
-use crate::logs::line::{Level, Line};
+use crate::data_dir::logs::line::{Level, Line};
 use std::path::Path;
 use ts_rs::{Config, TS};
 

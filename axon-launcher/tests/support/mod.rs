@@ -2,9 +2,9 @@
 
 pub mod feed;
 
-use axon_launcher::probe::{Answer, NodeClient};
-use axon_launcher::process::Process;
-use axon_launcher::secret::AccessToken;
+use axon_launcher::supervisor::client::{Answer, NodeClient};
+use axon_launcher::supervisor::process::Process;
+use axon_launcher::supervisor::secret::AccessToken;
 use axon_server::Token;
 use axon_server::wire::Members;
 use hyper::Method;

@@ -1,0 +1,402 @@
+//! Decides whether an action is carried out, by its effect on the quorum. Pure: a dry run and the action use the
+//! same function.
+//!
+//! * Starting, stopping, restarting and killing are always allowed, with a warning when the quorum is lost.
+//! * A rolling restart, a replacement, a decommission and a promotion are rejected when too few voters would
+//!   answer, with the arithmetic.
+//! * When no node answers, the voters are unknown, and so is the effect.
+//!
+//! The cluster decides last: its leader may reject a removal or a promotion.
+
+use super::action::Action;
+use crate::data_dir::manifest::{Desired, Manifest, NodeName};
+use crate::error::ControlError;
+use crate::supervisor::report::{Reports, id_of};
+use crate::supervisor::view::View;
+use crate::wire::{DryRun, Effect};
+use axon_core::status::Membership;
+use std::collections::BTreeMap;
+
+/// The state of a node, as far as it matters for the quorum.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "facts, each independent of the others")]
+pub struct NodeState {
+    /// Its name; `#7` for a member that the launcher does not run.
+    pub name: String,
+    /// Its membership; `None` also when that is unknown.
+    pub membership: Membership,
+    /// Whether it answers as itself.
+    pub answers: bool,
+    /// Whether it can serve.
+    pub ready: bool,
+    /// Whether it is the leader.
+    pub is_leader: bool,
+    /// Whether it should run.
+    pub wanted: bool,
+    /// Whether it is being decommissioned.
+    pub leaving: bool,
+    /// Whether it has neither a process nor data, so it never joined.
+    pub blank: bool,
+}
+
+/// The state of the cluster at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterState {
+    /// Whether any node reports the voters.
+    pub known: bool,
+    /// Whether the cluster exists.
+    pub formed: bool,
+    /// All nodes; first those of the manifest, in its order.
+    pub nodes: Vec<NodeState>,
+}
+
+/// What an action would do, and its error if it is rejected.
+pub type Decision = (DryRun, Result<(), ControlError>);
+
+impl DryRun {
+    /// Whether leadership is transferred first.
+    pub fn moves_leadership(&self) -> bool {
+        self.effect.as_ref().is_some_and(|effect| effect.moves_leadership)
+    }
+
+    /// Whether the action itself takes away the quorum.
+    pub fn loses_quorum(&self) -> bool {
+        self.effect.as_ref().is_some_and(|effect| {
+            effect.online_after < effect.needed_after && effect.online_after < effect.online_before
+        })
+    }
+}
+
+/// Returns how many of `voters` a decision needs.
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+impl ClusterState {
+    /// Combines the manifest with the state of the nodes. `blank` reports whether a node has no data.
+    pub fn of(
+        manifest: &Manifest,
+        views: &BTreeMap<String, View>,
+        blank: impl Fn(&NodeName) -> bool,
+    ) -> Self {
+        let reports = Reports::of(views);
+        let mut nodes = Vec::new();
+        let mut elsewhere = reports.informed.map(|node| node.voters.clone()).unwrap_or_default();
+        for spec in &manifest.nodes {
+            let view = views.get(spec.name.as_str());
+            let id = id_of(spec, view);
+            elsewhere.retain(|voter| id != Some(*voter));
+            let status = view.and_then(View::status);
+            let runs = view.is_some_and(|view| view.pid.is_some());
+            nodes.push(NodeState {
+                name: spec.name.to_string(),
+                membership: reports.membership(id).unwrap_or(Membership::None),
+                answers: status.is_some(),
+                ready: status.is_some() && view.is_some_and(|view| view.observed.ready()),
+                is_leader: reports.claimant.is_some_and(|leader| leader.name == spec.name.as_str()),
+                wanted: spec.desired == Desired::Running,
+                leaving: spec.decommission.is_some(),
+                blank: !runs && blank(&spec.name),
+            });
+        }
+        // Voters that the launcher does not run, as the leader sees them.
+        nodes.extend(elsewhere.into_iter().map(|id| NodeState {
+            name: format!("#{id}"),
+            membership: Membership::Voter,
+            answers: reports.reaches(id),
+            ready: reports.reaches(id),
+            is_leader: false,
+            wanted: false,
+            leaving: false,
+            blank: false,
+        }));
+        Self { known: reports.informed.is_some(), formed: manifest.formed, nodes }
+    }
+
+    /// Finds a node.
+    pub fn node(&self, name: &str) -> Option<&NodeState> {
+        self.nodes.iter().find(|node| node.name == name)
+    }
+
+    /// Returns the leader, if known.
+    pub fn leader(&self) -> Option<&NodeState> {
+        self.nodes.iter().find(|node| node.is_leader)
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &NodeState> {
+        self.nodes.iter().filter(|node| node.membership == Membership::Voter)
+    }
+
+    /// Returns the quorum as it is, without an action.
+    fn effect(&self) -> Effect {
+        let voters = self.voters().count();
+        let online = self.voters().filter(|voter| voter.answers).count();
+        let needed = majority(voters);
+        Effect {
+            voters_before: voters,
+            online_before: online,
+            needed_before: needed,
+            voters_after: voters,
+            online_after: online,
+            needed_after: needed,
+            moves_leadership: false,
+        }
+    }
+}
+
+const UNKNOWN: &str = "no node responds, so the voters are unknown";
+
+/// Decides on an action; `None` when there is no such node.
+pub fn decide(cluster: &ClusterState, action: Action, name: &str) -> Option<Decision> {
+    let node = cluster.node(name)?;
+    let effect = cluster.known.then(|| effect(cluster, action, node));
+    let checked = check(cluster, action, node, effect.as_ref());
+    let warnings = warnings(cluster, action, node, effect.as_ref());
+    let moves = effect.as_ref().is_some_and(|effect| effect.moves_leadership);
+    Some(decision(checked, warnings, effect, steps(action, node, moves)))
+}
+
+fn decision(
+    checked: Result<(), ControlError>,
+    warnings: Vec<String>,
+    effect: Option<Effect>,
+    steps: Vec<String>,
+) -> Decision {
+    let reason = checked.as_ref().err().map(ToString::to_string);
+    let warnings = if reason.is_none() { warnings } else { Vec::new() };
+    (DryRun { allowed: reason.is_none(), reason, warnings, effect, steps }, checked)
+}
+
+fn effect(cluster: &ClusterState, action: Action, node: &NodeState) -> Effect {
+    let mut effect = cluster.effect();
+    let votes = node.membership == Membership::Voter;
+    let counted = usize::from(votes && node.answers);
+    match action {
+        Action::Start => effect.online_after += usize::from(votes && !node.answers),
+        Action::Stop | Action::Kill | Action::Restart | Action::Replace => {
+            effect.online_after -= counted;
+        }
+        Action::Promote if node.membership == Membership::Learner => {
+            effect.voters_after += 1;
+            effect.online_after += usize::from(node.answers);
+        }
+        Action::Decommission if votes => {
+            effect.voters_after -= 1;
+            effect.online_after -= counted;
+        }
+        // The others change no vote.
+        Action::Promote | Action::Transfer | Action::Decommission => {}
+    }
+    effect.needed_after = majority(effect.voters_after);
+    effect.moves_leadership = match action {
+        // Without a majority, no other node can take over.
+        Action::Stop | Action::Restart | Action::Replace | Action::Decommission => {
+            node.is_leader && effect.online_after >= effect.needed_after && effect.online_after > 0
+        }
+        Action::Transfer => !node.is_leader,
+        Action::Start | Action::Kill | Action::Promote => false,
+    };
+    effect
+}
+
+/// Rejects an action that would do harm, or does not apply to the node as it is.
+fn check(
+    cluster: &ClusterState,
+    action: Action,
+    node: &NodeState,
+    effect: Option<&Effect>,
+) -> Result<(), ControlError> {
+    let name = &node.name;
+    let harm = |reason: String| Err(ControlError::Harm { reason, effect: effect.cloned() });
+    if action == Action::Decommission {
+        let own = cluster.nodes.iter().filter(|node| !node.name.starts_with('#')).count();
+        if !cluster.formed {
+            return harm("the cluster does not exist yet; nothing can be deleted".to_owned());
+        }
+        if own == 1 {
+            return harm(format!(
+                "{name} is the last node; deleting it would delete the cluster and all its data"
+            ));
+        }
+        // It never joined.
+        if node.blank || node.leaving {
+            return Ok(());
+        }
+    }
+    if node.leaving && action != Action::Kill {
+        return harm(format!("{name} is being deleted"));
+    }
+    if matches!(action, Action::Start | Action::Stop | Action::Restart | Action::Kill) {
+        return Ok(());
+    }
+    let doing = format!("{} {name}", action.doing());
+    let Some(effect) = effect else {
+        return Err(ControlError::Unavailable(format!("{UNKNOWN}: {doing} is not safe")));
+    };
+    let Effect { voters_before, online_before, needed_before, .. } = *effect;
+    let loses = effect.online_after < effect.needed_after;
+    let counts = node.membership == Membership::Voter || action == Action::Promote;
+    harm(match (action, node.membership) {
+        (Action::Promote, Membership::Voter) => format!("{name} is a voter already"),
+        (Action::Promote, Membership::None) => {
+            format!("{name} is not a member yet; it joins as a learner first")
+        }
+        (Action::Transfer, Membership::Learner | Membership::None) => {
+            format!("{name} is not a voter, so it cannot be the leader; promote it first")
+        }
+        (Action::Transfer, _) if !node.answers => {
+            format!("{name} is not responding, so it cannot be the leader")
+        }
+        _ if loses && counts && action != Action::Transfer => arithmetic(&doing, effect),
+        // The cluster decides on these, which needs a majority.
+        _ if online_before < needed_before => format!(
+            "the cluster has no quorum: {online_before} of {voters_before} voters online, {needed_before} are needed"
+        ),
+        _ => return Ok(()),
+    })
+}
+
+/// `stopping node2 leaves 1 of 3 voters, 2 are needed`.
+fn arithmetic(doing: &str, effect: &Effect) -> String {
+    let Effect { voters_after, online_after, needed_after, .. } = effect;
+    let are = if *needed_after == 1 { "is" } else { "are" };
+    format!("{doing} leaves {online_after} of {voters_after} voters, {needed_after} {are} needed")
+}
+
+fn warnings(
+    cluster: &ClusterState,
+    action: Action,
+    node: &NodeState,
+    effect: Option<&Effect>,
+) -> Vec<String> {
+    let name = &node.name;
+    let Some(effect) = effect else {
+        let unknown = format!("{UNKNOWN}: the effect on the quorum cannot be determined");
+        return if node.blank { Vec::new() } else { vec![unknown] };
+    };
+    let loses = effect.online_after < effect.needed_after;
+    let already = if effect.online_before < effect.needed_before { " already" } else { "" };
+    let shrinks = effect.online_after < effect.online_before
+        || effect.needed_after > effect.needed_before
+        || effect.voters_after < effect.voters_before;
+    let is_tight = shrinks && effect.online_after == effect.needed_after;
+    let returns = matches!(action, Action::Restart | Action::Replace);
+    let for_now = if returns { " while it is down" } else { "" };
+    let arithmetic = arithmetic(&format!("{} {name}", action.doing()), effect);
+    let (kills, transfers) = (action == Action::Kill, action == Action::Transfer);
+    let stops = matches!(action, Action::Kill | Action::Stop) || returns && node.answers;
+    let stops = stops && node.membership == Membership::Voter;
+
+    let mut warnings = Vec::new();
+    let mut warn = |applies: bool, text: String| warnings.extend(applies.then_some(text));
+    let lost =
+        format!("the quorum is lost{already}{for_now}, so writes and linearizable reads fail");
+    warn(stops && loses, format!("{arithmetic}: {lost}"));
+    warn(action == Action::Start && loses, arithmetic);
+    warn(is_tight, format!("another failure{for_now} stops writes"));
+    let deletes = action == Action::Replace;
+    warn(
+        deletes,
+        format!("the data directory of {name} is deleted; the leader sends it a new copy"),
+    );
+    let wait = "writes wait until a new leader is elected";
+    warn(kills && node.is_leader, format!("{name} is the leader: {wait}"));
+    warn(transfers && node.is_leader, format!("{name} is the leader already"));
+    let silent = action == Action::Promote && !node.answers;
+    warn(silent, format!("{name} is not responding: it counts as a voter but cannot vote"));
+    warn(kills && node.wanted, format!("the launcher restarts {name}, since it should run"));
+    let leaderless = transfers && cluster.leader().is_none();
+    warn(leaderless, "there is no leader; one must be elected first".to_owned());
+    warnings
+}
+
+fn steps(action: Action, node: &NodeState, moves: bool) -> Vec<String> {
+    let name = &node.name;
+    let first = moves.then(|| format!("transfer leadership away from {name}"));
+    let rest = match action {
+        Action::Start => vec![format!("start {name}"), format!("wait until {name} is ready")],
+        Action::Stop => vec![format!("stop {name}")],
+        Action::Restart => vec![
+            format!("stop {name}"),
+            format!("start {name}"),
+            format!("wait until {name} is ready and has caught up"),
+        ],
+        Action::Kill => vec![format!("kill the process of {name}")],
+        Action::Replace => {
+            let mut steps = vec![
+                format!("stop {name}"),
+                format!("delete the data directory of {name}"),
+                format!("start {name} with an empty directory"),
+                format!("wait until {name} has joined and caught up"),
+            ];
+            if node.membership != Membership::Learner {
+                steps.push(format!("wait until {name} is a voter"));
+            }
+            steps
+        }
+        Action::Promote => vec![format!("promote {name} to voter")],
+        Action::Transfer => return vec![format!("transfer leadership to {name}")],
+        Action::Decommission => vec![
+            format!("remove {name} from the cluster and stop it"),
+            format!("delete the directory of {name}"),
+        ],
+    };
+    first.into_iter().chain(rest).collect()
+}
+
+/// Returns the nodes that a rolling restart restarts: the leader last.
+pub fn rolling_order(cluster: &ClusterState) -> Vec<&NodeState> {
+    let mut nodes: Vec<&NodeState> = cluster
+        .nodes
+        .iter()
+        .filter(|node| node.wanted && !node.leaving && !node.name.starts_with('#'))
+        .collect();
+    nodes.sort_by_key(|node| node.is_leader);
+    nodes
+}
+
+/// Decides on a rolling restart.
+pub fn decide_rolling(cluster: &ClusterState) -> Decision {
+    let nodes = rolling_order(cluster);
+    let effect = cluster.known.then(|| {
+        let mut effect = cluster.effect();
+        if nodes.iter().any(|node| node.membership == Membership::Voter && node.answers) {
+            effect.online_after -= 1;
+        }
+        effect.moves_leadership = nodes.iter().any(|node| node.is_leader);
+        effect
+    });
+    let absent: Vec<&str> =
+        nodes.iter().filter(|node| !node.ready).map(|node| node.name.as_str()).collect();
+    let harm = |reason: String| Err(ControlError::Harm { reason, effect: effect.clone() });
+    let checked = match &effect {
+        _ if nodes.is_empty() => {
+            harm("no node is set to run, so there is nothing to restart".to_owned())
+        }
+        None => Err(ControlError::Unavailable(format!("{UNKNOWN}: a rolling restart is not safe"))),
+        Some(effect) if effect.online_after < effect.needed_after => {
+            harm(arithmetic("restarting one at a time", effect))
+        }
+        Some(_) if !absent.is_empty() => harm(format!(
+            "{} should run and is not ready: restarting another node would take down two; bring it back, or stop it",
+            absent.join(", ")
+        )),
+        Some(_) => Ok(()),
+    };
+    let is_tight = effect.as_ref().is_some_and(|e| e.online_after == e.needed_after);
+    let warning = is_tight.then(|| "another failure while one is down stops writes".to_owned());
+    let steps = nodes
+        .iter()
+        .map(|node| {
+            if node.is_leader {
+                format!("transfer leadership away from {}, then restart it", node.name)
+            } else {
+                format!("restart {}", node.name)
+            }
+        })
+        .collect();
+    decision(checked, warning.into_iter().collect(), effect, steps)
+}
+
+#[cfg(test)]
+mod tests;

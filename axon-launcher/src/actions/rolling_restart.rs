@@ -1,0 +1,121 @@
+//! A rolling restart: all nodes that should run, one at a time, the leader last.
+
+use super::action::Action;
+use super::plan::rolling_order;
+use super::steps::{
+    POLL_EVERY, READY_TIMEOUT, bring_up, cluster_state, is_ready, take_down, until_shown,
+};
+use crate::data_dir::manifest::{Desired, RollingRestart};
+use crate::error::ControlError;
+use crate::journal::operations::{Cancel, Run};
+use crate::supervisor::Supervisor;
+use crate::supervisor::secret::RunningNode;
+use crate::wire::{Event, Severity};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Restarts the nodes in `order`.
+pub async fn run(
+    supervisor: &Supervisor,
+    order: &[String],
+    actor: &str,
+    run: &Run,
+) -> Result<(), ControlError> {
+    let rolling = RollingRestart { actor: actor.to_owned() };
+    supervisor.manifest.update(|manifest| manifest.rolling_restart = Some(rolling)).await?;
+    let mut done = Ok(());
+    for name in order {
+        done = restart(supervisor, name, run).await;
+        if done.is_err() {
+            break;
+        }
+    }
+    supervisor.manifest.update(|manifest| manifest.rolling_restart = None).await?;
+    done
+}
+
+async fn restart(supervisor: &Supervisor, name: &str, run: &Run) -> Result<(), ControlError> {
+    run.next(Cancel::AfterStep)?;
+    let (true, Ok(node)) = (should_run(supervisor, name), supervisor.nodes.find(name)) else {
+        run.note("skipped: it is no longer set to run");
+        return Ok(());
+    };
+    run.wait(until_others_are_ready(supervisor, name)).await??;
+    run.note("stopping");
+    let order = take_down(supervisor, &node, Action::Restart, false).await?;
+    run.note("starting");
+    bring_up(&node, order).await?;
+    run.wait(until_shown(supervisor, &node, run, READY_TIMEOUT, is_ready)).await?
+}
+
+fn should_run(supervisor: &Supervisor, name: &str) -> bool {
+    let nodes = supervisor.manifest.get().nodes;
+    nodes.iter().any(|node| {
+        node.name.as_str() == name
+            && node.desired == Desired::Running
+            && node.decommission.is_none()
+    })
+}
+
+/// Restarts nodes that an earlier launcher has started and that do not accept this one's requests: one at a time, each
+/// once the former is ready.
+///
+/// The state of the cluster may be unknown until then, so the quorum is not checked. Nodes of another version may not
+/// connect to each other: then none is ready before a majority is restarted, and the next one follows after
+/// [`READY_TIMEOUT`].
+pub async fn renew(supervisor: Supervisor, outdated: Arc<[RunningNode]>) {
+    for RunningNode { name, pid, .. } in &*outdated {
+        let Ok(node) = supervisor.nodes.find(name) else { continue };
+        let _taking_down = supervisor.taking_down.lock().await;
+        let order = Arc::clone(&node.order).lock_owned().await;
+        // Somebody may have stopped or restarted it meanwhile.
+        if node.view().pid != Some(*pid) || !should_run(&supervisor, name) {
+            continue;
+        }
+        let text =
+            format!("{name} is restarted: an earlier launcher started it with other options");
+        let event = Event::new(Severity::Info, "rolling_restart", text);
+        supervisor.events.record(event.node(node.name()));
+        node.stop().await;
+        if let Err(error) = bring_up(&node, order).await {
+            let text = format!("{error}; other nodes of an earlier launcher are not restarted");
+            supervisor.events.record(Event::new(Severity::Error, "rolling_restart", text));
+            return;
+        }
+        node.until(READY_TIMEOUT, |view| view.observed.ready()).await;
+    }
+}
+
+/// Waits until every other node that should run is ready.
+async fn until_others_are_ready(supervisor: &Supervisor, name: &str) -> Result<(), ControlError> {
+    let deadline = Instant::now() + READY_TIMEOUT;
+    loop {
+        let cluster = cluster_state(supervisor).await;
+        let others = rolling_order(&cluster).into_iter().filter(|other| other.name != name);
+        let absent: Vec<&str> =
+            others.filter(|other| !other.ready).map(|other| other.name.as_str()).collect();
+        if absent.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() > deadline {
+            return Err(ControlError::Rejected(format!(
+                "{} should run and is not ready, so {name} is not stopped as well",
+                absent.join(", ")
+            )));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+/// Ends a rolling restart that an earlier launcher did not finish.
+pub async fn end_left_over(supervisor: &Supervisor) -> Result<(), ControlError> {
+    let Some(left) = supervisor.manifest.get().rolling_restart else { return Ok(()) };
+    supervisor.manifest.update(|manifest| manifest.rolling_restart = None).await?;
+    let text = format!(
+        "the rolling restart requested by {} ended when the launcher stopped; nodes that it had stopped are \
+         started, and the others were not restarted",
+        left.actor
+    );
+    supervisor.events.record(Event::new(Severity::Warning, "rolling_restart", text));
+    Ok(())
+}

@@ -1,0 +1,401 @@
+//! Carries actions out on the nodes, step by step.
+//!
+//! * A node that should run is never left stopped: between its stop and its start nothing can fail or cancel the
+//!   start, and no other request reaches the node.
+//! * One node at a time is taken down, temporarily or permanently ([`Supervisor::taking_down`] is held from the
+//!   decision until the node is down): two actions that are harmless alone could lose the quorum together.
+//! * Leadership is transferred before its node stops, so that writes do not wait for an election.
+//! * Waiting can be cancelled, and has a deadline.
+
+use super::action::Action;
+use super::decommission;
+use super::plan::{ClusterState, Decision, decide};
+use crate::data_dir::manifest::{Desired, NodeName};
+use crate::error::ControlError;
+use crate::journal::operations::{Cancel, Run};
+use crate::supervisor::Supervisor;
+use crate::supervisor::client::Observation;
+use crate::supervisor::lifecycle::{Failures, Phase};
+use crate::supervisor::listing;
+use crate::supervisor::node::{Location, Node};
+use crate::supervisor::view::View;
+use crate::wire::{self, DryRun, State};
+use axon_core::status::{Membership, RaftState};
+use axon_core::types::NodeId;
+use futures_util::future::join_all;
+use hyper::Method;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
+
+/// How long a node may take to answer after its start.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a node may take to be ready again.
+pub const READY_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// How long a new node may take to join, to catch up, and to be promoted: each.
+const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// How long a transfer of leadership may take, with all attempts.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time between two checks of a condition.
+pub const POLL_EVERY: Duration = Duration::from_millis(50);
+
+/// Time between two attempts to finish interrupted work.
+const RESUME_EVERY: Duration = Duration::from_secs(1);
+
+/// Carries out the steps that [`decide`] has returned for an action.
+pub async fn carry_out(
+    supervisor: &Supervisor,
+    action: Action,
+    node: &Node,
+    decision: &DryRun,
+    run: &Run,
+) -> Result<(), ControlError> {
+    if decision.moves_leadership() && action != Action::Transfer {
+        run.next(Cancel::AfterStep)?;
+        match run.wait(move_leadership(supervisor, node)).await? {
+            Err(error) if matches!(action, Action::Restart | Action::Replace) => return Err(error),
+            // It continues all the same: the node tries again as it stops, and the cluster before it
+            // removes a leader.
+            Err(error) => run.note(&error.to_string()),
+            Ok(()) => {}
+        }
+    }
+    match action {
+        Action::Start => start(supervisor, node, run).await,
+        Action::Stop => stop(supervisor, node, run).await,
+        Action::Restart => {
+            run.next(Cancel::No)?;
+            let order = take_down(supervisor, node, action, decision.loses_quorum()).await?;
+            run.advance(Cancel::No);
+            bring_up(node, order).await?;
+            run.advance(Cancel::Now);
+            run.wait(until_shown(supervisor, node, run, READY_TIMEOUT, is_ready)).await?
+        }
+        Action::Replace => replace(supervisor, node, run).await,
+        Action::Kill => kill(node, run).await,
+        Action::Promote => promote(supervisor, node, run).await,
+        Action::Transfer => transfer(supervisor, node, run).await,
+        Action::Decommission => {
+            run.next(Cancel::No)?;
+            let _taking_down = supervisor.taking_down.lock().await;
+            let _order = node.order.lock().await;
+            decommission::mark_removing(supervisor, node.name()).await?;
+            decommission::decommission(supervisor, node, || run.advance(Cancel::No)).await
+        }
+    }
+}
+
+async fn start(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+    run.next(Cancel::AfterStep)?;
+    {
+        let _order = node.order.lock().await;
+        supervisor.manifest.desire(node.name(), Desired::Running).await?;
+        node.start().await;
+    }
+    run.wait(until_started(node)).await??;
+    run.next(Cancel::Now)?;
+    run.wait(until_shown(supervisor, node, run, READY_TIMEOUT, is_ready)).await?
+}
+
+async fn stop(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+    run.next(Cancel::No)?;
+    let _order = node.order.lock().await;
+    supervisor.manifest.desire(node.name(), Desired::Stopped).await?;
+    node.stop().await;
+    node.until_stopped().await
+}
+
+/// Stops a node that is about to be started again. `may_lose_quorum`: the client was warned that the quorum is
+/// lost meanwhile. Returns the node's order lock: no other request may reach it until it is started.
+pub async fn take_down(
+    supervisor: &Supervisor,
+    node: &Node,
+    action: Action,
+    may_lose_quorum: bool,
+) -> Result<OwnedMutexGuard<()>, ControlError> {
+    let _taking_down = supervisor.taking_down.lock().await;
+    let (decision, checked) = decide_now(supervisor, action, node.name()).await?;
+    checked?;
+    // Another voter may have failed since the first decision.
+    if decision.loses_quorum() && !may_lose_quorum {
+        return Err(ControlError::Harm {
+            reason: decision.warnings.join("; "),
+            effect: decision.effect,
+        });
+    }
+    // It may have been elected since the first decision.
+    if decision.moves_leadership() {
+        move_leadership(supervisor, node).await?;
+    }
+    let order = Arc::clone(&node.order).lock_owned().await;
+    supervisor.manifest.desire(node.name(), Desired::Running).await?;
+    node.stop().await;
+    Ok(order)
+}
+
+/// Deletes the data of a node. It joins again with an empty directory, and the cluster replaces the former
+/// member. If the launcher is killed in between, the next one starts the node, which continues the same way.
+async fn replace(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+    run.next(Cancel::No)?;
+    let order = take_down(supervisor, node, Action::Replace, false).await?;
+    let mut deleted = node.until_stopped().await;
+    run.advance(Cancel::No);
+    if deleted.is_ok() {
+        deleted = decommission::delete_directory(supervisor, node.name()).await;
+    }
+    run.advance(Cancel::No);
+    // It should run, whether or not its data could be deleted.
+    let started = bring_up(node, order).await;
+    deleted.and(started)?;
+    let stays_learner =
+        supervisor.manifest.get().node(node.name()).is_some_and(|spec| spec.learner);
+    let steps: [fn(&wire::Node) -> bool; 2] = [is_ready, is_voter];
+    for wanted in &steps[..if stays_learner { 1 } else { 2 }] {
+        run.next(Cancel::Now)?;
+        run.wait(until_shown(supervisor, node, run, JOIN_TIMEOUT, wanted)).await??;
+    }
+    Ok(())
+}
+
+/// Saves the ids of new nodes and continues interrupted decommissions, until the launcher stops.
+pub async fn resume(supervisor: Supervisor) {
+    let mut clock = tokio::time::interval(RESUME_EVERY);
+    loop {
+        clock.tick().await;
+        if supervisor.nodes.check_open().is_err() {
+            return;
+        }
+        if let Err(error) = supervisor.save_ids().await {
+            tracing::warn!(%error, "cannot save the ids of the nodes");
+        }
+        let nodes = supervisor.manifest.get().nodes;
+        for node in nodes.into_iter().filter(|node| node.decommission.is_some()) {
+            if let Err(error) = resume_decommission(&supervisor, &node.name).await {
+                tracing::warn!(node = %node.name, %error, "its deletion is not finished yet");
+            }
+        }
+    }
+}
+
+async fn resume_decommission(supervisor: &Supervisor, name: &NodeName) -> Result<(), ControlError> {
+    let node = supervisor.nodes.find(name.as_str())?;
+    // If a lock is held, an operation is at work.
+    let Ok(_taking_down) = supervisor.taking_down.try_lock() else { return Ok(()) };
+    let Ok(_order) = node.order.try_lock() else { return Ok(()) };
+    decommission::decommission(supervisor, &node, || {}).await
+}
+
+async fn promote(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+    run.next(Cancel::No)?;
+    let path = format!("/v1/members/{}/promote", id_of(supervisor, node)?);
+    change(supervisor, &path, String::new()).await?;
+    // From now on it joins as a voter, also with an empty directory.
+    supervisor.manifest.update_node(node.name(), |spec| spec.learner = false).await
+}
+
+async fn transfer(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+    run.next(Cancel::No)?;
+    let body = json!({ "to": id_of(supervisor, node)? }).to_string();
+    change(supervisor, "/v1/leader/transfer", body).await?;
+    // Until the API shows it, so that the next request does not see the old leader.
+    let leads = |shown: &wire::Node| shown.role.as_deref() == Some(RaftState::Leader.as_str());
+    until_shown(supervisor, node, run, TRANSFER_TIMEOUT, leads).await
+}
+
+/// Starts a new node and waits until it has joined.
+pub async fn add(
+    supervisor: &Supervisor,
+    node: &Node,
+    learner: bool,
+    run: &Run,
+) -> Result<(), ControlError> {
+    run.next(Cancel::AfterStep)?;
+    {
+        let _order = node.order.lock().await;
+        node.start().await;
+    }
+    run.wait(until_started(node)).await??;
+    let steps: [fn(&wire::Node) -> bool; 3] = [is_member, is_ready, is_voter];
+    for wanted in &steps[..if learner { 2 } else { 3 }] {
+        run.next(Cancel::Now)?;
+        run.wait(until_shown(supervisor, node, run, JOIN_TIMEOUT, wanted)).await??;
+    }
+    Ok(())
+}
+
+fn is_member(shown: &wire::Node) -> bool {
+    shown.membership.as_deref().is_some_and(|found| found != Membership::None.as_str())
+}
+
+/// Reports whether a node can serve. Then it has caught up with the leader.
+pub fn is_ready(shown: &wire::Node) -> bool {
+    shown.ready && is_member(shown)
+}
+
+fn is_voter(shown: &wire::Node) -> bool {
+    shown.membership.as_deref() == Some(Membership::Voter.as_str())
+}
+
+/// Waits until a node is as `wanted`; notes what is missing.
+pub async fn until_shown(
+    supervisor: &Supervisor,
+    node: &Node,
+    run: &Run,
+    timeout: Duration,
+    wanted: impl Fn(&wire::Node) -> bool,
+) -> Result<(), ControlError> {
+    let name = node.name().as_str();
+    let deadline = Instant::now() + timeout;
+    loop {
+        let nodes = listing::nodes(&supervisor.manifest.get(), &supervisor.nodes.views());
+        let shown = nodes.into_iter().find(|shown| shown.id == name);
+        let shown = shown.ok_or_else(|| ControlError::UnknownNode(name.to_owned()))?;
+        if wanted(&shown) {
+            run.note("");
+            return Ok(());
+        }
+        let lag = shown.lag.map(|lag| format!("{lag} entries behind"));
+        let missing = shown.trouble.or(lag).unwrap_or_else(|| "it is not ready yet".to_owned());
+        run.note(&missing);
+        let stays_down = match shown.state {
+            State::Crashed => shown.next_start.is_none(),
+            state => matches!(state, State::Stopped | State::Removed),
+        };
+        if stays_down || Instant::now() > deadline {
+            return Err(ControlError::OutcomeUnknown(format!(
+                "{name} did not finish this step within {timeout:?}, or has exited: {missing}"
+            )));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+/// Transfers leadership away from a node, if it is the leader.
+async fn move_leadership(supervisor: &Supervisor, node: &Node) -> Result<(), ControlError> {
+    let (name, port) = (node.name(), node.location.api_port);
+    let deadline = Instant::now() + TRANSFER_TIMEOUT;
+    let mut reason = "there is no other leader".to_owned();
+    loop {
+        let cluster = cluster_state(supervisor).await;
+        match cluster.leader() {
+            Some(leader) if leader.name == name.as_str() => {
+                let (path, body) = ("/v1/leader/transfer", "{}".to_owned());
+                let sent = supervisor.client.change(Method::POST, port, path, body).await;
+                reason = sent.err().map_or(reason, |error| error.to_string());
+            }
+            Some(_) => return Ok(()),
+            None => {}
+        }
+        if Instant::now() > deadline {
+            return Err(ControlError::Unavailable(format!(
+                "leadership was not transferred away from {name}: {reason}. {name} was left running"
+            )));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+fn id_of(supervisor: &Supervisor, node: &Node) -> Result<NodeId, ControlError> {
+    let name = node.name();
+    let report = supervisor.report().remove(name.as_str());
+    report
+        .and_then(|node| node.node_id)
+        .ok_or_else(|| ControlError::Rejected(format!("{name} has no id yet: it has not joined")))
+}
+
+/// Requests a change of the cluster from the leader, or else from a node that is ready.
+async fn change(supervisor: &Supervisor, path: &str, body: String) -> Result<(), ControlError> {
+    let nodes = supervisor.report().into_values().filter(|node| node.ready);
+    let Some(node) = nodes.max_by_key(|node| node.is_leader) else {
+        let reason = "no node is online and ready, so the cluster cannot be changed".to_owned();
+        return Err(ControlError::Unavailable(reason));
+    };
+    supervisor.client.change(Method::POST, node.api_port, path, body).await
+}
+
+/// Decides on an action by the present state of the cluster.
+pub async fn decide_now(
+    supervisor: &Supervisor,
+    action: Action,
+    name: &NodeName,
+) -> Result<Decision, ControlError> {
+    let decision = decide(&cluster_state(supervisor).await, action, name.as_str());
+    decision.ok_or_else(|| ControlError::UnknownNode(name.to_string()))
+}
+
+/// Probes all nodes, concurrently.
+pub async fn cluster_state(supervisor: &Supervisor) -> ClusterState {
+    let nodes = supervisor.nodes.all();
+    let probed =
+        nodes.iter().map(async |node| (node.name().to_string(), probe(supervisor, node).await));
+    let views: BTreeMap<String, View> = join_all(probed).await.into_iter().collect();
+    let data = &supervisor.data;
+    ClusterState::of(&supervisor.manifest.get(), &views, |name| !data.holds_replica(name))
+}
+
+async fn probe(supervisor: &Supervisor, node: &Node) -> View {
+    let Location { name, cluster, api_port, .. } = &*node.location;
+    let observed = supervisor.client.observe(*api_port, name, *cluster).await;
+    // After the probe: it may have been stopped meanwhile.
+    let mut view = node.view();
+    if matches!(
+        view.phase,
+        Phase::Starting { .. } | Phase::Running { .. } | Phase::Unhealthy { .. }
+    ) {
+        let failures = Failures::default();
+        view.phase = match observed {
+            Observation::Answers { .. } => Phase::Running { failures },
+            _ => Phase::Unhealthy { failures },
+        };
+        view.observe(observed);
+    }
+    view
+}
+
+async fn kill(node: &Node, run: &Run) -> Result<(), ControlError> {
+    run.next(Cancel::No)?;
+    let Some(pid) = node.view().pid else {
+        run.note("no process is running");
+        return Ok(());
+    };
+    node.kill().await;
+    if node.until(START_TIMEOUT, |view| view.pid != Some(pid)).await {
+        return Ok(());
+    }
+    Err(ControlError::Internal(format!("process {pid} was killed and has not exited")))
+}
+
+/// Starts a node again that was taken down, even if it did not stop in time.
+pub async fn bring_up(node: &Node, order: OwnedMutexGuard<()>) -> Result<(), ControlError> {
+    let stopped = node.until_stopped().await;
+    node.start().await;
+    drop(order);
+    stopped?;
+    until_started(node).await
+}
+
+/// Waits until a node answers, joined or not, or has failed to start.
+async fn until_started(node: &Node) -> Result<(), ControlError> {
+    let is_decided = |view: &View| {
+        matches!(view.phase, Phase::Running { .. } | Phase::Crashed { .. } | Phase::Removed)
+    };
+    node.until(START_TIMEOUT, is_decided).await;
+    let (name, view) = (node.name().clone(), node.view());
+    match view.phase {
+        Phase::Crashed { .. } => {
+            let reason = view.trouble.unwrap_or_else(|| "it exited immediately".to_owned());
+            Err(ControlError::StartFailed { name, reason })
+        }
+        Phase::Removed => Err(ControlError::Rejected(format!(
+            "{name} was removed from the cluster, permanently; delete it, then add a new node"
+        ))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,455 @@
+//! The data directory: its layout, its lock, and what may be deleted.
+//!
+//! Every path is made here, from the data root and a [`NodeName`], which cannot hold a slash or a dot.
+//!
+//! ```text
+//! axon-data/launcher.lock             locked while a launcher runs; names the process
+//!           cluster.json              the manifest
+//!           cluster.secret            the secret that the nodes prove to each other
+//!           node.token                the token that the nodes require, if the launcher has one
+//!           launcher.token            the token with which the launcher manages the nodes
+//!           users                     exists if the cluster has users
+//!           nodes/NAME/launcher.json  the marker: the directory belongs to NAME, of this cluster
+//!           nodes/NAME/data/          the replica's own; never opened by the launcher
+//!           logs/NAME.log             the output of the node
+//!           events/                   what happened
+//!           incidents.json            when that needed attention
+//!           alerts.json               who is notified
+//!           metrics.json              the metrics of the last 24 hours
+//!           trash/NAME/               about to be deleted
+//! ```
+//!
+//! * One launcher at a time holds a data directory, by a lock that the kernel releases with the process.
+//! * A node's directory appears together with its marker: it is created aside and renamed.
+//! * Only their owner may enter the directories.
+//! * A directory is deleted only if it lies in the data root, no link is on the way to it, and it carries the
+//!   marker of that name and cluster. It is first renamed into `trash/`, so that a crash leaves no partly
+//!   deleted directory under a live name.
+
+pub mod logs;
+pub mod manifest;
+pub mod manifest_store;
+
+use axon_core::types::ClusterId;
+use manifest::{FileError, NodeName, at, if_exists, replace_file, sync_directory};
+use serde::{Deserialize, Serialize};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// How long, and how often, a lock that is held is tried.
+const LOCK_PATIENCE: Duration = Duration::from_millis(500);
+const LOCK_RETRY_EVERY: Duration = Duration::from_millis(10);
+
+/// A data directory that this process holds.
+#[derive(Debug)]
+pub struct DataDir {
+    root: PathBuf,
+    lock: File,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Marker {
+    node: NodeName,
+    #[serde(with = "axon_server::wire::cluster_id")]
+    cluster_id: ClusterId,
+}
+
+impl DataDir {
+    /// Creates the directory if needed, and locks it for this process.
+    pub fn open(root: &Path) -> Result<Self, FileError> {
+        private_directory(root).map_err(at(root))?;
+        let root = root.canonicalize().map_err(at(root))?;
+        let path = root.join("launcher.lock");
+        let lock = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(&path)
+            .map_err(at(&path))?;
+        match lock_patiently(&lock) {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => {
+                let holder = fs::read_to_string(&path).unwrap_or_default();
+                return Err(FileError::InUse { root, holder });
+            }
+            Err(TryLockError::Error(error)) => return Err(at(&path)(error)),
+        }
+        let held = Self { root, lock };
+        held.sign(&format!("process {}", std::process::id())).map_err(at(&path))?;
+        for directory in ["nodes", "logs", "trash"] {
+            let path = held.root.join(directory);
+            private_directory(&path).map_err(at(&path))?;
+            check_directory(&path)?;
+            // It may have been restored from a copy.
+            fs::set_permissions(&path, Permissions::from_mode(0o700)).map_err(at(&path))?;
+        }
+        Ok(held)
+    }
+
+    /// Writes into the lock file who holds it, for the error of a second launcher.
+    pub fn sign(&self, holder: &str) -> io::Result<()> {
+        self.lock.set_len(0)?;
+        self.lock.write_all_at(holder.as_bytes(), 0)
+    }
+
+    /// The data root, absolute.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// The manifest.
+    pub fn manifest(&self) -> PathBuf {
+        self.root.join("cluster.json")
+    }
+
+    /// The cluster's secret.
+    pub fn secret(&self) -> PathBuf {
+        self.root.join("cluster.secret")
+    }
+
+    /// The token that the nodes require.
+    pub fn token(&self) -> PathBuf {
+        self.root.join("node.token")
+    }
+
+    /// The token that the nodes accept from the launcher.
+    pub fn launcher_token(&self) -> PathBuf {
+        self.root.join("launcher.token")
+    }
+
+    /// Exists if the cluster has users.
+    pub fn has_users(&self) -> PathBuf {
+        self.root.join("users")
+    }
+
+    /// The incidents.
+    pub fn incidents(&self) -> PathBuf {
+        self.root.join("incidents.json")
+    }
+
+    /// The settings of the alerts.
+    pub fn alerts(&self) -> PathBuf {
+        self.root.join("alerts.json")
+    }
+
+    /// The metrics of the last 24 hours.
+    pub fn metrics(&self) -> PathBuf {
+        self.root.join("metrics.json")
+    }
+
+    /// The log of a node.
+    pub fn log(&self, name: &NodeName) -> PathBuf {
+        self.root.join("logs").join(format!("{name}.log"))
+    }
+
+    /// The directory of a node's replica, absolute.
+    pub fn replica(&self, name: &NodeName) -> PathBuf {
+        self.node(name).join("data")
+    }
+
+    fn node(&self, name: &NodeName) -> PathBuf {
+        self.root.join("nodes").join(name.as_str())
+    }
+
+    /// Lists the names under `nodes/`, except directories whose creation was interrupted.
+    pub fn found_nodes(&self) -> Result<Vec<String>, FileError> {
+        let nodes = self.root.join("nodes");
+        let mut found = Vec::new();
+        for entry in fs::read_dir(&nodes).map_err(at(&nodes))? {
+            let name = entry.map_err(at(&nodes))?.file_name().to_string_lossy().into_owned();
+            if !name.starts_with(".new-") {
+                found.push(name);
+            }
+        }
+        found.sort();
+        Ok(found)
+    }
+
+    /// Reports whether a node's replica has any files.
+    pub fn holds_replica(&self, name: &NodeName) -> bool {
+        fs::read_dir(self.replica(name)).is_ok_and(|mut entries| entries.next().is_some())
+    }
+
+    /// Creates the node's directory with its marker, or checks the existing one.
+    pub fn prepare(&self, name: &NodeName, cluster: ClusterId) -> Result<(), FileError> {
+        let path = self.node(name);
+        if path.symlink_metadata().is_ok() {
+            return Self::check_marker(&path, name, cluster);
+        }
+        let aside = self.root.join("nodes").join(format!(".new-{name}"));
+        // After a crash, it holds a marker at most.
+        if_exists(fs::remove_dir_all(&aside)).map_err(at(&aside))?;
+        private_directory(&aside).map_err(at(&aside))?;
+        Self::write_marker(&aside, name, cluster)?;
+        fs::rename(&aside, &path).map_err(at(&path))?;
+        let nodes = self.root.join("nodes");
+        sync_directory(&nodes).map_err(at(&nodes))
+    }
+
+    /// Moves the node's directory into the trash, if it exists and is ours. Can be repeated.
+    pub fn retire(&self, name: &NodeName, cluster: ClusterId) -> Result<(), FileError> {
+        if self.node(name).symlink_metadata().is_ok() {
+            self.empty_trash(name)?;
+        }
+        self.set_aside(name, cluster, "trash")
+    }
+
+    /// Moves the node's directory to `keep`, below the data root, if it exists and belongs to cluster `id`.
+    /// Can be repeated.
+    pub fn set_aside(&self, name: &NodeName, id: ClusterId, keep: &str) -> Result<(), FileError> {
+        let path = self.node(name);
+        if path.symlink_metadata().is_err() {
+            return Ok(());
+        }
+        Self::check_marker(&path, name, id)?;
+        let keep = self.root.join(keep);
+        private_directory(&keep).map_err(at(&keep))?;
+        check_directory(&keep)?;
+        fs::rename(&path, keep.join(name.as_str())).map_err(at(&path))?;
+        for directory in [&self.root.join("nodes"), &keep, &self.root] {
+            sync_directory(directory).map_err(at(directory))?;
+        }
+        Ok(())
+    }
+
+    /// Changes the cluster in the node's marker from `former` to `id`. Can be repeated.
+    pub fn mark_again(
+        &self,
+        name: &NodeName,
+        former: ClusterId,
+        id: ClusterId,
+    ) -> Result<(), FileError> {
+        let path = self.node(name);
+        if Self::check_marker(&path, name, id).is_ok() {
+            return Ok(());
+        }
+        Self::check_marker(&path, name, former)?;
+        Self::write_marker(&path, name, id)
+    }
+
+    fn write_marker(path: &Path, name: &NodeName, id: ClusterId) -> Result<(), FileError> {
+        let marker = Marker { node: name.clone(), cluster_id: id };
+        let bytes = serde_json::to_vec_pretty(&marker).expect("a marker has only string keys");
+        replace_file(&path.join("launcher.json"), &bytes).map_err(at(path))
+    }
+
+    /// Deletes the node's directory from the trash. Can be repeated.
+    pub fn empty_trash(&self, name: &NodeName) -> Result<(), FileError> {
+        // Only `retire` moves directories here, after it has checked the marker. The marker itself may be
+        // deleted already, if an earlier attempt was interrupted.
+        let path = self.root.join("trash").join(name.as_str());
+        if path.symlink_metadata().is_err() {
+            return Ok(());
+        }
+        check_directory(&path)?;
+        fs::remove_dir_all(&path).map_err(at(&path))
+    }
+
+    fn check_marker(path: &Path, name: &NodeName, id: ClusterId) -> Result<(), FileError> {
+        check_directory(path)?;
+        let bytes = fs::read(path.join("launcher.json")).map_err(|error| {
+            foreign(path, &format!("its marker launcher.json cannot be read ({error})"))
+        })?;
+        let marker: Marker = serde_json::from_slice(&bytes)
+            .map_err(|error| foreign(path, &format!("its marker is garbled ({error})")))?;
+        if marker.node != *name {
+            return Err(foreign(path, &format!("its marker names {}", marker.node)));
+        }
+        if marker.cluster_id != id {
+            return Err(foreign(path, &format!("it belongs to cluster {}", marker.cluster_id)));
+        }
+        Ok(())
+    }
+}
+
+fn foreign(path: &Path, reason: &str) -> FileError {
+    FileError::Foreign { path: path.to_path_buf(), reason: reason.to_owned() }
+}
+
+/// Rejects a path below the data root that is no directory, or has a link in it. The root is canonical, so a
+/// path without links is its own canonical form.
+fn check_directory(path: &Path) -> Result<(), FileError> {
+    let leads_to = path.canonicalize().map_err(at(path))?;
+    if leads_to != path {
+        return Err(foreign(path, &format!("a link on the way leads to {}", leads_to.display())));
+    }
+    if path.is_dir() { Ok(()) } else { Err(foreign(path, "it is a file")) }
+}
+
+/// Takes the lock, with retries: a launcher that was killed while it started a node keeps the lock through
+/// the forked process, until that has executed its own program.
+fn lock_patiently(lock: &File) -> Result<(), TryLockError> {
+    let deadline = Instant::now() + LOCK_PATIENCE;
+    loop {
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                std::thread::sleep(LOCK_RETRY_EVERY);
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Creates a directory that only its owner can enter, and its parents.
+pub fn private_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::data_dir::manifest::random_cluster_id;
+
+    fn fixture() -> (tempfile::TempDir, DataDir, NodeName, ClusterId) {
+        let directory = tempfile::tempdir().unwrap();
+        let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
+        (directory, data, "node1".parse().unwrap(), random_cluster_id())
+    }
+
+    #[test]
+    fn the_error_of_a_second_launcher_names_the_holder() {
+        let (_directory, data, ..) = fixture();
+        data.sign("process 42, http://127.0.0.1:8080").unwrap();
+        let error = DataDir::open(data.root()).unwrap_err();
+        assert!(matches!(error, FileError::InUse { .. }));
+        assert!(error.to_string().contains("process 42, http://127.0.0.1:8080"), "{error}");
+        let root = data.root().to_path_buf();
+        drop(data);
+        DataDir::open(&root).unwrap();
+    }
+
+    #[test]
+    fn a_lock_that_a_killed_launcher_left_to_a_child_is_awaited() {
+        let (_directory, data, ..) = fixture();
+        let root = data.root().to_path_buf();
+        // As between fork and exec: the child holds the same open file.
+        let left = std::process::Stdio::from(data.lock.try_clone().unwrap());
+        let mut child = std::process::Command::new("sleep").arg("0.2").stdin(left).spawn().unwrap();
+        drop(data);
+        DataDir::open(&root).unwrap();
+        child.wait().unwrap();
+    }
+
+    #[test]
+    fn a_prepared_directory_is_recognised_and_one_of_another_node_is_not() {
+        let (_directory, data, name, id) = fixture();
+        data.prepare(&name, id).unwrap();
+        data.prepare(&name, id).unwrap();
+        assert_eq!(data.found_nodes().unwrap(), ["node1"]);
+        assert!(!data.holds_replica(&name));
+        assert!(data.prepare(&name, random_cluster_id()).is_err());
+        fs::rename(data.node(&name), data.root().join("nodes/node2")).unwrap();
+        let error = data.prepare(&"node2".parse().unwrap(), id).unwrap_err();
+        assert!(error.to_string().contains("its marker names node1"), "{error}");
+    }
+
+    #[test]
+    fn an_interrupted_creation_starts_again() {
+        let (_directory, data, name, id) = fixture();
+        fs::create_dir(data.root().join("nodes/.new-node1")).unwrap();
+        assert!(data.found_nodes().unwrap().is_empty());
+        data.prepare(&name, id).unwrap();
+        assert_eq!(data.found_nodes().unwrap(), ["node1"]);
+    }
+
+    #[test]
+    fn an_interrupted_deletion_can_be_repeated() {
+        let (_directory, data, name, id) = fixture();
+        data.prepare(&name, id).unwrap();
+        fs::create_dir_all(data.replica(&name).join("log")).unwrap();
+        data.retire(&name, id).unwrap();
+        data.retire(&name, id).unwrap();
+        fs::remove_file(data.root().join("trash/node1/launcher.json")).unwrap();
+        data.empty_trash(&name).unwrap();
+        data.empty_trash(&name).unwrap();
+        assert!(!data.root().join("trash/node1").exists());
+        // A new directory of that name while the old one is still in the trash.
+        data.prepare(&name, id).unwrap();
+        data.retire(&name, id).unwrap();
+        data.prepare(&name, id).unwrap();
+        data.retire(&name, id).unwrap();
+        data.empty_trash(&name).unwrap();
+        assert!(data.found_nodes().unwrap().is_empty());
+    }
+
+    #[test]
+    fn only_the_owner_may_enter() {
+        let (directory, data, name, id) = fixture();
+        data.prepare(&name, id).unwrap();
+        let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+        let root = data.root().to_path_buf();
+        for path in ["", "nodes", "nodes/node1", "logs", "trash"] {
+            assert_eq!(mode(&root.join(path)), 0o700, "{path:?}");
+        }
+        fs::set_permissions(root.join("nodes"), Permissions::from_mode(0o755)).unwrap();
+        drop(data);
+        DataDir::open(&root).unwrap();
+        assert_eq!(mode(&root.join("nodes")), 0o700);
+        drop(directory);
+    }
+
+    #[test]
+    fn nothing_is_deleted_through_a_link() {
+        let (directory, data, name, id) = fixture();
+        data.prepare(&name, id).unwrap();
+        let root = data.root().to_path_buf();
+        // The content of `nodes` is valid, but lies elsewhere.
+        for (inside, outside) in [("nodes", "other-nodes"), ("trash", "other-trash")] {
+            let outside = directory.path().join(outside);
+            fs::rename(root.join(inside), &outside).unwrap();
+            std::os::unix::fs::symlink(&outside, root.join(inside)).unwrap();
+            let error = data.retire(&name, id).unwrap_err();
+            assert!(matches!(error, FileError::Foreign { .. }), "{error}");
+            assert!(DataDir::open(&root).is_err());
+            fs::remove_file(root.join(inside)).unwrap();
+            fs::rename(&outside, root.join(inside)).unwrap();
+        }
+        data.retire(&name, id).unwrap();
+        let outside = directory.path().join("other-trash");
+        fs::rename(root.join("trash"), &outside).unwrap();
+        std::os::unix::fs::symlink(&outside, root.join("trash")).unwrap();
+        assert!(matches!(data.empty_trash(&name), Err(FileError::Foreign { .. })));
+        assert!(outside.join("node1/launcher.json").exists());
+        fs::remove_file(root.join("trash")).unwrap();
+        fs::rename(&outside, root.join("trash")).unwrap();
+        data.empty_trash(&name).unwrap();
+    }
+
+    #[test]
+    fn a_foreign_or_garbled_marker_protects_its_directory() {
+        let (_directory, data, name, id) = fixture();
+        data.prepare(&name, id).unwrap();
+        let error = data.retire(&name, random_cluster_id()).unwrap_err();
+        assert!(error.to_string().contains("it belongs to cluster"), "{error}");
+        let other: NodeName = "node2".parse().unwrap();
+        fs::rename(data.node(&name), data.node(&other)).unwrap();
+        assert!(data.retire(&other, id).unwrap_err().to_string().contains("names node1"));
+        fs::write(data.node(&other).join("launcher.json"), "{").unwrap();
+        assert!(data.retire(&other, id).unwrap_err().to_string().contains("garbled"));
+        fs::write(data.node(&name), "a file").unwrap();
+        assert!(matches!(data.retire(&name, id), Err(FileError::Foreign { .. })));
+        assert!(data.node(&other).exists() && data.node(&name).exists());
+    }
+
+    #[test]
+    fn a_link_and_a_directory_without_a_marker_are_never_deleted() {
+        let (directory, data, name, id) = fixture();
+        let precious = directory.path().join("precious");
+        fs::create_dir(&precious).unwrap();
+        fs::write(precious.join("file"), "x").unwrap();
+        std::os::unix::fs::symlink(&precious, data.node(&name)).unwrap();
+        assert!(matches!(data.retire(&name, id), Err(FileError::Foreign { .. })));
+        std::os::unix::fs::symlink(&precious, data.root().join("trash/node1")).unwrap();
+        assert!(matches!(data.empty_trash(&name), Err(FileError::Foreign { .. })));
+        fs::remove_file(data.node(&name)).unwrap();
+        fs::create_dir(data.node(&name)).unwrap();
+        assert!(matches!(data.retire(&name, id), Err(FileError::Foreign { .. })));
+        assert!(precious.join("file").exists());
+        assert!(data.node(&name).exists());
+    }
+}

@@ -1,0 +1,185 @@
+//! `/api/control`: the first control API, which scripts rely on.
+//!
+//! Its requests are the operations of `/api/v1`, with two differences: a request waits for the running operation on
+//! the same node instead of failing, and is answered when the operation is done or only waits.
+
+use super::request::{Id, actor, body, detached};
+use crate::actions::action::Action;
+use crate::actions::{Actions, Started};
+use crate::data_dir::manifest::NodeName;
+use crate::error::ControlError;
+use axon_server::wire::problem::Problem;
+use axum::extract::State;
+use axum::extract::rejection::BytesRejection;
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodRouter, get, post};
+use axum::{Json, Router};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+type Answer = Result<Json<Value>, Problem>;
+
+pub fn routes(actions: Actions) -> Router {
+    Router::new()
+        .route("/api/control/nodes", get(nodes))
+        .route("/api/control/add", post(add))
+        .route("/api/control/start/{id}", act(Action::Start))
+        .route("/api/control/stop/{id}", act(Action::Stop))
+        .route("/api/control/delete/{id}", act(Action::Decommission))
+        .with_state(actions)
+}
+
+async fn nodes(State(Actions { supervisor, .. }): State<Actions>) -> Response {
+    let cluster = supervisor.manifest.get().cluster_id.to_string();
+    ([("x-axon-cluster-id", cluster)], Json(supervisor.report())).into_response()
+}
+
+#[derive(Deserialize)]
+struct Add {
+    node_id: NodeName,
+}
+
+async fn add(
+    State(actions): State<Actions>,
+    headers: HeaderMap,
+    received: Result<Bytes, BytesRejection>,
+) -> Answer {
+    let Add { node_id: name } = body(received, r#"{"node_id":"NAME"}"#)?;
+    let (started, id, actor) = (actions.clone(), name.to_string(), actor(&headers));
+    answer(&actions, id, async move { started.add(&name, false, &actor).await }).await
+}
+
+fn act(action: Action) -> MethodRouter<Actions> {
+    post(async move |State(actions): State<Actions>, Id(name): Id<NodeName>, headers: HeaderMap| {
+        let (started, id, actor) = (actions.clone(), name.to_string(), actor(&headers));
+        answer(&actions, id, async move { started.act(action, &name, &actor, true).await }).await
+    })
+}
+
+/// Starts an operation, waits until it is done, and answers with the node as it is then.
+async fn answer(
+    actions: &Actions,
+    id: String,
+    start: impl Future<Output = Result<Started, ControlError>> + Send + 'static,
+) -> Answer {
+    detached(async move { start.await?.done().await }).await?;
+    Ok(Json(match actions.supervisor.report().remove(&id) {
+        Some(node) => json!({ "id": id, "api_port": node.api_port, "status": node.status }),
+        None => json!({ "id": id, "deleted": true }),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::auth::guard::Access;
+    use crate::data_dir::DataDir;
+    use crate::http::api::{BODY_BYTES_MAX, router};
+    use crate::http::ui::Ui;
+    use crate::launcher::Launcher;
+    use axum::body::Body;
+    use axum::http::Request;
+    use http_body_util::BodyExt;
+    use tower::ServiceExt;
+
+    /// A cluster that does not exist yet, with a server program that fails immediately.
+    fn app() -> (tempfile::TempDir, Router) {
+        let directory = tempfile::tempdir().unwrap();
+        let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
+        let launcher = Launcher::open(data, "/bin/false".into(), 26_100, 2, Access::Loopback);
+        let app = router(&launcher.unwrap(), Ui::Fallback);
+        (directory, app)
+    }
+
+    async fn ask(app: &Router, method: &str, path: &str, body: &str) -> (u16, Value) {
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", "127.0.0.1:8080")
+            .body(Body::from(body.to_owned()))
+            .unwrap();
+        let response = app.clone().oneshot(request).await.unwrap();
+        let status = response.status().as_u16();
+        let kind = response.headers()["content-type"].to_str().unwrap().to_owned();
+        let body = response.into_body().collect().await.unwrap().to_bytes();
+        let value: Value = serde_json::from_slice(&body).unwrap();
+        if status >= 400 {
+            assert_eq!(kind, "application/problem+json");
+            assert_eq!(value["status"], status);
+            for field in ["type", "title", "error", "code", "retryable", "outcome", "details"] {
+                assert!(value.get(field).is_some(), "{field} in {value}");
+            }
+        }
+        (status, value)
+    }
+
+    #[tokio::test]
+    async fn nodes_are_a_map_by_name() {
+        let (_directory, app) = app();
+        let (status, nodes) = ask(&app, "GET", "/api/control/nodes", "").await;
+        assert_eq!(status, 200);
+        assert_eq!(nodes.as_object().unwrap().len(), 2);
+        let node = &nodes["node2"];
+        assert_eq!((&node["id"], &node["api_port"]), (&json!("node2"), &json!(26_110)));
+        assert_eq!((&node["status"], &node["is_leader"]), (&json!("offline"), &json!(false)));
+        assert_eq!(node["node_id"], Value::Null);
+    }
+
+    #[tokio::test]
+    async fn a_rejected_request_gets_a_problem_document() {
+        let (_directory, app) = app();
+        let long = format!("{{\"node_id\":\"{}\"}}", "x".repeat(BODY_BYTES_MAX));
+        for (method, path, body, status, code) in [
+            ("POST", "/api/control/stop/nobody", "", 404, "not_found"),
+            ("POST", "/api/control/start/..%2fnode1", "", 400, "bad_request"),
+            ("POST", "/api/control/delete/%2e%2e", "", 400, "bad_request"),
+            ("POST", "/api/control/stop/n%C3%B6de", "", 400, "bad_request"),
+            (
+                "POST",
+                &format!("/api/control/delete/{}", "x".repeat(10_000)),
+                "",
+                400,
+                "bad_request",
+            ),
+            ("POST", "/api/control/add", r#"{"node_id":""}"#, 400, "bad_request"),
+            ("POST", "/api/control/add", r#"{"node_id":"../x"}"#, 400, "bad_request"),
+            ("POST", "/api/control/delete/nobody", "", 404, "not_found"),
+            ("POST", "/api/control/delete/node1", "", 409, "conflict"),
+            ("POST", "/api/control/add", r#"{"node_id":"node1"}"#, 409, "conflict"),
+            ("POST", "/api/control/add", r#"{"node_id":"No"}"#, 400, "bad_request"),
+            ("POST", "/api/control/add", "", 400, "bad_request"),
+            ("POST", "/api/control/add", &long, 413, "too_large"),
+            ("GET", "/api/control/add", "", 405, "method_not_allowed"),
+            ("POST", "/nodes", "", 405, "method_not_allowed"),
+            ("GET", "/api/control/nothing", "", 404, "not_found"),
+            ("GET", "/api/v1/operations/%FF", "", 400, "bad_request"),
+            ("GET", "/api/v1/operations/x", "", 400, "bad_request"),
+            ("GET", "/api/v1/nodes/%FF/logs", "", 400, "bad_request"),
+            ("GET", "/api/v1/nodes/node1/logs?lines=%2B1", "", 400, "bad_request"),
+            ("GET", "/api/v1/events?limit=%2B1", "", 400, "bad_request"),
+            ("GET", "/api", "", 404, "not_found"),
+            ("GET", "/_app/immutable/old.js", "", 404, "not_found"),
+        ] {
+            let (got, problem) = ask(&app, method, path, body).await;
+            assert_eq!((got, &problem["code"]), (status, &json!(code)), "{method} {path}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stopped_node_can_be_stopped_and_a_failed_start_has_a_reason() {
+        let (_directory, app) = app();
+        for _ in 0..2 {
+            let (status, node) = ask(&app, "POST", "/api/control/stop/node1", "").await;
+            assert_eq!((status, &node["status"]), (200, &json!("offline")));
+        }
+        let (status, problem) = ask(&app, "POST", "/api/control/start/node1", "").await;
+        assert_eq!((status, &problem["code"]), (500, &json!("start_failed")));
+        let (_, nodes) = ask(&app, "GET", "/api/control/nodes", "").await;
+        assert_eq!(nodes["node1"]["last_exit"]["code"], 1);
+        assert_eq!(nodes["node1"]["desired"], "running");
+        assert_eq!(ask(&app, "POST", "/api/control/stop/node1", "").await.0, 200);
+    }
+}

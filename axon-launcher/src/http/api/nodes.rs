@@ -1,0 +1,164 @@
+//! `/api/v1/nodes`, `/api/v1/actions`, `/api/v1/cluster`: the nodes, and actions on them.
+//!
+//! `?dry_run=true` returns what an action would do. Otherwise the action starts and is answered 202 with its
+//! operation, or, with `?wait=true`, 200 once it has ended.
+
+use super::request::{Id, actor, body, detached};
+use crate::actions::action::Action;
+use crate::actions::{Actions, Started};
+use crate::data_dir::manifest::NodeName;
+use crate::error::ControlError;
+use crate::monitor::live::Live;
+use crate::wire::{Cluster, Node, Progress};
+use axon_server::params::Params;
+use axon_server::wire::problem::{Code, Problem};
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use bytes::Bytes;
+use serde::Deserialize;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest wait for the end of an operation; then the answer is 202.
+const WAIT_MAX: Duration = Duration::from_mins(2);
+
+pub fn routes(actions: Actions, live: Arc<Live>) -> Router {
+    let state = Router::new()
+        .route("/api/v1/cluster", get(cluster))
+        .route("/api/v1/nodes", get(nodes))
+        .route("/api/v1/nodes/{id}", get(node))
+        .with_state(live);
+    Router::new()
+        .route("/api/v1/nodes", post(add))
+        .route("/api/v1/nodes/{id}/actions/{action}", post(act))
+        .route("/api/v1/actions/rolling_restart", post(rolling_restart))
+        .with_state(actions)
+        .merge(state)
+}
+
+async fn cluster(State(live): State<Arc<Live>>) -> Json<Cluster> {
+    Json(live.state().0)
+}
+
+async fn nodes(State(live): State<Arc<Live>>) -> Json<Vec<Node>> {
+    Json(live.state().1)
+}
+
+async fn node(
+    State(live): State<Arc<Live>>,
+    Id(name): Id<NodeName>,
+) -> Result<Json<Node>, Problem> {
+    let found = live.state().1.into_iter().find(|node| node.id == name.as_str());
+    Ok(Json(found.ok_or_else(|| ControlError::UnknownNode(name.to_string()))?))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Empty {}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum NewMembership {
+    #[default]
+    Voter,
+    Learner,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewNode {
+    id: NodeName,
+    #[serde(default)]
+    membership: NewMembership,
+}
+
+async fn add(
+    State(actions): State<Actions>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    received: Result<Bytes, BytesRejection>,
+) -> Result<Response, Problem> {
+    let mut params = Params::parse(query.as_deref())?;
+    let wait = params.flag("wait")?;
+    params.finish()?;
+    let expected = r#"{"id":"NAME","membership":"voter"|"learner"}"#;
+    let NewNode { id: name, membership } = body(received, expected)?;
+    let learner = membership == NewMembership::Learner;
+    let (started, actor) = (actions.clone(), actor(&headers));
+    answer(&actions, wait, async move { started.add(&name, learner, &actor).await }).await
+}
+
+async fn act(
+    State(actions): State<Actions>,
+    Id(name): Id<NodeName>,
+    Path((_, action)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    received: Result<Bytes, BytesRejection>,
+) -> Result<Response, Problem> {
+    let action: Action = serde_json::from_value(action.into())
+        .map_err(|error| Problem::new(Code::NotFound, error.to_string()))?;
+    let (dry_run, wait) = parse(query.as_deref())?;
+    check_empty(received)?;
+    if dry_run {
+        return Ok(Json(actions.dry_run(action, &name).await?).into_response());
+    }
+    let (started, actor) = (actions.clone(), actor(&headers));
+    answer(&actions, wait, async move { started.act(action, &name, &actor, false).await }).await
+}
+
+async fn rolling_restart(
+    State(actions): State<Actions>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    received: Result<Bytes, BytesRejection>,
+) -> Result<Response, Problem> {
+    let (dry_run, wait) = parse(query.as_deref())?;
+    check_empty(received)?;
+    if dry_run {
+        return Ok(Json(actions.dry_rolling_restart().await).into_response());
+    }
+    let (started, actor) = (actions.clone(), actor(&headers));
+    answer(&actions, wait, async move { started.rolling_restart(&actor).await }).await
+}
+
+/// Returns `dry_run` and `wait`.
+fn parse(query: Option<&str>) -> Result<(bool, bool), Problem> {
+    let mut params = Params::parse(query)?;
+    let flags = (params.flag("dry_run")?, params.flag("wait")?);
+    params.finish()?;
+    Ok(flags)
+}
+
+/// Checks that a body is empty, or an empty object.
+fn check_empty(received: Result<Bytes, BytesRejection>) -> Result<(), Problem> {
+    if received.as_ref().is_ok_and(|received| received.trim_ascii().is_empty()) {
+        return Ok(());
+    }
+    let Empty {} = body(received, "empty, or {}")?;
+    Ok(())
+}
+
+/// Starts an operation and answers with it.
+async fn answer(
+    actions: &Actions,
+    wait: bool,
+    start: impl Future<Output = Result<Started, ControlError>> + Send + 'static,
+) -> Result<Response, Problem> {
+    let mut operation = detached(start).await?.operation;
+    if wait {
+        let ended = actions.operations.until_ended(operation.id, WAIT_MAX).await;
+        operation = ended.unwrap_or(operation);
+    }
+    let running = operation.state == Progress::Running;
+    let status = if running { StatusCode::ACCEPTED } else { StatusCode::OK };
+    let location = format!("/api/v1/operations/{}", operation.id);
+    Ok((status, [(header::LOCATION, location)], Json(operation)).into_response())
+}
+
+#[cfg(test)]
+mod tests;

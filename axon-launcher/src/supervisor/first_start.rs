@@ -1,0 +1,126 @@
+//! Creates the cluster, exactly once, also when the first start is interrupted.
+//!
+//! ```text
+//!   step                                       if killed after it, the next start ...
+//! 1 lock the data directory                    starts again: there is nothing
+//! 2 save the manifest: new id, formed=false    continues with 3 under that id
+//!   create the cluster's secret                keeps it, or creates it
+//! 3 create the first node's directory, marker  finds it, continues with 4
+//! 4 `axon-server init --cluster-id ID`         runs it again, which fails: see below
+//! 5 save the manifest: formed=true             continues with 6; never runs `init` again
+//! 6 `run` the first node, then the others      adopts those that run, starts the others
+//! ```
+//!
+//! When `init` fails, the replica may have been created before 5, or may belong to another cluster. To find out,
+//! the first node runs alone, without `--join`, so that it can neither create nor join a cluster. If it reports
+//! our cluster id and its name, the cluster exists. Otherwise the launcher says so and changes nothing.
+//!
+//! Steps 2 and 5 are durable before the next one begins. So node directories without a manifest mean that the
+//! manifest was lost. That is an error, and so is a formed cluster without any node directory: a new cluster
+//! under the old names would look like success to everybody but the owners of the data.
+
+use super::Supervisor;
+use super::process::{Exit, run_to_end};
+use super::view::View;
+use crate::data_dir::DataDir;
+use crate::data_dir::manifest::{Desired, Manifest};
+use crate::error::StartError;
+use std::time::Duration;
+
+/// How long `axon-server init` may take.
+const INIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the other nodes wait for the first node to be the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs `axon-server init`. Returns whether the cluster is known to exist.
+pub async fn init(supervisor: &Supervisor) -> Result<bool, StartError> {
+    let manifest = supervisor.manifest.get();
+    let first = manifest.nodes[0].name.clone();
+    if supervisor.nodes.find(first.as_str()).is_ok_and(|node| node.view().pid.is_some()) {
+        return Ok(false);
+    }
+    supervisor.data.prepare(&first, manifest.cluster_id)?;
+    let mut launch = supervisor.init(&first);
+    launch.args.extend(["--cluster-id".into(), manifest.cluster_id.to_string().into()]);
+    let (exit, stderr) = run_to_end(&launch, INIT_TIMEOUT)
+        .await
+        .map_err(|error| format!("axon-server init: {error}; the next start tries again"))?;
+    if exit == Exit::Code(0) {
+        supervisor.manifest.update(|manifest| manifest.formed = true).await?;
+        return Ok(true);
+    }
+    if supervisor.data.holds_replica(&first) {
+        tracing::warn!(node = %first, %stderr, "axon-server init {exit}; checking whether the existing replica is of this cluster");
+        return Ok(false);
+    }
+    let error = format!("{first} could not create the cluster; the next start tries again");
+    Err(format!("{error}. axon-server {exit}: {stderr}").into())
+}
+
+/// Starts the first node, then the others. Unless the cluster is known to exist, the others wait until the first
+/// node reports it.
+pub async fn start_nodes(supervisor: Supervisor, exists: bool) {
+    let first = supervisor.manifest.get().nodes[0].clone();
+    let Ok(node) = supervisor.nodes.find(first.name.as_str()) else { return };
+    if first.desired == Desired::Running {
+        node.start().await;
+    }
+    if exists {
+        // Join requests to a cluster without a leader would fail and be repeated after a pause. If this takes
+        // too long, the nodes can wait by themselves.
+        node.until(LEADER_TIMEOUT, |view| view.observed.ready()).await;
+        return supervisor.start_desired().await;
+    }
+    // The probe has compared the name and the cluster id by then.
+    let reports = |view: &View| view.observed.status().is_some();
+    while !node.until(Duration::from_mins(1), reports).await {
+        tracing::warn!(node = %first.name, "still unknown whether its replica is of this cluster");
+    }
+    if let Err(error) = supervisor.manifest.update(|manifest| manifest.formed = true).await {
+        tracing::error!(%error, "cannot save that the cluster exists; the next start checks again");
+        return;
+    }
+    supervisor.start_desired().await;
+}
+
+/// Loads the manifest, or saves a new one when the data directory is empty.
+pub fn load_or_create(data: &DataDir, base_port: u16, nodes: u8) -> Result<Manifest, StartError> {
+    let root = data.root().display();
+    let path = data.manifest();
+    let found = data.found_nodes()?;
+    let Some(manifest) = Manifest::load(&path)? else {
+        if !found.is_empty() {
+            return Err(format!(
+                "{root} has directories of nodes ({}) but no cluster.json. Nothing was changed. Restore \
+                 cluster.json from a copy; or choose another --data-dir for a new cluster",
+                found.join(", ")
+            )
+            .into());
+        }
+        let new = Manifest::new(base_port, nodes)?;
+        new.save(&path)?;
+        tracing::info!(cluster = %new.cluster_id, "new cluster of {nodes} in {root}");
+        return Ok(new);
+    };
+    if manifest.formed && found.is_empty() {
+        return Err(format!(
+            "{root} describes cluster {}, but the directory of every node is gone. Nothing was changed. \
+             Restore the directories below nodes/; or choose another --data-dir for a new cluster",
+            manifest.cluster_id
+        )
+        .into());
+    }
+    if manifest.nodes.len() != usize::from(nodes) || manifest.base_port != base_port {
+        tracing::info!(
+            "continuing a cluster of {} nodes from port {}; --nodes and --base-port only matter at the first start",
+            manifest.nodes.len(),
+            manifest.base_port
+        );
+    }
+    let is_known = |name: &String| manifest.nodes.iter().any(|node| node.name.as_str() == name);
+    for unknown in found.iter().filter(|name| !is_known(name)) {
+        tracing::warn!("nodes/{unknown} belongs to no node of this cluster; it is left alone");
+    }
+    Ok(manifest)
+}

@@ -1,0 +1,269 @@
+//! Runs the nodes of the manifest, one [`Node`] task each.
+//!
+//! `axon-server run` never creates a cluster: a node that is not a member keeps sending join requests to the
+//! others. So a node is always started with the same command line. Elections, promotions and repairs are the
+//! cluster's own work.
+
+pub mod client;
+pub mod first_start;
+pub mod lifecycle;
+pub mod listing;
+pub mod node;
+pub mod nodes;
+pub mod process;
+pub mod report;
+pub mod resources;
+pub mod secret;
+pub mod view;
+
+use crate::data_dir::DataDir;
+use crate::data_dir::logs::follow::Log;
+use crate::data_dir::manifest::{Decommission, Desired, Manifest, NodeName, NodeSpec};
+use crate::data_dir::manifest_store::ManifestStore;
+use crate::error::ControlError;
+use crate::journal::events::EventLog;
+use axon_core::status::Membership;
+use client::NodeClient;
+use futures_util::future::join_all;
+use node::{Location, Node, Plan};
+use nodes::Nodes;
+use process::Launch;
+use report::{NodeReport, report};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// Variables of the launcher's environment that nodes do not inherit: settings of a single node, and
+/// settings that the launcher makes for all. Others, such as `AXON_LOG`, reach all nodes.
+const NOT_FOR_NODES: &[&str] = &[
+    "AXON_NAME",
+    "AXON_DATA_DIR",
+    "AXON_CLUSTER_ID",
+    "AXON_LISTEN",
+    "AXON_PEER_LISTEN",
+    "AXON_ADVERTISE",
+    "AXON_PEER_ADVERTISE",
+    "AXON_JOIN",
+    "AXON_CONFIG",
+    "AXON_SECRET_FILE",
+    "AXON_TOKEN",
+    "AXON_TOKEN_FILE",
+    "AXON_TLS_CERT",
+    "AXON_TLS_KEY",
+    "AXON_TLS_CLIENT_CA",
+    "AXON_INSECURE",
+    "AXON_LAUNCHER_TOKEN",
+];
+
+/// How long the nodes keep old revisions, so that one can look up in the morning what was stored at night.
+const HISTORY_AGE: [&str; 2] = ["--history-age", "24h"];
+
+/// Variables that set it otherwise.
+const HISTORY_VARIABLES: [&str; 2] = ["AXON_HISTORY_AGE", "AXON_HISTORY_LATEST_ONLY"];
+
+/// Time between two looks at the nodes while waiting for them.
+const POLL_EVERY: Duration = Duration::from_millis(20);
+
+/// Keeps the nodes of a cluster running. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Supervisor {
+    /// The data directory.
+    pub data: Arc<DataDir>,
+    /// Which nodes there should be.
+    pub manifest: ManifestStore,
+    /// The nodes.
+    pub nodes: Nodes,
+    /// What happened.
+    pub events: Arc<EventLog>,
+    /// Sends requests to the nodes.
+    pub client: NodeClient,
+    /// Held while a node is taken down, from the decision until it is down.
+    pub taking_down: Arc<Mutex<()>>,
+    /// The `axon-server` program, absolute.
+    server: PathBuf,
+    has_token: bool,
+}
+
+impl Supervisor {
+    /// Adopts the nodes of `manifest` that run; starts nothing. Must be called within a runtime.
+    pub fn new(
+        data: DataDir,
+        manifest: Manifest,
+        events: EventLog,
+        server: PathBuf,
+        client: NodeClient,
+        has_token: bool,
+    ) -> Self {
+        let supervisor = Self {
+            manifest: ManifestStore::new(data.manifest(), manifest),
+            data: Arc::new(data),
+            nodes: Nodes::default(),
+            events: Arc::new(events),
+            client,
+            taking_down: Arc::default(),
+            server,
+            has_token,
+        };
+        for node in &supervisor.manifest.get().nodes {
+            supervisor.supervise(node);
+        }
+        supervisor
+    }
+
+    /// Returns the state of all nodes for the control API.
+    pub fn report(&self) -> BTreeMap<String, NodeReport> {
+        report(&self.manifest.get(), &self.nodes.views())
+    }
+
+    /// Stops all nodes. Which nodes should run stays as it is.
+    pub async fn shutdown(&self) {
+        self.nodes.close();
+        join_all(self.nodes.all().iter().map(|node| async move {
+            node.close().await;
+            node.until_stopped().await
+        }))
+        .await;
+    }
+
+    /// Kills all nodes.
+    pub async fn kill(&self) {
+        join_all(self.nodes.all().iter().map(|node| async move {
+            node.kill().await;
+            node.until(Duration::from_secs(5), |view| view.pid.is_none()).await
+        }))
+        .await;
+    }
+
+    /// Waits for a leader and returns its name.
+    pub async fn until_leader(&self) -> String {
+        loop {
+            if let Some(leader) = self.report().into_values().find(|node| node.is_leader) {
+                return leader.id;
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Waits until every node that should run is a voter and ready, and returns their number.
+    pub async fn until_complete(&self) -> usize {
+        let voter = Some(Membership::Voter.as_str());
+        loop {
+            let nodes = self.report().into_values();
+            let (voters, others): (Vec<_>, Vec<_>) = nodes
+                .filter(|node| node.desired == Desired::Running && node.decommission.is_none())
+                .partition(|node| node.ready && node.membership == voter);
+            if others.is_empty() {
+                return voters.len();
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Supervises a node; a process that an earlier launcher left is adopted, and nothing is started.
+    pub fn supervise(&self, node: &NodeSpec) -> Node {
+        let location = Location {
+            name: node.name.clone(),
+            cluster: self.manifest.get().cluster_id,
+            api_port: node.api_port,
+            replica: self.data.replica(&node.name),
+            log: Log::new(self.data.log(&node.name)),
+        };
+        let client = self.client.clone();
+        let node = Node::supervise(location, self.plan(node), client, self.events.clone());
+        self.nodes.insert(node.clone());
+        node
+    }
+
+    /// Makes the command line that starts a node, the same for its first start and every later one.
+    fn plan(&self, node: &NodeSpec) -> Plan {
+        let (data, server, store) = (self.data.clone(), self.server.clone(), self.manifest.clone());
+        let token = self.has_token.then(|| data.token());
+        let NodeSpec { name, api_port, peer_port, .. } = node.clone();
+        Box::new(move || {
+            let manifest = store.get();
+            data.prepare(&name, manifest.cluster_id).map_err(io::Error::other)?;
+            let mut launch = launch(&server, "run", &name, &data);
+            let address = |port: u16| OsString::from(format!("127.0.0.1:{port}"));
+            launch.args.extend(["--listen".into(), address(api_port)]);
+            launch.args.extend(["--peer-listen".into(), address(peer_port)]);
+            launch.args.extend([secret::OPTION.into(), data.secret().into()]);
+            launch.args.extend([secret::LAUNCHER_OPTION.into(), data.launcher_token().into()]);
+            if HISTORY_VARIABLES.iter().all(|name| std::env::var_os(name).is_none()) {
+                launch.args.extend(HISTORY_AGE.map(OsString::from));
+            }
+            if let Some(token) = &token {
+                launch.args.extend(["--token-file".into(), token.into()]);
+            }
+            // Before the cluster is known to exist, the first node runs alone: see `first_start`.
+            let others = manifest.nodes.iter().filter(|_| manifest.formed);
+            let others: Vec<String> = others
+                .filter(|other| other.name != name && other.decommission.is_none())
+                .map(|other| format!("127.0.0.1:{}", other.peer_port))
+                .collect();
+            if !others.is_empty() {
+                launch.args.extend(["--join".into(), others.join(",").into()]);
+            }
+            if manifest.node(&name).is_some_and(|node| node.learner) {
+                launch.args.extend(["--promotion".into(), "manual".into()]);
+            }
+            Ok(launch)
+        })
+    }
+
+    /// Makes the command line of `axon-server init` for a node.
+    pub fn init(&self, name: &NodeName) -> Launch {
+        launch(&self.server, "init", name, &self.data)
+    }
+
+    /// Starts the nodes that should run, in the order of the manifest, and stops the others.
+    pub async fn start_desired(&self) {
+        for name in self.manifest.get().nodes.into_iter().map(|node| node.name) {
+            let Ok(node) = self.nodes.find(name.as_str()) else { continue };
+            // Whoever holds the lock acts on a newer request.
+            let Ok(_order) = node.order.try_lock() else { continue };
+            let manifest = self.manifest.get();
+            let Some(wanted) = manifest.node(&name) else { continue };
+            match (wanted.desired, wanted.decommission) {
+                // Its vote may be needed for its own removal, which continues later.
+                (Desired::Running, None | Some(Decommission::Removing)) => node.start().await,
+                (Desired::Stopped, None) => node.stop().await,
+                (_, Some(_)) => {}
+            }
+        }
+    }
+
+    /// Saves the ids that the nodes report.
+    pub async fn save_ids(&self) -> Result<(), ControlError> {
+        let views = self.nodes.views();
+        self.manifest
+            .update(|manifest| {
+                for node in &mut manifest.nodes {
+                    let view = views.get(node.name.as_str());
+                    node.node_id = view.and_then(|view| view.node_id).or(node.node_id);
+                }
+            })
+            .await
+    }
+}
+
+fn launch(server: &Path, command: &str, name: &NodeName, data: &DataDir) -> Launch {
+    let args = [command, "--name", name.as_str(), "--data-dir"].map(OsString::from);
+    let args = args.into_iter().chain([data.replica(name).into()]).collect();
+    Launch { program: server.to_path_buf(), args, unset: NOT_FOR_NODES, log: data.log(name) }
+}
+
+/// Reports whether both ports of a slot are free.
+pub fn slot_is_free(api_port: u16) -> bool {
+    let taken = [api_port, api_port + 1]
+        .into_iter()
+        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_err());
+    if let Some(port) = taken {
+        tracing::warn!("port {port} is in use by another process; trying the next ones");
+    }
+    taken.is_none()
+}
