@@ -1,18 +1,13 @@
 //! The command line and its environment.
 
+use crate::data_dir::manifest::NODES_MAX;
 use clap::{Parser, Subcommand};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// The distance between the ports of two nodes.
-pub const PORT_STRIDE: u16 = 10;
-
 /// The variable that may hold the launcher's token. Every user of the machine could read a flag.
 pub const TOKEN_VARIABLE: &str = "AXON_LAUNCHER_TOKEN";
-
-/// The maximum number of nodes.
-pub const NODES_MAX: usize = 32;
 
 const AFTER_HELP: &str = "\
 Examples:

@@ -1,12 +1,71 @@
 //! Errors of actions and of the start, and the HTTP status of each.
 
-use crate::data_dir::manifest::{FileError, NodeName};
 use crate::wire::Effect;
 use axon_server::wire::problem::{Code, Problem};
+use std::io;
+use std::path::{Path, PathBuf};
 use tokio::task::JoinError;
 
 /// Why the cluster cannot be started, in a sentence for the user.
 pub type StartError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why a file or directory of the launcher cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FileError {
+    /// It cannot be read or written.
+    #[error("{}: {source}", path.display())]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// What went wrong.
+        source: io::Error,
+    },
+    /// Another launcher holds the data directory.
+    #[error("{} is in use by another axon-launcher ({holder})", root.display())]
+    InUse {
+        /// The data directory.
+        root: PathBuf,
+        /// The holder, as it describes itself.
+        holder: String,
+    },
+    /// The launcher did not create the directory.
+    #[error("{} is not this node's directory: {reason}. It was left as it is", path.display())]
+    Foreign {
+        /// The directory.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// A launcher did not write the manifest.
+    #[error(
+        "{} is not a valid manifest: {reason}. Nothing was changed. Restore a good copy; the nodes' data is \
+         untouched", path.display()
+    )]
+    Garbled {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// A later launcher wrote the manifest.
+    #[error(
+        "{} has format {found}, and this axon-launcher reads formats up to {supported}. Nothing was \
+         changed. Use the launcher that wrote it, or a later one", path.display()
+    )]
+    Newer {
+        /// The file.
+        path: PathBuf,
+        /// Its format.
+        found: u64,
+        supported: u64,
+    },
+}
+
+/// Adds the path to an error of the system.
+pub fn at(path: &Path) -> impl FnOnce(io::Error) -> FileError + '_ {
+    |source| FileError::Io { path: path.to_path_buf(), source }
+}
 
 /// Why an action was not carried out.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +116,7 @@ pub enum ControlError {
     #[error("{name} does not start: {reason}")]
     StartFailed {
         /// The node.
-        name: NodeName,
+        name: String,
         /// What is wrong.
         reason: String,
     },
@@ -91,7 +150,7 @@ impl From<ControlError> for Problem {
             ControlError::Unavailable(_) => new(Code::NotReady).retryable(),
             ControlError::OutcomeUnknown(_) => new(Code::Timeout).retryable().outcome_unknown(),
             ControlError::StartFailed { name, .. } => {
-                new(Code::StartFailed).detail("node", name.as_str()).outcome_unknown()
+                new(Code::StartFailed).detail("node", name).outcome_unknown()
             }
             ControlError::File(_) | ControlError::Task(_) | ControlError::Internal(_) => {
                 new(Code::Internal).outcome_unknown()

@@ -11,8 +11,7 @@ pub mod recover;
 pub mod rolling_restart;
 pub mod steps;
 
-use crate::args::NODES_MAX;
-use crate::data_dir::manifest::{Manifest, NodeName, NodeSpec};
+use crate::data_dir::manifest::{Manifest, NODES_MAX, NodeName, NodeSpec};
 use crate::error::ControlError;
 use crate::journal::operations::{Operations, Run};
 use crate::supervisor::node::Node;

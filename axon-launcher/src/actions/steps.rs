@@ -387,11 +387,11 @@ async fn until_started(node: &Node) -> Result<(), ControlError> {
         matches!(view.phase, Phase::Running { .. } | Phase::Crashed { .. } | Phase::Removed)
     };
     node.until(START_TIMEOUT, is_decided).await;
-    let (name, view) = (node.name().clone(), node.view());
+    let (name, view) = (node.name(), node.view());
     match view.phase {
         Phase::Crashed { .. } => {
             let reason = view.trouble.unwrap_or_else(|| "it exited immediately".to_owned());
-            Err(ControlError::StartFailed { name, reason })
+            Err(ControlError::StartFailed { name: name.to_string(), reason })
         }
         Phase::Removed => Err(ControlError::Rejected(format!(
             "{name} was removed from the cluster, permanently; delete it, then add a new node"

@@ -267,6 +267,3 @@ pub async fn guard(State(guard): State<Arc<Guard>>, request: Request, next: Next
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }
-
-#[cfg(test)]
-mod tests;

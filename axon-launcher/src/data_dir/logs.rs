@@ -11,7 +11,7 @@
 pub mod follow;
 pub mod line;
 
-use super::manifest::if_exists;
+use super::files::if_exists;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;

@@ -9,20 +9,25 @@
 //! * Names and ports are unique. A manifest that contradicts itself is rejected, not repaired.
 //! * A manifest of a newer format is rejected: saving it would drop unknown fields.
 
-use crate::args::{NODES_MAX, PORT_STRIDE};
+use super::files::{if_exists, replace_file};
+use crate::error::{FileError, at};
 use axon_core::types::{ClusterId, NodeId};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 use std::str::FromStr;
 
 /// The format that this launcher writes.
 pub const FORMAT: u64 = 1;
+
+/// The distance between the ports of two nodes.
+const PORT_STRIDE: u16 = 10;
+
+/// The maximum number of nodes.
+pub const NODES_MAX: usize = 32;
 
 /// The name of a node: `[a-z0-9][a-z0-9-]{0,31}`, safe as a file name and in a URL.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -141,58 +146,6 @@ pub struct Manifest {
     pub nodes: Vec<NodeSpec>,
 }
 
-/// Why a file or directory of the launcher cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum FileError {
-    /// It cannot be read or written.
-    #[error("{}: {source}", path.display())]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// What went wrong.
-        source: io::Error,
-    },
-    /// Another launcher holds the data directory.
-    #[error("{} is in use by another axon-launcher ({holder})", root.display())]
-    InUse {
-        /// The data directory.
-        root: PathBuf,
-        /// The holder, as it describes itself.
-        holder: String,
-    },
-    /// The launcher did not create the directory.
-    #[error("{} is not this node's directory: {reason}. It was left as it is", path.display())]
-    Foreign {
-        /// The directory.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A launcher did not write the manifest.
-    #[error(
-        "{} is not a valid manifest: {reason}. Nothing was changed. Restore a good copy; the nodes' data is \
-         untouched", path.display()
-    )]
-    Garbled {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A later launcher wrote the manifest.
-    #[error(
-        "{} has format {found}, and this axon-launcher reads formats up to {FORMAT}. Nothing was \
-         changed. Use the launcher that wrote it, or a later one", path.display()
-    )]
-    Newer {
-        /// The file.
-        path: PathBuf,
-        /// Its format.
-        found: u64,
-    },
-}
-
 impl Manifest {
     /// Describes a new cluster of `count` nodes that does not exist yet.
     pub fn new(base_port: u16, count: u8) -> Result<Self, String> {
@@ -246,7 +199,7 @@ impl Manifest {
             serde_json::from_slice(bytes).map_err(|error| garbled(error.to_string()))?;
         // The format first: the rest of a newer manifest may have any structure.
         if let Some(found) = value["format"].as_u64().filter(|found| *found > FORMAT) {
-            return Err(FileError::Newer { path: path.to_path_buf(), found });
+            return Err(FileError::Newer { path: path.to_path_buf(), found, supported: FORMAT });
         }
         let manifest: Self =
             serde_json::from_value(value).map_err(|error| garbled(error.to_string()))?;
@@ -295,42 +248,13 @@ impl NodeSpec {
     }
 }
 
-/// Adds the path to an error of the system.
-pub fn at(path: &Path) -> impl FnOnce(io::Error) -> FileError + '_ {
-    |source| FileError::Io { path: path.to_path_buf(), source }
-}
-
-/// Returns `None` when the file or directory does not exist.
-pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-/// Writes `bytes` to `path`, durably and atomically. Only the owner may read the file.
-pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = path.with_added_extension("tmp");
-    let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
-    file.write_all(bytes)?;
-    // Before the rename: otherwise the name may survive a crash and the bytes not.
-    file.sync_all()?;
-    fs::rename(&aside, path)?;
-    sync_directory(path.parent().unwrap_or(Path::new(".")))
-}
-
-/// Makes the names in `directory` durable.
-pub fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use proptest::prelude::*;
     use std::os::unix::fs::PermissionsExt;
+    use std::path::PathBuf;
 
     fn path() -> (tempfile::TempDir, PathBuf) {
         let directory = tempfile::tempdir().unwrap();

@@ -26,16 +26,19 @@
 //!   marker of that name and cluster. It is first renamed into `trash/`, so that a crash leaves no partly
 //!   deleted directory under a live name.
 
+pub mod files;
 pub mod logs;
 pub mod manifest;
 pub mod manifest_store;
 
+use crate::error::{FileError, at};
 use axon_core::types::ClusterId;
-use manifest::{FileError, NodeName, at, if_exists, replace_file, sync_directory};
+use files::{if_exists, private_directory, replace_file, sync_directory};
+use manifest::NodeName;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -292,11 +295,6 @@ fn lock_patiently(lock: &File) -> Result<(), TryLockError> {
             outcome => return outcome,
         }
     }
-}
-
-/// Creates a directory that only its owner can enter, and its parents.
-pub fn private_directory(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 #[cfg(test)]

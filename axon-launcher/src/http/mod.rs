@@ -3,3 +3,6 @@
 pub mod api;
 pub mod serve;
 pub mod ui;
+
+#[cfg(test)]
+mod tests;

@@ -4,7 +4,7 @@
 //! * At most [`QUEUE_MAX`] messages wait; while the webhook is down, further ones are dropped with a warning.
 //! * The settings survive the launcher.
 
-use crate::data_dir::manifest::replace_file;
+use crate::data_dir::files::replace_file;
 use crate::wire::{AlertSettings, Incident};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;

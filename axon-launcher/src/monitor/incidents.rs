@@ -8,7 +8,7 @@
 //! * A crash between two updates is not missed: it arrives as an event.
 //! * Incidents survive the launcher; the latest [`INCIDENTS_MAX`] are stored.
 
-use crate::data_dir::manifest::replace_file;
+use crate::data_dir::files::replace_file;
 use crate::wire::{AlertSettings, Cluster, Event, Health, Incident, Node, Severity, State};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;

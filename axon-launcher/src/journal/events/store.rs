@@ -3,9 +3,8 @@
 //! `events.jsonl` is written; `events.jsonl.1` to `.3` are older. A line that is incomplete or garbled is
 //! skipped and stays in the file; the next event begins on a new line.
 
+use crate::data_dir::files::{if_exists, private_directory};
 use crate::data_dir::logs;
-use crate::data_dir::manifest::if_exists;
-use crate::data_dir::private_directory;
 use crate::wire::Event;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};

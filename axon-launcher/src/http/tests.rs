@@ -1,9 +1,15 @@
 //! The guard: what each kind of access serves and rejects.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
-use super::*;
+use crate::args::{Args, TOKEN_VARIABLE};
+use crate::auth::guard::{Access, Guard, guard};
+use crate::auth::users::VALID_FOR;
 use crate::data_dir::DataDir;
 use crate::launcher::Launcher;
+use crate::supervisor::secret::AccessToken;
+use axon_server::Token;
+use axum::extract::Request;
+use axum::response::Response;
 use axum::routing::{MethodRouter, any};
 use axum::{Router, body::Body};
 use bytes::Bytes;
@@ -11,6 +17,8 @@ use clap::Parser;
 use futures_util::{FutureExt, stream};
 use http_body_util::BodyExt;
 use std::convert::Infallible;
+use std::ffi::OsString;
+use std::sync::Arc;
 use std::time::Duration;
 use tower::ServiceExt;
 
@@ -359,7 +367,7 @@ fn a_token_comes_from_a_file_or_the_environment_and_never_from_both() {
     let path = directory.path().join("token");
     let file = path.to_str().unwrap();
     assert!(choose(&["--token-file", file], None).unwrap_err().contains(file));
-    crate::data_dir::manifest::replace_file(&path, TOKEN.as_bytes()).unwrap();
+    crate::data_dir::files::replace_file(&path, TOKEN.as_bytes()).unwrap();
     let access = choose(&["--token-file", file], None).unwrap();
     assert!(access.token().unwrap().token.is(TOKEN.as_bytes()));
     assert!(choose(&["--token-file", file], Some(TOKEN)).is_err());
