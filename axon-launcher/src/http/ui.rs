@@ -1,4 +1,4 @@
-//! The files of the dashboard: built in, from a directory, or a small page when there is no dashboard.
+//! The files of the dashboard: built in, or from a directory.
 //!
 //! * A path that is not a file is a page of the dashboard and gets `index.html`, except below `/_app`: there it is a
 //!   missing file, such as one that an old page requests from a new build.
@@ -18,7 +18,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-const FALLBACK: &str = include_str!("fallback.html");
+/// Served in place of a dashboard that was not built.
+const NOT_BUILT: &str = "\
+The dashboard has not been built. The cluster and the API at /api/v1 work without it.
+
+To build it, install Node.js and run in the repository:
+
+    npm --prefix ui-svelte ci
+    npm --prefix ui-svelte run build
+
+Then rebuild axon-launcher, or start it with --ui-dir ui-svelte/build.
+";
 
 #[derive(RustEmbed)]
 #[folder = "$CARGO_MANIFEST_DIR/../ui-svelte/build"]
@@ -32,8 +42,6 @@ pub enum Ui {
     BuiltIn,
     /// A directory, read for each request.
     Directory(PathBuf),
-    /// The small page.
-    Fallback,
 }
 
 struct Asset {
@@ -42,21 +50,16 @@ struct Asset {
 }
 
 impl Ui {
-    /// Selects the directory if there is one, or else the built-in files, or else the small page.
+    /// Selects `directory` if there is one, or else the built-in files.
     pub fn choose(directory: Option<&Path>) -> Result<Self, String> {
-        match directory {
-            Some(directory) => {
-                let root = directory
-                    .canonicalize()
-                    .map_err(|error| format!("--ui-dir {}: {error}", directory.display()))?;
-                if !root.join("index.html").is_file() {
-                    return Err(format!("--ui-dir {} has no index.html", root.display()));
-                }
-                Ok(Self::Directory(root))
-            }
-            None if Built::get("index.html").is_some() => Ok(Self::BuiltIn),
-            None => Ok(Self::Fallback),
+        let Some(directory) = directory else { return Ok(Self::BuiltIn) };
+        let root = directory
+            .canonicalize()
+            .map_err(|error| format!("--ui-dir {}: {error}", directory.display()))?;
+        if !root.join("index.html").is_file() {
+            return Err(format!("--ui-dir {} has no index.html", root.display()));
         }
+        Ok(Self::Directory(root))
     }
 
     fn find(&self, name: &str) -> Option<Asset> {
@@ -81,7 +84,6 @@ impl Ui {
                 let etag = format!("\"{:x}-{:x}\"", age.as_nanos(), found.len());
                 Some(Asset { bytes: std::fs::read(path).ok()?.into(), etag })
             }
-            Self::Fallback => None,
         }
     }
 }
@@ -106,14 +108,10 @@ pub async fn serve(
         let error = format!("the dashboard has no file {}", uri.path());
         return Problem::new(Code::NotFound, error).into_response();
     }
-    if matches!(*ui, Ui::Fallback) {
-        return page(FALLBACK, true);
-    }
     let found = ui.find(if is_page(name) { name } else { "index.html" });
     match found.or_else(|| ui.find("index.html")) {
-        Some(found) => page(&String::from_utf8_lossy(&found.bytes), false),
-        // A new build may be emptying the directory.
-        None => page(FALLBACK, true),
+        Some(found) => page(&String::from_utf8_lossy(&found.bytes)),
+        None => NOT_BUILT.into_response(),
     }
 }
 
@@ -169,22 +167,14 @@ fn asset(ui: &Ui, name: &str, headers: &HeaderMap) -> Option<Response> {
 }
 
 /// Answers a page, with a nonce for its own scripts.
-fn page(text: &str, own: bool) -> Response {
+fn page(text: &str) -> Response {
     let nonce = random_digits();
-    let mut text = text.replace("<script", &format!("<script nonce=\"{nonce}\""));
-    let policy = if own {
-        text = text.replace("<style", &format!("<style nonce=\"{nonce}\""));
-        format!(
-            "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src data:; \
-             connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-        )
-    } else {
-        format!(
-            "default-src 'self'; script-src 'self' 'nonce-{nonce}'; style-src 'self' 'unsafe-inline'; \
-             img-src 'self' data:; object-src 'none'; base-uri 'none'; form-action 'self'; \
-             frame-ancestors 'none'"
-        )
-    };
+    let text = text.replace("<script", &format!("<script nonce=\"{nonce}\""));
+    let policy = format!(
+        "default-src 'self'; script-src 'self' 'nonce-{nonce}'; style-src 'self' 'unsafe-inline'; \
+         img-src 'self' data:; object-src 'none'; base-uri 'none'; form-action 'self'; \
+         frame-ancestors 'none'"
+    );
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CACHE_CONTROL, "no-cache"),
@@ -252,44 +242,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_small_page_is_served_everywhere_except_below_app() {
-        let ui = Arc::new(Ui::Fallback);
+    async fn without_a_dashboard_every_page_says_how_to_build_it() {
+        let empty = tempfile::tempdir().unwrap();
+        let ui = Arc::new(Ui::Directory(empty.path().to_owned()));
         for path in ["/", "/nodes", "/nodes/node1", "/index.html"] {
             let (response, body) = ask(&ui, path, &[]).await;
-            assert_eq!(response.status(), 200, "{path}");
-            let policy = header(&response, "content-security-policy");
-            let nonce = policy.split("'nonce-").nth(1).unwrap().split('\'').next().unwrap();
-            assert_eq!(
-                body.matches("<script").count(),
-                body.matches(&format!("<script nonce=\"{nonce}\"")).count()
-            );
-            assert!(!policy.contains("unsafe"));
+            assert_eq!((response.status().as_u16(), body.as_str()), (200, NOT_BUILT), "{path}");
         }
-        let (response, _) = ask(&ui, "/_app/immutable/old.js", &[]).await;
-        assert_eq!(response.status(), 404);
+        assert_eq!(ask(&ui, "/_app/immutable/old.js", &[]).await.0.status(), 404);
     }
 
     #[tokio::test]
-    async fn nonces_are_not_repeated() {
-        let ui = Arc::new(Ui::Fallback);
-        let (_, one) = ask(&ui, "/", &[]).await;
-        let (_, two) = ask(&ui, "/", &[]).await;
-        assert_ne!(one, two);
-    }
-
-    #[tokio::test]
-    async fn the_small_page_inserts_no_text_as_markup() {
-        for risky in [
-            "innerHTML",
-            "outerHTML",
-            "insertAdjacentHTML",
-            "document.write",
-            "eval(",
-            " style=\"",
-            " onclick",
-        ] {
-            assert!(!FALLBACK.contains(risky), "{risky}");
-        }
+    async fn each_page_has_a_new_nonce_in_its_scripts_and_its_policy() {
+        let (_directory, ui) = built();
+        let (response, body) = ask(&ui, "/", &[]).await;
+        let policy = header(&response, "content-security-policy");
+        let nonce = policy.split("'nonce-").nth(1).unwrap().split('\'').next().unwrap();
+        assert_eq!(body, format!("<script nonce=\"{nonce}\">go()</script>"));
+        assert_ne!(ask(&ui, "/", &[]).await.1, body);
     }
 
     #[tokio::test]

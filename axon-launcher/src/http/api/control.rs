@@ -90,7 +90,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
         let launcher = Launcher::open(data, "/bin/false".into(), 26_100, 2, Access::Loopback);
-        let app = router(&launcher.unwrap(), Ui::Fallback);
+        let app = router(&launcher.unwrap(), Ui::BuiltIn);
         (directory, app)
     }
 
