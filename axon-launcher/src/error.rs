@@ -2,12 +2,13 @@
 
 use crate::wire::Effect;
 use axon_server::wire::problem::{Code, Problem};
+use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::task::JoinError;
 
 /// Why the cluster cannot be started, in a sentence for the user.
-pub type StartError = Box<dyn std::error::Error + Send + Sync>;
+pub type StartError = Box<dyn Error + Send + Sync>;
 
 /// Why a file or directory of the launcher cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -157,4 +158,9 @@ impl From<ControlError> for Problem {
             }
         }
     }
+}
+
+/// Returns the message of the innermost source of `error`, which names the problem.
+pub fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }

@@ -3,7 +3,7 @@
 use crate::actions::Actions;
 use crate::actions::rolling_restart;
 use crate::actions::steps;
-use crate::auth::guard::Access;
+use crate::auth::guard::{Access, Guard};
 use crate::data_dir::DataDir;
 use crate::error::StartError;
 use crate::journal::events::EventLog;
@@ -14,7 +14,6 @@ use crate::supervisor::client::NodeClient;
 use crate::supervisor::first_start;
 use crate::supervisor::secret::{self, RunningNode, Shared};
 use axon_core::config::Secret;
-use axon_server::Token;
 use axon_server::cli::args::access;
 use axon_server::cli::watched_file::WatchedFile;
 use axon_server::net::tls::{Certificates, Tls};
@@ -28,10 +27,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A launcher: its nodes, what can be done to them, and what is shown of them.
 #[derive(Debug)]
 pub struct Launcher {
-    /// Who may use it.
-    pub access: Access,
-    /// The tokens that allow everything.
-    pub accepted: Vec<Token>,
+    pub guard: Arc<Guard>,
     /// Starts actions.
     pub actions: Actions,
     /// The live state for the stream.
@@ -57,25 +53,24 @@ impl Launcher {
         server: PathBuf,
         base_port: u16,
         nodes: u8,
-        access: Access,
+        access: &Access,
     ) -> Result<Self, StartError> {
         let manifest = first_start::load_or_create(&data, base_port, nodes)?;
         let watched = WatchedFile::new(data.secret());
         let Shared { secret, own, outdated } = secret::share(&data, &manifest, access.token())?;
-        let accepted = access.token().into_iter().chain([&own]).map(|token| token.token.clone());
-        let accepted = accepted.collect();
-        let client = NodeClient::new(own);
+        let client = NodeClient::new(own.clone());
         client.trust(&secret);
         let tls = Tls::new(&certificates(secret), None)?;
         let events = EventLog::open(&data.root().join("events"))
             .map_err(|error| format!("cannot open the events: {error}"))?;
         let has_token = access.token().is_some();
         let supervisor = Supervisor::new(data, manifest, events, server, client, has_token);
+        let guard = Arc::new(Guard::new(access, &own, supervisor.clone()));
         let operations = Operations::default();
         let live = Arc::new(Live::new(supervisor.clone(), operations.clone()));
         let actions = Actions { operations, supervisor };
         let (tls, outdated) = (Arc::new(tls), outdated.into());
-        Ok(Self { access, accepted, actions, live, tls, secret: watched, outdated })
+        Ok(Self { guard, actions, live, tls, secret: watched, outdated })
     }
 
     /// Creates the cluster if it does not exist, and starts the nodes that should run.
@@ -84,10 +79,11 @@ impl Launcher {
     /// When the cluster cannot be created.
     pub async fn start(&self) -> Result<(), StartError> {
         let supervisor = &self.actions.supervisor;
+        tokio::spawn(self.guard.users.clone().track());
         rolling_restart::end_left_over(supervisor).await?;
         self.live.start();
         let (secret, client) = (self.secret.clone(), supervisor.client.clone());
-        tokio::spawn(follow(secret, client, self.tls.clone()));
+        tokio::spawn(reload_secret(secret, client, self.tls.clone()));
         let renewed = rolling_restart::renew(supervisor.clone(), self.outdated.clone());
         if supervisor.manifest.get().formed {
             supervisor.start_desired().await;
@@ -110,8 +106,8 @@ pub(crate) fn certificates(secret: Secret) -> Certificates {
     Certificates::Cluster { secret, advertised_host: None }
 }
 
-/// Takes up a new secret when its file changes, as the nodes do.
-async fn follow(mut file: WatchedFile, client: NodeClient, tls: Arc<Tls>) {
+/// Reloads the secret when its file changes, as the nodes do.
+async fn reload_secret(mut file: WatchedFile, client: NodeClient, tls: Arc<Tls>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if !file.has_changed() {

@@ -78,7 +78,7 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
     if let Err(error) = data.sign(&holder) {
         tracing::warn!(%error, "cannot write the holder into the lock file");
     }
-    let launcher = Launcher::open(data, server, args.base_port, args.nodes, access)?;
+    let launcher = Launcher::open(data, server, args.base_port, args.nodes, &access)?;
     let serving =
         tokio::spawn(serve::serve(listener, api::router(&launcher, ui), launcher.tls.clone()));
 

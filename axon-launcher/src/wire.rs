@@ -318,7 +318,6 @@ pub struct Tick {
     /// Requests per second that failed by a fault of the cluster (5xx).
     pub errors: Option<f64>,
     /// Log entries committed per second.
-    #[serde(default)]
     pub commits: Option<f64>,
     /// The median of the writes' latencies, in milliseconds. Percentiles are those of the latest 1,000 requests
     /// or more, if there were as many in the last minute.
@@ -345,13 +344,10 @@ pub struct NodeTick {
     /// Bytes that its log takes on disk.
     pub log_bytes: Option<u64>,
     /// Bytes that its directory takes.
-    #[serde(default)]
     pub disk: Option<u64>,
     /// The 99th percentile of its log's latest syncs.
-    #[serde(default)]
     pub sync_p99_ms: Option<f64>,
     /// How long it took to answer the launcher's last probe.
-    #[serde(default)]
     pub probe_rtt_ms: Option<f64>,
 }
 

@@ -4,7 +4,6 @@
 //! * Every request is an event with its actor, whether it was started or rejected.
 //! * An operation continues when the client disconnects: half of it would be worse than all or nothing.
 
-pub mod action;
 pub mod decommission;
 pub mod plan;
 pub mod recover;
@@ -17,8 +16,7 @@ use crate::journal::operations::{Operations, Run};
 use crate::supervisor::node::Node;
 use crate::supervisor::{Supervisor, slot_is_free};
 use crate::wire::{DryRun, Event, Operation, Progress, Severity};
-use action::Action;
-use plan::{decide_rolling, rolling_order};
+use plan::{Action, decide_rolling, rolling_order};
 use std::sync::Arc;
 use std::time::Duration;
 use steps::{cluster_state, decide_now};

@@ -1,7 +1,6 @@
 //! A rolling restart: all nodes that should run, one at a time, the leader last.
 
-use super::action::Action;
-use super::plan::rolling_order;
+use super::plan::{Action, rolling_order};
 use super::steps::{
     POLL_EVERY, READY_TIMEOUT, bring_up, cluster_state, is_ready, take_down, until_shown,
 };

@@ -7,9 +7,8 @@
 //! * Leadership is transferred before its node stops, so that writes do not wait for an election.
 //! * Waiting can be cancelled, and has a deadline.
 
-use super::action::Action;
 use super::decommission;
-use super::plan::{ClusterState, Decision, decide};
+use super::plan::{Action, ClusterState, Decision, decide};
 use crate::data_dir::manifest::{Desired, NodeName};
 use crate::error::ControlError;
 use crate::journal::operations::{Cancel, Run};

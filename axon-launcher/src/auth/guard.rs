@@ -34,7 +34,7 @@ use axon_server::auth::audit::{Audit, Entry};
 use axon_server::cli::args::{ArgsError, access};
 use axon_server::net::{self, Budget, Connection};
 use axon_server::wire::problem::{Code, Problem};
-use axon_server::{Hosts, Token, bearer};
+use axon_server::{Hosts, bearer};
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, header};
@@ -101,15 +101,16 @@ impl Access {
 pub struct Guard {
     hosts: Hosts,
     credentials: Credentials,
-    users: Users,
+    pub users: Arc<Users>,
     audit: Audit,
     /// Responses that clients have not read yet.
     responses: Budget,
 }
 
 impl Guard {
-    /// Makes the rules for `access`. `accepted`: the tokens that allow everything.
-    pub fn new(access: &Access, accepted: Vec<Token>, supervisor: Supervisor) -> Self {
+    /// Makes the rules for `access`. Its token, and the launcher's `own`, allow everything.
+    pub fn new(access: &Access, own: &AccessToken, supervisor: Supervisor) -> Self {
+        let accepted = access.token().into_iter().chain([own]).map(|it| it.token.clone()).collect();
         let hosts = match access {
             Access::Loopback => Hosts::Loopback(None),
             Access::Token(_) => Hosts::Any,
@@ -118,15 +119,10 @@ impl Guard {
         Self {
             hosts,
             credentials: Credentials::new(accepted, supervisor.events.clone()),
-            users: Users::new(supervisor, access.token().is_none()),
+            users: Arc::new(Users::new(supervisor, access.token().is_none())),
             audit: Audit::default(),
             responses: Budget::new(RESPONSE_BYTES_MAX),
         }
-    }
-
-    /// Keeps track of whether the cluster has users, until the future is dropped.
-    pub async fn follow(self: Arc<Self>) {
-        match self.users.follow().await {}
     }
 
     async fn serve(self: &Arc<Self>, mut request: Request, next: Next) -> Response {

@@ -18,10 +18,9 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long an answer of a node is used.
@@ -148,7 +147,7 @@ impl Users {
     }
 
     /// Keeps track of whether the cluster has users, for when no node can tell. They may be created through any node.
-    pub async fn follow(&self) -> Infallible {
+    pub async fn track(self: Arc<Self>) {
         loop {
             self.ask(&Client::Owner, None).await;
             tokio::time::sleep(VALID_FOR).await;

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 use crate::args::{Args, TOKEN_VARIABLE};
-use crate::auth::guard::{Access, Guard, guard};
+use crate::auth::guard::{Access, guard};
 use crate::auth::users::VALID_FOR;
 use crate::data_dir::DataDir;
 use crate::launcher::Launcher;
@@ -18,7 +18,6 @@ use futures_util::{FutureExt, stream};
 use http_body_util::BodyExt;
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::sync::Arc;
 use std::time::Duration;
 use tower::ServiceExt;
 
@@ -32,24 +31,22 @@ struct Guarded {
 }
 
 impl Guarded {
-    fn new(access: Access) -> Self {
+    fn new(access: &Access) -> Self {
         Self::answering(access, any(|| async { "passed" }))
     }
 
-    fn answering(access: Access, route: MethodRouter) -> Self {
+    fn answering(access: &Access, route: MethodRouter) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(&directory.path().join("data")).unwrap();
         let launcher = Launcher::open(data, "/bin/false".into(), 26_300, 1, access).unwrap();
-        let Launcher { access, accepted, actions, .. } = &launcher;
-        let guarding = Arc::new(Guard::new(access, accepted.clone(), actions.supervisor.clone()));
         let app = Router::new()
             .fallback(route)
-            .layer(axum::middleware::from_fn_with_state(guarding, guard));
+            .layer(axum::middleware::from_fn_with_state(launcher.guard.clone(), guard));
         Self { app, launcher, _directory: directory }
     }
 
     fn with_token() -> Self {
-        Self::new(token())
+        Self::new(&token())
     }
 
     async fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Response {
@@ -100,7 +97,7 @@ async fn text(answer: Response) -> String {
 }
 
 async fn ask(method: &str, headers: &[(&str, &str)]) -> Response {
-    Guarded::new(Access::Loopback).ask(method, "/", headers).await
+    Guarded::new(&Access::Loopback).ask(method, "/", headers).await
 }
 
 async fn status(method: &str, headers: &[(&str, &str)]) -> u16 {
@@ -163,7 +160,7 @@ async fn every_answer_carries_the_security_headers() {
 
 #[tokio::test]
 async fn without_a_token_off_loopback_only_addresses_are_accepted_as_host() {
-    let open = Guarded::new(Access::Anyone);
+    let open = Guarded::new(&Access::Anyone);
     for host in ["10.0.0.1:8080", "[fe80::1]:8080", "localhost:8080"] {
         assert_eq!(open.status("POST", &[("host", host)]).await, 200, "{host}");
     }
@@ -200,7 +197,7 @@ async fn a_token_protects_everything_but_the_sign_in_page() {
 #[tokio::test]
 async fn a_stream_ends_with_its_session() {
     let endless = || async { Body::from_stream(stream::pending::<Result<Bytes, Infallible>>()) };
-    let guarded = Guarded::answering(token(), any(endless));
+    let guarded = Guarded::answering(&token(), any(endless));
     let cookie = guarded.sign_in().await;
     let with_cookie = [HOST, ("cookie", &cookie)];
     let answer = guarded.ask("GET", "/api/v1/stream", &with_cookie).await;
@@ -306,7 +303,7 @@ async fn wrong_tokens_lock_nobody_out_and_are_reported_once() {
 
 #[tokio::test]
 async fn a_cluster_with_users_stays_protected_while_no_node_runs() {
-    let guarded = Guarded::new(Access::Loopback);
+    let guarded = Guarded::new(&Access::Loopback);
     let host = ("host", "localhost");
     assert_eq!(guarded.status("GET", &[host]).await, 200);
     std::fs::write(guarded.launcher.actions.supervisor.data.has_users(), "").unwrap();
@@ -334,7 +331,7 @@ async fn a_bad_or_too_long_form_opens_no_session() {
 async fn without_a_token_the_sign_in_page_redirects_to_the_dashboard() {
     for path in ["/sign-in", "/sign-out"] {
         let answer =
-            Guarded::new(Access::Loopback).ask("GET", path, &[("host", "localhost")]).await;
+            Guarded::new(&Access::Loopback).ask("GET", path, &[("host", "localhost")]).await;
         assert_eq!((answer.status().as_u16(), header(&answer, "location")), (303, "/"));
     }
 }

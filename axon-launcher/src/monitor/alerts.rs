@@ -5,17 +5,15 @@
 //! * The settings survive the launcher.
 
 use crate::data_dir::files::replace_file;
+use crate::error::root_cause;
 use crate::wire::{AlertSettings, Incident};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::{Request, Response, Uri, header};
-use hyper_util::rt::TokioIo;
+use hyper::{Request, Uri, header};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
 use serde_json::json;
 use std::path::PathBuf;
-use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 /// Messages that wait for the webhook.
@@ -51,21 +49,18 @@ impl AlertSettings {
         if url.len() > URL_BYTES_MAX {
             return Err(format!("the webhook has more than {URL_BYTES_MAX} bytes"));
         }
-        target(url).map(drop)
+        parse_url(url).map(drop)
     }
 }
 
-/// Returns the address of a webhook, and the host to connect to.
-fn target(url: &str) -> Result<(Uri, String), String> {
+fn parse_url(url: &str) -> Result<Uri, String> {
     let uri: Uri = url.parse().map_err(|error| format!("the webhook is not a URL: {error}"))?;
-    let host = uri.host().filter(|_| uri.scheme_str() == Some("http"));
-    let Some(host) = host else {
-        return Err("the webhook must begin with http://, such as http://127.0.0.1:9093/hook; for https, use a \
-                    relay on this machine"
-            .to_owned());
-    };
-    let address = format!("{host}:{}", uri.port_u16().unwrap_or(80));
-    Ok((uri, address))
+    if uri.scheme_str() == Some("http") {
+        return Ok(uri);
+    }
+    Err("the webhook must begin with http://, such as http://127.0.0.1:9093/hook; for https, use a \
+         relay on this machine"
+        .to_owned())
 }
 
 /// The settings, and the messages that wait.
@@ -74,7 +69,7 @@ pub struct Alerts {
     path: PathBuf,
     settings: Mutex<AlertSettings>,
     queue: mpsc::Sender<String>,
-    waiting: Mutex<Option<mpsc::Receiver<String>>>,
+    waiting: tokio::sync::Mutex<mpsc::Receiver<String>>,
 }
 
 impl Alerts {
@@ -83,7 +78,7 @@ impl Alerts {
         let bytes = std::fs::read(&path).unwrap_or_default();
         let settings = serde_json::from_slice(&bytes).unwrap_or_default();
         let (queue, waiting) = mpsc::channel(QUEUE_MAX);
-        Self { path, settings: Mutex::new(settings), queue, waiting: Mutex::new(Some(waiting)) }
+        Self { path, settings: Mutex::new(settings), queue, waiting: waiting.into() }
     }
 
     /// Returns the settings.
@@ -111,10 +106,9 @@ impl Alerts {
         }
     }
 
-    /// Sends the messages until this is dropped. Does nothing the second time.
-    pub async fn run(&self) {
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(mut waiting) = waiting else { return };
+    /// Sends the messages as they are queued.
+    pub async fn run(self: Arc<Self>) {
+        let mut waiting = self.waiting.lock().await;
         while let Some(body) = waiting.recv().await {
             let mut pauses = RETRY_AFTER.into_iter();
             // The settings may be corrected meanwhile.
@@ -148,42 +142,19 @@ fn message(incident: &Incident) -> String {
     json!({ "text": format!("Axon: {text}"), "incident": incident }).to_string()
 }
 
-/// Posts JSON to a webhook.
-///
-/// # Errors
-/// A sentence, when it was not accepted.
+/// Posts JSON to a webhook. Fails unless the response has a 2xx status.
 pub async fn post(url: &str, body: &str) -> Result<(), String> {
-    let (uri, address) = target(url)?;
-    let exchange = async {
-        let answer = send(&uri, &address, body).await.map_err(|error| error.to_string())?;
-        match answer.status() {
-            status if status.is_success() => Ok(()),
-            status => Err(format!("the webhook returned {status}")),
-        }
-    };
-    tokio::time::timeout(ANSWER_TIMEOUT, exchange)
-        .await
-        .unwrap_or_else(|_| Err(format!("no response within {ANSWER_TIMEOUT:?}")))
-}
-
-async fn send(
-    uri: &Uri,
-    address: &str,
-    body: &str,
-) -> Result<Response<Incoming>, Box<dyn std::error::Error + Send + Sync>> {
-    let stream = TcpStream::connect(address).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let request = Request::post(path)
-        .header(header::HOST, uri.authority().map_or(address, |authority| authority.as_str()))
+    let request = Request::post(parse_url(url)?)
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::CONNECTION, "close")
-        .body(body.to_owned())?;
-    let mut answer = pin!(sender.send_request(request));
-    tokio::select! {
-        answer = &mut answer => Ok(answer?),
-        // It may end in the same moment as the answer arrives; then the answer is ready.
-        _ = connection => Ok(answer.await?),
+        .body(body.to_owned())
+        .map_err(|error| error.to_string())?;
+    let sent = Client::builder(TokioExecutor::new()).build_http().request(request);
+    match tokio::time::timeout(ANSWER_TIMEOUT, sent).await {
+        Ok(Ok(response)) if response.status().is_success() => Ok(()),
+        Ok(Ok(response)) => Err(format!("the webhook returned {}", response.status())),
+        Ok(Err(error)) => Err(root_cause(&error)),
+        Err(_) => Err(format!("no response within {ANSWER_TIMEOUT:?}")),
     }
 }
 
@@ -194,7 +165,6 @@ mod tests {
     use crate::wire::Severity;
     use axum::Router;
     use axum::routing::post as route;
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     fn incident(ended: Option<u64>) -> Incident {
@@ -235,10 +205,7 @@ mod tests {
         settings.check().unwrap();
         alerts.replace(settings.clone()).unwrap();
         assert_eq!(Alerts::open(path).settings(), settings);
-        tokio::spawn({
-            let alerts = Arc::clone(&alerts);
-            async move { alerts.run().await }
-        });
+        tokio::spawn(Arc::clone(&alerts).run());
         alerts.notify(&incident(None));
         alerts.notify(&incident(Some(29_000)));
         let mut texts = Vec::new();

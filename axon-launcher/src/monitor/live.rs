@@ -118,8 +118,7 @@ impl Live {
         tokio::spawn(Arc::clone(self).follow());
         tokio::spawn(Arc::clone(self).sample());
         tokio::spawn(event_collector::run(self.supervisor.clone()));
-        let alerts = Arc::clone(&self.alerts);
-        tokio::spawn(async move { alerts.run().await });
+        tokio::spawn(Arc::clone(&self.alerts).run());
     }
 
     /// Returns the cluster and its nodes, in the order of the manifest.

@@ -8,7 +8,7 @@
 
 use super::secret::AccessToken;
 use crate::data_dir::manifest::NodeName;
-use crate::error::ControlError;
+use crate::error::{ControlError, root_cause};
 use axon_core::config::Secret;
 use axon_core::types::ClusterId;
 use axon_server::FORWARDED_FOR;
@@ -25,7 +25,6 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{self, ResponseFuture, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use serde::de::DeserializeOwned;
-use std::error::Error;
 use std::iter;
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -224,7 +223,7 @@ impl NodeClient {
             .map_err(|error| error.to_string())?;
         let exchange = async {
             let answer = self.begin(&http, &Client::Owner, request).await;
-            let answer = answer.map_err(|error| cause(&error))?;
+            let answer = answer.map_err(|error| root_cause(&error))?;
             let status = answer.status();
             let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
             Ok(Answer { status, body: body.map_err(|error| error.to_string())?.to_bytes() })
@@ -269,7 +268,7 @@ impl NodeClient {
         };
         answer.map_err(|error| {
             let failure = if error.is_connect() { NoAnswer::Unreachable } else { NoAnswer::Broken };
-            failure(cause(&error))
+            failure(root_cause(&error))
         })
     }
 
@@ -337,11 +336,6 @@ impl NodeClient {
         }
         serde_json::from_slice(&answer.body).map_err(|error| format!("{path} is garbled ({error})"))
     }
-}
-
-/// Returns the cause of an error, which names the problem, or else the error itself.
-fn cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), ToString::to_string)
 }
 
 #[cfg(test)]

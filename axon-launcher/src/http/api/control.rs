@@ -4,7 +4,7 @@
 //! the same node instead of failing, and is answered when the operation is done or only waits.
 
 use super::request::{Id, actor, body, detached};
-use crate::actions::action::Action;
+use crate::actions::plan::Action;
 use crate::actions::{Actions, Started};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
@@ -89,7 +89,7 @@ mod tests {
     fn app() -> (tempfile::TempDir, Router) {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
-        let launcher = Launcher::open(data, "/bin/false".into(), 26_100, 2, Access::Loopback);
+        let launcher = Launcher::open(data, "/bin/false".into(), 26_100, 2, &Access::Loopback);
         let app = router(&launcher.unwrap(), Ui::BuiltIn);
         (directory, app)
     }

@@ -13,7 +13,7 @@ mod request;
 mod sse;
 mod stream;
 
-use crate::auth::guard::{self, Guard};
+use crate::auth::guard;
 use crate::http::ui::{self, Ui};
 use crate::launcher::Launcher;
 use axon_server::wire::problem::{Code, Problem};
@@ -24,10 +24,8 @@ use std::sync::Arc;
 
 /// Makes the router for all requests to the launcher.
 pub fn router(launcher: &Launcher, ui: Ui) -> Router {
-    let Launcher { access, accepted, actions, live, .. } = launcher;
+    let Launcher { guard, actions, live, .. } = launcher;
     let supervisor = &actions.supervisor;
-    let guard = Arc::new(Guard::new(access, accepted.clone(), supervisor.clone()));
-    tokio::spawn(guard.clone().follow());
     Router::new()
         .merge(alerts::routes(live.clone()))
         .merge(control::routes(actions.clone()))
@@ -44,5 +42,5 @@ pub fn router(launcher: &Launcher, ui: Ui) -> Router {
         })
         .fallback_service(Router::new().fallback(ui::serve).with_state(Arc::new(ui)))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(middleware::from_fn_with_state(guard, guard::guard))
+        .layer(middleware::from_fn_with_state(guard.clone(), guard::guard))
 }

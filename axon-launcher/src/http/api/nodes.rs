@@ -4,7 +4,7 @@
 //! operation, or, with `?wait=true`, 200 once it has ended.
 
 use super::request::{Id, actor, body, detached};
-use crate::actions::action::Action;
+use crate::actions::plan::Action;
 use crate::actions::{Actions, Started};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;

@@ -11,12 +11,11 @@
 use crate::auth::sign_in;
 use crate::auth::users::is_forwarded;
 use crate::data_dir::manifest::NodeName;
-use crate::supervisor::Supervisor;
 use crate::supervisor::client::{Client, NoAnswer};
 use crate::supervisor::node::Node;
-use crate::supervisor::nodes::Nodes;
 use crate::supervisor::report::is_leader;
 use crate::supervisor::view::View;
+use crate::supervisor::{Nodes, Supervisor};
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::extract::{Request, State};

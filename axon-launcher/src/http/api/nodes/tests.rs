@@ -17,7 +17,7 @@ fn app(base_port: u16) -> (tempfile::TempDir, Launcher, Router) {
     let directory = tempfile::tempdir().unwrap();
     let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
     let access = crate::auth::guard::Access::Loopback;
-    let launcher = Launcher::open(data, "/bin/false".into(), base_port, 2, access).unwrap();
+    let launcher = Launcher::open(data, "/bin/false".into(), base_port, 2, &access).unwrap();
     let app = router(&launcher, Ui::BuiltIn);
     (directory, launcher, app)
 }
