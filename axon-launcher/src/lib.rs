@@ -23,24 +23,30 @@
 
 #![deny(missing_docs)]
 
-pub mod actions;
-pub mod args;
-pub mod auth;
-pub mod data_dir;
-pub mod error;
-pub mod http;
-pub mod journal;
-pub mod launcher;
-pub mod monitor;
-pub mod supervisor;
-pub mod wire;
+mod actions;
+mod args;
+mod auth;
+mod data_dir;
+mod error;
+mod http;
+mod journal;
+mod launcher;
+mod monitor;
+mod supervisor;
+mod wire;
+
+pub use args::Args;
+pub use error::StartError;
+// For tests that drive a launcher and its nodes from outside.
+pub use supervisor::client::{Answer, Client, NodeClient};
+pub use supervisor::process::Process;
+pub use supervisor::secret::AccessToken;
 
 use actions::recover;
-use args::{Args, TOKEN_VARIABLE, find_server};
+use args::{TOKEN_VARIABLE, find_server};
 use auth::guard::Access;
 use data_dir::DataDir;
 use data_dir::manifest::{Desired, Manifest};
-use error::StartError;
 use http::ui::Ui;
 use http::{api, serve};
 use launcher::Launcher;

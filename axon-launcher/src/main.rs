@@ -1,6 +1,6 @@
 //! `axon-launcher`: see `--help`, and the library of the same name.
 
-use axon_launcher::args::Args;
+use axon_launcher::Args;
 use axon_server::cli::args::LogFormat;
 use clap::Parser;
 use std::process::ExitCode;

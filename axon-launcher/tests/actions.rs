@@ -3,8 +3,8 @@
 //! Needs the `axon-server` binary, as `cluster.rs` does.
 
 use crate::support::{Launcher, Site};
-use axon_launcher::supervisor::client::NodeClient;
-use axon_launcher::supervisor::secret::AccessToken;
+use axon_launcher::AccessToken;
+use axon_launcher::NodeClient;
 use hyper::Method;
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpStream};

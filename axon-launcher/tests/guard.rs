@@ -1,7 +1,7 @@
 //! The launcher with a token and real servers: which clients are served.
 
 use crate::support::Site;
-use axon_launcher::supervisor::process::Process;
+use axon_launcher::Process;
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};

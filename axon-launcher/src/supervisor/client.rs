@@ -273,7 +273,12 @@ impl NodeClient {
     }
 
     /// Probes the node at `port`.
-    pub async fn observe(&self, port: u16, name: &NodeName, cluster: ClusterId) -> Observation {
+    pub(crate) async fn observe(
+        &self,
+        port: u16,
+        name: &NodeName,
+        cluster: ClusterId,
+    ) -> Observation {
         let get = |path| self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT);
         let begun = Instant::now();
         let status = async { (get("/v1/status").await, begun.elapsed()) };
@@ -308,7 +313,7 @@ impl NodeClient {
     /// # Errors
     /// [`ControlError::Rejected`], [`ControlError::Unavailable`] if nothing was changed, or
     /// [`ControlError::OutcomeUnknown`].
-    pub async fn change(
+    pub(crate) async fn change(
         &self,
         method: Method,
         port: u16,
@@ -329,7 +334,11 @@ impl NodeClient {
     }
 
     /// Requests a JSON document from the node at `port`.
-    pub async fn get<T: DeserializeOwned>(&self, port: u16, path: &str) -> Result<T, String> {
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        port: u16,
+        path: &str,
+    ) -> Result<T, String> {
         let answer = self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT * 2).await?;
         if !answer.status.is_success() {
             return Err(answer.error());

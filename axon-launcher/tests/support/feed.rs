@@ -1,7 +1,7 @@
 //! Requests with streamed answers.
 
-use axon_launcher::supervisor::client::{Client, NodeClient};
-use axon_launcher::supervisor::secret::AccessToken;
+use axon_launcher::AccessToken;
+use axon_launcher::{Client, NodeClient};
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;

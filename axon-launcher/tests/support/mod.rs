@@ -2,9 +2,9 @@
 
 pub mod feed;
 
-use axon_launcher::supervisor::client::{Answer, NodeClient};
-use axon_launcher::supervisor::process::Process;
-use axon_launcher::supervisor::secret::AccessToken;
+use axon_launcher::AccessToken;
+use axon_launcher::Process;
+use axon_launcher::{Answer, NodeClient};
 use axon_server::Token;
 use axon_server::wire::Members;
 use hyper::Method;
