@@ -6,9 +6,11 @@ use crate::auth::guard::{Access, guard};
 use crate::auth::users::VALID_FOR;
 use crate::data_dir::DataDir;
 use crate::launcher::Launcher;
+use crate::supervisor::client::NodeClient;
 use crate::supervisor::secret::AccessToken;
 use axon_server::Token;
 use axum::extract::Request;
+use axum::http::Method;
 use axum::response::Response;
 use axum::routing::{MethodRouter, any};
 use axum::{Router, body::Body};
@@ -288,9 +290,14 @@ async fn a_page_of_another_site_is_rejected_with_a_valid_cookie_too() {
 #[tokio::test]
 async fn wrong_tokens_lock_nobody_out_and_are_reported_once() {
     let guarded = Guarded::with_token();
+    // Over a connection, so that the client has an address.
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(super::serve::serve(listener, guarded.app.clone(), guarded.launcher.tls.clone()));
+    let (client, form) = (NodeClient::new(AccessToken::random()), "token=wrong-horse-battery");
     for _ in 0..100 {
-        let answer = guarded.send("POST", "/sign-in", &[HOST], "token=wrong-horse-battery").await;
-        assert_eq!(answer.status(), 401);
+        let sent = client.send(Method::POST, port, "/sign-in", form, Duration::from_secs(30));
+        assert_eq!(sent.await.unwrap().status, 401);
     }
     let bearer = format!("Bearer {TOKEN}");
     assert_eq!(guarded.status("GET", &[HOST, ("authorization", &bearer)]).await, 200);
@@ -298,6 +305,7 @@ async fn wrong_tokens_lock_nobody_out_and_are_reported_once() {
     let events = guarded.launcher.actions.supervisor.events.latest(0, 9);
     let event = &events[0];
     assert_eq!((events.len(), event.kind.as_str()), (1, "sign_in_refused"), "once a minute");
+    assert!(event.text.contains("127.0.0.1"), "{event:?}");
     assert!(event.text.contains("wrong token") && !event.text.contains("horse"), "{event:?}");
 }
 
