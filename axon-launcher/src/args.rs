@@ -21,31 +21,29 @@ Examples:
       Adds a node
 
   axon-launcher --listen 0.0.0.0:8080 --token-file ./token
-      A dashboard for other machines at https://HOST:8080, protected by a token. Browsers have to trust
-      the output of axon-server ca --secret-file DIR/cluster.secret. Without a token, connect through an
-      SSH tunnel:
-      ssh -L 8080:127.0.0.1:8080 HOST
+      Serves the dashboard at https://HOST:8080, protected by a token. Browsers must trust the CA
+      certificate from axon-server ca --secret-file DIR/cluster.secret. Without a token, use an
+      SSH tunnel: ssh -L 8080:127.0.0.1:8080 HOST
   axon-launcher recover
-      Recovers a cluster that lost its majority permanently; see axon-launcher recover --help
+      Recovers from a permanent loss of quorum; see axon-launcher recover --help
 
-  AXON_HISTORY_BYTES=104857600 AXON_HISTORY_AGE=10m axon-launcher
-      Nodes with less history. Every option of axon-server that is the same for all nodes can be set
-      this way; see axon-server --help
+  AXON_HISTORY_BYTES=100MiB AXON_HISTORY_AGE=10m axon-launcher
+      Keeps less history. Nodes inherit every AXON_ variable that is not specific to one node;
+      see axon-server help run
 
-Files, all below the data directory:
-  cluster.json         the cluster: its id, its nodes, their ports and whether they should run
-  cluster.secret       the secret that the nodes prove to each other
-  nodes/NAME/data      the replica's own directory
-  logs/NAME.log        the output of the node; NAME.log.1 to .3 are older
-  events/              what happened, in lines of JSON; 20 MiB at most
+Files in the data directory:
+  cluster.json         the manifest: cluster id, nodes, ports and desired state
+  cluster.secret       the shared secret that authenticates peers
+  nodes/NAME/data      the data directory of a node
+  logs/NAME.log        the log of a node, rotated to NAME.log.1 to .3
+  events/              the event log as JSON lines, at most 20MiB
 
-Exit codes: 0 stopped cleanly, 1 could not start, 2 usage, 130 killed by a second Ctrl-C.";
+Exit codes: 0 clean shutdown, 1 startup failure, 2 usage error, 130 killed by a second Ctrl-C.";
 
 /// Starts and supervises an Axon cluster on this machine, and serves its dashboard.
 ///
-/// The first start creates a cluster in the data directory. Every later start continues that cluster, with its
-/// nodes, ports and data. A node that crashes is restarted. Ctrl-C stops all nodes cleanly; a second Ctrl-C kills
-/// them.
+/// The first start creates a cluster in the data directory; later starts resume it. Crashed nodes are restarted.
+/// Ctrl-C shuts all nodes down gracefully; a second Ctrl-C kills them.
 #[derive(Debug, Clone, Parser)]
 #[command(
     version,
@@ -53,7 +51,7 @@ Exit codes: 0 stopped cleanly, 1 could not start, 2 usage, 130 killed by a secon
     after_help = "See --help for examples, files and exit codes."
 )]
 pub struct Args {
-    /// The data directory of the cluster; created if it does not exist.
+    /// Data directory; created if missing.
     #[arg(
         long,
         global = true,
@@ -63,7 +61,7 @@ pub struct Args {
     )]
     pub data_dir: PathBuf,
 
-    /// The address of the dashboard and the control API. An address that other machines reach needs a token.
+    /// Listen address of the dashboard and the control API. A non-loopback address requires a token.
     #[arg(
         long,
         env = "AXON_LAUNCHER_LISTEN",
@@ -72,38 +70,34 @@ pub struct Args {
     )]
     pub listen: SocketAddr,
 
-    /// A file with the token that the dashboard, the control API and the nodes then require: 16 to 1024
-    /// letters, digits and signs. Only its owner may read the file. The variable `AXON_LAUNCHER_TOKEN` may hold
-    /// the token instead.
+    /// File with the access token for the dashboard, the control API and the nodes: 16 to 1024 printable ASCII
+    /// characters, mode 0600. Alternatively, set `AXON_LAUNCHER_TOKEN`.
     #[arg(long, env = "AXON_LAUNCHER_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
 
-    /// Serves an address that other machines reach without a token: every client that connects can delete
-    /// nodes.
+    /// Allows a non-loopback address without a token. Any client can then delete nodes.
     #[arg(long, env = "AXON_LAUNCHER_INSECURE")]
     pub insecure: bool,
 
-    /// The API port of the first node. The next node's is 10 higher, and a node's peer port is 1 higher than its
-    /// API port. Only matters at the first start.
+    /// API port of the first node (first start only). Nodes are 10 ports apart; the peer port is the API port + 1.
     #[arg(long, env = "AXON_LAUNCHER_BASE_PORT", value_name = "PORT", default_value_t = 9000,
           value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub base_port: u16,
 
-    /// The number of nodes of a new cluster. Only matters at the first start; later, add and delete nodes in the
-    /// dashboard or with the control API.
+    /// Number of nodes (first start only). Later, add and delete nodes in the dashboard or with the control API.
     #[arg(long, env = "AXON_LAUNCHER_NODES", value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     pub nodes: u8,
 
-    /// The axon-server program [default: beside this program, then in PATH].
+    /// Path of axon-server [default: next to this program, then PATH].
     #[arg(long, global = true, env = "AXON_LAUNCHER_SERVER_BIN", value_name = "PATH")]
     pub server_bin: Option<PathBuf>,
 
-    /// Serves the dashboard from this directory instead of the one built in.
+    /// Serves the dashboard from this directory instead of the embedded files.
     #[arg(long, env = "AXON_LAUNCHER_UI_DIR", value_name = "DIR")]
     pub ui_dir: Option<PathBuf>,
 
-    /// The filter of the log on standard error, such as `warn` or `axon_launcher=debug`.
+    /// Log filter, such as `warn` or `axon_launcher=debug`.
     #[arg(long, env = "AXON_LAUNCHER_LOG", value_name = "FILTER", default_value = "info")]
     pub log: String,
 
@@ -115,13 +109,13 @@ pub struct Args {
 /// Commands that need a stopped cluster.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
-    /// Creates a new cluster from what is left of one that lost its majority permanently.
+    /// Recovers from a permanent loss of quorum by creating a new cluster from a surviving node.
     ///
-    /// Without --yes it only shows what is left, and what may be lost. The best survivor becomes the first
-    /// member of a new cluster. The directories of the other nodes are moved to before-recovery-N, and the nodes
-    /// join again at the next start. If it is interrupted, run the same command again.
+    /// Without --yes this is a dry run: it lists the survivors and the writes that may be lost. The most up-to-date
+    /// survivor becomes the first member. The other nodes' directories are moved to before-recovery-N, and those
+    /// nodes rejoin at the next start. An interrupted recovery can be run again.
     Recover {
-        /// Consent: the id of the lost cluster.
+        /// Confirms the recovery with the id of the lost cluster.
         #[arg(long, value_name = "CLUSTER_ID")]
         yes: Option<String>,
     },
@@ -134,7 +128,7 @@ pub fn find_server(asked: Option<&Path>) -> Result<PathBuf, String> {
         found.is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
     };
     let found = if let Some(asked) = asked {
-        let missing = || format!("--server-bin: {} is not an executable program", asked.display());
+        let missing = || format!("--server-bin: {} is not an executable file", asked.display());
         Some(asked.to_path_buf()).filter(is_program).ok_or_else(missing)?
     } else {
         let beside = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.to_path_buf()));
@@ -142,7 +136,7 @@ pub fn find_server(asked: Option<&Path>) -> Result<PathBuf, String> {
         let mut directories = beside.into_iter().chain(std::env::split_paths(&path));
         let found = directories.find_map(|d| Some(d.join("axon-server")).filter(is_program));
         found.ok_or(
-            "axon-server is neither beside axon-launcher nor in PATH; set --server-bin PATH",
+            "axon-server was not found next to axon-launcher or in PATH; set --server-bin PATH",
         )?
     };
     // Absolute, whatever the working directory of the launcher.

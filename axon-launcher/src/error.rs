@@ -31,7 +31,7 @@ pub enum FileError {
         holder: String,
     },
     /// The launcher did not create the directory.
-    #[error("{} is not this node's directory: {reason}. It was left as it is", path.display())]
+    #[error("{} is not this node's directory: {reason}. Nothing was changed", path.display())]
     Foreign {
         /// The directory.
         path: PathBuf,
@@ -40,8 +40,9 @@ pub enum FileError {
     },
     /// A launcher did not write the manifest.
     #[error(
-        "{} is not a valid manifest: {reason}. Nothing was changed. Restore a good copy; the nodes' data is \
-         untouched", path.display()
+        "{} is not a valid manifest: {reason}. Nothing was changed. Restore the file from a backup; the nodes' \
+         data is untouched",
+        path.display()
     )]
     Garbled {
         /// The file.
@@ -73,12 +74,10 @@ pub fn at(path: &Path) -> impl FnOnce(io::Error) -> FileError + '_ {
 #[non_exhaustive]
 pub enum ControlError {
     /// There is no such node.
-    #[error("there is no node {0:?}")]
+    #[error("unknown node {0:?}")]
     UnknownNode(String),
     /// There is no operation with that number.
-    #[error(
-        "there is no operation {0}; the launcher stores those that run and the latest that ended"
-    )]
+    #[error("unknown operation {0}; only running and recent operations are kept")]
     UnknownOperation(u64),
     /// It contradicts the state of the node or what is under way. A retry alone does not help.
     #[error("{0}")]
@@ -93,7 +92,7 @@ pub enum ControlError {
     },
     /// Another operation is under way.
     #[error(
-        "operation {id} ({kind}) is running on {}; wait until it has ended, or cancel it",
+        "operation {id} ({kind}) is running on {}; wait for the operation to finish, or cancel it",
         .node.as_deref().unwrap_or("the whole cluster")
     )]
     Busy {
@@ -105,7 +104,7 @@ pub enum ControlError {
         node: Option<String>,
     },
     /// It was cancelled before it was done.
-    #[error("it was cancelled")]
+    #[error("the operation was cancelled")]
     Cancelled,
     /// It was not done; a retry may succeed.
     #[error("{0}")]
@@ -114,7 +113,7 @@ pub enum ControlError {
     #[error("{0}")]
     OutcomeUnknown(String),
     /// The node does not start.
-    #[error("{name} does not start: {reason}")]
+    #[error("{name} failed to start: {reason}")]
     StartFailed {
         /// The node.
         name: String,

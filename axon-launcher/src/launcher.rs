@@ -62,7 +62,7 @@ impl Launcher {
         client.trust(&secret);
         let tls = Tls::new(&certificates(secret), None)?;
         let events = EventLog::open(&data.root().join("events"))
-            .map_err(|error| format!("cannot open the events: {error}"))?;
+            .map_err(|error| format!("cannot open the event log: {error}"))?;
         let has_token = access.token().is_some();
         let supervisor = Supervisor::new(data, manifest, events, server, client, has_token);
         let guard = Arc::new(Guard::new(access, &own, supervisor.clone()));
@@ -118,7 +118,7 @@ async fn reload_secret(mut file: WatchedFile, client: NodeClient, tls: Arc<Tls>)
             tls.set(&certificates(secret), None)
         });
         if let Err(error) = renewed {
-            tracing::warn!("{error}; the old secret stays in use");
+            tracing::warn!("cannot reload the cluster secret, keeping the old one: {error}");
         }
     }
 }

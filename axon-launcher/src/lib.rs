@@ -82,7 +82,7 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
     let address = listener.local_addr()?;
     let holder = format!("process {}, dashboard http://{address}", std::process::id());
     if let Err(error) = data.sign(&holder) {
-        tracing::warn!(%error, "cannot write the holder into the lock file");
+        tracing::warn!(%error, "cannot write the lock file");
     }
     let launcher = Launcher::open(data, server, args.base_port, args.nodes, &access)?;
     let serving =

@@ -16,7 +16,7 @@ fn main() -> ExitCode {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let outcome = match runtime {
         Ok(runtime) => runtime.block_on(axon_launcher::run(args)),
-        Err(error) => Err(format!("cannot start threads: {error}").into()),
+        Err(error) => Err(format!("cannot start the runtime: {error}").into()),
     };
     outcome.unwrap_or_else(|error| {
         eprintln!("axon-launcher: {error}");

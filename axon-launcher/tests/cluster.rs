@@ -235,7 +235,7 @@ async fn a_second_launcher_and_a_lost_manifest_are_rejected() {
     let nodes = site.data().join("nodes");
     let elsewhere = site.data().join("elsewhere");
     std::fs::rename(&nodes, &elsewhere).unwrap();
-    assert!(site.rejected(&[]).contains("the directory of every node is gone"));
+    assert!(site.rejected(&[]).contains("all node directories are missing"));
     std::fs::remove_dir(&nodes).unwrap();
     std::fs::rename(&elsewhere, &nodes).unwrap();
 

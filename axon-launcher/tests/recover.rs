@@ -22,7 +22,7 @@ async fn a_cluster_is_recovered_from_one_of_three_directories() {
 
     let lost = site.manifest()["cluster_id"].as_str().unwrap().to_owned();
     let needless = site.rejected(&["recover", "--yes", &lost]);
-    assert!(needless.contains("a majority of the cluster is here"), "{needless}");
+    assert!(needless.contains("a majority of the cluster is intact"), "{needless}");
     // One is gone, and one cannot be read.
     fs::remove_dir_all(site.data().join("nodes/node2")).unwrap();
     fs::remove_dir_all(site.data().join("nodes/node3/data/log")).unwrap();

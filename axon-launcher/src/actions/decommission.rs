@@ -119,7 +119,7 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &Node) -> Result<(), Con
     node.until_stopped().await?;
     // It was removed once, so the mark stays, whatever the answer.
     remove(supervisor, node).await.map_err(|error| {
-        ControlError::OutcomeUnknown(format!("{error}. The launcher keeps trying"))
+        ControlError::OutcomeUnknown(format!("{error}. The launcher keeps retrying"))
     })
 }
 
@@ -139,7 +139,7 @@ async fn remove(supervisor: &Supervisor, node: &Node) -> Result<(), ControlError
             tokio::time::sleep(RETRY_EVERY).await;
         } else if sent {
             return Err(ControlError::OutcomeUnknown(format!(
-                "it is unknown whether {name} was removed: {reason}. The launcher keeps trying"
+                "the outcome of removing {name} is unknown: {reason}. The launcher keeps retrying"
             )));
         } else {
             return Err(ControlError::Unavailable(format!(

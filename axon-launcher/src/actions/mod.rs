@@ -175,14 +175,15 @@ impl Actions {
             }
             if exists {
                 return rejected(format!(
-                    "the directory nodes/{name} exists and belongs to no node of this cluster; move it away first"
+                    "the directory nodes/{name} already exists but belongs to no node of this cluster; move the \
+                     directory away first"
                 ));
             }
             if manifest.nodes.len() >= NODES_MAX {
                 return rejected(format!("a launcher runs at most {NODES_MAX} nodes"));
             }
             let Some(port) = manifest.free_slot(slot_is_free) else {
-                return rejected("no ports are left for another node".to_owned());
+                return rejected("no free ports for another node".to_owned());
             };
             let node = NodeSpec { learner, ..NodeSpec::new(name.clone(), port) };
             manifest.nodes.push(node.clone());
@@ -218,7 +219,7 @@ impl Actions {
         let events = self.supervisor.events.clone();
         let text = format!("asked to {what} (operation {id})");
         events.record(request.event(Severity::Info, kind, text));
-        let operation = operations.find(id).expect("it runs");
+        let operation = operations.find(id).expect("the operation has just begun");
         let work = work(Arc::clone(&run));
         let end = tokio::spawn(async move {
             let done = work.await;

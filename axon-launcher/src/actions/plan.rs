@@ -284,9 +284,9 @@ fn check(
     let loses = effect.online_after < effect.needed_after;
     let counts = node.membership == Membership::Voter || action == Action::Promote;
     harm(match (action, node.membership) {
-        (Action::Promote, Membership::Voter) => format!("{name} is a voter already"),
+        (Action::Promote, Membership::Voter) => format!("{name} is already a voter"),
         (Action::Promote, Membership::None) => {
-            format!("{name} is not a member yet; it joins as a learner first")
+            format!("{name} has not joined as a learner yet")
         }
         (Action::Transfer, Membership::Learner | Membership::None) => {
             format!("{name} is not a voter, so it cannot be the leader; promote it first")
@@ -344,14 +344,14 @@ fn warnings(
     let deletes = action == Action::Replace;
     warn(
         deletes,
-        format!("the data directory of {name} is deleted; the leader sends it a new copy"),
+        format!("the data directory of {name} is deleted; the node is rebuilt from the leader"),
     );
     let wait = "writes wait until a new leader is elected";
     warn(kills && node.is_leader, format!("{name} is the leader: {wait}"));
-    warn(transfers && node.is_leader, format!("{name} is the leader already"));
+    warn(transfers && node.is_leader, format!("{name} is already the leader"));
     let silent = action == Action::Promote && !node.answers;
     warn(silent, format!("{name} is not responding: it counts as a voter but cannot vote"));
-    warn(kills && node.wanted, format!("the launcher restarts {name}, since it should run"));
+    warn(kills && node.wanted, format!("the launcher restarts {name} automatically"));
     let leaderless = transfers && cluster.leader().is_none();
     warn(leaderless, "there is no leader; one must be elected first".to_owned());
     warnings
@@ -425,7 +425,7 @@ pub fn decide_rolling(cluster: &ClusterState) -> Decision {
             harm(arithmetic("restarting one at a time", effect))
         }
         Some(_) if !absent.is_empty() => harm(format!(
-            "{} should run and is not ready: restarting another node would take down two; bring it back, or stop it",
+            "{} is not ready, so a restart would take down a second node; recover or stop that node first",
             absent.join(", ")
         )),
         Some(_) => Ok(()),

@@ -62,7 +62,7 @@ pub fn run(root: &Path, server: &Path, consent: Option<&str>) -> Result<ExitCode
         return Err(format!("there is no cluster in {root}: choose another --data-dir").into());
     }
     let data = DataDir::open(root)?;
-    let manifest = Manifest::load(&data.manifest())?.ok_or("its cluster.json is gone")?;
+    let manifest = Manifest::load(&data.manifest())?.ok_or("cluster.json is missing")?;
     let plan = read_plan(&data)?;
     let Some(consent) = consent else {
         show(&data, server, &survivors(&data, &manifest, plan.as_ref())?)?;
@@ -99,7 +99,7 @@ fn survivors(
     let nodes = manifest.nodes.iter().filter(|node| data.holds_replica(&node.name));
     let survivors: Vec<PathBuf> = nodes.map(|node| data.replica(&node.name)).collect();
     if survivors.is_empty() {
-        return Err("the directory of every node is gone: restore a backup".into());
+        return Err("all node directories are missing: restore a backup".into());
     }
     Ok(survivors)
 }
@@ -129,22 +129,26 @@ fn create_plan(
     consent: ClusterId,
 ) -> Result<Plan, StartError> {
     if consent != manifest.cluster_id {
-        return Err(format!("the cluster here is {}, not {consent}", manifest.cluster_id).into());
+        return Err(format!(
+            "cluster id mismatch: the data directory has {}, not {consent}",
+            manifest.cluster_id
+        )
+        .into());
     }
     let document = survey(server, &survivors(data, manifest, None)?, &[])?;
     if document["majority"] == true {
         return Err(
-            "a majority of the cluster is here: start axon-launcher, and nothing is lost".into()
+            "a majority of the cluster is intact: start axon-launcher; no data is lost".into()
         );
     }
     let best =
-        text_field(&document, "best").map_err(|_| "no directory can be used: restore a backup")?;
+        text_field(&document, "best").map_err(|_| "no usable node directory: restore a backup")?;
     let mut nodes = manifest.nodes.iter();
     let survivor = nodes.find(|node| data.replica(&node.name) == Path::new(best));
     let survivor = survivor.ok_or_else(|| format!("{best} belongs to no node"))?.name.clone();
     let names = (1_u32..).map(|number| format!("before-recovery-{number}"));
     let mut free = names.filter(|name| !data.root().join(name).exists());
-    let keep = free.next().expect("numbers do not end");
+    let keep = free.next().expect("the range is unbounded");
     let plan = Plan { lost: consent, survivor, keep };
     let bytes = serde_json::to_vec_pretty(&plan).expect("a plan has only string keys");
     let path = plan_path(data);

@@ -36,7 +36,7 @@ pub async fn run(
 async fn restart(supervisor: &Supervisor, name: &str, run: &Run) -> Result<(), ControlError> {
     run.next(Cancel::AfterStep)?;
     let (true, Ok(node)) = (should_run(supervisor, name), supervisor.nodes.find(name)) else {
-        run.note("skipped: it is no longer set to run");
+        run.note("skipped: the node was stopped");
         return Ok(());
     };
     run.wait(until_others_are_ready(supervisor, name)).await??;
@@ -71,13 +71,12 @@ pub async fn renew(supervisor: Supervisor, outdated: Arc<[RunningNode]>) {
         if node.view().pid != Some(*pid) || !should_run(&supervisor, name) {
             continue;
         }
-        let text =
-            format!("{name} is restarted: an earlier launcher started it with other options");
+        let text = format!("restarting {name}: its options differ from this launcher's");
         let event = Event::new(Severity::Info, "rolling_restart", text);
         supervisor.events.record(event.node(node.name()));
         node.stop().await;
         if let Err(error) = bring_up(&node, order).await {
-            let text = format!("{error}; other nodes of an earlier launcher are not restarted");
+            let text = format!("{error}; the remaining adopted nodes are not restarted");
             supervisor.events.record(Event::new(Severity::Error, "rolling_restart", text));
             return;
         }
@@ -98,7 +97,7 @@ async fn until_others_are_ready(supervisor: &Supervisor, name: &str) -> Result<(
         }
         if Instant::now() > deadline {
             return Err(ControlError::Rejected(format!(
-                "{} should run and is not ready, so {name} is not stopped as well",
+                "restart of {name} aborted: {} is not ready",
                 absent.join(", ")
             )));
         }
@@ -111,8 +110,8 @@ pub async fn end_left_over(supervisor: &Supervisor) -> Result<(), ControlError> 
     let Some(left) = supervisor.manifest.get().rolling_restart else { return Ok(()) };
     supervisor.manifest.update(|manifest| manifest.rolling_restart = None).await?;
     let text = format!(
-        "the rolling restart requested by {} ended when the launcher stopped; nodes that it had stopped are \
-         started, and the others were not restarted",
+        "the rolling restart requested by {} was interrupted by a launcher shutdown; stopped nodes are started \
+         again, and the remaining nodes were not restarted",
         left.actor
     );
     supervisor.events.record(Event::new(Severity::Warning, "rolling_restart", text));

@@ -172,12 +172,12 @@ pub async fn resume(supervisor: Supervisor) {
             return;
         }
         if let Err(error) = supervisor.save_ids().await {
-            tracing::warn!(%error, "cannot save the ids of the nodes");
+            tracing::warn!(%error, "cannot save the node ids");
         }
         let nodes = supervisor.manifest.get().nodes;
         for node in nodes.into_iter().filter(|node| node.decommission.is_some()) {
             if let Err(error) = resume_decommission(&supervisor, &node.name).await {
-                tracing::warn!(node = %node.name, %error, "its deletion is not finished yet");
+                tracing::warn!(node = %node.name, %error, "decommissioning is incomplete; retrying");
             }
         }
     }
@@ -261,7 +261,7 @@ pub async fn until_shown(
             return Ok(());
         }
         let lag = shown.lag.map(|lag| format!("{lag} entries behind"));
-        let missing = shown.trouble.or(lag).unwrap_or_else(|| "it is not ready yet".to_owned());
+        let missing = shown.trouble.or(lag).unwrap_or_else(|| "not ready yet".to_owned());
         run.note(&missing);
         let stays_down = match shown.state {
             State::Crashed => shown.next_start.is_none(),
@@ -306,7 +306,7 @@ fn id_of(supervisor: &Supervisor, node: &Node) -> Result<NodeId, ControlError> {
     let report = supervisor.report().remove(name.as_str());
     report
         .and_then(|node| node.node_id)
-        .ok_or_else(|| ControlError::Rejected(format!("{name} has no id yet: it has not joined")))
+        .ok_or_else(|| ControlError::Rejected(format!("{name} has not joined the cluster yet")))
 }
 
 /// Requests a change of the cluster from the leader, or else from a node that is ready.
@@ -389,7 +389,8 @@ async fn until_started(node: &Node) -> Result<(), ControlError> {
     let (name, view) = (node.name(), node.view());
     match view.phase {
         Phase::Crashed { .. } => {
-            let reason = view.trouble.unwrap_or_else(|| "it exited immediately".to_owned());
+            let reason =
+                view.trouble.unwrap_or_else(|| "the process exited immediately".to_owned());
             Err(ControlError::StartFailed { name: name.to_string(), reason })
         }
         Phase::Removed => Err(ControlError::Rejected(format!(

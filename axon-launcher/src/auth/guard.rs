@@ -74,12 +74,12 @@ impl Access {
             Some(token) => Ok(Self::Token(AccessToken::new(token))),
             None if args.listen.ip().is_loopback() => Ok(Self::Loopback),
             None if args.insecure => {
-                tracing::warn!(listen = %args.listen, "--insecure: every client that connects can delete nodes");
+                tracing::warn!(listen = %args.listen, "--insecure: any client can delete nodes");
                 Ok(Self::Anyone)
             }
             None => Err(format!(
-                "every client that reaches {} could delete nodes, so a token is needed: write one to a file \
-                 (openssl rand -hex 32 > token; chmod 600 token) and give --token-file token. Or listen on \
+                "listening on {} requires a token, or any client could delete nodes: write a token to a file \
+                 (openssl rand -hex 32 > token; chmod 600 token) and pass --token-file token. Or listen on \
                  127.0.0.1 and connect through an SSH tunnel (ssh -L 8080:127.0.0.1:8080 HOST). \
                  --insecure accepts the risk",
                 args.listen
@@ -147,7 +147,7 @@ impl Guard {
             Rights::Operator => {}
             Rights::User if !path.starts_with("/api") || is_forwarded(path) => {}
             Rights::User => {
-                let error = "only a user with the permission `operator` can do this";
+                let error = "permission denied: requires the permission `operator`";
                 if let Some(address) = peer {
                     let user = self.users.name(&client);
                     self.audit.refused(

@@ -103,7 +103,7 @@ impl Sessions {
             self.0.remove(oldest.expect("there are sessions"));
         }
         let text = random_digits();
-        let id = Token::new(&text).expect("it is as long as a token");
+        let id = Token::new(&text).expect("random digits are a valid token");
         self.0.push(Session { id, opened: now, client, user });
         text
     }

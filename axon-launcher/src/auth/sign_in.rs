@@ -91,7 +91,7 @@ async fn sign_in(credentials: &Credentials, users: &Users, request: Request) -> 
         Ok(Ok(form)) => form,
         Ok(Err(_)) => return Problem::body_too_large(FORM_BYTES_MAX).into_response(),
         Err(_) => {
-            let error = format!("the form did not arrive within {FORM_TIMEOUT:?}");
+            let error = format!("timed out reading the form after {FORM_TIMEOUT:?}");
             return Problem::new(Code::RequestTimeout, error).retryable().into_response();
         }
     };
@@ -138,7 +138,7 @@ fn cookie(id: &str, lifetime: Duration, secure: bool) -> HeaderValue {
     let (name, age) = (cookie_name(secure), lifetime.as_secs());
     let secure = if secure { "; Secure" } else { "" };
     let text = format!("{name}={id}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
-    let mut value = HeaderValue::from_str(&text).expect("digits and letters are a header");
+    let mut value = HeaderValue::from_str(&text).expect("the cookie is ASCII");
     value.set_sensitive(true);
     value
 }

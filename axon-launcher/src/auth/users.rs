@@ -159,8 +159,8 @@ impl Users {
         if self.open && !self.marker.exists() {
             return Ok(Rights::Operator);
         }
-        let text = "no node responds, so that nobody can be signed in as a user; the token in the file \
-            launcher.token of the data directory always works";
+        let text = "no node is available to authenticate users; the token in launcher.token in the data directory \
+                    always works";
         Err(Problem::new(Code::NotReady, text).retryable())
     }
 
@@ -200,7 +200,7 @@ impl Users {
             }
             StatusCode::UNAUTHORIZED | StatusCode::BAD_REQUEST => Ok(None),
             StatusCode::TOO_MANY_REQUESTS => {
-                Err(Problem::overloaded("too many attempts to sign in; retry shortly"))
+                Err(Problem::overloaded("too many sign-in attempts; retry shortly"))
             }
             status => Err(unavailable(format!("the node returned {status}; retry shortly"))),
         }
@@ -229,13 +229,13 @@ impl Users {
             online.max_by_key(|node| node.view().observed.ready()).ok_or("no node responds")?;
         let mut request = Request::new(Body::from(body));
         *request.method_mut() = method;
-        *request.uri_mut() = path.parse().map_err(|_| "a bad path")?;
+        *request.uri_mut() = path.parse().map_err(|_| "invalid path")?;
         let json = HeaderValue::from_static("application/json");
         request.headers_mut().insert(header::CONTENT_TYPE, json);
         let answer = self.supervisor.client.forward(node.location.api_port, client, peer, request);
         let answer = answer.await.map_err(|error| match error {
             NoAnswer::Unreachable(reason) | NoAnswer::Broken(reason) => reason,
-            NoAnswer::Late => "the node did not respond in time".to_owned(),
+            NoAnswer::Late => "the request to the node timed out".to_owned(),
         })?;
         let status = answer.status();
         let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;

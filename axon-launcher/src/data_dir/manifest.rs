@@ -50,8 +50,7 @@ impl FromStr for NodeName {
         if first && all && text.len() <= 32 {
             return Ok(Self(text.to_owned()));
         }
-        Err("a node's name has 1 to 32 lower-case letters, digits and hyphens, and begins with a letter \
-             or a digit"
+        Err("invalid node name: expected 1 to 32 lowercase letters, digits and hyphens, starting with a letter or digit"
             .to_owned())
     }
 }
@@ -159,9 +158,9 @@ impl Manifest {
         };
         for number in 1..=count {
             let name = NodeName(format!("node{number}"));
-            let port = manifest.free_slot(|_| true).ok_or_else(|| {
-                format!("{count} nodes from port {base_port} on do not fit below port 65536")
-            })?;
+            let port = manifest
+                .free_slot(|_| true)
+                .ok_or_else(|| format!("base port {base_port} is too high for {count} nodes"))?;
             manifest.nodes.push(NodeSpec::new(name, port));
         }
         Ok(manifest)
@@ -215,17 +214,17 @@ impl Manifest {
 
     fn check(&self) -> Result<(), String> {
         if self.nodes.is_empty() {
-            return Err("it has no nodes".to_owned());
+            return Err("the node list is empty".to_owned());
         }
         let mut names = BTreeSet::new();
         let mut ports = BTreeSet::new();
         for node in &self.nodes {
             if !names.insert(&node.name) {
-                return Err(format!("it names {} twice", node.name));
+                return Err(format!("duplicate node name {}", node.name));
             }
             for port in [node.api_port, node.peer_port] {
                 if port == 0 || !ports.insert(port) {
-                    return Err(format!("{} has port {port}, which is 0 or taken", node.name));
+                    return Err(format!("{} has an invalid or duplicate port {port}", node.name));
                 }
             }
         }

@@ -255,15 +255,15 @@ impl DataDir {
     fn check_marker(path: &Path, name: &NodeName, id: ClusterId) -> Result<(), FileError> {
         check_directory(path)?;
         let bytes = fs::read(path.join("launcher.json")).map_err(|error| {
-            foreign(path, &format!("its marker launcher.json cannot be read ({error})"))
+            foreign(path, &format!("cannot read the marker launcher.json ({error})"))
         })?;
         let marker: Marker = serde_json::from_slice(&bytes)
-            .map_err(|error| foreign(path, &format!("its marker is garbled ({error})")))?;
+            .map_err(|error| foreign(path, &format!("the marker is malformed ({error})")))?;
         if marker.node != *name {
-            return Err(foreign(path, &format!("its marker names {}", marker.node)));
+            return Err(foreign(path, &format!("the marker names {}", marker.node)));
         }
         if marker.cluster_id != id {
-            return Err(foreign(path, &format!("it belongs to cluster {}", marker.cluster_id)));
+            return Err(foreign(path, &format!("the marker names cluster {}", marker.cluster_id)));
         }
         Ok(())
     }
@@ -278,9 +278,12 @@ fn foreign(path: &Path, reason: &str) -> FileError {
 fn check_directory(path: &Path) -> Result<(), FileError> {
     let leads_to = path.canonicalize().map_err(at(path))?;
     if leads_to != path {
-        return Err(foreign(path, &format!("a link on the way leads to {}", leads_to.display())));
+        return Err(foreign(
+            path,
+            &format!("a symlink in the path resolves to {}", leads_to.display()),
+        ));
     }
-    if path.is_dir() { Ok(()) } else { Err(foreign(path, "it is a file")) }
+    if path.is_dir() { Ok(()) } else { Err(foreign(path, "not a directory")) }
 }
 
 /// Takes the lock, with retries: a launcher that was killed while it started a node keeps the lock through
@@ -343,7 +346,7 @@ mod tests {
         assert!(data.prepare(&name, random_cluster_id()).is_err());
         fs::rename(data.node(&name), data.root().join("nodes/node2")).unwrap();
         let error = data.prepare(&"node2".parse().unwrap(), id).unwrap_err();
-        assert!(error.to_string().contains("its marker names node1"), "{error}");
+        assert!(error.to_string().contains("the marker names node1"), "{error}");
     }
 
     #[test]
@@ -423,12 +426,12 @@ mod tests {
         let (_directory, data, name, id) = fixture();
         data.prepare(&name, id).unwrap();
         let error = data.retire(&name, random_cluster_id()).unwrap_err();
-        assert!(error.to_string().contains("it belongs to cluster"), "{error}");
+        assert!(error.to_string().contains("the marker names cluster"), "{error}");
         let other: NodeName = "node2".parse().unwrap();
         fs::rename(data.node(&name), data.node(&other)).unwrap();
         assert!(data.retire(&other, id).unwrap_err().to_string().contains("names node1"));
         fs::write(data.node(&other).join("launcher.json"), "{").unwrap();
-        assert!(data.retire(&other, id).unwrap_err().to_string().contains("garbled"));
+        assert!(data.retire(&other, id).unwrap_err().to_string().contains("malformed"));
         fs::write(data.node(&name), "a file").unwrap();
         assert!(matches!(data.retire(&name, id), Err(FileError::Foreign { .. })));
         assert!(data.node(&other).exists() && data.node(&name).exists());

@@ -61,7 +61,7 @@ where
             answer
         }
         () = arrival.timed_out(BODY_TIMEOUT) => {
-            let error = format!("the body did not arrive within {BODY_TIMEOUT:?}");
+            let error = format!("timed out reading the request body after {BODY_TIMEOUT:?}");
             Problem::new(Code::RequestTimeout, error).retryable().into_response()
         }
     }

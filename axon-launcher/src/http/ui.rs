@@ -73,7 +73,8 @@ impl Ui {
             Self::BuiltIn => {
                 let file = Built::get(name)?;
                 let hash = file.metadata.sha256_hash();
-                let hash = u128::from_be_bytes(*hash.first_chunk().expect("it has 32 bytes"));
+                let hash =
+                    u128::from_be_bytes(*hash.first_chunk().expect("a SHA-256 hash has 32 bytes"));
                 Some(Asset { bytes: file.data, etag: format!("\"{hash:032x}\"") })
             }
             Self::Directory(root) => {

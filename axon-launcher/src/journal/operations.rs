@@ -117,7 +117,7 @@ impl Operations {
         let entry = entries.get(&id).ok_or(ControlError::UnknownOperation(id))?;
         if !entry.operation.can_cancel {
             return Err(ControlError::Rejected(format!(
-                "operation {id} has ended, or cannot be cancelled in this step without harm"
+                "operation {id} has finished, or its current step cannot be cancelled"
             )));
         }
         entry.cancel.send_replace(true);
@@ -282,7 +282,10 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        self.end(Progress::Failed, Some("the launcher aborted it; see its log".to_owned()));
+        self.end(
+            Progress::Failed,
+            Some("the operation was aborted; see the launcher's log".to_owned()),
+        );
     }
 }
 

@@ -47,7 +47,7 @@ impl AlertSettings {
     pub fn check(&self) -> Result<(), String> {
         let Some(url) = &self.webhook else { return Ok(()) };
         if url.len() > URL_BYTES_MAX {
-            return Err(format!("the webhook has more than {URL_BYTES_MAX} bytes"));
+            return Err(format!("the webhook URL is longer than {URL_BYTES_MAX} bytes"));
         }
         parse_url(url).map(drop)
     }
@@ -93,7 +93,7 @@ impl Alerts {
     pub fn replace(&self, settings: AlertSettings) -> std::io::Result<()> {
         // Locked to the end: the file must have the same settings.
         let mut current = self.lock();
-        let bytes = serde_json::to_vec(&settings).expect("every type of the API is JSON");
+        let bytes = serde_json::to_vec(&settings).expect("API types serialize to JSON");
         replace_file(&self.path, &bytes)?;
         *current = settings;
         Ok(())
@@ -102,7 +102,7 @@ impl Alerts {
     /// Queues a message about an incident that has begun or ended.
     pub fn notify(&self, incident: &Incident) {
         if self.lock().webhook.is_some() && self.queue.try_send(message(incident)).is_err() {
-            tracing::warn!(incident = incident.id, "an alert was dropped: the webhook is behind");
+            tracing::warn!(incident = incident.id, "alert dropped: the webhook queue is full");
         }
     }
 
@@ -115,7 +115,7 @@ impl Alerts {
             while let Some(url) = self.settings().webhook {
                 let Err(error) = post(&url, &body).await else { break };
                 let Some(pause) = pauses.next() else {
-                    tracing::warn!(%error, "an alert was not delivered to the webhook");
+                    tracing::warn!(%error, "cannot deliver an alert to the webhook");
                     break;
                 };
                 tokio::time::sleep(pause).await;
@@ -134,7 +134,7 @@ fn message(incident: &Incident) -> String {
     let text = match (incident.ended, &incident.next_step) {
         (Some(ended), _) => {
             let seconds = (ended - incident.started) / 1_000;
-            format!("Over after {seconds} s: {causes}")
+            format!("Resolved after {seconds} s: {causes}")
         }
         (None, Some(next)) => format!("{causes}. Next: {next}"),
         (None, None) => causes,
@@ -216,7 +216,7 @@ mod tests {
             texts.push(body["text"].as_str().unwrap().to_owned());
         }
         let begun = "Axon: node2: was killed. Next: Read its log";
-        assert_eq!(texts, [begun, begun, "Axon: Over after 28 s: node2: was killed"]);
+        assert_eq!(texts, [begun, begun, "Axon: Resolved after 28 s: node2: was killed"]);
     }
 
     #[test]

@@ -128,7 +128,7 @@ fn of_node(node: &Node, limits: &AlertSettings, found: &mut Vec<Condition>) {
     let warning =
         |kind, cause: String, next: String| Condition::new(kind, Severity::Warning, cause, next);
     if node.state == State::Crashed {
-        let trouble = node.trouble.as_deref().unwrap_or("it exited");
+        let trouble = node.trouble.as_deref().unwrap_or("the process exited");
         found.push(crash(name, format!("{name}: {trouble}"), node.next_start.is_none()));
     }
     if node.state == State::Unhealthy && node.role.is_none() {
@@ -143,14 +143,12 @@ fn of_node(node: &Node, limits: &AlertSettings, found: &mut Vec<Condition>) {
     }
     if let Some(p99) = node.sync_p99_ms.filter(|p99| *p99 > *sync_p99_ms as f64) {
         let cause = format!("Slow disk on {name}: fsync p99 {p99:.0} ms, limit {sync_p99_ms} ms");
-        let next = format!("Find out what else uses the disk of {name}");
+        let next = format!("Check for other I/O on the disk of {name}");
         found.push(warning("slow_disk", cause, next).of(node).lasts(30 * SECOND));
     }
     if node.disk_low == Some(true) {
         let cause = format!("Low disk space on {name}: writes may be rejected");
-        found.push(
-            warning("low_space", cause, format!("Free space on the disk of {name}")).of(node),
-        );
+        found.push(warning("low_space", cause, format!("Free up disk space on {name}")).of(node));
     }
 }
 
@@ -242,10 +240,9 @@ impl Incidents {
         let incidents = Arc::clone(self);
         tokio::task::spawn_blocking(move || {
             let _saving = incidents.saving.lock();
-            let list =
-                serde_json::to_vec(&incidents.list()).expect("every type of the API is JSON");
+            let list = serde_json::to_vec(&incidents.list()).expect("API types serialize to JSON");
             if let Err(error) = replace_file(&incidents.path, &list) {
-                tracing::warn!(%error, "cannot save the incidents; they are in memory only");
+                tracing::warn!(%error, "cannot persist the incidents");
             }
         });
     }

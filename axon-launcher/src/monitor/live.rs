@@ -190,7 +190,7 @@ impl Live {
     fn save_metrics(&self) {
         let saved = self.metrics().saved(self.ring.ticks());
         if let Err(error) = saved.save(&self.supervisor.data.metrics()) {
-            tracing::warn!(%error, "cannot save the metrics; a restart of the launcher loses them");
+            tracing::warn!(%error, "cannot persist the metrics history");
         }
     }
 

@@ -94,8 +94,10 @@ impl Answer {
 
     /// Returns the error in a sentence.
     pub fn error(&self) -> String {
-        self.problem()
-            .map_or_else(|| format!("it returned {}", self.status), |problem| problem.error.into())
+        self.problem().map_or_else(
+            || format!("the node returned {}", self.status),
+            |problem| problem.error.into(),
+        )
     }
 
     /// Reports whether the request certainly changed nothing.
@@ -343,7 +345,8 @@ impl NodeClient {
         if !answer.status.is_success() {
             return Err(answer.error());
         }
-        serde_json::from_slice(&answer.body).map_err(|error| format!("{path} is garbled ({error})"))
+        serde_json::from_slice(&answer.body)
+            .map_err(|error| format!("malformed response to {path} ({error})"))
     }
 }
 

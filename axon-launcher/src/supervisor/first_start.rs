@@ -45,16 +45,16 @@ pub async fn init(supervisor: &Supervisor) -> Result<bool, StartError> {
     launch.args.extend(["--cluster-id".into(), manifest.cluster_id.to_string().into()]);
     let (exit, stderr) = run_to_end(&launch, INIT_TIMEOUT)
         .await
-        .map_err(|error| format!("axon-server init: {error}; the next start tries again"))?;
+        .map_err(|error| format!("axon-server init: {error}; the next start retries"))?;
     if exit == Exit::Code(0) {
         supervisor.manifest.update(|manifest| manifest.formed = true).await?;
         return Ok(true);
     }
     if supervisor.data.holds_replica(&first) {
-        tracing::warn!(node = %first, %stderr, "axon-server init {exit}; checking whether the existing replica is of this cluster");
+        tracing::warn!(node = %first, %stderr, "axon-server init {exit}; checking the existing replica's cluster id");
         return Ok(false);
     }
-    let error = format!("{first} could not create the cluster; the next start tries again");
+    let error = format!("{first} could not create the cluster; the next start retries");
     Err(format!("{error}. axon-server {exit}: {stderr}").into())
 }
 
@@ -75,10 +75,10 @@ pub async fn start_nodes(supervisor: Supervisor, exists: bool) {
     // The probe has compared the name and the cluster id by then.
     let reports = |view: &View| view.observed.status().is_some();
     while !node.until(Duration::from_mins(1), reports).await {
-        tracing::warn!(node = %first.name, "still unknown whether its replica is of this cluster");
+        tracing::warn!(node = %first.name, "still waiting for the node to report its cluster id");
     }
     if let Err(error) = supervisor.manifest.update(|manifest| manifest.formed = true).await {
-        tracing::error!(%error, "cannot save that the cluster exists; the next start checks again");
+        tracing::error!(%error, "cannot mark the cluster as formed; the next start checks again");
         return;
     }
     supervisor.start_desired().await;
@@ -92,35 +92,35 @@ pub fn load_or_create(data: &DataDir, base_port: u16, nodes: u8) -> Result<Manif
     let Some(manifest) = Manifest::load(&path)? else {
         if !found.is_empty() {
             return Err(format!(
-                "{root} has directories of nodes ({}) but no cluster.json. Nothing was changed. Restore \
-                 cluster.json from a copy; or choose another --data-dir for a new cluster",
+                "{root} has node directories ({}) but no cluster.json. Nothing was changed. Restore cluster.json \
+                 from a backup, or choose another --data-dir for a new cluster",
                 found.join(", ")
             )
             .into());
         }
         let new = Manifest::new(base_port, nodes)?;
         new.save(&path)?;
-        tracing::info!(cluster = %new.cluster_id, "new cluster of {nodes} in {root}");
+        tracing::info!(cluster = %new.cluster_id, "creating a cluster of {nodes} nodes in {root}");
         return Ok(new);
     };
     if manifest.formed && found.is_empty() {
         return Err(format!(
-            "{root} describes cluster {}, but the directory of every node is gone. Nothing was changed. \
-             Restore the directories below nodes/; or choose another --data-dir for a new cluster",
+            "{root} describes cluster {}, but all node directories are missing. Nothing was changed. Restore the \
+             directories in nodes/, or choose another --data-dir for a new cluster",
             manifest.cluster_id
         )
         .into());
     }
     if manifest.nodes.len() != usize::from(nodes) || manifest.base_port != base_port {
         tracing::info!(
-            "continuing a cluster of {} nodes from port {}; --nodes and --base-port only matter at the first start",
+            "resuming a cluster of {} nodes with base port {}; --nodes and --base-port apply only to the first start",
             manifest.nodes.len(),
             manifest.base_port
         );
     }
     let is_known = |name: &String| manifest.nodes.iter().any(|node| node.name.as_str() == name);
     for unknown in found.iter().filter(|name| !is_known(name)) {
-        tracing::warn!("nodes/{unknown} belongs to no node of this cluster; it is left alone");
+        tracing::warn!("ignoring nodes/{unknown}: no such node in this cluster");
     }
     Ok(manifest)
 }

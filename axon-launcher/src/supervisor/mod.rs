@@ -322,7 +322,7 @@ pub fn slot_is_free(api_port: u16) -> bool {
         .into_iter()
         .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_err());
     if let Some(port) = taken {
-        tracing::warn!("port {port} is in use by another process; trying the next ones");
+        tracing::warn!("port {port} is in use by another process; trying the next slot");
     }
     taken.is_none()
 }

@@ -238,10 +238,10 @@ impl Task {
             if let Phase::Crashed { failures, again: false } = phase
                 && changes
             {
-                let reason = view.trouble.take().unwrap_or_else(|| "it exited".to_owned());
+                let reason = view.trouble.take().unwrap_or_else(|| "the process exited".to_owned());
                 let times = failures.row;
                 view.trouble = Some(format!(
-                    "{reason}. It has failed {times} times in a row and stays stopped until it is started"
+                    "{reason}. The node has failed {times} times in a row and stays stopped until it is started"
                 ));
             }
             if changes {
@@ -260,7 +260,7 @@ impl Task {
                 self.timer = Some(Instant::now() + STOP_GRACE);
             }
             Action::Kill => {
-                tracing::warn!(node = %self.location.name, "did not stop within {STOP_GRACE:?}; killing it");
+                tracing::warn!(node = %self.location.name, "shutdown timed out after {STOP_GRACE:?}; sending SIGKILL");
                 self.process.iter().for_each(Process::kill);
             }
         }
@@ -270,7 +270,7 @@ impl Task {
     fn announce(&self, before: Phase, phase: Phase) {
         let view = self.publish.borrow();
         let name = &self.location.name;
-        let trouble = view.trouble.as_deref().unwrap_or("it exited");
+        let trouble = view.trouble.as_deref().unwrap_or("the process exited");
         let (severity, kind, text) = match (before, phase) {
             (Phase::Stopping { .. }, Phase::Stopped | Phase::Starting { .. }) => {
                 (Severity::Info, "stopped", format!("{name} stopped"))
@@ -288,7 +288,7 @@ impl Task {
             (_, Phase::Removed) => (
                 Severity::Warning,
                 "removed",
-                format!("{name} exited: it was removed from its cluster"),
+                format!("{name} exited after its removal from the cluster"),
             ),
             _ => return,
         };
@@ -312,7 +312,7 @@ impl Task {
         };
         let trouble = format!(
             "process {pid} has the directory of {name} on its command line, but {what} responds on port \
-             {api_port}; it was left alone. Check that process, and stop it by hand if it is {name}"
+             {api_port}; the process was left alone. Check the process, and stop it manually if it is {name}"
         );
         tracing::warn!(node = %name, "{trouble}");
         self.events.record(wire::Event::new(Severity::Warning, "disowned", &trouble).node(name));
@@ -401,7 +401,7 @@ impl Task {
             let port = self.location.api_port;
             let trouble = match &observed {
                 Observation::Locked => Some(format!(
-                    "the server at port {port} requires another token than the launcher has; restart the node"
+                    "the server on port {port} rejects the launcher's token; restart the node"
                 )),
                 Observation::Foreign(what) => Some(format!("{what} responds on port {port}")),
                 _ => None,

@@ -96,7 +96,7 @@ impl fmt::Display for Exit {
                     exit_code::HALTED => "halted after a fault",
                     exit_code::REMOVED => "was removed from the cluster",
                     exit_code::DISK_FULL => "stopped because its disk is full",
-                    exit_code::SHORTAGE => "ran out of descriptors, memory or threads",
+                    exit_code::SHORTAGE => "ran out of file descriptors, memory or threads",
                     _ => "exited",
                 };
                 write!(f, "{what} (code {code})")
@@ -263,7 +263,7 @@ pub async fn run_to_end(launch: &Launch, deadline: Duration) -> io::Result<(Exit
         .spawn()?
         .wait_with_output();
     let output = tokio::time::timeout(deadline, running).await.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("it did not exit within {deadline:?}"))
+        io::Error::new(io::ErrorKind::TimedOut, format!("timed out after {deadline:?}"))
     })??;
     if let Err(error) = io::Write::write_all(&mut logs::open(&launch.log)?, &output.stderr) {
         tracing::warn!(log = %launch.log.display(), %error, "cannot write a log");

@@ -47,7 +47,7 @@ impl AccessToken {
     /// Makes a token that no node knows yet.
     pub fn random() -> Self {
         let text = random_digits();
-        Self::new((Token::new(&text).expect("it is as long as a token"), text))
+        Self::new((Token::new(&text).expect("random digits are a valid token"), text))
     }
 
     /// The header that shows it to a node.
@@ -122,7 +122,7 @@ pub fn share(
     outdated.retain(|node| !node.has_secret);
     let digits = axon_server::auth::read_private(&path, Token::BYTES_MIN, Token::BYTES_MAX)?;
     let own = String::from_utf8(digits).ok().and_then(|text| Some((Token::new(&text)?, text)));
-    let own = own.ok_or_else(|| format!("{} is garbled", path.display()))?;
+    let own = own.ok_or_else(|| format!("{} is malformed", path.display()))?;
     let path = data.token();
     let saved = match token {
         Some(token) => replace_file(&path, token.text.as_bytes()),
@@ -141,7 +141,8 @@ fn provide(path: &Path, running: &[RunningNode]) -> Result<(), String> {
     if exists {
         access::secret(path).map_err(|reason| {
             format!(
-                "{reason}. Restore the file from a copy; or stop every node and remove it, and a new one is created"
+                "{reason}. Restore the file from a backup, or stop all nodes and delete the file to generate a \
+                 new secret"
             )
         })?;
     }
@@ -153,11 +154,11 @@ fn provide(path: &Path, running: &[RunningNode]) -> Result<(), String> {
         let missing = if exists {
             String::new()
         } else {
-            format!("{file} is missing: restore it from a copy. Or ")
+            format!("{file} is missing: restore the file from a backup. Or ")
         };
         return Err(format!(
-            "{} runs without this cluster's secret, and its peers would reject it. {missing}stop what runs \
-             (kill {}), which loses no data, and start the launcher again",
+            "{} is running without the cluster secret, so its peers would reject it. {missing}stop the running \
+             nodes (kill {}; no data is lost) and restart the launcher",
             names.join(", "),
             pids.join(" ")
         ));
@@ -165,7 +166,7 @@ fn provide(path: &Path, running: &[RunningNode]) -> Result<(), String> {
     if !exists {
         replace_file(path, random_digits().as_bytes())
             .map_err(|error| format!("{file}: {error}"))?;
-        tracing::info!("created the secret {file}");
+        tracing::info!("generated the secret {file}");
     }
     Ok(())
 }

@@ -60,7 +60,7 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 		.fill(`http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`);
 	await dialog.getByLabel('Notify me in this browser').check();
 	await dialog.getByRole('button', { name: 'Save and test' }).click();
-	await delivered('test of the alerts');
+	await delivered('test alert');
 	expect((await cluster.json<AlertSettings>('GET', '/api/v1/alerts')).sync_p99_ms).toBe(9000);
 
 	const notifications = await hide(page);
@@ -76,7 +76,7 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 	// By now the tab has closed its stream, and still follows the cluster.
 	await page.clock.fastForward(MINUTE);
 	for (const name of stopped) await cluster.act(name, 'start');
-	await delivered('Over after');
+	await delivered('Resolved after');
 	webhook.close();
 	await expect.poll(() => page.title(), { timeout: 30_000 }).toMatch(/^Incidents/);
 

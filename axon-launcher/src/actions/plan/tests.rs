@@ -87,8 +87,8 @@ const TABLE: &str = "
     Lvvl promote node4 4/4/3
     Lvxl promote node4 4/3/3
     Lvxy promote node4 4/2/3 promoting node4 leaves 2 of 4 voters, 3 are needed
-    Lvv promote node2 3/3/2 node2 is a voter already
-    Lvvn promote node4 3/3/2 node4 is not a member yet; it joins as a learner first
+    Lvv promote node2 3/3/2 node2 is already a voter
+    Lvvn promote node4 3/3/2 node4 has not joined as a learner yet
     Lvv transfer node2 3/3/2
     Lvx transfer node3 3/2/2 node3 is not responding, so it cannot be the leader
     Lvl transfer node3 2/2/2 node3 is not a voter, so it cannot be the leader; promote it first
@@ -174,7 +174,7 @@ fn a_costly_action_has_warnings() {
         warns("Lvv", Action::Kill, "node1").contains("writes wait until a new leader is elected")
     );
     assert!(warns("Lvv", Action::Kill, "node2").contains("the launcher restarts node2"));
-    assert_eq!(warns("Lvv", Action::Transfer, "node1"), "node1 is the leader already");
+    assert_eq!(warns("Lvv", Action::Transfer, "node1"), "node1 is already the leader");
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_rolling_restart_ends_with_the_leader_and_needs_all_nodes() {
     for (letters, reason) in [
         ("Lvx", "restarting one at a time leaves 1 of 3 voters, 2 are needed"),
         ("L", "restarting one at a time leaves 0 of 1 voters, 1 is needed"),
-        ("Lvvvx", "node5 should run and is not ready"),
+        ("Lvvvx", "node5 is not ready"),
     ] {
         let reason_given = rolling(letters).reason.unwrap();
         assert!(reason_given.starts_with(reason), "{letters}: {reason_given}");

@@ -61,7 +61,7 @@ impl FromStr for Position {
         let parsed = text.split_once('-').and_then(|(generation, offset)| {
             Some(Self { generation: generation.parse().ok()?, offset: offset.parse().ok()? })
         });
-        parsed.ok_or_else(|| format!("{text:?} is not a position in a log"))
+        parsed.ok_or_else(|| format!("invalid log position {text:?}"))
     }
 }
 

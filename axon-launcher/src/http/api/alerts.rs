@@ -36,7 +36,7 @@ async fn replace(
     let (alerts, new) = (Arc::clone(&live.alerts), settings.clone());
     let saved = tokio::task::spawn_blocking(move || alerts.replace(new)).await;
     saved.map_err(std::io::Error::from).flatten().map_err(|error| {
-        Problem::new(Code::Internal, format!("the settings cannot be saved: {error}"))
+        Problem::new(Code::Internal, format!("cannot save the settings: {error}"))
     })?;
     let event = Event::new(Severity::Info, "incident", "changed the alert settings");
     live.supervisor.events.record(event.actor(actor(&headers)));
@@ -46,9 +46,9 @@ async fn replace(
 /// Sends a test message to the webhook, and answers when it was accepted.
 async fn test(State(live): State<Arc<Live>>) -> Result<Json<Value>, Problem> {
     let Some(url) = live.alerts.settings().webhook else {
-        return Err(Problem::new(Code::Conflict, "there is no webhook; set one first"));
+        return Err(Problem::new(Code::Conflict, "no webhook is configured"));
     };
-    let message = json!({ "text": "Axon: this is a test of the alerts" }).to_string();
+    let message = json!({ "text": "Axon: test alert" }).to_string();
     send(&url, &message).await.map_err(|error| Problem::new(Code::Conflict, error))?;
     Ok(Json(json!({ "delivered": true })))
 }

@@ -34,7 +34,7 @@ async fn list(
     let limit = limit.unwrap_or(if lines { usize::MAX } else { LIMIT });
     let found = tokio::task::spawn_blocking(move || events.find(&filter, limit)).await;
     let found = found.map_err(std::io::Error::from).flatten().map_err(|error| {
-        Problem::new(Code::Internal, format!("the events on disk cannot be read: {error}"))
+        Problem::new(Code::Internal, format!("cannot read the event log: {error}"))
     })?;
     if lines {
         return Ok(as_lines(&found));
@@ -53,7 +53,7 @@ pub fn accepts_lines(headers: &HeaderMap) -> bool {
 pub fn as_lines(items: &[impl Serialize]) -> Response {
     let mut body = Vec::new();
     for item in items {
-        serde_json::to_writer(&mut body, item).expect("every type of the API is JSON");
+        serde_json::to_writer(&mut body, item).expect("API types serialize to JSON");
         body.push(b'\n');
     }
     ([(header::CONTENT_TYPE, NDJSON)], body).into_response()
@@ -63,14 +63,15 @@ fn parse(query: &[(String, String)]) -> Result<(Filter, Option<usize>), String> 
     let (mut filter, mut limit) = (Filter::default(), None);
     for (name, value) in query.iter().filter(|(_, value)| !value.is_empty()) {
         let number = || {
-            number::<u64>(value).ok_or_else(|| format!("{name} is a whole number, not {value:?}"))
+            number::<u64>(value).ok_or_else(|| format!("{name} must be an integer, not {value:?}"))
         };
         match name.as_str() {
             "kind" => filter.kinds.extend(value.split(',').map(|kind| kind.trim().to_owned())),
             "severity" => {
                 let known = serde_json::from_value::<Severity>(value.clone().into());
-                let severity = known
-                    .map_err(|_| format!("severity is info, warning or error, not {value:?}"))?;
+                let severity = known.map_err(|_| {
+                    format!("severity must be info, warning or error, not {value:?}")
+                })?;
                 filter.severity = Some(severity);
             }
             "node" => filter.node = Some(value.clone()),
@@ -80,9 +81,9 @@ fn parse(query: &[(String, String)]) -> Result<(Filter, Option<usize>), String> 
             "before" => filter.before = Some(number()?),
             "limit" => match number()? {
                 wanted @ 1.. => limit = Some((wanted as usize).min(LIMIT_MAX)),
-                0 => return Err(format!("limit is 1 to {LIMIT_MAX}")),
+                0 => return Err(format!("limit must be between 1 and {LIMIT_MAX}")),
             },
-            _ => return Err(format!("there is no parameter {name:?}")),
+            _ => return Err(format!("unknown parameter {name:?}")),
         }
     }
     Ok((filter, limit))

@@ -31,7 +31,7 @@ async fn acknowledge(
 ) -> Result<Json<Incident>, Problem> {
     let actor = actor(&headers);
     let Some(incident) = live.incidents.acknowledge(id, &actor) else {
-        return Err(Problem::new(Code::NotFound, format!("there is no incident {id}")));
+        return Err(Problem::new(Code::NotFound, format!("unknown incident {id}")));
     };
     live.incidents.save_in_background();
     let text = format!("acknowledged incident {id}: {}", incident.causes.join("; "));

@@ -45,7 +45,7 @@ async fn logs(
     let count = params.number("lines")?.map_or(LINES, |count| count.min(LINES_MAX) as usize);
     let (follows, from) = (params.flag("follow")?, params.text("from")?);
     let level = params.text("level")?.map(|name| {
-        let error = || format!("level is trace, debug, info, warn or error, not {name:?}");
+        let error = || format!("level must be trace, debug, info, warn or error, not {name:?}");
         line::level(&name).ok_or_else(|| Problem::bad_request(error()))
     });
     let filter = LineFilter::new(level.transpose()?, params.text("q")?.as_deref());
@@ -56,7 +56,7 @@ async fn logs(
         return follow(live, location, filter, count, from.as_deref()).await;
     }
     if from.is_some() {
-        return Err(Problem::bad_request("from needs follow=true"));
+        return Err(Problem::bad_request("from requires follow=true"));
     }
     let ((lines, _), _) = last(location, count, filter).await?;
     if accepts_lines(&headers) {
@@ -75,7 +75,7 @@ async fn last(
 ) -> Result<Last, Problem> {
     let read = move || location.log.last(count, &mut filter).map(|last| (last, filter));
     let read = tokio::task::spawn_blocking(read).await.map_err(std::io::Error::from).flatten();
-    read.map_err(|error| Problem::new(Code::Internal, format!("the log cannot be read: {error}")))
+    read.map_err(|error| Problem::new(Code::Internal, format!("cannot read the log: {error}")))
 }
 
 async fn follow(
@@ -86,7 +86,7 @@ async fn follow(
     from: Option<&str>,
 ) -> Result<Response, Problem> {
     let permit = live.followers.clone().try_acquire_owned().map_err(|_| {
-        too_many(format!("{FOLLOWERS_MAX} logs are followed already; close one of them first"))
+        too_many(format!("too many log streams (limit {FOLLOWERS_MAX}); close one first"))
     })?;
     let (lines, at, filter) = match from {
         Some("end") | None => {

@@ -38,7 +38,7 @@ pub fn router(launcher: &Launcher, ui: Ui) -> Router {
         .merge(proxy::routes(supervisor.clone()))
         .merge(stream::routes(live.clone()))
         .method_not_allowed_fallback(async || {
-            Problem::new(Code::MethodNotAllowed, "this path does not have that method; see `Allow`")
+            Problem::new(Code::MethodNotAllowed, "method not allowed; see the `Allow` header")
         })
         .fallback_service(Router::new().fallback(ui::serve).with_state(Arc::new(ui)))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))

@@ -80,24 +80,22 @@ async fn forward(
 fn unknown(path: &str) -> Problem {
     // Paths never name files; but an attempt to traverse directories is a bad request.
     if path.split('/').skip(1).any(|segment| matches!(segment, "" | "." | "..")) {
-        return Problem::bad_request(format!("{path} has an empty segment, or one of dots"));
+        return Problem::bad_request(format!("{path} has an empty or dot segment"));
     }
-    Problem::new(Code::NotFound, format!("there is nothing at {path}"))
+    Problem::new(Code::NotFound, format!("no route for {path}"))
 }
 
 fn no_answer(node: &NodeName, error: NoAnswer, reads: bool) -> Problem {
     let (code, text) = match error {
         NoAnswer::Unreachable(reason) => {
-            let text = format!("{node} cannot be reached ({reason}); the request was not sent");
+            let text = format!("{node} is unreachable ({reason}); the request was not sent");
             return Problem::new(Code::NotReady, text).retryable();
         }
         NoAnswer::Broken(reason) => {
-            let text = format!("the connection to {node} was lost before it responded ({reason})");
+            let text = format!("connection to {node} closed before the response ({reason})");
             (Code::NotReady, text)
         }
-        NoAnswer::Late => {
-            (Code::Timeout, format!("{node} received the request and did not respond in time"))
-        }
+        NoAnswer::Late => (Code::Timeout, format!("the request was sent to {node} and timed out")),
     };
     let problem = Problem::new(code, text).retryable();
     if reads { problem } else { problem.outcome_unknown() }

@@ -23,7 +23,7 @@ pub fn routes(live: Arc<Live>) -> Router {
 
 async fn follow(State(live): State<Arc<Live>>, headers: HeaderMap) -> Result<Response, Problem> {
     let permit = live.readers.clone().try_acquire_owned().map_err(|_| {
-        too_many(format!("{READERS_MAX} streams are open already; close one of them first"))
+        too_many(format!("too many streams (limit {READERS_MAX}); close one first"))
     })?;
     // There may not have been an update yet.
     live.update();
@@ -54,7 +54,7 @@ async fn next(ring: &Ring, after: Option<u64>) -> Option<Vec<Arc<Message>>> {
         match after.and_then(|after| ring.following(after)) {
             None => {
                 let snapshot = ring.snapshot()?;
-                let data = serde_json::to_string(&snapshot).expect("every type of the API is JSON");
+                let data = serde_json::to_string(&snapshot).expect("API types serialize to JSON");
                 let message = Message { seq: snapshot.seq, event: "snapshot", data };
                 return Some(vec![Arc::new(message)]);
             }

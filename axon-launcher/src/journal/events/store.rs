@@ -81,7 +81,7 @@ impl EventStore {
         let mut line = serde_json::to_vec(record).expect("an event has only string keys");
         line.push(b'\n');
         if self.jobs.try_send((line, None)).is_err() {
-            tracing::warn!(id = record.event.id, "an event is in memory only: the disk is behind");
+            tracing::warn!(id = record.event.id, "event not persisted: the write queue is full");
         }
     }
 
@@ -102,7 +102,7 @@ fn write(path: &Path, inbox: &Receiver<Job>) {
             waiting.extend(done);
         }
         if let Err(error) = append(path, &lines) {
-            tracing::warn!(%error, "cannot write events to disk; they are in memory only");
+            tracing::warn!(%error, "cannot persist events");
         }
         for done in waiting {
             // The caller may have given up.

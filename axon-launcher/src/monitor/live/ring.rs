@@ -232,7 +232,7 @@ impl Ring {
 impl Inner {
     fn push(&mut self, event: &'static str, data: &impl Serialize) {
         self.seq += 1;
-        let data = serde_json::to_string(data).expect("every type of the API is JSON");
+        let data = serde_json::to_string(data).expect("API types serialize to JSON");
         self.bytes += data.len();
         self.messages.push_back(Arc::new(Message { seq: self.seq, event, data }));
         while self.messages.len() > MESSAGES_MAX || self.bytes > BYTES_MAX {

@@ -134,7 +134,7 @@ async fn an_action_is_an_operation_that_can_be_awaited() {
     assert_eq!(place, format!("/api/v1/operations/{}", begun["id"]));
     let ended =
         launcher.actions.operations.until_ended(1, std::time::Duration::from_secs(30)).await;
-    assert!(ended.unwrap().error.unwrap().contains("node1 does not start"));
+    assert!(ended.unwrap().error.unwrap().contains("node1 failed to start"));
     let (_, _, shown) = ask(&app, "GET", &place, "").await;
     assert_eq!(
         (&shown["state"], &shown["steps"][0]["state"]),
