@@ -44,7 +44,7 @@ pub enum FileError {
          data is untouched",
         path.display()
     )]
-    Garbled {
+    Malformed {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
@@ -84,7 +84,7 @@ pub enum ControlError {
     Rejected(String),
     /// It would cost the cluster its quorum, or does not apply to the node as it is.
     #[error("{reason}")]
-    Harm {
+    Unsafe {
         /// Why, with the arithmetic.
         reason: String,
         /// Its effect on the quorum, as far as that is known.
@@ -138,7 +138,7 @@ impl From<ControlError> for Problem {
         match error {
             ControlError::UnknownNode(_) | ControlError::UnknownOperation(_) => new(Code::NotFound),
             ControlError::Rejected(_) => new(Code::Conflict),
-            ControlError::Harm { effect, .. } => {
+            ControlError::Unsafe { effect, .. } => {
                 let effect = serde_json::to_value(effect).unwrap_or_default();
                 let fields = effect.as_object().into_iter().flatten();
                 fields.fold(new(Code::Conflict), |problem, (name, value)| {

@@ -80,7 +80,7 @@ impl Launcher {
     pub async fn start(&self) -> Result<(), StartError> {
         let supervisor = &self.actions.supervisor;
         tokio::spawn(self.guard.users.clone().track());
-        rolling_restart::end_left_over(supervisor).await?;
+        rolling_restart::end_interrupted(supervisor).await?;
         self.live.start();
         let (secret, client) = (self.secret.clone(), supervisor.client.clone());
         tokio::spawn(reload_secret(secret, client, self.tls.clone()));

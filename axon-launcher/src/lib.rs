@@ -81,7 +81,7 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
     let listener = listen(args.listen).await?;
     let address = listener.local_addr()?;
     let holder = format!("process {}, dashboard http://{address}", std::process::id());
-    if let Err(error) = data.sign(&holder) {
+    if let Err(error) = data.set_holder(&holder) {
         tracing::warn!(%error, "cannot write the lock file");
     }
     let launcher = Launcher::open(data, server, args.base_port, args.nodes, &access)?;

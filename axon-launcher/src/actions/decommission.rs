@@ -19,7 +19,7 @@
 use crate::data_dir::manifest::{Decommission, Desired, NodeName};
 use crate::error::ControlError;
 use crate::supervisor::Supervisor;
-use crate::supervisor::node::Node;
+use crate::supervisor::node::NodeHandle;
 use crate::wire::{Event, Severity};
 use axon_core::types::NodeId;
 use axon_server::wire::Members;
@@ -52,7 +52,7 @@ pub async fn mark_removing(supervisor: &Supervisor, name: &NodeName) -> Result<(
 /// taken down.
 pub async fn decommission(
     supervisor: &Supervisor,
-    node: &Node,
+    node: &NodeHandle,
     removed: impl FnOnce() + Send,
 ) -> Result<(), ControlError> {
     let name = node.name();
@@ -96,7 +96,7 @@ pub async fn delete_directory(
 }
 
 /// Steps 2 to 4.
-async fn remove_and_stop(supervisor: &Supervisor, node: &Node) -> Result<(), ControlError> {
+async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
     let name = node.name();
     // A node without data never joined.
     if node.view().pid.is_none() && !supervisor.data.holds_replica(name) {
@@ -124,7 +124,7 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &Node) -> Result<(), Con
 }
 
 /// Removes every member that is this node: by its known ids, and by its name.
-async fn remove(supervisor: &Supervisor, node: &Node) -> Result<(), ControlError> {
+async fn remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
     let name = node.name();
     let deadline = Instant::now() + REMOVE_TIMEOUT;
     let mut sent = false;
@@ -150,7 +150,7 @@ async fn remove(supervisor: &Supervisor, node: &Node) -> Result<(), ControlError
 }
 
 /// Requests the removal from one node after the other, until one decides.
-async fn try_remove(supervisor: &Supervisor, node: &Node) -> Result<(), ControlError> {
+async fn try_remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
     let name = node.name().as_str();
     let reason = "no other node of the cluster is online and ready".to_owned();
     let mut outcome = Err(ControlError::Unavailable(reason));
@@ -172,7 +172,7 @@ async fn try_remove(supervisor: &Supervisor, node: &Node) -> Result<(), ControlE
 
 async fn remove_through(
     supervisor: &Supervisor,
-    node: &Node,
+    node: &NodeHandle,
     port: u16,
 ) -> Result<(), ControlError> {
     let found = supervisor.client.get::<Members>(port, "/v1/members").await;

@@ -13,7 +13,7 @@ pub mod steps;
 use crate::data_dir::manifest::{Manifest, NODES_MAX, NodeName, NodeSpec};
 use crate::error::ControlError;
 use crate::journal::operations::{Operations, Run};
-use crate::supervisor::node::Node;
+use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Supervisor, slot_is_free};
 use crate::wire::{DryRun, Event, Operation, Progress, Severity};
 use plan::{Action, decide_rolling, rolling_order};
@@ -107,7 +107,7 @@ impl Actions {
         self.check(&request, checked)?;
         let supervisor = self.supervisor.clone();
         self.start(request, decision.steps.clone(), |run| async move {
-            steps::carry_out(&supervisor, action, &node, &decision, &run).await
+            steps::execute(&supervisor, action, &node, &decision, &run).await
         })
     }
 
@@ -165,7 +165,11 @@ impl Actions {
     }
 
     /// Adds a node to the manifest.
-    async fn create_node(&self, name: &NodeName, learner: bool) -> Result<Node, ControlError> {
+    async fn create_node(
+        &self,
+        name: &NodeName,
+        learner: bool,
+    ) -> Result<NodeHandle, ControlError> {
         let Supervisor { data, manifest, .. } = &self.supervisor;
         let exists = data.found_nodes()?.contains(&name.to_string());
         let create = |manifest: &mut Manifest| {

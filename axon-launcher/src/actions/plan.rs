@@ -73,7 +73,7 @@ pub struct NodeState {
     /// Its membership; `None` also when that is unknown.
     pub membership: Membership,
     /// Whether it answers as itself.
-    pub answers: bool,
+    pub online: bool,
     /// Whether it can serve.
     pub ready: bool,
     /// Whether it is the leader.
@@ -138,7 +138,7 @@ impl ClusterState {
             nodes.push(NodeState {
                 name: spec.name.to_string(),
                 membership: reports.membership(id).unwrap_or(Membership::None),
-                answers: status.is_some(),
+                online: status.is_some(),
                 ready: status.is_some() && view.is_some_and(|view| view.observed.ready()),
                 is_leader: reports.claimant.is_some_and(|leader| leader.name == spec.name.as_str()),
                 wanted: spec.desired == Desired::Running,
@@ -150,7 +150,7 @@ impl ClusterState {
         nodes.extend(elsewhere.into_iter().map(|id| NodeState {
             name: format!("#{id}"),
             membership: Membership::Voter,
-            answers: reports.reaches(id),
+            online: reports.reaches(id),
             ready: reports.reaches(id),
             is_leader: false,
             wanted: false,
@@ -177,7 +177,7 @@ impl ClusterState {
     /// Returns the quorum as it is, without an action.
     fn effect(&self) -> Effect {
         let voters = self.voters().count();
-        let online = self.voters().filter(|voter| voter.answers).count();
+        let online = self.voters().filter(|voter| voter.online).count();
         let needed = majority(voters);
         Effect {
             voters_before: voters,
@@ -217,15 +217,15 @@ fn decision(
 fn effect(cluster: &ClusterState, action: Action, node: &NodeState) -> Effect {
     let mut effect = cluster.effect();
     let votes = node.membership == Membership::Voter;
-    let counted = usize::from(votes && node.answers);
+    let counted = usize::from(votes && node.online);
     match action {
-        Action::Start => effect.online_after += usize::from(votes && !node.answers),
+        Action::Start => effect.online_after += usize::from(votes && !node.online),
         Action::Stop | Action::Kill | Action::Restart | Action::Replace => {
             effect.online_after -= counted;
         }
         Action::Promote if node.membership == Membership::Learner => {
             effect.voters_after += 1;
-            effect.online_after += usize::from(node.answers);
+            effect.online_after += usize::from(node.online);
         }
         Action::Decommission if votes => {
             effect.voters_after -= 1;
@@ -254,14 +254,14 @@ fn check(
     effect: Option<&Effect>,
 ) -> Result<(), ControlError> {
     let name = &node.name;
-    let harm = |reason: String| Err(ControlError::Harm { reason, effect: effect.cloned() });
+    let reject = |reason: String| Err(ControlError::Unsafe { reason, effect: effect.cloned() });
     if action == Action::Decommission {
         let own = cluster.nodes.iter().filter(|node| !node.name.starts_with('#')).count();
         if !cluster.formed {
-            return harm("the cluster does not exist yet; nothing can be deleted".to_owned());
+            return reject("the cluster does not exist yet; nothing can be deleted".to_owned());
         }
         if own == 1 {
-            return harm(format!(
+            return reject(format!(
                 "{name} is the last node; deleting it would delete the cluster and all its data"
             ));
         }
@@ -271,7 +271,7 @@ fn check(
         }
     }
     if node.leaving && action != Action::Kill {
-        return harm(format!("{name} is being deleted"));
+        return reject(format!("{name} is being deleted"));
     }
     if matches!(action, Action::Start | Action::Stop | Action::Restart | Action::Kill) {
         return Ok(());
@@ -283,7 +283,7 @@ fn check(
     let Effect { voters_before, online_before, needed_before, .. } = *effect;
     let loses = effect.online_after < effect.needed_after;
     let counts = node.membership == Membership::Voter || action == Action::Promote;
-    harm(match (action, node.membership) {
+    reject(match (action, node.membership) {
         (Action::Promote, Membership::Voter) => format!("{name} is already a voter"),
         (Action::Promote, Membership::None) => {
             format!("{name} has not joined as a learner yet")
@@ -291,10 +291,10 @@ fn check(
         (Action::Transfer, Membership::Learner | Membership::None) => {
             format!("{name} is not a voter, so it cannot be the leader; promote it first")
         }
-        (Action::Transfer, _) if !node.answers => {
+        (Action::Transfer, _) if !node.online => {
             format!("{name} is not responding, so it cannot be the leader")
         }
-        _ if loses && counts && action != Action::Transfer => arithmetic(&doing, effect),
+        _ if loses && counts && action != Action::Transfer => quorum_summary(&doing, effect),
         // The cluster decides on these, which needs a majority.
         _ if online_before < needed_before => format!(
             "the cluster has no quorum: {online_before} of {voters_before} voters online, {needed_before} are needed"
@@ -304,7 +304,7 @@ fn check(
 }
 
 /// `stopping node2 leaves 1 of 3 voters, 2 are needed`.
-fn arithmetic(doing: &str, effect: &Effect) -> String {
+fn quorum_summary(doing: &str, effect: &Effect) -> String {
     let Effect { voters_after, online_after, needed_after, .. } = effect;
     let are = if *needed_after == 1 { "is" } else { "are" };
     format!("{doing} leaves {online_after} of {voters_after} voters, {needed_after} {are} needed")
@@ -329,17 +329,17 @@ fn warnings(
     let is_tight = shrinks && effect.online_after == effect.needed_after;
     let returns = matches!(action, Action::Restart | Action::Replace);
     let for_now = if returns { " while it is down" } else { "" };
-    let arithmetic = arithmetic(&format!("{} {name}", action.doing()), effect);
+    let quorum_summary = quorum_summary(&format!("{} {name}", action.doing()), effect);
     let (kills, transfers) = (action == Action::Kill, action == Action::Transfer);
-    let stops = matches!(action, Action::Kill | Action::Stop) || returns && node.answers;
+    let stops = matches!(action, Action::Kill | Action::Stop) || returns && node.online;
     let stops = stops && node.membership == Membership::Voter;
 
     let mut warnings = Vec::new();
     let mut warn = |applies: bool, text: String| warnings.extend(applies.then_some(text));
     let lost =
         format!("the quorum is lost{already}{for_now}, so writes and linearizable reads fail");
-    warn(stops && loses, format!("{arithmetic}: {lost}"));
-    warn(action == Action::Start && loses, arithmetic);
+    warn(stops && loses, format!("{quorum_summary}: {lost}"));
+    warn(action == Action::Start && loses, quorum_summary);
     warn(is_tight, format!("another failure{for_now} stops writes"));
     let deletes = action == Action::Replace;
     warn(
@@ -349,8 +349,8 @@ fn warnings(
     let wait = "writes wait until a new leader is elected";
     warn(kills && node.is_leader, format!("{name} is the leader: {wait}"));
     warn(transfers && node.is_leader, format!("{name} is already the leader"));
-    let silent = action == Action::Promote && !node.answers;
-    warn(silent, format!("{name} is not responding: it counts as a voter but cannot vote"));
+    let unresponsive = action == Action::Promote && !node.online;
+    warn(unresponsive, format!("{name} is not responding: it counts as a voter but cannot vote"));
     warn(kills && node.wanted, format!("the launcher restarts {name} automatically"));
     let leaderless = transfers && cluster.leader().is_none();
     warn(leaderless, "there is no leader; one must be elected first".to_owned());
@@ -407,7 +407,7 @@ pub fn decide_rolling(cluster: &ClusterState) -> Decision {
     let nodes = rolling_order(cluster);
     let effect = cluster.known.then(|| {
         let mut effect = cluster.effect();
-        if nodes.iter().any(|node| node.membership == Membership::Voter && node.answers) {
+        if nodes.iter().any(|node| node.membership == Membership::Voter && node.online) {
             effect.online_after -= 1;
         }
         effect.moves_leadership = nodes.iter().any(|node| node.is_leader);
@@ -415,16 +415,16 @@ pub fn decide_rolling(cluster: &ClusterState) -> Decision {
     });
     let absent: Vec<&str> =
         nodes.iter().filter(|node| !node.ready).map(|node| node.name.as_str()).collect();
-    let harm = |reason: String| Err(ControlError::Harm { reason, effect: effect.clone() });
+    let reject = |reason: String| Err(ControlError::Unsafe { reason, effect: effect.clone() });
     let checked = match &effect {
         _ if nodes.is_empty() => {
-            harm("no node is set to run, so there is nothing to restart".to_owned())
+            reject("no node is set to run, so there is nothing to restart".to_owned())
         }
         None => Err(ControlError::Unavailable(format!("{UNKNOWN}: a rolling restart is not safe"))),
         Some(effect) if effect.online_after < effect.needed_after => {
-            harm(arithmetic("restarting one at a time", effect))
+            reject(quorum_summary("restarting one at a time", effect))
         }
-        Some(_) if !absent.is_empty() => harm(format!(
+        Some(_) if !absent.is_empty() => reject(format!(
             "{} is not ready, so a restart would take down a second node; recover or stop that node first",
             absent.join(", ")
         )),

@@ -51,12 +51,12 @@ pub fn check_finished(data: &DataDir) -> Result<(), StartError> {
     .into())
 }
 
-/// Shows what is left of the cluster in `root`. With the id of the lost cluster as `consent`, creates a new
+/// Shows what is left of the cluster in `root`. With the id of the lost cluster as `confirmation`, creates a new
 /// cluster from it. Starts nothing.
 ///
 /// # Errors
 /// A sentence: why it is rejected, or what interrupted it. It can be repeated.
-pub fn run(root: &Path, server: &Path, consent: Option<&str>) -> Result<ExitCode, StartError> {
+pub fn run(root: &Path, server: &Path, confirmation: Option<&str>) -> Result<ExitCode, StartError> {
     if !root.join("cluster.json").is_file() {
         let root = root.display();
         return Err(format!("there is no cluster in {root}: choose another --data-dir").into());
@@ -64,17 +64,18 @@ pub fn run(root: &Path, server: &Path, consent: Option<&str>) -> Result<ExitCode
     let data = DataDir::open(root)?;
     let manifest = Manifest::load(&data.manifest())?.ok_or("cluster.json is missing")?;
     let plan = read_plan(&data)?;
-    let Some(consent) = consent else {
+    let Some(confirmation) = confirmation else {
         show(&data, server, &survivors(&data, &manifest, plan.as_ref())?)?;
         return Ok(ExitCode::SUCCESS);
     };
-    let consent = consent.parse::<ClusterId>().map_err(|error| format!("--yes: {error}"))?;
+    let confirmation =
+        confirmation.parse::<ClusterId>().map_err(|error| format!("--yes: {error}"))?;
     let plan = match plan {
         Some(plan) => plan,
-        None => create_plan(&data, server, &manifest, consent)?,
+        None => create_plan(&data, server, &manifest, confirmation)?,
     };
-    if plan.lost != consent {
-        return Err(format!("the lost cluster is {}, not {consent}", plan.lost).into());
+    if plan.lost != confirmation {
+        return Err(format!("the lost cluster is {}, not {confirmation}", plan.lost).into());
     }
     let (cluster, id) = create_cluster(&data, server, &plan)?;
     update_files(&data, manifest, &plan, cluster, id)?;
@@ -126,11 +127,11 @@ fn create_plan(
     data: &DataDir,
     server: &Path,
     manifest: &Manifest,
-    consent: ClusterId,
+    confirmation: ClusterId,
 ) -> Result<Plan, StartError> {
-    if consent != manifest.cluster_id {
+    if confirmation != manifest.cluster_id {
         return Err(format!(
-            "cluster id mismatch: the data directory has {}, not {consent}",
+            "cluster id mismatch: the data directory has {}, not {confirmation}",
             manifest.cluster_id
         )
         .into());
@@ -149,7 +150,7 @@ fn create_plan(
     let names = (1_u32..).map(|number| format!("before-recovery-{number}"));
     let mut free = names.filter(|name| !data.root().join(name).exists());
     let keep = free.next().expect("the range is unbounded");
-    let plan = Plan { lost: consent, survivor, keep };
+    let plan = Plan { lost: confirmation, survivor, keep };
     let bytes = serde_json::to_vec_pretty(&plan).expect("a plan has only string keys");
     let path = plan_path(data);
     replace_file(&path, &bytes).map_err(at(&path))?;
@@ -188,7 +189,7 @@ fn update_files(
     for node in manifest.nodes.iter().filter(|node| node.name != plan.survivor) {
         data.set_aside(&node.name, plan.lost, &plan.keep)?;
     }
-    data.mark_again(&plan.survivor, plan.lost, cluster)?;
+    data.update_marker(&plan.survivor, plan.lost, cluster)?;
     // Interrupted decommissions are done.
     manifest.nodes.retain(|node| node.name == plan.survivor || node.decommission.is_none());
     for node in &mut manifest.nodes {
@@ -217,8 +218,8 @@ fn read_plan(data: &DataDir) -> Result<Option<Plan>, StartError> {
 }
 
 /// Runs `axon-server recover`, and returns what it found and did.
-fn survey(server: &Path, directories: &[PathBuf], consent: &[&str]) -> Result<Value, String> {
-    let text = run_server(server, directories, &[&["--json"], consent].concat())?;
+fn survey(server: &Path, directories: &[PathBuf], confirmation: &[&str]) -> Result<Value, String> {
+    let text = run_server(server, directories, &[&["--json"], confirmation].concat())?;
     serde_json::from_str(&text).map_err(|error| format!("axon-server recover: {error}"))
 }
 

@@ -106,7 +106,7 @@ async fn until_others_are_ready(supervisor: &Supervisor, name: &str) -> Result<(
 }
 
 /// Ends a rolling restart that an earlier launcher did not finish.
-pub async fn end_left_over(supervisor: &Supervisor) -> Result<(), ControlError> {
+pub async fn end_interrupted(supervisor: &Supervisor) -> Result<(), ControlError> {
     let Some(left) = supervisor.manifest.get().rolling_restart else { return Ok(()) };
     supervisor.manifest.update(|manifest| manifest.rolling_restart = None).await?;
     let text = format!(

@@ -16,9 +16,9 @@ use crate::supervisor::Supervisor;
 use crate::supervisor::client::Observation;
 use crate::supervisor::lifecycle::{Failures, Phase};
 use crate::supervisor::listing;
-use crate::supervisor::node::{Location, Node};
+use crate::supervisor::node::{Location, NodeHandle};
 use crate::supervisor::view::View;
-use crate::wire::{self, DryRun, State};
+use crate::wire::{DryRun, Node, State};
 use axon_core::status::{Membership, RaftState};
 use axon_core::types::NodeId;
 use futures_util::future::join_all;
@@ -49,10 +49,10 @@ pub const POLL_EVERY: Duration = Duration::from_millis(50);
 const RESUME_EVERY: Duration = Duration::from_secs(1);
 
 /// Carries out the steps that [`decide`] has returned for an action.
-pub async fn carry_out(
+pub async fn execute(
     supervisor: &Supervisor,
     action: Action,
-    node: &Node,
+    node: &NodeHandle,
     decision: &DryRun,
     run: &Run,
 ) -> Result<(), ControlError> {
@@ -91,7 +91,7 @@ pub async fn carry_out(
     }
 }
 
-async fn start(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+async fn start(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
     run.next(Cancel::AfterStep)?;
     {
         let _order = node.order.lock().await;
@@ -103,7 +103,7 @@ async fn start(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), Co
     run.wait(until_shown(supervisor, node, run, READY_TIMEOUT, is_ready)).await?
 }
 
-async fn stop(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+async fn stop(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
     let _order = node.order.lock().await;
     supervisor.manifest.desire(node.name(), Desired::Stopped).await?;
@@ -115,7 +115,7 @@ async fn stop(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), Con
 /// lost meanwhile. Returns the node's order lock: no other request may reach it until it is started.
 pub async fn take_down(
     supervisor: &Supervisor,
-    node: &Node,
+    node: &NodeHandle,
     action: Action,
     may_lose_quorum: bool,
 ) -> Result<OwnedMutexGuard<()>, ControlError> {
@@ -124,7 +124,7 @@ pub async fn take_down(
     checked?;
     // Another voter may have failed since the first decision.
     if decision.loses_quorum() && !may_lose_quorum {
-        return Err(ControlError::Harm {
+        return Err(ControlError::Unsafe {
             reason: decision.warnings.join("; "),
             effect: decision.effect,
         });
@@ -141,7 +141,11 @@ pub async fn take_down(
 
 /// Deletes the data of a node. It joins again with an empty directory, and the cluster replaces the former
 /// member. If the launcher is killed in between, the next one starts the node, which continues the same way.
-async fn replace(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+async fn replace(
+    supervisor: &Supervisor,
+    node: &NodeHandle,
+    run: &Run,
+) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
     let order = take_down(supervisor, node, Action::Replace, false).await?;
     let mut deleted = node.until_stopped().await;
@@ -155,7 +159,7 @@ async fn replace(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), 
     deleted.and(started)?;
     let stays_learner =
         supervisor.manifest.get().node(node.name()).is_some_and(|spec| spec.learner);
-    let steps: [fn(&wire::Node) -> bool; 2] = [is_ready, is_voter];
+    let steps: [fn(&Node) -> bool; 2] = [is_ready, is_voter];
     for wanted in &steps[..if stays_learner { 1 } else { 2 }] {
         run.next(Cancel::Now)?;
         run.wait(until_shown(supervisor, node, run, JOIN_TIMEOUT, wanted)).await??;
@@ -191,7 +195,11 @@ async fn resume_decommission(supervisor: &Supervisor, name: &NodeName) -> Result
     decommission::decommission(supervisor, &node, || {}).await
 }
 
-async fn promote(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+async fn promote(
+    supervisor: &Supervisor,
+    node: &NodeHandle,
+    run: &Run,
+) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
     let path = format!("/v1/members/{}/promote", id_of(supervisor, node)?);
     change(supervisor, &path, String::new()).await?;
@@ -199,19 +207,23 @@ async fn promote(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), 
     supervisor.manifest.update_node(node.name(), |spec| spec.learner = false).await
 }
 
-async fn transfer(supervisor: &Supervisor, node: &Node, run: &Run) -> Result<(), ControlError> {
+async fn transfer(
+    supervisor: &Supervisor,
+    node: &NodeHandle,
+    run: &Run,
+) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
     let body = json!({ "to": id_of(supervisor, node)? }).to_string();
     change(supervisor, "/v1/leader/transfer", body).await?;
     // Until the API shows it, so that the next request does not see the old leader.
-    let leads = |shown: &wire::Node| shown.role.as_deref() == Some(RaftState::Leader.as_str());
+    let leads = |shown: &Node| shown.role.as_deref() == Some(RaftState::Leader.as_str());
     until_shown(supervisor, node, run, TRANSFER_TIMEOUT, leads).await
 }
 
 /// Starts a new node and waits until it has joined.
 pub async fn add(
     supervisor: &Supervisor,
-    node: &Node,
+    node: &NodeHandle,
     learner: bool,
     run: &Run,
 ) -> Result<(), ControlError> {
@@ -221,7 +233,7 @@ pub async fn add(
         node.start().await;
     }
     run.wait(until_started(node)).await??;
-    let steps: [fn(&wire::Node) -> bool; 3] = [is_member, is_ready, is_voter];
+    let steps: [fn(&Node) -> bool; 3] = [is_member, is_ready, is_voter];
     for wanted in &steps[..if learner { 2 } else { 3 }] {
         run.next(Cancel::Now)?;
         run.wait(until_shown(supervisor, node, run, JOIN_TIMEOUT, wanted)).await??;
@@ -229,26 +241,26 @@ pub async fn add(
     Ok(())
 }
 
-fn is_member(shown: &wire::Node) -> bool {
+fn is_member(shown: &Node) -> bool {
     shown.membership.as_deref().is_some_and(|found| found != Membership::None.as_str())
 }
 
 /// Reports whether a node can serve. Then it has caught up with the leader.
-pub fn is_ready(shown: &wire::Node) -> bool {
+pub fn is_ready(shown: &Node) -> bool {
     shown.ready && is_member(shown)
 }
 
-fn is_voter(shown: &wire::Node) -> bool {
+fn is_voter(shown: &Node) -> bool {
     shown.membership.as_deref() == Some(Membership::Voter.as_str())
 }
 
 /// Waits until a node is as `wanted`; notes what is missing.
 pub async fn until_shown(
     supervisor: &Supervisor,
-    node: &Node,
+    node: &NodeHandle,
     run: &Run,
     timeout: Duration,
-    wanted: impl Fn(&wire::Node) -> bool,
+    wanted: impl Fn(&Node) -> bool,
 ) -> Result<(), ControlError> {
     let name = node.name().as_str();
     let deadline = Instant::now() + timeout;
@@ -277,7 +289,7 @@ pub async fn until_shown(
 }
 
 /// Transfers leadership away from a node, if it is the leader.
-async fn move_leadership(supervisor: &Supervisor, node: &Node) -> Result<(), ControlError> {
+async fn move_leadership(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
     let (name, port) = (node.name(), node.location.api_port);
     let deadline = Instant::now() + TRANSFER_TIMEOUT;
     let mut reason = "there is no other leader".to_owned();
@@ -301,7 +313,7 @@ async fn move_leadership(supervisor: &Supervisor, node: &Node) -> Result<(), Con
     }
 }
 
-fn id_of(supervisor: &Supervisor, node: &Node) -> Result<NodeId, ControlError> {
+fn id_of(supervisor: &Supervisor, node: &NodeHandle) -> Result<NodeId, ControlError> {
     let name = node.name();
     let report = supervisor.report().remove(name.as_str());
     report
@@ -339,7 +351,7 @@ pub async fn cluster_state(supervisor: &Supervisor) -> ClusterState {
     ClusterState::of(&supervisor.manifest.get(), &views, |name| !data.holds_replica(name))
 }
 
-async fn probe(supervisor: &Supervisor, node: &Node) -> View {
+async fn probe(supervisor: &Supervisor, node: &NodeHandle) -> View {
     let Location { name, cluster, api_port, .. } = &*node.location;
     let observed = supervisor.client.observe(*api_port, name, *cluster).await;
     // After the probe: it may have been stopped meanwhile.
@@ -350,7 +362,7 @@ async fn probe(supervisor: &Supervisor, node: &Node) -> View {
     ) {
         let failures = Failures::default();
         view.phase = match observed {
-            Observation::Answers { .. } => Phase::Running { failures },
+            Observation::Responding { .. } => Phase::Running { failures },
             _ => Phase::Unhealthy { failures },
         };
         view.observe(observed);
@@ -358,7 +370,7 @@ async fn probe(supervisor: &Supervisor, node: &Node) -> View {
     view
 }
 
-async fn kill(node: &Node, run: &Run) -> Result<(), ControlError> {
+async fn kill(node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
     let Some(pid) = node.view().pid else {
         run.note("no process is running");
@@ -372,7 +384,7 @@ async fn kill(node: &Node, run: &Run) -> Result<(), ControlError> {
 }
 
 /// Starts a node again that was taken down, even if it did not stop in time.
-pub async fn bring_up(node: &Node, order: OwnedMutexGuard<()>) -> Result<(), ControlError> {
+pub async fn bring_up(node: &NodeHandle, order: OwnedMutexGuard<()>) -> Result<(), ControlError> {
     let stopped = node.until_stopped().await;
     node.start().await;
     drop(order);
@@ -381,7 +393,7 @@ pub async fn bring_up(node: &Node, order: OwnedMutexGuard<()>) -> Result<(), Con
 }
 
 /// Waits until a node answers, joined or not, or has failed to start.
-async fn until_started(node: &Node) -> Result<(), ControlError> {
+async fn until_started(node: &NodeHandle) -> Result<(), ControlError> {
     let is_decided = |view: &View| {
         matches!(view.phase, Phase::Running { .. } | Phase::Crashed { .. } | Phase::Removed)
     };

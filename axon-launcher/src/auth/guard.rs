@@ -136,7 +136,7 @@ impl Guard {
             return if is_open {
                 Redirect::to("/").into_response()
             } else {
-                sign_in::answer(&self.credentials, &self.users, request).await
+                sign_in::respond(&self.credentials, &self.users, request).await
             };
         }
         let rights = match rights {
@@ -218,11 +218,11 @@ impl Guard {
     /// Identifies the sender by its token, or else by its session, whose id it returns as well.
     /// `Authorization` of another scheme is meant for a proxy in front.
     fn identify(&self, request: &Request) -> (Client, Option<String>) {
-        if let Some(shown) = bearer(request.headers()) {
-            let client = if self.credentials.is_own(shown) {
+        if let Some(presented) = bearer(request.headers()) {
+            let client = if self.credentials.is_own(presented) {
                 Client::Owner
             } else {
-                Client::User(AccessToken::header(&String::from_utf8_lossy(shown)))
+                Client::User(AccessToken::header(&String::from_utf8_lossy(presented)))
             };
             return (client, None);
         }

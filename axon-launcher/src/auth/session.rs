@@ -41,9 +41,9 @@ impl Credentials {
         Self { tokens, events, sessions: Mutex::default(), refusals: Mutex::default() }
     }
 
-    /// Reports whether `shown` is a token of the launcher.
-    pub fn is_own(&self, shown: &[u8]) -> bool {
-        self.tokens.iter().any(|token| token.is(shown))
+    /// Reports whether `presented` is a token of the launcher.
+    pub fn is_own(&self, presented: &[u8]) -> bool {
+        self.tokens.iter().any(|token| token.is(presented))
     }
 
     /// Records that a client at `peer` has sent a wrong token or password.

@@ -67,7 +67,7 @@ pub fn peer(request: &Request) -> Option<IpAddr> {
 }
 
 /// Answers at [`PATH`] and [`OUT_PATH`].
-pub async fn answer(credentials: &Credentials, users: &Users, request: Request) -> Response {
+pub async fn respond(credentials: &Credentials, users: &Users, request: Request) -> Response {
     let leaves = request.uri().path() == OUT_PATH;
     match *request.method() {
         Method::POST if leaves => {

@@ -7,7 +7,7 @@
 //!   ready node last answered. The launcher's own tokens always work.
 
 use crate::supervisor::Supervisor;
-use crate::supervisor::client::{Client, NoAnswer};
+use crate::supervisor::client::{Client, ForwardError};
 use crate::supervisor::secret::AccessToken;
 use axon_server::Access;
 use axon_server::wire::access::{Allowed, Me, NewToken};
@@ -27,10 +27,10 @@ use std::time::{Duration, Instant};
 pub const VALID_FOR: Duration = Duration::from_secs(1);
 
 /// The most answers that are stored.
-const ANSWERS_MAX: usize = 1_000;
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const CACHED_MAX: usize = 1_000;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// How long a node may take to tell what a client may do.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports whether the launcher forwards requests for `path` to a node, which then decides about them.
 ///
@@ -55,7 +55,7 @@ pub enum Rights {
 
 /// What a node has answered about a client.
 #[derive(Debug, Clone)]
-struct Answer {
+struct Cached {
     at: Instant,
     rights: Rights,
     /// The name of the user, if it is one.
@@ -68,7 +68,7 @@ pub struct Users {
     supervisor: Supervisor,
     /// Whether clients need no token as long as the cluster has no users.
     open: bool,
-    answers: Mutex<HashMap<Client, Answer>>,
+    cache: Mutex<HashMap<Client, Cached>>,
     /// Exists if the cluster has users.
     marker: PathBuf,
 }
@@ -77,7 +77,7 @@ impl Users {
     /// Asks the nodes of `supervisor`. `open`: whether clients need no token as long as the cluster has no users.
     pub fn new(supervisor: Supervisor, open: bool) -> Self {
         let marker = supervisor.data.has_users();
-        Self { supervisor, open, answers: Mutex::default(), marker }
+        Self { supervisor, open, cache: Mutex::default(), marker }
     }
 
     /// Returns what `client` may do, whose address is `peer`, as a node has told at most `age_max` ago.
@@ -96,7 +96,7 @@ impl Users {
         if *client == Client::Anonymous && !self.open {
             return Ok(Rights::Nothing);
         }
-        let known = self.answers().get(client).map(|answer| (answer.at, answer.rights));
+        let known = self.cache().get(client).map(|cached| (cached.at, cached.rights));
         if let Some((at, rights)) = known
             && at.elapsed() < age_max
         {
@@ -112,17 +112,17 @@ impl Users {
             Some(Err(_)) => (Rights::Nothing, None),
             None => (self.without_nodes()?, None),
         };
-        let mut answers = self.answers();
-        answers.retain(|_, answer| answer.at.elapsed() < VALID_FOR);
-        if answers.len() < ANSWERS_MAX {
-            answers.insert(client.clone(), Answer { at: Instant::now(), rights, user });
+        let mut cache = self.cache();
+        cache.retain(|_, cached| cached.at.elapsed() < VALID_FOR);
+        if cache.len() < CACHED_MAX {
+            cache.insert(client.clone(), Cached { at: Instant::now(), rights, user });
         }
         Ok(rights)
     }
 
     /// Returns the name of a client that is a user, if a node has just answered.
     pub fn name(&self, client: &Client) -> Option<String> {
-        self.answers().get(client)?.user.clone()
+        self.cache().get(client)?.user.clone()
     }
 
     /// Asks a node who `client` is. Returns `None` if no node can tell, and the status if the node rejects the client.
@@ -135,7 +135,7 @@ impl Users {
         let nodes = self.supervisor.nodes.all();
         let is_current = nodes.iter().any(|node| node.view().observed.ready());
         let asked = self.send(client, peer, Method::GET, "/v1/me", Bytes::new());
-        let (status, body) = tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok()?.ok()?;
+        let (status, body) = tokio::time::timeout(RESPONSE_TIMEOUT, asked).await.ok()?.ok()?;
         if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
             return Some(Err(status));
         }
@@ -208,7 +208,7 @@ impl Users {
 
     /// Revokes the token of a client that has signed in.
     pub async fn sign_out(&self, client: &Client) {
-        self.answers().remove(client);
+        self.cache().remove(client);
         if let Client::User(_) = client {
             // Without a node, the token is valid until it expires.
             let _ = self.send(client, None, Method::POST, "/v1/logout", Bytes::new()).await;
@@ -232,17 +232,18 @@ impl Users {
         *request.uri_mut() = path.parse().map_err(|_| "invalid path")?;
         let json = HeaderValue::from_static("application/json");
         request.headers_mut().insert(header::CONTENT_TYPE, json);
-        let answer = self.supervisor.client.forward(node.location.api_port, client, peer, request);
-        let answer = answer.await.map_err(|error| match error {
-            NoAnswer::Unreachable(reason) | NoAnswer::Broken(reason) => reason,
-            NoAnswer::Late => "the request to the node timed out".to_owned(),
+        let response =
+            self.supervisor.client.forward(node.location.api_port, client, peer, request);
+        let response = response.await.map_err(|error| match error {
+            ForwardError::Unreachable(reason) | ForwardError::Broken(reason) => reason,
+            ForwardError::TimedOut => "the request to the node timed out".to_owned(),
         })?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         Ok((status, body.map_err(|error| error.to_string())?.to_bytes()))
     }
 
-    fn answers(&self) -> MutexGuard<'_, HashMap<Client, Answer>> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, HashMap<Client, Cached>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

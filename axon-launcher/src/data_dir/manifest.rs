@@ -193,16 +193,16 @@ impl Manifest {
 
     /// Parses the content of the file at `path`.
     fn parse(path: &Path, bytes: &[u8]) -> Result<Self, FileError> {
-        let garbled = |reason: String| FileError::Garbled { path: path.to_path_buf(), reason };
+        let malformed = |reason: String| FileError::Malformed { path: path.to_path_buf(), reason };
         let value: serde_json::Value =
-            serde_json::from_slice(bytes).map_err(|error| garbled(error.to_string()))?;
+            serde_json::from_slice(bytes).map_err(|error| malformed(error.to_string()))?;
         // The format first: the rest of a newer manifest may have any structure.
         if let Some(found) = value["format"].as_u64().filter(|found| *found > FORMAT) {
             return Err(FileError::Newer { path: path.to_path_buf(), found, supported: FORMAT });
         }
         let manifest: Self =
-            serde_json::from_value(value).map_err(|error| garbled(error.to_string()))?;
-        manifest.check().map_err(garbled)?;
+            serde_json::from_value(value).map_err(|error| malformed(error.to_string()))?;
+        manifest.check().map_err(malformed)?;
         Ok(manifest)
     }
 
@@ -298,7 +298,7 @@ mod tests {
         for length in 0..whole.len() {
             std::fs::write(&path, &whole[..length]).unwrap();
             let error = Manifest::load(&path).unwrap_err();
-            assert!(matches!(error, FileError::Garbled { .. }), "cut at {length}: {error}");
+            assert!(matches!(error, FileError::Malformed { .. }), "cut at {length}: {error}");
         }
     }
 
@@ -306,7 +306,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn any_file_is_a_manifest_or_garbled(
+        fn any_file_is_a_manifest_or_malformed(
             bytes in prop::collection::vec(any::<u8>(), 0..200),
             at in any::<prop::sample::Index>(),
             length in 0..20_usize,
@@ -361,7 +361,7 @@ mod tests {
             &|v| v["unheard_of"] = true.into(),
         ];
         for bad in bad {
-            assert!(matches!(change(bad), Err(FileError::Garbled { .. })));
+            assert!(matches!(change(bad), Err(FileError::Malformed { .. })));
         }
     }
 

@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How long, and how often, a lock that is held is tried.
-const LOCK_PATIENCE: Duration = Duration::from_millis(500);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 const LOCK_RETRY_EVERY: Duration = Duration::from_millis(10);
 
 /// A data directory that this process holds.
@@ -73,7 +73,7 @@ impl DataDir {
             .mode(0o600)
             .open(&path)
             .map_err(at(&path))?;
-        match lock_patiently(&lock) {
+        match lock_with_retries(&lock) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let holder = fs::read_to_string(&path).unwrap_or_default();
@@ -82,7 +82,7 @@ impl DataDir {
             Err(TryLockError::Error(error)) => return Err(at(&path)(error)),
         }
         let held = Self { root, lock };
-        held.sign(&format!("process {}", std::process::id())).map_err(at(&path))?;
+        held.set_holder(&format!("process {}", std::process::id())).map_err(at(&path))?;
         for directory in ["nodes", "logs", "trash"] {
             let path = held.root.join(directory);
             private_directory(&path).map_err(at(&path))?;
@@ -94,7 +94,7 @@ impl DataDir {
     }
 
     /// Writes into the lock file who holds it, for the error of a second launcher.
-    pub fn sign(&self, holder: &str) -> io::Result<()> {
+    pub fn set_holder(&self, holder: &str) -> io::Result<()> {
         self.lock.set_len(0)?;
         self.lock.write_all_at(holder.as_bytes(), 0)
     }
@@ -220,7 +220,7 @@ impl DataDir {
     }
 
     /// Changes the cluster in the node's marker from `former` to `id`. Can be repeated.
-    pub fn mark_again(
+    pub fn update_marker(
         &self,
         name: &NodeName,
         former: ClusterId,
@@ -288,8 +288,8 @@ fn check_directory(path: &Path) -> Result<(), FileError> {
 
 /// Takes the lock, with retries: a launcher that was killed while it started a node keeps the lock through
 /// the forked process, until that has executed its own program.
-fn lock_patiently(lock: &File) -> Result<(), TryLockError> {
-    let deadline = Instant::now() + LOCK_PATIENCE;
+fn lock_with_retries(lock: &File) -> Result<(), TryLockError> {
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match lock.try_lock() {
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
@@ -315,7 +315,7 @@ mod tests {
     #[test]
     fn the_error_of_a_second_launcher_names_the_holder() {
         let (_directory, data, ..) = fixture();
-        data.sign("process 42, http://127.0.0.1:8080").unwrap();
+        data.set_holder("process 42, http://127.0.0.1:8080").unwrap();
         let error = DataDir::open(data.root()).unwrap_err();
         assert!(matches!(error, FileError::InUse { .. }));
         assert!(error.to_string().contains("process 42, http://127.0.0.1:8080"), "{error}");
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_or_garbled_marker_protects_its_directory() {
+    fn a_foreign_or_malformed_marker_protects_its_directory() {
         let (_directory, data, name, id) = fixture();
         data.prepare(&name, id).unwrap();
         let error = data.retire(&name, random_cluster_id()).unwrap_err();

@@ -34,7 +34,7 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
         let (router, tls, draining) = (router.clone(), tls.clone(), draining.clone());
         let handle = move |mut request: Request<RequestBody>| {
             request.extensions_mut().insert(connection.clone());
-            answer(router.clone(), request)
+            respond(router.clone(), request)
         };
         async move {
             let timeouts = Timeouts::default();
@@ -48,7 +48,7 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
         .await;
 }
 
-async fn answer<B>(router: Router, request: Request<B>) -> Response
+async fn response<B>(router: Router, request: Request<B>) -> Response
 where
     B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static,
 {
@@ -56,9 +56,9 @@ where
     let (body, arrival) = Arrival::of(body);
     let request = Request::from_parts(head, Body::new(body));
     tokio::select! {
-        answer = router.oneshot(request) => {
-            let Ok(answer) = answer;
-            answer
+        response = router.oneshot(request) => {
+            let Ok(response) = response;
+            response
         }
         () = arrival.timed_out(BODY_TIMEOUT) => {
             let error = format!("timed out reading the request body after {BODY_TIMEOUT:?}");
@@ -84,11 +84,11 @@ mod tests {
         let serving = tokio::spawn(serve(listener, Router::new(), tls));
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(bytes).await.unwrap();
-        let mut answer = String::new();
+        let mut response = String::new();
         // Read to the end: whatever is refused here closes the connection.
-        stream.read_to_string(&mut answer).await.unwrap();
+        stream.read_to_string(&mut response).await.unwrap();
         serving.abort();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         (head.to_owned(), serde_json::from_str(body).unwrap())
     }
 
@@ -108,8 +108,8 @@ mod tests {
             Result<hyper::body::Frame<Bytes>, std::convert::Infallible>,
         >());
         let request = Request::put("/").body(body).unwrap();
-        let answer = answer(Router::new().route("/", read), request).await;
-        assert_eq!(answer.status(), 408);
+        let response = respond(Router::new().route("/", read), request).await;
+        assert_eq!(response.status(), 408);
         tokio::time::timeout(Duration::from_secs(1), reader_ended).await.unwrap().unwrap();
     }
 

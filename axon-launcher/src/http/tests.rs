@@ -78,9 +78,9 @@ impl Guarded {
     async fn sign_in(&self) -> String {
         let form = format!("next=%2Fnodes&token={TOKEN}");
         let own = [HOST, ("origin", "http://axon.example:8080")];
-        let answer = self.send("POST", "/sign-in", &own, &form).await;
-        assert_eq!((answer.status().as_u16(), header(&answer, "location")), (303, "/nodes"));
-        header(&answer, "set-cookie").split(';').next().unwrap().to_owned()
+        let response = self.send("POST", "/sign-in", &own, &form).await;
+        assert_eq!((response.status().as_u16(), header(&response, "location")), (303, "/nodes"));
+        header(&response, "set-cookie").split(';').next().unwrap().to_owned()
     }
 }
 
@@ -90,12 +90,12 @@ fn token() -> Access {
 
 const HOST: (&str, &str) = ("host", "axon.example:8080");
 
-fn header<'a>(answer: &'a Response, name: &str) -> &'a str {
-    answer.headers().get(name).map_or("", |value| value.to_str().unwrap())
+fn header<'a>(response: &'a Response, name: &str) -> &'a str {
+    response.headers().get(name).map_or("", |value| value.to_str().unwrap())
 }
 
-async fn text(answer: Response) -> String {
-    String::from_utf8(answer.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
+async fn text(response: Response) -> String {
+    String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
 }
 
 async fn ask(method: &str, headers: &[(&str, &str)]) -> Response {
@@ -181,14 +181,14 @@ async fn a_token_protects_everything_but_the_sign_in_page() {
         ("POST", "/api/control/stop/node1"),
         ("GET", "/api/v1/stream"),
     ] {
-        let answer = guarded.ask(method, path, &[HOST]).await;
-        assert_eq!(answer.status(), 401, "{path}");
-        assert_eq!(header(&answer, "www-authenticate"), "Bearer");
-        assert!(text(answer).await.contains(r#""code":"unauthorized""#));
+        let response = guarded.ask(method, path, &[HOST]).await;
+        assert_eq!(response.status(), 401, "{path}");
+        assert_eq!(header(&response, "www-authenticate"), "Bearer");
+        assert!(text(response).await.contains(r#""code":"unauthorized""#));
         for wrong in ["", "Bearer", "Bearer ", "Basic Y29ycmVjdA==", TOKEN, "Bearer correct-horse"]
         {
-            let answer = guarded.ask(method, path, &[HOST, ("authorization", wrong)]).await;
-            assert!([401, 503].contains(&answer.status().as_u16()), "{wrong}");
+            let response = guarded.ask(method, path, &[HOST, ("authorization", wrong)]).await;
+            assert!([401, 503].contains(&response.status().as_u16()), "{wrong}");
         }
     }
     let guarded = Guarded::with_token();
@@ -202,9 +202,9 @@ async fn a_stream_ends_with_its_session() {
     let guarded = Guarded::answering(&token(), any(endless));
     let cookie = guarded.sign_in().await;
     let with_cookie = [HOST, ("cookie", &cookie)];
-    let answer = guarded.ask("GET", "/api/v1/stream", &with_cookie).await;
-    assert_eq!(answer.status(), 200);
-    let mut body = answer.into_body();
+    let response = guarded.ask("GET", "/api/v1/stream", &with_cookie).await;
+    assert_eq!(response.status(), 200);
+    let mut body = response.into_body();
     assert!(body.frame().now_or_never().is_none(), "it is open");
     let own = [HOST, ("cookie", &cookie), ("origin", "http://axon.example:8080")];
     assert_eq!(guarded.ask("POST", "/sign-out", &own).await.status(), 303);
@@ -216,21 +216,21 @@ async fn a_stream_ends_with_its_session() {
 async fn a_browser_is_redirected_to_the_sign_in_page_and_back() {
     let guarded = Guarded::with_token();
     let browser = [HOST, ("accept", "text/html,application/xhtml+xml")];
-    let answer = guarded.ask("GET", "/nodes/node1?tab=log", &browser).await;
-    assert_eq!(answer.status(), 303);
-    let place = header(&answer, "location").to_owned();
+    let response = guarded.ask("GET", "/nodes/node1?tab=log", &browser).await;
+    assert_eq!(response.status(), 303);
+    let place = header(&response, "location").to_owned();
     assert_eq!(place, "/sign-in?next=%2Fnodes%2Fnode1%3Ftab%3Dlog");
     assert_eq!(guarded.ask("POST", "/nodes", &browser).await.status(), 401);
-    let answer = guarded.ask("GET", &place, &browser).await;
-    let policy = header(&answer, "content-security-policy").to_owned();
+    let response = guarded.ask("GET", &place, &browser).await;
+    let policy = header(&response, "content-security-policy").to_owned();
     assert!(policy.starts_with("default-src 'none'; style-src 'nonce-"), "{policy}");
     assert!(!policy.contains("unsafe"));
-    assert_eq!(header(&answer, "referrer-policy"), "same-origin");
-    let page = text(answer).await;
+    assert_eq!(header(&response, "referrer-policy"), "same-origin");
+    let page = text(response).await;
     assert!(page.contains(r#"name="next" value="/nodes/node1?tab=log""#), "{page}");
     assert!(!page.contains("<script"));
-    let answer = guarded.ask("GET", "/sign-in?next=%2F%2Fevil.example", &browser).await;
-    assert!(text(answer).await.contains(r#"name="next" value="/""#));
+    let response = guarded.ask("GET", "/sign-in?next=%2F%2Fevil.example", &browser).await;
+    assert!(text(response).await.contains(r#"name="next" value="/""#));
 }
 
 #[tokio::test]
@@ -244,9 +244,9 @@ async fn a_session_lasts_until_it_is_signed_out() {
     // A proxy's own password beside our cookie does not matter.
     let proxied = [HOST, ("cookie", &cookie), ("authorization", "Basic YTpi")];
     assert_eq!(guarded.status("GET", &proxied).await, 200);
-    let answer = guarded.ask("POST", "/sign-out", &signed_in).await;
-    assert_eq!((answer.status().as_u16(), header(&answer, "location")), (303, "/sign-in"));
-    assert!(header(&answer, "set-cookie").contains("Max-Age=0"));
+    let response = guarded.ask("POST", "/sign-out", &signed_in).await;
+    assert_eq!((response.status().as_u16(), header(&response, "location")), (303, "/sign-in"));
+    assert!(header(&response, "set-cookie").contains("Max-Age=0"));
     assert_eq!(guarded.status("GET", &signed_in).await, 401);
     assert_eq!(guarded.status("GET", &[HOST, ("cookie", "axon_session=")]).await, 401);
 }
@@ -259,9 +259,9 @@ async fn the_cookie_is_secure_if_the_browser_connects_over_https() {
         (vec![HOST], false),
         (vec![HOST, ("x-forwarded-proto", "https"), ("origin", "https://axon.example:8080")], true),
     ] {
-        let answer = guarded.send("POST", "/sign-in", &headers, &form).await;
-        assert_eq!(header(&answer, "location"), "/");
-        let cookie = header(&answer, "set-cookie");
+        let response = guarded.send("POST", "/sign-in", &headers, &form).await;
+        assert_eq!(header(&response, "location"), "/");
+        let cookie = header(&response, "set-cookie");
         for part in ["; HttpOnly", "; SameSite=Strict", "; Path=/", "; Max-Age=43200"] {
             assert!(cookie.contains(part), "{cookie}");
         }
@@ -278,8 +278,8 @@ async fn a_page_of_another_site_is_rejected_with_a_valid_cookie_too() {
     {
         let foreign = [HOST, ("cookie", cookie.as_str()), ("origin", origin)];
         assert_eq!(guarded.status("POST", &foreign).await, 403, "{origin}");
-        let answer = guarded.send("POST", "/sign-in", &foreign, &format!("token={TOKEN}")).await;
-        assert_eq!(answer.status(), 403, "{origin}");
+        let response = guarded.send("POST", "/sign-in", &foreign, &format!("token={TOKEN}")).await;
+        assert_eq!(response.status(), 403, "{origin}");
     }
     for site in ["cross-site", "same-site"] {
         let foreign = [HOST, ("cookie", cookie.as_str()), ("sec-fetch-site", site)];
@@ -327,9 +327,9 @@ async fn a_bad_or_too_long_form_opens_no_session() {
     let guarded = Guarded::with_token();
     let long = format!("token={}", "x".repeat(9 << 10));
     for (form, status) in [("", 401), ("token=", 401), ("\u{0}", 401), (&long, 413)] {
-        let answer = guarded.send("POST", "/sign-in", &[HOST], form).await;
-        assert_eq!(answer.status(), status);
-        assert!(!answer.headers().contains_key("set-cookie"));
+        let response = guarded.send("POST", "/sign-in", &[HOST], form).await;
+        assert_eq!(response.status(), status);
+        assert!(!response.headers().contains_key("set-cookie"));
     }
     assert_eq!(guarded.ask("DELETE", "/sign-in", &[HOST]).await.status(), 405);
     assert_eq!(guarded.ask("GET", "/sign-out", &[HOST]).await.status(), 405);
@@ -338,9 +338,9 @@ async fn a_bad_or_too_long_form_opens_no_session() {
 #[tokio::test]
 async fn without_a_token_the_sign_in_page_redirects_to_the_dashboard() {
     for path in ["/sign-in", "/sign-out"] {
-        let answer =
+        let response =
             Guarded::new(&Access::Loopback).ask("GET", path, &[("host", "localhost")]).await;
-        assert_eq!((answer.status().as_u16(), header(&answer, "location")), (303, "/"));
+        assert_eq!((response.status().as_u16(), header(&response, "location")), (303, "/"));
     }
 }
 

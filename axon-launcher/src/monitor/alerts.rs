@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 const QUEUE_MAX: usize = 64;
 
 /// How long the webhook may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pauses between attempts to send a message.
 const RETRY_AFTER: [Duration; 4] = [
@@ -150,11 +150,11 @@ pub async fn post(url: &str, body: &str) -> Result<(), String> {
         .body(body.to_owned())
         .map_err(|error| error.to_string())?;
     let sent = Client::builder(TokioExecutor::new()).build_http().request(request);
-    match tokio::time::timeout(ANSWER_TIMEOUT, sent).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, sent).await {
         Ok(Ok(response)) if response.status().is_success() => Ok(()),
         Ok(Ok(response)) => Err(format!("the webhook returned {}", response.status())),
         Ok(Err(error)) => Err(root_cause(&error)),
-        Err(_) => Err(format!("no response within {ANSWER_TIMEOUT:?}")),
+        Err(_) => Err(format!("no response within {RESPONSE_TIMEOUT:?}")),
     }
 }
 

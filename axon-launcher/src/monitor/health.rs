@@ -43,8 +43,8 @@ pub fn cluster(manifest: &Manifest, views: &BTreeMap<String, View>, last: &Membe
     let ids: BTreeMap<NodeId, &NodeSpec> =
         nodes.clone().filter_map(|node| Some((id_of(node, view(node))?, node))).collect();
     let name = |id: &NodeId| ids.get(id).map_or_else(|| format!("#{id}"), |n| n.name.to_string());
-    let answers = |node: &&NodeSpec| view(node).is_some_and(|view| view.status().is_some());
-    let is_online = |id: &&NodeId| ids.get(id).map_or_else(|| reports.reaches(**id), answers);
+    let responds = |node: &&NodeSpec| view(node).is_some_and(|view| view.status().is_some());
+    let is_online = |id: &&NodeId| ids.get(id).map_or_else(|| reports.reaches(**id), responds);
 
     let mut voters: Vec<String> = members.voters.iter().map(name).collect();
     if voters.is_empty() {
@@ -178,7 +178,7 @@ pub(crate) mod tests {
     }
 
     fn change(view: &mut View, change: impl FnOnce(&mut Status)) {
-        if let Observation::Answers { status, .. } = &mut view.observed {
+        if let Observation::Responding { status, .. } = &mut view.observed {
             change(status);
         }
     }

@@ -15,6 +15,7 @@ use super::metrics_history::{MetricsHistory, Saved, commit_rate};
 use crate::journal::operations::Operations;
 use crate::supervisor::Supervisor;
 use crate::supervisor::listing;
+use crate::supervisor::node::NodeHandle;
 use crate::supervisor::report::Reports;
 use crate::supervisor::resources;
 use crate::supervisor::view::View;
@@ -292,15 +293,15 @@ impl Live {
         views.values().filter_map(View::status).map(|status| status.revision.0).max()
     }
 
-    async fn sample_node(&self, node: &crate::supervisor::node::Node) -> (String, Sample) {
+    async fn sample_node(&self, node: &NodeHandle) -> (String, Sample) {
         let (view, port) = (node.view(), node.location.api_port);
         let mut counters = None;
         if view.status().is_some() {
             let client = &self.supervisor.client;
             let sent =
                 client.send(Method::GET, port, "/v1/counters", Bytes::new(), METRICS_TIMEOUT);
-            let answer = sent.await.ok().filter(|answer| answer.status.is_success());
-            counters = answer.and_then(|answer| serde_json::from_slice(&answer.body).ok());
+            let response = sent.await.ok().filter(|response| response.status.is_success());
+            counters = response.and_then(|response| serde_json::from_slice(&response.body).ok());
         }
         let used = view.pid.and_then(resources::usage);
         (node.name().to_string(), Sample { at: Instant::now(), pid: view.pid, counters, used })

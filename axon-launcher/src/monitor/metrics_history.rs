@@ -1,6 +1,6 @@
 //! The metrics of the last 24 hours, and the revisions of the store at that time.
 //!
-//! The stream has every second of the last 15 minutes. Here, seconds are merged into intervals: [`LEVELS`] are
+//! The stream has every second of the last 15 minutes. Here, seconds are merged into intervals: [`TIERS`] are
 //! coarser the further they reach back.
 //!
 //! * A percentile is that of at least [`REQUESTS_MIN`] requests, if there were as many in the last minute: the
@@ -23,7 +23,7 @@ pub const REQUESTS_MIN: u64 = 1_000;
 const SECONDS_MAX: usize = 60;
 
 /// The lengths of the intervals in milliseconds: for 1, 6 and 24 hours.
-pub const LEVELS: [u64; 3] = [10_000, 60_000, 240_000];
+pub const TIERS: [u64; 3] = [10_000, 60_000, 240_000];
 
 /// Intervals of each length.
 const INTERVALS_MAX: usize = 360;
@@ -38,14 +38,14 @@ const COARSE_MS: u64 = 10_000;
 pub struct MetricsHistory {
     /// The latencies of the last seconds, newest first.
     latest: VecDeque<(Latencies, Latencies)>,
-    levels: [Level; LEVELS.len()],
+    tiers: [Tier; TIERS.len()],
     /// What the revision was, at the times when it had changed; first the sparse ones.
     coarse: VecDeque<(u64, u64)>,
     fine: VecDeque<(u64, u64)>,
 }
 
 #[derive(Debug)]
-struct Level {
+struct Tier {
     interval_ms: u64,
     ticks: VecDeque<Tick>,
     /// The parts of the interval that is not over yet.
@@ -58,7 +58,7 @@ struct Level {
 pub struct Saved {
     /// The seconds of the stream.
     pub seconds: Vec<Tick>,
-    levels: [Vec<Tick>; LEVELS.len()],
+    tiers: [Vec<Tick>; TIERS.len()],
     revisions: Vec<(u64, u64)>,
 }
 
@@ -80,16 +80,16 @@ impl Saved {
 impl MetricsHistory {
     /// Continues an earlier history.
     pub fn new(saved: &mut Saved) -> Self {
-        let mut levels = LEVELS.map(|interval_ms| Level {
+        let mut tiers = TIERS.map(|interval_ms| Tier {
             interval_ms,
             ticks: VecDeque::new(),
             parts: Vec::new(),
         });
-        for (level, ticks) in levels.iter_mut().zip(&mut saved.levels) {
-            level.ticks = std::mem::take(ticks).into();
+        for (tier, ticks) in tiers.iter_mut().zip(&mut saved.tiers) {
+            tier.ticks = std::mem::take(ticks).into();
         }
         let coarse = std::mem::take(&mut saved.revisions).into();
-        Self { latest: VecDeque::new(), levels, coarse, fine: VecDeque::new() }
+        Self { latest: VecDeque::new(), tiers, coarse, fine: VecDeque::new() }
     }
 
     /// Adds a second; returns its tick with the percentiles.
@@ -100,7 +100,7 @@ impl MetricsHistory {
         let writes = latest(self.latest.iter().map(|(_, writes)| writes));
         set_percentiles(&mut work.tick, &reads, &writes);
         let tick = work.tick.clone();
-        add(&mut self.levels, work);
+        add(&mut self.tiers, work);
         if let Some(revision) = revision {
             self.record(tick.t, revision);
         }
@@ -124,22 +124,22 @@ impl MetricsHistory {
         }
     }
 
-    /// Returns the intervals of a length that is in [`LEVELS`], with those that are not over yet.
+    /// Returns the intervals of a length that is in [`TIERS`], with those that are not over yet.
     pub fn page(&self, interval_ms: u64) -> MetricsPage {
-        let at = self.levels.iter().position(|level| level.interval_ms == interval_ms);
+        let at = self.tiers.iter().position(|tier| tier.interval_ms == interval_ms);
         let ticks = at
             .into_iter()
-            .flat_map(|at| self.levels[at].ticks.iter().cloned().chain(self.not_over(at)));
+            .flat_map(|at| self.tiers[at].ticks.iter().cloned().chain(self.not_over(at)));
         MetricsPage { interval_ms, ticks: ticks.collect() }
     }
 
     /// The latest seconds have not reached the coarser levels yet: they are taken from the finer ones.
     fn not_over(&self, at: usize) -> Vec<Tick> {
-        let (finer, level) = (&self.levels[..at], &self.levels[at]);
+        let (finer, tier) = (&self.tiers[..at], &self.tiers[at]);
         let latest = finer.iter().rev().filter(|finer| !finer.parts.is_empty());
         let latest = latest.map(|finer| merge(&finer.parts));
-        let parts: Vec<Work> = level.parts.iter().cloned().chain(latest).collect();
-        let interval = |work: &Work| work.tick.t / level.interval_ms;
+        let parts: Vec<Work> = tier.parts.iter().cloned().chain(latest).collect();
+        let interval = |work: &Work| work.tick.t / tier.interval_ms;
         let intervals = parts.chunk_by(|a, b| interval(a) == interval(b));
         intervals.map(|parts| merge(parts).tick).collect()
     }
@@ -151,8 +151,8 @@ impl MetricsHistory {
 
     /// Returns the content of the file.
     pub fn saved(&self, seconds: Vec<Tick>) -> Saved {
-        let levels = LEVELS.map(|interval_ms| self.page(interval_ms).ticks);
-        Saved { seconds, levels, revisions: self.revisions() }
+        let tiers = TIERS.map(|interval_ms| self.page(interval_ms).ticks);
+        Saved { seconds, tiers, revisions: self.revisions() }
     }
 }
 
@@ -176,19 +176,19 @@ fn set_percentiles(tick: &mut Tick, reads: &Latencies, writes: &Latencies) {
 }
 
 /// Adds work to the finest level; each complete interval is a part of the next level.
-fn add(levels: &mut [Level], work: Work) {
-    let Some((level, coarser)) = levels.split_first_mut() else { return };
-    let interval = |work: &Work| work.tick.t / level.interval_ms;
-    if level.parts.first().is_some_and(|first| interval(first) != interval(&work)) {
-        let merged = merge(&std::mem::take(&mut level.parts));
-        level.ticks.push_back(merged.tick.clone());
+fn add(tiers: &mut [Tier], work: Work) {
+    let Some((tier, coarser)) = tiers.split_first_mut() else { return };
+    let interval = |work: &Work| work.tick.t / tier.interval_ms;
+    if tier.parts.first().is_some_and(|first| interval(first) != interval(&work)) {
+        let merged = merge(&std::mem::take(&mut tier.parts));
+        tier.ticks.push_back(merged.tick.clone());
         // One more is not over yet.
-        if level.ticks.len() >= INTERVALS_MAX {
-            level.ticks.pop_front();
+        if tier.ticks.len() >= INTERVALS_MAX {
+            tier.ticks.pop_front();
         }
         add(coarser, merged);
     }
-    level.parts.push(work);
+    tier.parts.push(work);
 }
 
 /// Merges consecutive parts: the averages of rates, and the highest values of each node.
@@ -301,7 +301,7 @@ mod tests {
         for t in 0..24 * 3_600 {
             history.add(second(t * 1_000, 1_000 + t % 2 * 10, false), None);
         }
-        for (interval, hours) in LEVELS.into_iter().zip([1, 6, 24]) {
+        for (interval, hours) in TIERS.into_iter().zip([1, 6, 24]) {
             let MetricsPage { interval_ms, ticks } = history.page(interval);
             let seconds = hours * 3_600;
             assert_eq!(ticks.len() as u64 * interval_ms, seconds * 1_000, "{interval}");
@@ -325,7 +325,7 @@ mod tests {
         let mut saved = Saved::load(&path);
         assert_eq!(saved.seconds.len(), 1);
         let again = MetricsHistory::new(&mut saved);
-        assert_eq!(again.page(LEVELS[0]), history.page(LEVELS[0]));
+        assert_eq!(again.page(TIERS[0]), history.page(TIERS[0]));
         assert_eq!(again.revisions(), history.revisions());
         fs::write(&path, "{").unwrap();
         assert!(Saved::load(&path).seconds.is_empty());

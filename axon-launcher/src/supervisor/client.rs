@@ -31,7 +31,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 /// The longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// How long a node may take to report its status.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,13 +47,13 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Why a node did not answer.
 #[derive(Debug)]
-pub enum NoAnswer {
+pub enum ForwardError {
     /// It could not be reached: the request was not sent.
     Unreachable(String),
     /// The connection broke: the node may have the request.
     Broken(String),
     /// It has the request, and did not answer in time.
-    Late,
+    TimedOut,
 }
 
 /// Who sends a request to the launcher.
@@ -110,7 +110,7 @@ impl Answer {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum Observation {
     /// It answers as itself.
-    Answers {
+    Responding {
         /// What it reports.
         status: Box<Status>,
         /// Whether it can serve.
@@ -123,17 +123,17 @@ pub enum Observation {
     /// Another server answers at its address.
     Foreign(String),
     /// A server with another token answers at its address, so its identity is unknown.
-    Locked,
+    Unauthorized,
     /// Nothing answers.
     #[default]
-    Silent,
+    Unresponsive,
 }
 
 impl Observation {
     /// Returns the node's status, if it answers as itself.
     pub fn status(&self) -> Option<&Status> {
         match self {
-            Self::Answers { status, .. } => Some(status),
+            Self::Responding { status, .. } => Some(status),
             _ => None,
         }
     }
@@ -141,14 +141,14 @@ impl Observation {
     /// Returns how long the node took to answer, if it answers as itself.
     pub fn rtt(&self) -> Option<Duration> {
         match self {
-            Self::Answers { rtt, .. } => Some(*rtt),
+            Self::Responding { rtt, .. } => Some(*rtt),
             _ => None,
         }
     }
 
     /// Reports whether the node can serve.
     pub fn ready(&self) -> bool {
-        matches!(self, Self::Answers { ready: true, .. })
+        matches!(self, Self::Responding { ready: true, .. })
     }
 }
 
@@ -224,10 +224,10 @@ impl NodeClient {
             .body(Body::from(body.into()))
             .map_err(|error| error.to_string())?;
         let exchange = async {
-            let answer = self.begin(&http, &Client::Owner, request).await;
-            let answer = answer.map_err(|error| root_cause(&error))?;
-            let status = answer.status();
-            let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
+            let response = self.begin(&http, &Client::Owner, request).await;
+            let response = response.map_err(|error| root_cause(&error))?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
             Ok(Answer { status, body: body.map_err(|error| error.to_string())?.to_bytes() })
         };
         tokio::time::timeout(deadline, exchange)
@@ -246,13 +246,13 @@ impl NodeClient {
         client: &Client,
         peer: Option<IpAddr>,
         request: Request<Body>,
-    ) -> Result<Response<Incoming>, NoAnswer> {
+    ) -> Result<Response<Incoming>, ForwardError> {
         let (mut head, body) = request.into_parts();
-        head.headers.extend(peer.map(|peer| (FORWARDED_FOR, self.token.vouch_for(peer))));
+        head.headers.extend(peer.map(|peer| (FORWARDED_FOR, self.token.forwarded_for(peer))));
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         let http = self.http();
         let uri = format!("{}://127.0.0.1:{port}{path}", http.0).parse::<Uri>();
-        head.uri = uri.map_err(|error| NoAnswer::Unreachable(error.to_string()))?;
+        head.uri = uri.map_err(|error| ForwardError::Unreachable(error.to_string()))?;
         let (body, arrival) = Arrival::of(body);
         let late = async {
             // The time that the request takes to arrive is not the node's. A client that never sends all of it is
@@ -263,13 +263,14 @@ impl NodeClient {
             tokio::time::sleep(HEAD_TIMEOUT).await;
         };
         // The client repeats a request only if none of it was written.
-        let answer = self.begin(&http, client, Request::from_parts(head, Body::new(body)));
-        let answer = tokio::select! {
-            answer = answer => answer,
-            () = late => return Err(NoAnswer::Late),
+        let response = self.begin(&http, client, Request::from_parts(head, Body::new(body)));
+        let response = tokio::select! {
+            response = response => response,
+            () = late => return Err(ForwardError::TimedOut),
         };
-        answer.map_err(|error| {
-            let failure = if error.is_connect() { NoAnswer::Unreachable } else { NoAnswer::Broken };
+        response.map_err(|error| {
+            let failure =
+                if error.is_connect() { ForwardError::Unreachable } else { ForwardError::Broken };
             failure(root_cause(&error))
         })
     }
@@ -285,19 +286,19 @@ impl NodeClient {
         let begun = Instant::now();
         let status = async { (get("/v1/status").await, begun.elapsed()) };
         let ((status, rtt), ready) = futures_util::future::join(status, get("/readyz")).await;
-        let Ok(answer) = status else { return Observation::Silent };
-        if answer.status == StatusCode::UNAUTHORIZED {
-            return Observation::Locked;
+        let Ok(response) = status else { return Observation::Unresponsive };
+        if response.status == StatusCode::UNAUTHORIZED {
+            return Observation::Unauthorized;
         }
-        if answer.status != StatusCode::OK {
+        if response.status != StatusCode::OK {
             // A node that is no member yet has no status; `/livez` tells it from other servers.
             return match get("/livez").await {
                 Ok(live) if live.status.is_success() => Observation::Joining,
-                Ok(_) => Observation::Foreign(format!("another server ({})", answer.error())),
-                Err(_) => Observation::Silent,
+                Ok(_) => Observation::Foreign(format!("another server ({})", response.error())),
+                Err(_) => Observation::Unresponsive,
             };
         }
-        let Ok(status) = serde_json::from_slice::<Status>(&answer.body) else {
+        let Ok(status) = serde_json::from_slice::<Status>(&response.body) else {
             return Observation::Foreign("a server that is not axon-server".to_owned());
         };
         if status.name != name.as_str() {
@@ -306,8 +307,8 @@ impl NodeClient {
         if status.cluster_id != cluster {
             return Observation::Foreign(format!("a node of cluster {}", status.cluster_id));
         }
-        let ready = ready.is_ok_and(|answer| answer.status.is_success());
-        Observation::Answers { status: Box::new(status), ready, rtt }
+        let ready = ready.is_ok_and(|response| response.status.is_success());
+        Observation::Responding { status: Box::new(status), ready, rtt }
     }
 
     /// Requests a change of the cluster from the node at `port`. What is deleted may be missing.
@@ -324,14 +325,14 @@ impl NodeClient {
     ) -> Result<(), ControlError> {
         let may_be_missing = method == Method::DELETE;
         let sent = self.send(method, port, path, body, CHANGE_TIMEOUT).await;
-        let answer = sent.map_err(ControlError::OutcomeUnknown)?;
-        Err(match answer.status {
+        let response = sent.map_err(ControlError::OutcomeUnknown)?;
+        Err(match response.status {
             StatusCode::NOT_FOUND if may_be_missing => return Ok(()),
             status if status.is_success() => return Ok(()),
-            StatusCode::TOO_MANY_REQUESTS => ControlError::Unavailable(answer.error()),
-            status if status.is_client_error() => ControlError::Rejected(answer.error()),
-            _ if answer.is_not_applied() => ControlError::Unavailable(answer.error()),
-            _ => ControlError::OutcomeUnknown(answer.error()),
+            StatusCode::TOO_MANY_REQUESTS => ControlError::Unavailable(response.error()),
+            status if status.is_client_error() => ControlError::Rejected(response.error()),
+            _ if response.is_not_applied() => ControlError::Unavailable(response.error()),
+            _ => ControlError::OutcomeUnknown(response.error()),
         })
     }
 
@@ -341,11 +342,11 @@ impl NodeClient {
         port: u16,
         path: &str,
     ) -> Result<T, String> {
-        let answer = self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT * 2).await?;
-        if !answer.status.is_success() {
-            return Err(answer.error());
+        let response = self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT * 2).await?;
+        if !response.status.is_success() {
+            return Err(response.error());
         }
-        serde_json::from_slice(&answer.body)
+        serde_json::from_slice(&response.body)
             .map_err(|error| format!("malformed response to {path} ({error})"))
     }
 }

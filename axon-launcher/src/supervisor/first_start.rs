@@ -20,7 +20,7 @@
 //! under the old names would look like success to everybody but the owners of the data.
 
 use super::Supervisor;
-use super::process::{Exit, run_to_end};
+use super::process::{ExitReason, run_to_end};
 use super::view::View;
 use crate::data_dir::DataDir;
 use crate::data_dir::manifest::{Desired, Manifest};
@@ -46,7 +46,7 @@ pub async fn init(supervisor: &Supervisor) -> Result<bool, StartError> {
     let (exit, stderr) = run_to_end(&launch, INIT_TIMEOUT)
         .await
         .map_err(|error| format!("axon-server init: {error}; the next start retries"))?;
-    if exit == Exit::Code(0) {
+    if exit == ExitReason::Code(0) {
         supervisor.manifest.update(|manifest| manifest.formed = true).await?;
         return Ok(true);
     }

@@ -16,7 +16,7 @@
 //! not count, and are retried without end: a signal says nothing about the node, and somebody who does not
 //! know of Axon may free a full disk.
 
-use super::process::Exit;
+use super::process::ExitReason;
 use axon_server::exit_code;
 use std::io;
 use std::time::Duration;
@@ -98,27 +98,27 @@ pub enum End {
     /// Its disk is full.
     DiskFull,
     /// A signal from outside or a shortage of descriptors, memory or threads ended it, or the cause is unknown.
-    Outside,
+    External,
     /// Another failure, also to start.
     Failed,
 }
 
 impl End {
     /// Classifies the exit of a process.
-    pub fn of(exit: Exit) -> Self {
+    pub fn of(exit: ExitReason) -> Self {
         match exit {
-            Exit::Code(exit_code::REMOVED) => Self::Removed,
-            Exit::Code(exit_code::DISK_FULL) => Self::DiskFull,
-            Exit::Code(exit_code::HALTED) => Self::Fault,
-            Exit::Signal(signal) if ENDING_SIGNALS.contains(&signal) => Self::Outside,
-            Exit::Code(exit_code::SHORTAGE) | Exit::Unknown => Self::Outside,
-            Exit::Code(_) | Exit::Signal(_) => Self::Failed,
+            ExitReason::Code(exit_code::REMOVED) => Self::Removed,
+            ExitReason::Code(exit_code::DISK_FULL) => Self::DiskFull,
+            ExitReason::Code(exit_code::HALTED) => Self::Fault,
+            ExitReason::Signal(signal) if ENDING_SIGNALS.contains(&signal) => Self::External,
+            ExitReason::Code(exit_code::SHORTAGE) | ExitReason::Unknown => Self::External,
+            ExitReason::Code(_) | ExitReason::Signal(_) => Self::Failed,
         }
     }
 
     /// Classifies the error of a process that could not be started.
     pub fn of_start(error: &io::Error) -> Self {
-        Self::of(Exit::Code(exit_code::of(error)))
+        Self::of(ExitReason::Code(exit_code::of(error)))
     }
 }
 
@@ -127,7 +127,7 @@ const ENDING_SIGNALS: [i32; 4] = [1, 2, 9, 15];
 
 /// An event in the life of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Event {
+pub enum Input {
     /// It should run.
     Start,
     /// It should stop.
@@ -137,27 +137,27 @@ pub enum Event {
     /// The adopted process is not this node's, and must not be signalled.
     Disowned,
     /// It answers.
-    Answered,
+    ProbeSucceeded,
     /// It does not answer.
-    Unanswered,
+    ProbeFailed,
     /// It exited unexpectedly, or could not be started.
     Ended(End),
     /// The timer has expired.
-    TimeUp,
+    TimerExpired,
 }
 
 /// What the task must do now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum Output {
     /// Nothing.
     None,
-    /// Start a process; report [`Event::Ended`] if that fails.
+    /// Start a process; report [`Input::Ended`] if that fails.
     Spawn,
-    /// Ask the process to stop, and report [`Event::TimeUp`] after [`STOP_GRACE`].
+    /// Ask the process to stop, and report [`Input::TimerExpired`] after [`STOP_GRACE`].
     Terminate,
     /// Kill the process.
     Kill,
-    /// Report [`Event::TimeUp`] after this time.
+    /// Report [`Input::TimerExpired`] after this time.
     Wait(Duration),
 }
 
@@ -193,7 +193,7 @@ impl Failures {
         let own = self.own + u32::from(matches!(end, End::Fault | End::Failed));
         let faults = match end {
             End::Fault => self.faults + 1,
-            End::DiskFull | End::Outside => self.faults,
+            End::DiskFull | End::External => self.faults,
             End::Failed | End::Removed => 0,
         };
         Self { row, own, faults }
@@ -204,11 +204,11 @@ impl Failures {
     }
 
     /// Sets the timer after which failures are forgotten.
-    fn forgets(self) -> Action {
+    fn forgets(self) -> Output {
         match self {
-            Self { row: 1.., .. } => Action::Wait(SETTLED_AFTER),
-            Self { faults: 1.., .. } => Action::Wait(FAULTLESS_AFTER),
-            _ => Action::None,
+            Self { row: 1.., .. } => Output::Wait(SETTLED_AFTER),
+            Self { faults: 1.., .. } => Output::Wait(FAULTLESS_AFTER),
+            _ => Output::None,
         }
     }
 
@@ -224,69 +224,69 @@ pub fn back_off(row: u32) -> Duration {
 }
 
 /// Returns the transition after an unexpected exit.
-fn ended(before: Failures, end: End) -> (Phase, Action) {
+fn ended(before: Failures, end: End) -> (Phase, Output) {
     let failures = before.after(end);
     match end {
-        End::Removed => (Phase::Removed, Action::None),
-        End::DiskFull => (Phase::Crashed { failures, again: true }, Action::Wait(BACK_OFF_MAX)),
+        End::Removed => (Phase::Removed, Output::None),
+        End::DiskFull => (Phase::Crashed { failures, again: true }, Output::Wait(BACK_OFF_MAX)),
         End::Fault | End::Failed if failures.keeps_failing() => {
-            (Phase::Crashed { failures, again: false }, Action::None)
+            (Phase::Crashed { failures, again: false }, Output::None)
         }
-        End::Fault | End::Failed | End::Outside => {
-            (Phase::Crashed { failures, again: true }, Action::Wait(back_off(failures.row)))
+        End::Fault | End::Failed | End::External => {
+            (Phase::Crashed { failures, again: true }, Output::Wait(back_off(failures.row)))
         }
     }
 }
 
-/// Returns the next phase after `event`, and what to do.
+/// Returns the next phase after `input`, and what to do.
 #[allow(clippy::match_same_arms, reason = "arms are grouped by event, not by result")]
-pub fn next(phase: Phase, event: Event) -> (Phase, Action) {
+pub fn next(phase: Phase, input: Input) -> (Phase, Output) {
     use Phase::{Crashed, Running, Starting, Stopped, Stopping, Unhealthy};
     let fresh = Failures::default();
-    match (phase, event) {
-        (Stopped, Event::Start) => (Starting { failures: fresh }, Action::Spawn),
+    match (phase, input) {
+        (Stopped, Input::Start) => (Starting { failures: fresh }, Output::Spawn),
         // On request, without the back-off: the cause may be fixed.
-        (Crashed { failures, again: true }, Event::Start | Event::TimeUp) => {
-            (Starting { failures }, Action::Spawn)
+        (Crashed { failures, again: true }, Input::Start | Input::TimerExpired) => {
+            (Starting { failures }, Output::Spawn)
         }
         // It had been given up: it gets all its attempts again.
-        (Crashed { again: false, .. }, Event::Start) => {
-            (Starting { failures: fresh }, Action::Spawn)
+        (Crashed { again: false, .. }, Input::Start) => {
+            (Starting { failures: fresh }, Output::Spawn)
         }
-        (Stopping { .. }, Event::Start) => (Stopping { again: true }, Action::None),
-        (Stopped, Event::Adopted) => (Starting { failures: fresh }, Action::None),
+        (Stopping { .. }, Input::Start) => (Stopping { again: true }, Output::None),
+        (Stopped, Input::Adopted) => (Starting { failures: fresh }, Output::None),
 
-        (Starting { .. } | Running { .. } | Unhealthy { .. }, Event::Stop) => {
-            (Stopping { again: false }, Action::Terminate)
+        (Starting { .. } | Running { .. } | Unhealthy { .. }, Input::Stop) => {
+            (Stopping { again: false }, Output::Terminate)
         }
-        (Stopping { .. }, Event::Stop) => (Stopping { again: false }, Action::None),
-        (Crashed { .. }, Event::Stop) => (Stopped, Action::None),
-        (Stopping { again }, Event::TimeUp) => (Stopping { again }, Action::Kill),
+        (Stopping { .. }, Input::Stop) => (Stopping { again: false }, Output::None),
+        (Crashed { .. }, Input::Stop) => (Stopped, Output::None),
+        (Stopping { again }, Input::TimerExpired) => (Stopping { again }, Output::Kill),
         (
             Starting { .. } | Running { .. } | Unhealthy { .. } | Stopping { .. },
-            Event::Disowned,
-        ) => (Stopped, Action::None),
+            Input::Disowned,
+        ) => (Stopped, Output::None),
 
-        (Starting { failures } | Unhealthy { failures }, Event::Answered) => {
+        (Starting { failures } | Unhealthy { failures }, Input::ProbeSucceeded) => {
             (Running { failures }, failures.forgets())
         }
-        (Running { failures }, Event::Unanswered) => (Unhealthy { failures }, Action::None),
-        (Running { failures }, Event::TimeUp) => {
+        (Running { failures }, Input::ProbeFailed) => (Unhealthy { failures }, Output::None),
+        (Running { failures }, Input::TimerExpired) => {
             let failures = failures.forgotten();
             (Running { failures }, failures.forgets())
         }
 
-        (Stopping { again: true }, Event::Ended(_)) => {
-            (Starting { failures: fresh }, Action::Spawn)
+        (Stopping { again: true }, Input::Ended(_)) => {
+            (Starting { failures: fresh }, Output::Spawn)
         }
-        (Stopping { again: false }, Event::Ended(_)) => (Stopped, Action::None),
+        (Stopping { again: false }, Input::Ended(_)) => (Stopped, Output::None),
         (
             Starting { failures } | Running { failures } | Unhealthy { failures },
-            Event::Ended(end),
+            Input::Ended(end),
         ) => ended(failures, end),
 
         // The rest changes nothing: the phase is already as requested, or the event is late.
-        (phase, _) => (phase, Action::None),
+        (phase, _) => (phase, Output::None),
     }
 }
 
@@ -297,18 +297,18 @@ pub(crate) mod tests {
     use rustix::io::Errno;
 
     const FRESH: Failures = failed(0);
-    const FAILED: Event = Event::Ended(End::Failed);
+    const FAILED: Input = Input::Ended(End::Failed);
 
     /// So many ordinary failures in a row.
     pub(crate) const fn failed(row: u32) -> Failures {
         Failures { row, own: row, faults: 0 }
     }
 
-    type Row = (Phase, Event, Phase, Action);
+    type Row = (Phase, Input, Phase, Output);
 
     fn check(table: &[Row]) {
-        for (phase, event, then, action) in table {
-            assert_eq!(next(*phase, *event), (*then, *action), "{event:?} in {phase:?}");
+        for (phase, input, then, output) in table {
+            assert_eq!(next(*phase, *input), (*then, *output), "{input:?} in {phase:?}");
         }
     }
 
@@ -323,54 +323,59 @@ pub(crate) mod tests {
         let (two, fresh) = (failed(2), Starting { failures: FRESH });
         let (stopping, again) = (Stopping { again: false }, Stopping { again: true });
         check(&[
-            (Stopped, Event::Start, fresh, Action::Spawn),
-            (Starting { failures: two }, Event::Start, Starting { failures: two }, Action::None),
-            (stopping, Event::Start, again, Action::None),
-            (crashed(3), Event::Start, Starting { failures: failed(3) }, Action::Spawn),
-            (GIVEN_UP, Event::Start, fresh, Action::Spawn),
-            (Removed, Event::Start, Removed, Action::None),
-            (Stopped, Event::Stop, Stopped, Action::None),
-            (fresh, Event::Stop, stopping, Action::Terminate),
-            (Running { failures: FRESH }, Event::Stop, stopping, Action::Terminate),
-            (Unhealthy { failures: two }, Event::Stop, stopping, Action::Terminate),
-            (again, Event::Stop, stopping, Action::None),
-            (crashed(3), Event::Stop, Stopped, Action::None),
-            (GIVEN_UP, Event::Stop, Stopped, Action::None),
-            (Removed, Event::Stop, Removed, Action::None),
+            (Stopped, Input::Start, fresh, Output::Spawn),
+            (Starting { failures: two }, Input::Start, Starting { failures: two }, Output::None),
+            (stopping, Input::Start, again, Output::None),
+            (crashed(3), Input::Start, Starting { failures: failed(3) }, Output::Spawn),
+            (GIVEN_UP, Input::Start, fresh, Output::Spawn),
+            (Removed, Input::Start, Removed, Output::None),
+            (Stopped, Input::Stop, Stopped, Output::None),
+            (fresh, Input::Stop, stopping, Output::Terminate),
+            (Running { failures: FRESH }, Input::Stop, stopping, Output::Terminate),
+            (Unhealthy { failures: two }, Input::Stop, stopping, Output::Terminate),
+            (again, Input::Stop, stopping, Output::None),
+            (crashed(3), Input::Stop, Stopped, Output::None),
+            (GIVEN_UP, Input::Stop, Stopped, Output::None),
+            (Removed, Input::Stop, Removed, Output::None),
         ]);
     }
 
     #[test]
     fn events_change_the_phase() {
-        let wait = |ms| Action::Wait(Duration::from_millis(ms));
-        let (two, settling) = (failed(2), Action::Wait(SETTLED_AFTER));
+        let wait = |ms| Output::Wait(Duration::from_millis(ms));
+        let (two, settling) = (failed(2), Output::Wait(SETTLED_AFTER));
         let (fresh, running) = (Starting { failures: FRESH }, Running { failures: FRESH });
         let (stopping, again) = (Stopping { again: false }, Stopping { again: true });
-        let (slow, silent) = (Starting { failures: two }, Unhealthy { failures: two });
+        let (slow, unresponsive) = (Starting { failures: two }, Unhealthy { failures: two });
         check(&[
-            (Stopped, Event::Adopted, fresh, Action::None),
-            (fresh, Event::Disowned, Stopped, Action::None),
-            (running, Event::Disowned, Stopped, Action::None),
-            (silent, Event::Disowned, Stopped, Action::None),
-            (slow, Event::Answered, Running { failures: two }, settling),
-            (fresh, Event::Answered, running, Action::None),
-            (slow, Event::Unanswered, slow, Action::None),
-            (Running { failures: two }, Event::Answered, Running { failures: two }, Action::None),
-            (Running { failures: two }, Event::TimeUp, running, Action::None),
-            (Running { failures: two }, Event::Unanswered, silent, Action::None),
-            (silent, Event::Answered, Running { failures: two }, settling),
-            (silent, Event::TimeUp, silent, Action::None),
+            (Stopped, Input::Adopted, fresh, Output::None),
+            (fresh, Input::Disowned, Stopped, Output::None),
+            (running, Input::Disowned, Stopped, Output::None),
+            (unresponsive, Input::Disowned, Stopped, Output::None),
+            (slow, Input::ProbeSucceeded, Running { failures: two }, settling),
+            (fresh, Input::ProbeSucceeded, running, Output::None),
+            (slow, Input::ProbeFailed, slow, Output::None),
+            (
+                Running { failures: two },
+                Input::ProbeSucceeded,
+                Running { failures: two },
+                Output::None,
+            ),
+            (Running { failures: two }, Input::TimerExpired, running, Output::None),
+            (Running { failures: two }, Input::ProbeFailed, unresponsive, Output::None),
+            (unresponsive, Input::ProbeSucceeded, Running { failures: two }, settling),
+            (unresponsive, Input::TimerExpired, unresponsive, Output::None),
             (fresh, FAILED, crashed(1), wait(500)),
             (Starting { failures: failed(1) }, FAILED, crashed(2), wait(1_000)),
             (Running { failures: failed(8) }, FAILED, crashed(9), wait(30_000)),
-            (Running { failures: failed(9) }, FAILED, GIVEN_UP, Action::None),
-            (running, Event::Ended(End::Removed), Removed, Action::None),
-            (stopping, Event::TimeUp, stopping, Action::Kill),
-            (again, FAILED, fresh, Action::Spawn),
-            (stopping, Event::Ended(End::Outside), Stopped, Action::None),
-            (stopping, Event::Answered, stopping, Action::None),
-            (crashed(3), Event::TimeUp, Starting { failures: failed(3) }, Action::Spawn),
-            (GIVEN_UP, Event::TimeUp, GIVEN_UP, Action::None),
+            (Running { failures: failed(9) }, FAILED, GIVEN_UP, Output::None),
+            (running, Input::Ended(End::Removed), Removed, Output::None),
+            (stopping, Input::TimerExpired, stopping, Output::Kill),
+            (again, FAILED, fresh, Output::Spawn),
+            (stopping, Input::Ended(End::External), Stopped, Output::None),
+            (stopping, Input::ProbeSucceeded, stopping, Output::None),
+            (crashed(3), Input::TimerExpired, Starting { failures: failed(3) }, Output::Spawn),
+            (GIVEN_UP, Input::TimerExpired, GIVEN_UP, Output::None),
         ]);
     }
 
@@ -384,25 +389,25 @@ pub(crate) mod tests {
     /// Restarts a node that exits with each of `ends`, each time after `forgettings` timers have expired;
     /// returns the number of exits after which it stays down.
     fn tries(ends: impl IntoIterator<Item = End>, forgettings: usize) -> Option<usize> {
-        let mut phase = next(Stopped, Event::Start).0;
+        let mut phase = next(Stopped, Input::Start).0;
         for (number, end) in ends.into_iter().enumerate() {
-            phase = next(phase, Event::Answered).0;
+            phase = next(phase, Input::ProbeSucceeded).0;
             for _ in 0..forgettings {
-                phase = next(phase, Event::TimeUp).0;
+                phase = next(phase, Input::TimerExpired).0;
             }
-            let (after, action) = next(phase, Event::Ended(end));
-            if action == Action::None {
+            let (after, output) = next(phase, Input::Ended(end));
+            if output == Output::None {
                 assert!(matches!(after, Crashed { again: false, .. }), "{after:?}");
                 return Some(number + 1);
             }
-            phase = next(after, Event::TimeUp).0;
+            phase = next(after, Input::TimerExpired).0;
         }
         None
     }
 
     #[test]
     fn a_node_that_keeps_failing_stays_down_unless_it_runs_for_a_while_in_between() {
-        use End::{DiskFull, Failed, Fault, Outside};
+        use End::{DiskFull, External, Failed, Fault};
         let ever = std::iter::repeat;
         assert_eq!(tries(ever(Failed), 0), Some(10));
         assert_eq!(tries(ever(Failed).take(1_000), 1), None);
@@ -412,39 +417,39 @@ pub(crate) mod tests {
         assert_eq!(tries(ever(Fault).take(1_000), 2), None);
         // Causes from outside are retried without end, and do not hide those of the node.
         assert_eq!(tries(ever(DiskFull).take(1_000), 0), None);
-        assert_eq!(tries(ever(Outside).take(1_000), 0), None);
-        assert_eq!(tries([Outside, Fault].into_iter().cycle(), 0), Some(10));
-        let after_a_full_disk = ever(DiskFull).take(50).chain([Failed; 9]).chain([Outside]);
+        assert_eq!(tries(ever(External).take(1_000), 0), None);
+        assert_eq!(tries([External, Fault].into_iter().cycle(), 0), Some(10));
+        let after_a_full_disk = ever(DiskFull).take(50).chain([Failed; 9]).chain([External]);
         assert_eq!(tries(after_a_full_disk, 0), None);
     }
 
     #[test]
     fn a_full_disk_is_retried_at_the_longest_interval() {
-        let (phase, action) = next(Starting { failures: FRESH }, Event::Ended(End::DiskFull));
-        assert_eq!(action, Action::Wait(BACK_OFF_MAX));
+        let (phase, output) = next(Starting { failures: FRESH }, Input::Ended(End::DiskFull));
+        assert_eq!(output, Output::Wait(BACK_OFF_MAX));
         assert!(matches!(phase, Crashed { again: true, .. }));
     }
 
     #[test]
     fn an_exit_is_classified_by_its_code_or_signal() {
         for (exit, end) in [
-            (Exit::Code(6), End::Outside),
-            (Exit::Code(5), End::DiskFull),
-            (Exit::Code(4), End::Removed),
-            (Exit::Code(3), End::Fault),
-            (Exit::Code(1), End::Failed),
-            (Exit::Code(0), End::Failed),
-            (Exit::Signal(9), End::Outside),
-            (Exit::Signal(15), End::Outside),
-            (Exit::Signal(6), End::Failed),
-            (Exit::Unknown, End::Outside),
+            (ExitReason::Code(6), End::External),
+            (ExitReason::Code(5), End::DiskFull),
+            (ExitReason::Code(4), End::Removed),
+            (ExitReason::Code(3), End::Fault),
+            (ExitReason::Code(1), End::Failed),
+            (ExitReason::Code(0), End::Failed),
+            (ExitReason::Signal(9), End::External),
+            (ExitReason::Signal(15), End::External),
+            (ExitReason::Signal(6), End::Failed),
+            (ExitReason::Unknown, End::External),
         ] {
             assert_eq!(End::of(exit), end, "{exit}");
         }
         for (errno, end) in [
             (Errno::NOSPC, End::DiskFull),
-            (Errno::NOMEM, End::Outside),
-            (Errno::MFILE, End::Outside),
+            (Errno::NOMEM, End::External),
+            (Errno::MFILE, End::External),
             (Errno::ADDRINUSE, End::Failed),
         ] {
             assert_eq!(End::of_start(&errno.into()), end, "{errno}");
@@ -465,23 +470,23 @@ pub(crate) mod tests {
             Crashed { failures, again: false },
             Removed,
         ];
-        let events = [
-            Event::Start,
-            Event::Stop,
-            Event::Adopted,
-            Event::Disowned,
-            Event::Answered,
-            Event::Unanswered,
+        let inputs = [
+            Input::Start,
+            Input::Stop,
+            Input::Adopted,
+            Input::Disowned,
+            Input::ProbeSucceeded,
+            Input::ProbeFailed,
             FAILED,
-            Event::Ended(End::Removed),
-            Event::TimeUp,
+            Input::Ended(End::Removed),
+            Input::TimerExpired,
         ];
         for phase in phases {
-            for event in events {
-                let (_, action) = next(phase, event);
+            for input in inputs {
+                let (_, output) = next(phase, input);
                 let idle =
-                    matches!(phase, Stopped | Crashed { .. }) || matches!(event, Event::Ended(_));
-                assert!(action != Action::Spawn || idle, "{event:?} in {phase:?}");
+                    matches!(phase, Stopped | Crashed { .. }) || matches!(input, Input::Ended(_));
+                assert!(output != Output::Spawn || idle, "{input:?} in {phase:?}");
             }
         }
     }

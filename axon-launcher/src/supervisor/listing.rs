@@ -89,7 +89,7 @@ fn state(spec: &NodeSpec, view: &View, reports: Reports<'_>) -> State {
         Phase::Running { .. } => match &view.observed {
             Observation::Joining => State::Starting,
             // Without a leader no node can serve: that is the cluster's problem, not the node's.
-            Observation::Answers { ready: false, .. } if reports.leader.is_some() => {
+            Observation::Responding { ready: false, .. } if reports.leader.is_some() => {
                 State::Unhealthy
             }
             _ => State::Running,
@@ -120,7 +120,7 @@ mod tests {
         }
         let status = Box::new(serde_json::from_value(all).unwrap());
         let rtt = Duration::from_micros(1_500);
-        let observed = Observation::Answers { status, ready: true, rtt };
+        let observed = Observation::Responding { status, ready: true, rtt };
         View { observed, ..view(name, id, raft_state, 4) }
     }
 
@@ -224,7 +224,7 @@ mod tests {
         let with = Reports { leader: Some(&leader), claimant: None, informed: None };
         let without = Reports { leader: None, claimant: None, informed: None };
         assert_eq!(state(spec, &view, with), State::Running);
-        if let Observation::Answers { ready, .. } = &mut view.observed {
+        if let Observation::Responding { ready, .. } = &mut view.observed {
             *ready = false;
         }
         assert_eq!(state(spec, &view, with), State::Unhealthy);

@@ -1,4 +1,4 @@
-//! Runs the nodes of the manifest, one [`Node`] task each.
+//! Runs the nodes of the manifest, one [`NodeHandle`] task each.
 //!
 //! `axon-server run` never creates a cluster: a node that is not a member keeps sending join requests to the
 //! others. So a node is always started with the same command line. Elections, promotions and repairs are the
@@ -24,7 +24,7 @@ use crate::journal::events::EventLog;
 use axon_core::status::Membership;
 use client::NodeClient;
 use futures_util::future::join_all;
-use node::{Location, Node, Plan};
+use node::{Location, MakeLaunch, NodeHandle};
 use process::Launch;
 use report::{NodeReport, report};
 use std::collections::BTreeMap;
@@ -165,7 +165,7 @@ impl Supervisor {
     }
 
     /// Supervises a node; a process that an earlier launcher left is adopted, and nothing is started.
-    pub fn supervise(&self, node: &NodeSpec) -> Node {
+    pub fn supervise(&self, node: &NodeSpec) -> NodeHandle {
         let location = Location {
             name: node.name.clone(),
             cluster: self.manifest.get().cluster_id,
@@ -174,13 +174,14 @@ impl Supervisor {
             log: Log::new(self.data.log(&node.name)),
         };
         let client = self.client.clone();
-        let node = Node::supervise(location, self.plan(node), client, self.events.clone());
+        let node =
+            NodeHandle::supervise(location, self.make_launch(node), client, self.events.clone());
         self.nodes.insert(node.clone());
         node
     }
 
     /// Makes the command line that starts a node, the same for its first start and every later one.
-    fn plan(&self, node: &NodeSpec) -> Plan {
+    fn make_launch(&self, node: &NodeSpec) -> MakeLaunch {
         let (data, server, store) = (self.data.clone(), self.server.clone(), self.manifest.clone());
         let token = self.has_token.then(|| data.token());
         let NodeSpec { name, api_port, peer_port, .. } = node.clone();
@@ -257,13 +258,13 @@ pub struct Nodes(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    nodes: RwLock<BTreeMap<String, Node>>,
+    nodes: RwLock<BTreeMap<String, NodeHandle>>,
     closing: AtomicBool,
 }
 
 impl Nodes {
     /// Returns all nodes, sorted by name.
-    pub fn all(&self) -> Vec<Node> {
+    pub fn all(&self) -> Vec<NodeHandle> {
         let nodes = self.0.nodes.read().unwrap_or_else(PoisonError::into_inner);
         nodes.values().cloned().collect()
     }
@@ -277,13 +278,13 @@ impl Nodes {
     ///
     /// # Errors
     /// [`ControlError::UnknownNode`].
-    pub fn find(&self, name: &str) -> Result<Node, ControlError> {
+    pub fn find(&self, name: &str) -> Result<NodeHandle, ControlError> {
         let nodes = self.0.nodes.read().unwrap_or_else(PoisonError::into_inner);
         nodes.get(name).cloned().ok_or_else(|| ControlError::UnknownNode(name.to_owned()))
     }
 
     /// Adds a node.
-    pub fn insert(&self, node: Node) {
+    pub fn insert(&self, node: NodeHandle) {
         let mut nodes = self.0.nodes.write().unwrap_or_else(PoisonError::into_inner);
         nodes.insert(node.name().to_string(), node);
     }

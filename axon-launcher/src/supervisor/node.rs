@@ -8,17 +8,17 @@
 //! * An adopted process is signalled only if no other server answers at the node's address, which is checked
 //!   right before.
 //! * Transitions that matter to people become events, here and nowhere else.
-//! * The process survives the task, which ends when its [`Node`] is dropped.
+//! * The process survives the task, which ends when its [`NodeHandle`] is dropped.
 
 use super::client::{NodeClient, Observation};
-use super::lifecycle::{self, Action, End, Event, Phase, STOP_GRACE};
-use super::process::{Exit, Launch, Process};
+use super::lifecycle::{self, End, Input, Output, Phase, STOP_GRACE};
+use super::process::{ExitReason, Launch, Process};
 use super::view::{LastExit, View};
 use crate::data_dir::logs::{self, follow::Log};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
 use crate::journal::events::EventLog;
-use crate::wire::{self, Severity, millis};
+use crate::wire::{Event, Exit, Severity, millis};
 use axon_core::types::ClusterId;
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
 use std::io;
@@ -35,7 +35,7 @@ const PROBE_EVERY_AT_START: Duration = Duration::from_millis(50);
 const EAGER_FOR: Duration = Duration::from_secs(10);
 
 /// Probes in a row without an answer after which a node counts as silent.
-const SILENT_AFTER: u32 = 2;
+const UNRESPONSIVE_AFTER: u32 = 2;
 
 /// Time between two checks of the log's size.
 const ROTATE_EVERY: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ enum Command {
 
 /// A handle on a supervised node.
 #[derive(Debug, Clone)]
-pub struct Node {
+pub struct NodeHandle {
     /// Its name, port and files.
     pub location: Arc<Location>,
     /// Held while it is started, stopped or deleted on request, so that requests do not interleave.
@@ -78,13 +78,13 @@ pub struct Node {
 }
 
 /// Prepares the node's directory and returns the command line that starts the node now.
-pub type Plan = Box<dyn Fn() -> io::Result<Launch> + Send + Sync>;
+pub type MakeLaunch = Box<dyn Fn() -> io::Result<Launch> + Send + Sync>;
 
-impl Node {
+impl NodeHandle {
     /// Starts the task of a node. It adopts a process that an earlier launcher left, and starts none.
     pub fn supervise(
         location: Location,
-        plan: Plan,
+        make_launch: MakeLaunch,
         client: NodeClient,
         events: Arc<EventLog>,
     ) -> Self {
@@ -94,7 +94,7 @@ impl Node {
         let (publish, view) = watch::channel(View { since, ..View::default() });
         let mut task = Task {
             location: Arc::clone(&location),
-            plan,
+            make_launch,
             client,
             events,
             publish,
@@ -169,7 +169,7 @@ impl Node {
 
 struct Task {
     location: Arc<Location>,
-    plan: Plan,
+    make_launch: MakeLaunch,
     client: NodeClient,
     events: Arc<EventLog>,
     publish: watch::Sender<View>,
@@ -194,12 +194,12 @@ impl Task {
                     }
                     match command {
                         Command::Start if self.closed => {}
-                        Command::Start => self.step(Event::Start),
+                        Command::Start => self.step(Input::Start),
                         Command::Close => {
                             self.closed = true;
-                            self.step(Event::Stop);
+                            self.step(Input::Stop);
                         }
-                        Command::Stop => self.step(Event::Stop),
+                        Command::Stop => self.step(Input::Stop),
                         Command::Kill => self.process.iter().for_each(Process::kill),
                     }
                     // The caller may be gone; the command was carried out all the same.
@@ -211,7 +211,7 @@ impl Task {
                 Some(observed) = OptionFuture::from(self.probe.as_mut()) => self.observed(observed),
                 Some(()) = OptionFuture::from(self.timer.map(tokio::time::sleep_until)) => {
                     self.timer = None;
-                    self.step(Event::TimeUp);
+                    self.step(Input::TimerExpired);
                 }
                 _ = rotate.tick() => {
                     if let Err(error) = self.location.log.rotate(logs::FILE_BYTES_MAX) {
@@ -222,17 +222,17 @@ impl Task {
         }
     }
 
-    fn step(&mut self, event: Event) {
+    fn step(&mut self, input: Input) {
         let before = self.publish.borrow().phase;
-        let (phase, action) = lifecycle::next(before, event);
+        let (phase, output) = lifecycle::next(before, input);
         if phase != before {
-            tracing::debug!(node = %self.location.name, ?event, ?before, ?phase, "transition");
+            tracing::debug!(node = %self.location.name, ?input, ?before, ?phase, "transition");
         }
         let changes = phase.as_str() != before.as_str();
         self.publish.send_modify(|view| {
             view.phase = phase;
-            view.next_start = match (phase, action) {
-                (Phase::Crashed { .. }, Action::Wait(time)) => Some(millis(SystemTime::now() + time)),
+            view.next_start = match (phase, output) {
+                (Phase::Crashed { .. }, Output::Wait(time)) => Some(millis(SystemTime::now() + time)),
                 _ => view.next_start.filter(|_| !changes),
             };
             if let Phase::Crashed { failures, again: false } = phase
@@ -251,15 +251,15 @@ impl Task {
         if changes {
             self.announce(before, phase);
         }
-        match action {
-            Action::None => {}
-            Action::Wait(time) => self.timer = Some(Instant::now() + time),
-            Action::Spawn => self.spawn(),
-            Action::Terminate => {
+        match output {
+            Output::None => {}
+            Output::Wait(time) => self.timer = Some(Instant::now() + time),
+            Output::Spawn => self.spawn(),
+            Output::Terminate => {
                 self.process.iter().for_each(Process::terminate);
                 self.timer = Some(Instant::now() + STOP_GRACE);
             }
-            Action::Kill => {
+            Output::Kill => {
                 tracing::warn!(node = %self.location.name, "shutdown timed out after {STOP_GRACE:?}; sending SIGKILL");
                 self.process.iter().for_each(Process::kill);
             }
@@ -294,8 +294,8 @@ impl Task {
         };
         let exit = view.last_exit.as_ref().filter(|_| kind == "crashed");
         let exit = exit.map(|last| last.exit.clone());
-        let event = wire::Event::new(severity, kind, text).node(name);
-        self.events.record(wire::Event { exit, ..event });
+        let event = Event::new(severity, kind, text).node(name);
+        self.events.record(Event { exit, ..event });
     }
 
     /// Disowns an adopted process if another server answers at the node's address: then the process is not
@@ -315,14 +315,14 @@ impl Task {
              {api_port}; the process was left alone. Check the process, and stop it manually if it is {name}"
         );
         tracing::warn!(node = %name, "{trouble}");
-        self.events.record(wire::Event::new(Severity::Warning, "disowned", &trouble).node(name));
+        self.events.record(Event::new(Severity::Warning, "disowned", &trouble).node(name));
         (self.process, self.probe, self.timer) = (None, None, None);
         self.publish.send_modify(|view| {
             (view.pid, view.started) = (None, None);
-            view.observed = Observation::Silent;
+            view.observed = Observation::Unresponsive;
             view.trouble = Some(trouble);
         });
-        self.step(Event::Disowned);
+        self.step(Input::Disowned);
     }
 
     fn adopt(&mut self) -> bool {
@@ -332,8 +332,8 @@ impl Task {
         let (name, pid) = (&self.location.name, process.pid());
         tracing::info!(node = %name, pid, "adopted from an earlier launcher");
         let text = format!("{name} was adopted from an earlier launcher (process {pid})");
-        self.events.record(wire::Event::new(Severity::Info, "adopted", text).node(name));
-        self.step(Event::Adopted);
+        self.events.record(Event::new(Severity::Info, "adopted", text).node(name));
+        self.step(Input::Adopted);
         self.watch_process(process);
         true
     }
@@ -348,7 +348,7 @@ impl Task {
                 let (name, pid) = (&self.location.name, process.pid());
                 tracing::info!(node = %name, pid, port = self.location.api_port, "started");
                 let text = format!("{name} was started (process {pid})");
-                self.events.record(wire::Event::new(Severity::Info, "started", text).node(name));
+                self.events.record(Event::new(Severity::Info, "started", text).node(name));
                 self.watch_process(process);
             }
             Err((end, error)) => {
@@ -358,7 +358,7 @@ impl Task {
                     // The exit of an earlier process does not explain why this one was not started.
                     view.last_exit = None;
                 });
-                self.step(Event::Ended(end));
+                self.step(Input::Ended(end));
             }
         }
     }
@@ -378,7 +378,8 @@ impl Task {
 
     /// Starts the process, or returns why it cannot start.
     fn spawn_process(&self) -> Result<Process, (End, String)> {
-        let launch = (self.plan)().map_err(|error| (End::of_start(&error), error.to_string()))?;
+        let launch =
+            (self.make_launch)().map_err(|error| (End::of_start(&error), error.to_string()))?;
         Process::spawn(&launch).map_err(|error| {
             (End::of_start(&error), format!("cannot run {}: {error}", launch.program.display()))
         })
@@ -394,13 +395,13 @@ impl Task {
     }
 
     fn observed(&mut self, observed: Observation) {
-        let answers = matches!(observed, Observation::Answers { .. } | Observation::Joining);
-        self.misses = if answers { 0 } else { self.misses.saturating_add(1) };
-        let silent = self.misses >= SILENT_AFTER;
-        if answers || silent {
+        let responds = matches!(observed, Observation::Responding { .. } | Observation::Joining);
+        self.misses = if responds { 0 } else { self.misses.saturating_add(1) };
+        let unresponsive = self.misses >= UNRESPONSIVE_AFTER;
+        if responds || unresponsive {
             let port = self.location.api_port;
             let trouble = match &observed {
-                Observation::Locked => Some(format!(
+                Observation::Unauthorized => Some(format!(
                     "the server on port {port} rejects the launcher's token; restart the node"
                 )),
                 Observation::Foreign(what) => Some(format!("{what} responds on port {port}")),
@@ -410,14 +411,14 @@ impl Task {
                 view.trouble = trouble;
                 view.observe(observed);
             });
-            self.step(if answers { Event::Answered } else { Event::Unanswered });
+            self.step(if responds { Input::ProbeSucceeded } else { Input::ProbeFailed });
         }
         let starting = matches!(self.publish.borrow().phase, Phase::Starting { .. });
         let eager = !self.publish.borrow().observed.ready() && Instant::now() < self.eager_until;
         self.schedule_probe(if starting || eager { PROBE_EVERY_AT_START } else { PROBE_EVERY });
     }
 
-    fn ended(&mut self, exit: Exit) {
+    fn ended(&mut self, exit: ExitReason) {
         (self.process, self.probe, self.timer) = (None, None, None);
         let lines = logs::tail(&self.location.log.path, LAST_LINES);
         let wanted = matches!(self.publish.borrow().phase, Phase::Stopping { .. });
@@ -430,10 +431,10 @@ impl Task {
         let end = End::of(exit);
         let (code, text) = (exit.code().map(i32::from), exit.to_string());
         let at = millis(SystemTime::now());
-        let last_exit = LastExit { exit: wire::Exit { code, text, at, lines }, wanted };
+        let last_exit = LastExit { exit: Exit { code, text, at, lines }, wanted };
         self.publish.send_modify(|view| {
             (view.pid, view.started) = (None, None);
-            view.observed = Observation::Silent;
+            view.observed = Observation::Unresponsive;
             view.last_exit = Some(last_exit);
             // The last line of a process that was killed does not explain its end.
             view.trouble = (!wanted).then(|| match last.filter(|_| exit.code().is_some()) {
@@ -441,7 +442,7 @@ impl Task {
                 None => exit.to_string(),
             });
         });
-        self.step(Event::Ended(end));
+        self.step(Input::Ended(end));
     }
 }
 

@@ -58,7 +58,7 @@ impl Launch {
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exit {
+pub enum ExitReason {
     /// With this code.
     Code(u8),
     /// By this signal.
@@ -67,7 +67,7 @@ pub enum Exit {
     Unknown,
 }
 
-impl Exit {
+impl ExitReason {
     /// The exit code, if there was one.
     pub fn code(self) -> Option<u8> {
         match self {
@@ -85,7 +85,7 @@ impl Exit {
     }
 }
 
-impl fmt::Display for Exit {
+impl fmt::Display for ExitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Code(code) => {
@@ -184,13 +184,13 @@ impl Process {
     }
 
     /// Waits until it exits. Cancel safe; must not be called again after it has returned.
-    pub async fn exited(&mut self) -> Exit {
+    pub async fn exited(&mut self) -> ExitReason {
         match &mut self.kind {
             Kind::Child(child) => match child.wait().await {
-                Ok(status) => Exit::from_status(status),
+                Ok(status) => ExitReason::from_status(status),
                 Err(error) => {
                     tracing::error!(pid = self.pid, %error, "cannot wait for a process");
-                    Exit::Unknown
+                    ExitReason::Unknown
                 }
             },
             #[cfg(target_os = "linux")]
@@ -198,7 +198,7 @@ impl Process {
                 while !has_ended(fd) {
                     tokio::time::sleep(POLL_EVERY).await;
                 }
-                Exit::Unknown
+                ExitReason::Unknown
             }
         }
     }
@@ -254,7 +254,7 @@ fn holds_argument(pid: u32, flag: &str, value: &Path) -> bool {
 }
 
 /// Runs a process until it exits, and returns its exit and its standard error.
-pub async fn run_to_end(launch: &Launch, deadline: Duration) -> io::Result<(Exit, String)> {
+pub async fn run_to_end(launch: &Launch, deadline: Duration) -> io::Result<(ExitReason, String)> {
     let running = launch
         .command()
         .stdout(Stdio::null())
@@ -269,7 +269,7 @@ pub async fn run_to_end(launch: &Launch, deadline: Duration) -> io::Result<(Exit
         tracing::warn!(log = %launch.log.display(), %error, "cannot write a log");
     }
     let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Ok((Exit::from_status(output.status), stderr))
+    Ok((ExitReason::from_status(output.status), stderr))
 }
 
 #[cfg(test)]
@@ -312,7 +312,7 @@ mod tests {
             let text = format!("echo out {code}; echo err {code} >&2; exit {code}");
             let launch = script(directory.path(), &text);
             let mut process = Process::spawn(&launch).unwrap();
-            assert_eq!(timeout(SOON, process.exited()).await.unwrap(), Exit::Code(code));
+            assert_eq!(timeout(SOON, process.exited()).await.unwrap(), ExitReason::Code(code));
             assert_eq!(logs::tail(&launch.log, 2), [format!("out {code}"), format!("err {code}")]);
         }
     }
@@ -325,7 +325,7 @@ mod tests {
         let plain = Launch { unset: &[], ..launch.clone() };
         for (launch, code) in [(launch, 0), (plain, 1)] {
             let mut process = Process::spawn(&launch).unwrap();
-            assert_eq!(timeout(SOON, process.exited()).await.unwrap(), Exit::Code(code));
+            assert_eq!(timeout(SOON, process.exited()).await.unwrap(), ExitReason::Code(code));
         }
     }
 
@@ -339,7 +339,7 @@ mod tests {
         let mut process = Process::spawn(&launch).unwrap();
         until_logged(&launch, "ready").await;
         process.terminate();
-        assert_eq!(timeout(SOON, process.exited()).await.unwrap(), Exit::Code(0));
+        assert_eq!(timeout(SOON, process.exited()).await.unwrap(), ExitReason::Code(0));
         assert_eq!(logs::tail(&launch.log, 1), ["stopping"]);
         // Its id may be reused by now: this must not signal another process.
         process.kill();
@@ -353,7 +353,7 @@ mod tests {
         until_logged(&launch, "ready").await;
         process.terminate();
         process.kill();
-        assert_eq!(timeout(SOON, process.exited()).await.unwrap(), Exit::Signal(9));
+        assert_eq!(timeout(SOON, process.exited()).await.unwrap(), ExitReason::Signal(9));
     }
 
     #[cfg(target_os = "linux")]
@@ -373,8 +373,8 @@ mod tests {
             "it still runs"
         );
         adopted.terminate();
-        assert_eq!(timeout(SOON, adopted.exited()).await.unwrap(), Exit::Unknown);
-        assert_eq!(timeout(SOON, own.exited()).await.unwrap(), Exit::Signal(15));
+        assert_eq!(timeout(SOON, adopted.exited()).await.unwrap(), ExitReason::Unknown);
+        assert_eq!(timeout(SOON, own.exited()).await.unwrap(), ExitReason::Signal(15));
         adopted.kill();
     }
 
@@ -403,7 +403,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let launch = script(directory.path(), "echo 'directory holds a replica' >&2; exit 1");
         let (exit, stderr) = run_to_end(&launch, SOON).await.unwrap();
-        assert_eq!((exit, stderr.as_str()), (Exit::Code(1), "directory holds a replica"));
+        assert_eq!((exit, stderr.as_str()), (ExitReason::Code(1), "directory holds a replica"));
         assert_eq!(logs::tail(&launch.log, 1), ["directory holds a replica"]);
         let slow = script(directory.path(), "while :; do :; done");
         let error = run_to_end(&slow, Duration::from_millis(20)).await.unwrap_err();

@@ -172,7 +172,7 @@ pub(crate) mod tests {
         View {
             phase: Phase::Running { failures: Failures::default() },
             pid: Some(1),
-            observed: Observation::Answers {
+            observed: Observation::Responding {
                 status: Box::new(status),
                 ready: true,
                 rtt: Duration::ZERO,

@@ -61,7 +61,7 @@ impl AccessToken {
     }
 
     /// The header that tells a node for which client the launcher sends a request.
-    pub fn vouch_for(&self, peer: IpAddr) -> HeaderValue {
+    pub fn forwarded_for(&self, peer: IpAddr) -> HeaderValue {
         sensitive(&format!("{} {peer}", self.text))
     }
 }
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_others_may_read_or_that_is_garbled_is_rejected_and_left() {
+    fn a_secret_that_others_may_read_or_that_is_malformed_is_rejected_and_left() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cluster.secret");
         for (text, mode) in

@@ -28,7 +28,7 @@ fn cluster(letters: &str) -> ClusterState {
             'l' | 'y' => Membership::Learner,
             _ => Membership::None,
         },
-        answers: matches!(letter, 'L' | 'v' | 'l' | 'n'),
+        online: matches!(letter, 'L' | 'v' | 'l' | 'n'),
         ready: matches!(letter, 'L' | 'v' | 'l'),
         is_leader: letter == 'L',
         wanted: true,
@@ -36,7 +36,7 @@ fn cluster(letters: &str) -> ClusterState {
         blank: letter == 'b',
     };
     let nodes: Vec<NodeState> = letters.chars().enumerate().map(node).collect();
-    ClusterState { known: nodes.iter().any(|node| node.answers), formed: true, nodes }
+    ClusterState { known: nodes.iter().any(|node| node.online), formed: true, nodes }
 }
 
 fn decided(letters: &str, action: Action, name: &str) -> DryRun {
@@ -241,7 +241,7 @@ fn the_cluster_state_is_what_the_best_informed_node_reports() {
     let nodes: Vec<_> = cluster_state
         .nodes
         .iter()
-        .map(|n| (n.membership, n.answers, n.is_leader, n.blank))
+        .map(|n| (n.membership, n.online, n.is_leader, n.blank))
         .collect();
     assert_eq!(
         nodes,
@@ -254,7 +254,7 @@ fn the_cluster_state_is_what_the_best_informed_node_reports() {
     // It stopped before its id was saved, and the leader has not noticed yet.
     manifest.nodes[1].node_id = None;
     let mut leader = view("node1", 1, "leader", 4);
-    if let Observation::Answers { status, .. } = &mut leader.observed {
+    if let Observation::Responding { status, .. } = &mut leader.observed {
         let peer =
             Peer { id: NodeId(2), matched: None, lag: None, alive: true, last_contact_ms: None };
         status.peers = vec![peer];
@@ -263,13 +263,13 @@ fn the_cluster_state_is_what_the_best_informed_node_reports() {
     let views = [("node1", leader), ("node2", down)].map(|(name, view)| (name.to_owned(), view));
     let cluster_state = ClusterState::of(&manifest, &views.into(), |_| false);
     let stopped = cluster_state.node("node2").unwrap();
-    assert_eq!((stopped.membership, stopped.answers), (Membership::Voter, false));
+    assert_eq!((stopped.membership, stopped.online), (Membership::Voter, false));
     assert!(cluster_state.node("#2").is_none());
     // A voter that is not in the manifest counts.
     manifest.nodes.remove(1);
     let views = [("node1".to_owned(), view("node1", 1, "leader", 4))];
     let cluster_state = ClusterState::of(&manifest, &views.into(), |_| false);
     let elsewhere = cluster_state.node("#2").unwrap();
-    assert_eq!((elsewhere.membership, elsewhere.answers), (Membership::Voter, false));
+    assert_eq!((elsewhere.membership, elsewhere.online), (Membership::Voter, false));
     assert!(!ClusterState::of(&manifest, &BTreeMap::new(), |_| false).known);
 }

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-type Answer = Result<Json<Value>, Problem>;
+type Reply = Result<Json<Value>, Problem>;
 
 pub fn routes(actions: Actions) -> Router {
     Router::new()
@@ -45,25 +45,25 @@ async fn add(
     State(actions): State<Actions>,
     headers: HeaderMap,
     received: Result<Bytes, BytesRejection>,
-) -> Answer {
+) -> Reply {
     let Add { node_id: name } = body(received, r#"{"node_id":"NAME"}"#)?;
     let (started, id, actor) = (actions.clone(), name.to_string(), actor(&headers));
-    answer(&actions, id, async move { started.add(&name, false, &actor).await }).await
+    respond(&actions, id, async move { started.add(&name, false, &actor).await }).await
 }
 
 fn act(action: Action) -> MethodRouter<Actions> {
     post(async move |State(actions): State<Actions>, Id(name): Id<NodeName>, headers: HeaderMap| {
         let (started, id, actor) = (actions.clone(), name.to_string(), actor(&headers));
-        answer(&actions, id, async move { started.act(action, &name, &actor, true).await }).await
+        respond(&actions, id, async move { started.act(action, &name, &actor, true).await }).await
     })
 }
 
 /// Starts an operation, waits until it is done, and answers with the node as it is then.
-async fn answer(
+async fn respond(
     actions: &Actions,
     id: String,
     start: impl Future<Output = Result<Started, ControlError>> + Send + 'static,
-) -> Answer {
+) -> Reply {
     detached(async move { start.await?.done().await }).await?;
     Ok(Json(match actions.supervisor.report().remove(&id) {
         Some(node) => json!({ "id": id, "api_port": node.api_port, "status": node.status }),

@@ -106,7 +106,7 @@ async fn follow(
         let events = follower.next().await?;
         Some((stream::iter(events), follower))
     });
-    Ok(sse::answer(stream::iter(first).chain(next.flatten())))
+    Ok(sse::respond(stream::iter(first).chain(next.flatten())))
 }
 
 fn event(lines: &[Line]) -> Event {

@@ -1,7 +1,7 @@
 //! `GET /api/v1/metrics`: the metrics of the last hours; `GET /api/v1/revisions`: when the store had which revision.
 
 use crate::monitor::live::Live;
-use crate::monitor::metrics_history::LEVELS;
+use crate::monitor::metrics_history::TIERS;
 use crate::wire::MetricsPage;
 use axon_server::params::Params;
 use axon_server::wire::problem::Problem;
@@ -22,7 +22,7 @@ async fn metrics(
     RawQuery(query): RawQuery,
 ) -> Result<Json<MetricsPage>, Problem> {
     let mut params = Params::parse(query.as_deref())?;
-    let [hour, six_hours, day] = LEVELS;
+    let [hour, six_hours, day] = TIERS;
     let interval = params.choice("range", &[("1h", hour), ("6h", six_hours), ("24h", day)])?;
     params.finish()?;
     Ok(Json(live.metrics().page(interval.unwrap_or(hour))))

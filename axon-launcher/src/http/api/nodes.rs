@@ -89,7 +89,7 @@ async fn add(
     let NewNode { id: name, membership } = body(received, expected)?;
     let learner = membership == NewMembership::Learner;
     let (started, actor) = (actions.clone(), actor(&headers));
-    answer(&actions, wait, async move { started.add(&name, learner, &actor).await }).await
+    respond(&actions, wait, async move { started.add(&name, learner, &actor).await }).await
 }
 
 async fn act(
@@ -108,7 +108,7 @@ async fn act(
         return Ok(Json(actions.dry_run(action, &name).await?).into_response());
     }
     let (started, actor) = (actions.clone(), actor(&headers));
-    answer(&actions, wait, async move { started.act(action, &name, &actor, false).await }).await
+    respond(&actions, wait, async move { started.act(action, &name, &actor, false).await }).await
 }
 
 async fn rolling_restart(
@@ -123,7 +123,7 @@ async fn rolling_restart(
         return Ok(Json(actions.dry_rolling_restart().await).into_response());
     }
     let (started, actor) = (actions.clone(), actor(&headers));
-    answer(&actions, wait, async move { started.rolling_restart(&actor).await }).await
+    respond(&actions, wait, async move { started.rolling_restart(&actor).await }).await
 }
 
 /// Returns `dry_run` and `wait`.
@@ -144,7 +144,7 @@ fn check_empty(received: Result<Bytes, BytesRejection>) -> Result<(), Problem> {
 }
 
 /// Starts an operation and answers with it.
-async fn answer(
+async fn respond(
     actions: &Actions,
     wait: bool,
     start: impl Future<Output = Result<Started, ControlError>> + Send + 'static,

@@ -11,8 +11,8 @@
 use crate::auth::sign_in;
 use crate::auth::users::is_forwarded;
 use crate::data_dir::manifest::NodeName;
-use crate::supervisor::client::{Client, NoAnswer};
-use crate::supervisor::node::Node;
+use crate::supervisor::client::{Client, ForwardError};
+use crate::supervisor::node::NodeHandle;
 use crate::supervisor::report::is_leader;
 use crate::supervisor::view::View;
 use crate::supervisor::{Nodes, Supervisor};
@@ -68,13 +68,14 @@ async fn forward(
     *forwarded.method_mut() = head.method;
     *forwarded.uri_mut() = target;
     *forwarded.headers_mut() = known_headers(&head.headers);
-    let answer = supervisor.client.forward(node.location.api_port, &client, peer, forwarded);
-    let answer = answer.await;
-    let mut answer = answer.map_err(|error| no_answer(node.name(), error, reads))?.map(Body::new);
+    let response = supervisor.client.forward(node.location.api_port, &client, peer, forwarded);
+    let response = response.await;
+    let mut response =
+        response.map_err(|error| forward_failed(node.name(), error, reads))?.map(Body::new);
     for name in NOT_RETURNED {
-        answer.headers_mut().remove(name);
+        response.headers_mut().remove(name);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn unknown(path: &str) -> Problem {
@@ -85,17 +86,19 @@ fn unknown(path: &str) -> Problem {
     Problem::new(Code::NotFound, format!("no route for {path}"))
 }
 
-fn no_answer(node: &NodeName, error: NoAnswer, reads: bool) -> Problem {
+fn forward_failed(node: &NodeName, error: ForwardError, reads: bool) -> Problem {
     let (code, text) = match error {
-        NoAnswer::Unreachable(reason) => {
+        ForwardError::Unreachable(reason) => {
             let text = format!("{node} is unreachable ({reason}); the request was not sent");
             return Problem::new(Code::NotReady, text).retryable();
         }
-        NoAnswer::Broken(reason) => {
+        ForwardError::Broken(reason) => {
             let text = format!("connection to {node} closed before the response ({reason})");
             (Code::NotReady, text)
         }
-        NoAnswer::Late => (Code::Timeout, format!("the request was sent to {node} and timed out")),
+        ForwardError::TimedOut => {
+            (Code::Timeout, format!("the request was sent to {node} and timed out"))
+        }
     };
     let problem = Problem::new(code, text).retryable();
     if reads { problem } else { problem.outcome_unknown() }
@@ -126,8 +129,8 @@ fn known_headers(headers: &HeaderMap) -> HeaderMap {
 }
 
 /// Selects the node that answers and is the best to represent the cluster, or the one that is `wanted`.
-fn choose(nodes: &Nodes, wanted: Option<&str>) -> Result<Node, Problem> {
-    let (node, silent) = if let Some(name) = wanted {
+fn choose(nodes: &Nodes, wanted: Option<&str>) -> Result<NodeHandle, Problem> {
+    let (node, unresponsive) = if let Some(name) = wanted {
         let _: NodeName = name.parse().map_err(Problem::bad_request)?;
         let node = Some(nodes.find(name)?).filter(|node| node.view().online());
         (node, format!("{name} is not responding"))
@@ -137,7 +140,8 @@ fn choose(nodes: &Nodes, wanted: Option<&str>) -> Result<Node, Problem> {
         (best, "no node is responding: start one".to_owned())
     };
     node.ok_or_else(|| {
-        Problem::new(Code::NotReady, format!("{silent}; the request was not sent")).retryable()
+        Problem::new(Code::NotReady, format!("{unresponsive}; the request was not sent"))
+            .retryable()
     })
 }
 
@@ -196,7 +200,7 @@ mod tests {
         let deposed = view("b", 2, "leader", 3);
         let ready = view("c", 3, "follower", 4);
         let mut blind = view("d", 4, "follower", 4);
-        if let Observation::Answers { ready, .. } = &mut blind.observed {
+        if let Observation::Responding { ready, .. } = &mut blind.observed {
             *ready = false;
         }
         let mut joining = view("e", 5, "follower", 0);

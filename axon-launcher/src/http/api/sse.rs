@@ -13,7 +13,7 @@ const PING_EVERY: Duration = Duration::from_secs(10);
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
 /// Answers with a stream of events, at the pace of the reader.
-pub fn answer(events: impl Stream<Item = Event> + Send + 'static) -> Response {
+pub fn respond(events: impl Stream<Item = Event> + Send + 'static) -> Response {
     let first = Event::default().retry(RECONNECT_AFTER);
     let events = stream::iter([first]).chain(events).map(Ok::<_, Infallible>);
     let ping = KeepAlive::new().interval(PING_EVERY).text("ping");

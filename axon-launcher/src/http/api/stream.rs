@@ -35,7 +35,7 @@ async fn follow(State(live): State<Arc<Live>>, headers: HeaderMap) -> Result<Res
         let after = messages.last().map(|message| message.seq);
         Some((stream::iter(messages), (live, after, permit)))
     });
-    Ok(sse::answer(messages.flatten().map(move |message| {
+    Ok(sse::respond(messages.flatten().map(move |message| {
         let id = format!("{epoch}-{}", message.seq);
         Event::default().id(id).event(message.event).data(&message.data)
     })))

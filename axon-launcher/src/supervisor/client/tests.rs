@@ -41,12 +41,12 @@ async fn every_request_carries_the_token_of_its_sender_and_its_own_path() {
         (Client::User(HeaderValue::from_static("Bearer x")), "Bearer x"),
         (Client::Anonymous, ""),
     ] {
-        let answer = client.forward(port, &sender, None, request(Body::empty())).await.unwrap();
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = client.forward(port, &sender, None, request(Body::empty())).await.unwrap();
+        let body = response.into_body().collect().await.unwrap().to_bytes();
         assert_eq!(body, format!("/v1/kv/a?b=c {shown}"));
     }
-    let answer = client.send(Method::GET, port, "/x", "", SOON).await.unwrap();
-    assert_eq!(answer.body, "/x Bearer 0123456789abcdef");
+    let response = client.send(Method::GET, port, "/x", "", SOON).await.unwrap();
+    assert_eq!(response.body, "/x Bearer 0123456789abcdef");
 }
 
 #[tokio::test]
@@ -59,9 +59,9 @@ async fn bodies_are_streamed_both_ways() {
         Some((Ok::<_, Infallible>(rest.recv().await?), rest))
     });
     let client = client();
-    let answer =
+    let response =
         client.forward(port, &Client::Owner, None, request(Body::from_stream(sent))).await.unwrap();
-    let mut body = answer.into_body();
+    let mut body = response.into_body();
     for part in ["one", "two"] {
         parts.send(part.into()).await.unwrap();
         let frame = tokio::time::timeout(SOON, body.frame()).await.unwrap().unwrap().unwrap();
@@ -86,9 +86,9 @@ async fn dropping_the_answer_closes_the_connection() {
     };
     let server = serve(Router::new().route("/v1/kv/a", any(endless.clone()))).await;
     drop(endless);
-    let answer =
+    let response =
         client().forward(server, &Client::Owner, None, request(Body::empty())).await.unwrap();
-    let mut body = answer.into_body();
+    let mut body = response.into_body();
     assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "x");
     let streams = || left.sender_strong_count();
     let while_open = streams();
@@ -109,5 +109,5 @@ async fn without_a_listener_the_request_is_not_sent() {
     drop(listener);
     let fault =
         client().forward(port, &Client::Owner, None, request(Body::from("x"))).await.unwrap_err();
-    assert!(matches!(fault, NoAnswer::Unreachable(_)), "{fault:?}");
+    assert!(matches!(fault, ForwardError::Unreachable(_)), "{fault:?}");
 }

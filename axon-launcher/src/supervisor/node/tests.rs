@@ -30,7 +30,7 @@ async fn left_over(replica: &Path, log: &Path) -> Process {
 
 /// Supervises a node with a left-over process. The server at its port reports `name`; `?` stands for a
 /// server that requires a token.
-async fn adopting(directory: &Path, name: Option<&'static str>) -> (Process, Node) {
+async fn adopting(directory: &Path, name: Option<&'static str>) -> (Process, NodeHandle) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let api_port = listener.local_addr().unwrap().port();
     let cluster = random_cluster_id();
@@ -49,8 +49,13 @@ async fn adopting(directory: &Path, name: Option<&'static str>) -> (Process, Nod
     let location =
         Location { name: "node1".parse().unwrap(), cluster, api_port, replica, log: Log::new(log) };
     let events = Arc::new(EventLog::open(&directory.join("events")).unwrap());
-    let plan: Plan = Box::new(|| Err(io::ErrorKind::Unsupported.into()));
-    let node = Node::supervise(location, plan, NodeClient::new(AccessToken::random()), events);
+    let make_launch: MakeLaunch = Box::new(|| Err(io::ErrorKind::Unsupported.into()));
+    let node = NodeHandle::supervise(
+        location,
+        make_launch,
+        NodeClient::new(AccessToken::random()),
+        events,
+    );
     assert_eq!(node.view().pid, Some(process.pid()), "it was adopted");
     (process, node)
 }
@@ -62,7 +67,7 @@ async fn an_adopted_process_that_answers_as_itself_or_not_at_all_is_stopped() {
         let (mut process, node) = adopting(directory.path(), name).await;
         node.stop().await;
         let exit = tokio::time::timeout(SOON, process.exited()).await.unwrap();
-        assert_eq!(exit, Exit::Signal(15), "{name:?}");
+        assert_eq!(exit, ExitReason::Signal(15), "{name:?}");
         assert!(node.until(SOON, |view| view.phase == Phase::Stopped).await);
     }
 }
