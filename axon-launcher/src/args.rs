@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// The variable that may hold the launcher's token. Every user of the machine could read a flag.
+/// The environment variable with the launcher's token. There is no flag: command lines are world-readable.
 pub const TOKEN_VARIABLE: &str = "AXON_LAUNCHER_TOKEN";
 
 const AFTER_HELP: &str = "\
@@ -121,7 +121,7 @@ pub enum Command {
     },
 }
 
-/// Finds the axon-server program: the one that is `asked` for, or else beside this program or in `PATH`.
+/// Finds the axon-server program: at `asked`, or else next to this program or in `PATH`.
 pub fn find_server(asked: Option<&Path>) -> Result<PathBuf, String> {
     let is_program = |path: &PathBuf| {
         let found = path.metadata();

@@ -7,126 +7,85 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tokio::task::JoinError;
 
-/// Why the cluster cannot be started, in a sentence for the user.
+/// A startup failure, as a message for the user.
 pub type StartError = Box<dyn Error + Send + Sync>;
 
 /// Why a file or directory of the launcher cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
-    /// It cannot be read or written.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// What went wrong.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
     /// Another launcher holds the data directory.
     #[error("{} is in use by another axon-launcher ({holder})", root.display())]
     InUse {
-        /// The data directory.
         root: PathBuf,
         /// The holder, as it describes itself.
         holder: String,
     },
     /// The launcher did not create the directory.
     #[error("{} is not this node's directory: {reason}. Nothing was changed", path.display())]
-    Foreign {
-        /// The directory.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A launcher did not write the manifest.
+    Foreign { path: PathBuf, reason: String },
+    /// The manifest is corrupt or inconsistent.
     #[error(
         "{} is not a valid manifest: {reason}. Nothing was changed. Restore the file from a backup; the nodes' \
          data is untouched",
         path.display()
     )]
-    Malformed {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A later launcher wrote the manifest.
+    Malformed { path: PathBuf, reason: String },
+    /// A newer launcher wrote the manifest.
     #[error(
         "{} has format {found}, and this axon-launcher reads formats up to {supported}. Nothing was \
          changed. Use the launcher that wrote it, or a later one", path.display()
     )]
-    Newer {
-        /// The file.
-        path: PathBuf,
-        /// Its format.
-        found: u64,
-        supported: u64,
-    },
+    Newer { path: PathBuf, found: u64, supported: u64 },
 }
 
-/// Adds the path to an error of the system.
+/// Adds the path to an I/O error.
 pub fn at(path: &Path) -> impl FnOnce(io::Error) -> FileError + '_ {
     |source| FileError::Io { path: path.to_path_buf(), source }
 }
 
-/// Why an action was not carried out.
+/// Why an action failed or was rejected.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ControlError {
-    /// There is no such node.
     #[error("unknown node {0:?}")]
     UnknownNode(String),
-    /// There is no operation with that number.
     #[error("unknown operation {0}; only running and recent operations are kept")]
     UnknownOperation(u64),
-    /// It contradicts the state of the node or what is under way. A retry alone does not help.
+    /// The action conflicts with the state of the node. Not retryable.
     #[error("{0}")]
     Rejected(String),
-    /// It would cost the cluster its quorum, or does not apply to the node as it is.
+    /// The action would lose the quorum, or does not apply to the node.
     #[error("{reason}")]
     Unsafe {
-        /// Why, with the arithmetic.
+        /// The reason, with the numbers of voters.
         reason: String,
         /// Its effect on the quorum, as far as that is known.
         effect: Option<Effect>,
     },
-    /// Another operation is under way.
     #[error(
         "operation {id} ({kind}) is running on {}; wait for the operation to finish, or cancel it",
         .node.as_deref().unwrap_or("the whole cluster")
     )]
-    Busy {
-        /// Its number.
-        id: u64,
-        /// Its kind.
-        kind: String,
-        /// The node that it concerns.
-        node: Option<String>,
-    },
-    /// It was cancelled before it was done.
+    Busy { id: u64, kind: String, node: Option<String> },
     #[error("the operation was cancelled")]
     Cancelled,
-    /// It was not done; a retry may succeed.
+    /// Nothing was changed; a retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// It may have been done; the launcher keeps trying.
+    /// The action may have taken effect; the launcher keeps retrying.
     #[error("{0}")]
     OutcomeUnknown(String),
-    /// The node does not start.
     #[error("{name} failed to start: {reason}")]
-    StartFailed {
-        /// The node.
-        name: String,
-        /// What is wrong.
-        reason: String,
-    },
+    StartFailed { name: String, reason: String },
     /// The launcher cannot use its own files.
     #[error(transparent)]
     File(#[from] FileError),
     /// A task panicked.
     #[error(transparent)]
     Task(#[from] JoinError),
-    /// It failed otherwise.
     #[error("{0}")]
     Internal(String),
 }

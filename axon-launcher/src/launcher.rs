@@ -21,18 +21,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two checks whether the secret was replaced.
+/// Interval between checks whether the secret was replaced.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// A launcher: its nodes, what can be done to them, and what is shown of them.
+/// A launcher: its nodes, the actions on them, and their live state.
 #[derive(Debug)]
 pub struct Launcher {
     pub guard: Arc<Guard>,
-    /// Starts actions.
     pub actions: Actions,
-    /// The live state for the stream.
     pub live: Arc<Live>,
-    /// The certificate of its port.
+    /// The TLS configuration of its listener.
     pub tls: Arc<Tls>,
     /// The file with the cluster's secret.
     secret: WatchedFile,
@@ -45,9 +43,6 @@ impl Launcher {
     ///
     /// The data directory is locked. `server` is the `axon-server` program, absolute. A new cluster gets `nodes`
     /// nodes, from `base_port` on.
-    ///
-    /// # Errors
-    /// When the data directory cannot be used.
     pub fn open(
         data: DataDir,
         server: PathBuf,
@@ -74,9 +69,6 @@ impl Launcher {
     }
 
     /// Creates the cluster if it does not exist, and starts the nodes that should run.
-    ///
-    /// # Errors
-    /// When the cluster cannot be created.
     pub async fn start(&self) -> Result<(), StartError> {
         let supervisor = &self.actions.supervisor;
         tokio::spawn(self.guard.users.clone().track());

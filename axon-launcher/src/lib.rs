@@ -64,7 +64,7 @@ const KILLED: u8 = 130;
 /// Runs the launcher until it is asked to stop.
 ///
 /// # Errors
-/// A sentence, when the cluster cannot be started.
+/// When the cluster cannot be started.
 pub async fn run(args: Args) -> Result<ExitCode, StartError> {
     if let Some(args::Command::Recover { yes }) = &args.command {
         let server = find_server(args.server_bin.as_deref())?;

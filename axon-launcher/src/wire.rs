@@ -11,26 +11,26 @@ pub fn millis(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// What a node is doing, in one word.
+/// The state of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// Nothing runs and nothing should.
+    /// Stopped on request, or not started yet.
     Stopped,
-    /// Its process runs and has not answered yet.
+    /// The process is running but has not responded yet.
     Starting,
-    /// It runs and answers.
+    /// The process is running and responding.
     Running,
-    /// Its process runs and does not answer, or answers that it cannot serve.
+    /// The process is running but unresponsive, or not ready.
     Unhealthy,
-    /// Its process ended by itself; `next_start` says when it starts again, if it does.
+    /// The process exited unexpectedly; `next_start` is the time of the restart, if any.
     Crashed,
-    /// It was told to stop and has not ended yet.
+    /// The process was asked to stop and has not exited yet.
     Stopping,
-    /// It is on its way out of the cluster.
+    /// The node is being removed from the cluster.
     Decommissioning,
-    /// Its cluster has removed it: it does not start again.
+    /// The node was removed from the cluster and is not restarted.
     Removed,
 }
 
@@ -38,75 +38,66 @@ pub enum State {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Node {
-    /// Its name.
     pub id: String,
-    /// The id that the cluster gave it.
     pub node_id: Option<u64>,
-    /// Where its API answers.
     pub address: String,
-    /// Where its peers reach it.
     pub peer_address: String,
-    /// What it is doing.
     pub state: State,
-    /// Since when.
+    /// When `state` last changed.
     pub since: u64,
-    /// Whether it should run.
     pub desired_running: bool,
-    /// What is wrong, in a sentence.
+    /// The current error, if any.
     pub trouble: Option<String>,
-    /// How its last process ended, if it did by itself.
+    /// The last exit, if it was unexpected.
     pub exit: Option<Exit>,
-    /// How often in a row its process has ended by itself.
+    /// The number of consecutive unexpected exits.
     pub failures: u32,
-    /// When a crashed one starts again; null: not by itself.
+    /// When a crashed node is restarted; null if it stays down.
     pub next_start: Option<u64>,
     /// Its process id while it runs.
     pub pid: Option<u32>,
     /// When its process was started.
     pub started: Option<u64>,
-    /// `voter`, `learner` or `none`, by the best informed node that answers.
+    /// `voter`, `learner` or `none`, according to the most up-to-date node.
     pub membership: Option<String>,
-    /// `leader`, `follower`, `candidate` or `learner`, by its own words.
+    /// `leader`, `follower`, `candidate` or `learner`, as the node itself reports.
     pub role: Option<String>,
     /// Whether it can serve linearizable reads.
     pub ready: bool,
-    /// Its Raft term.
     pub term: Option<u64>,
-    /// Whom it last voted for, by its id.
+    /// The id of the node that it last voted for.
     pub vote: Option<u64>,
-    /// Whom it takes for the leader, by its id.
+    /// The id of the leader, as this node sees it.
     pub leader_seen: Option<u64>,
-    /// The last entry of its log.
+    /// The index of its last log entry.
     pub last_log: Option<u64>,
-    /// The last entry that it knows to be committed.
+    /// Its commit index.
     pub committed: Option<u64>,
-    /// The last entry that it has applied.
     pub applied: Option<u64>,
-    /// How far its log agrees with the leader's, as the leader says.
+    /// Its match index, as the leader reports.
     pub matched: Option<u64>,
-    /// Entries behind the leader, as the leader says; null without a leader.
+    /// Entries behind the leader, as the leader reports; null without a leader.
     pub lag: Option<u64>,
-    /// The last entry in its checkpoint.
+    /// The log index of its checkpoint.
     pub snapshot: Option<u64>,
-    /// Entries up to here are gone from its log.
+    /// The index up to which its log is purged.
     pub purged: Option<u64>,
-    /// How long ago a quorum answered it, if it leads.
+    /// The time since a quorum acknowledged it, if it is the leader.
     pub quorum_ack_age_ms: Option<u64>,
-    /// How long it took to answer the launcher's last question.
+    /// The round-trip time of the last probe.
     pub probe_rtt_ms: Option<f64>,
-    /// The 99th percentile of its log's latest syncs.
+    /// The 99th percentile of its recent fsync latencies.
     pub sync_p99_ms: Option<f64>,
-    /// Share of one processor that it uses.
+    /// CPU usage, as a fraction of one core.
     pub cpu: Option<f64>,
-    /// Memory that it uses, in bytes.
+    /// Resident memory, in bytes.
     pub rss: Option<u64>,
-    /// What its directory takes, in bytes.
+    /// The size of its data directory, in bytes.
     pub disk: Option<u64>,
-    /// Free bytes of the disk that its directory is on.
+    /// Free space on its disk, in bytes.
     pub disk_free: Option<u64>,
-    /// Whether that is too little for writes.
+    /// Whether free space is too low for writes.
     pub disk_low: Option<bool>,
-    /// The version that it runs.
     pub version: Option<String>,
 }
 
@@ -114,28 +105,27 @@ pub struct Node {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Exit {
-    /// Its exit code, if it had one and it is known.
+    /// The exit code, if known.
     pub code: Option<i32>,
-    /// The same in words.
+    /// The exit as a message.
     pub text: String,
-    /// When.
     pub at: u64,
     /// The last lines of its log at that moment.
     pub lines: Vec<String>,
 }
 
-/// How the cluster is.
+/// The health of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
-    /// It decides, and everyone who should be there is.
+    /// There is a leader, and all nodes are online.
     Healthy,
-    /// It decides, and someone is missing.
+    /// There is a leader, but a node is offline.
     Degraded,
-    /// Enough voters answer, and none leads yet.
+    /// A quorum is online, but no leader is elected yet.
     NoLeader,
-    /// Too few voters answer to decide anything.
+    /// Too few voters are online to commit.
     NoQuorum,
 }
 
@@ -143,66 +133,56 @@ pub enum Health {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Cluster {
-    /// Its id.
     pub id: String,
-    /// How it is, in a word.
     pub health: Health,
-    /// How it is, in a sentence: what it can do now, and how many more failures it survives.
+    /// A summary: whether it accepts writes, and how many more failures it tolerates.
     pub sentence: String,
-    /// Since when its health is this.
+    /// When `health` last changed.
     pub since: u64,
     /// The highest term known.
     pub term: Option<u64>,
     /// The leader's name.
     pub leader: Option<String>,
-    /// The names of the voters; an id without a known name stands as `#7`.
+    /// The names of the voters; a member without a known name appears as `#7`.
     pub voters: Vec<String>,
-    /// The names of the learners.
     pub learners: Vec<String>,
-    /// How many voters a decision needs.
+    /// The size of a quorum.
     pub quorum: usize,
-    /// How many voters answer.
+    /// The number of voters that are online.
     pub online: usize,
-    /// How many more voters may fail before nothing can be decided; null while that is not known.
+    /// How many more voters may fail without losing the quorum; null if unknown.
     pub failures_tolerated: Option<usize>,
-    /// The last entry known to be committed.
+    /// The highest known commit index.
     pub committed: Option<u64>,
-    /// Whether a change of membership is half done.
+    /// Whether the cluster is in a joint configuration.
     pub joint: bool,
 }
 
-/// How bad an event is.
+/// The severity of an event or an incident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Worth knowing.
     Info,
-    /// Worth a look.
     Warning,
-    /// Something is broken.
     Error,
 }
 
-/// Something that happened, as `GET /api/v1/events` lists it.
+/// An event, as `GET /api/v1/events` lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Event {
-    /// Its number; grows by one, over restarts of the launcher too.
+    /// Increases by one, also across restarts of the launcher.
     pub id: u64,
-    /// When.
     pub t: u64,
-    /// How bad it is.
     pub severity: Severity,
-    /// What kind of thing, such as `leader_elected`, `crashed`, `started`, `operation`.
+    /// Such as `leader_elected`, `crashed`, `started`, `operation`.
     pub kind: String,
     /// The node that it is about.
     pub node: Option<String>,
-    /// The Raft term it happened in.
     pub term: Option<u64>,
-    /// In a sentence.
     pub text: String,
-    /// Who did it: `launcher` by itself, the cluster's node by its name, or who asked.
+    /// `launcher`, the name of the reporting node, or the client that made the request.
     pub actor: String,
     /// With `crashed`: how the process ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -210,20 +190,16 @@ pub struct Event {
     pub exit: Option<Exit>,
 }
 
-/// How far an operation, or a step of one, has come.
+/// The progress of an operation or a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {
-    /// A step whose turn has not come.
     Pending,
-    /// It is under way.
     Running,
-    /// It is done.
     Done,
-    /// It could not be done; `error` says why.
+    /// `error` has the reason.
     Failed,
-    /// It was cancelled before it was done.
     Cancelled,
 }
 
@@ -231,56 +207,49 @@ pub enum Progress {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Step {
-    /// What is done, for people: `move leadership away from node1`.
+    /// A description, such as `transfer leadership away from node1`.
     pub name: String,
-    /// How far it has come.
     pub state: Progress,
     /// How long it took, or has taken so far.
     pub ms: u64,
-    /// What is waited for or was found, for people.
+    /// What the step is waiting for, or its result.
     pub note: Option<String>,
 }
 
-/// Something that takes a while, as `GET /api/v1/operations/{id}` shows it.
+/// A long-running action, as `GET /api/v1/operations/{id}` shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Operation {
-    /// Its number.
     pub id: u64,
     /// `start`, `stop`, `restart`, `kill`, `promote`, `transfer`, `replace`, `decommission`, `add`
     /// or `rolling_restart`.
     pub kind: String,
     /// The node that it is about; null: the whole cluster.
     pub node: Option<String>,
-    /// Who asked for it.
+    /// Who requested it.
     pub actor: String,
-    /// How far it has come; never `pending`.
+    /// Never `pending`.
     pub state: Progress,
-    /// Its steps, in order.
     pub steps: Vec<Step>,
-    /// When it began.
     pub started: u64,
-    /// When it ended.
     pub ended: Option<u64>,
-    /// Why it failed, in a sentence.
+    /// Why it failed.
     pub error: Option<String>,
-    /// Whether it can be cancelled now without harm.
+    /// Whether the current step can be cancelled.
     pub can_cancel: bool,
 }
 
-/// What an action would do: the answer to `?dry_run=true`.
+/// What an action would do: the response to `?dry_run=true`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct DryRun {
-    /// Whether it would be done.
     pub allowed: bool,
-    /// Why not, with the arithmetic.
+    /// Why it is rejected.
     pub reason: Option<String>,
-    /// What else to know before it is done.
     pub warnings: Vec<String>,
-    /// What it does to the quorum; null while nobody says who votes.
+    /// The effect on the quorum; null if the voters are unknown.
     pub effect: Option<Effect>,
-    /// The steps that would be done, in words.
+    /// The steps that would run.
     pub steps: Vec<String>,
 }
 
@@ -288,137 +257,126 @@ pub struct DryRun {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Effect {
-    /// Voters now.
     pub voters_before: usize,
-    /// Of them, how many answer.
     pub online_before: usize,
-    /// How many a decision needs now.
     pub needed_before: usize,
-    /// Voters after it.
     pub voters_after: usize,
-    /// Of them, how many would answer.
     pub online_after: usize,
-    /// How many a decision would need.
     pub needed_after: usize,
-    /// Whether leadership moves: away first, or to the node if that is the action.
+    /// Whether leadership is transferred: away from the node first, or to it by `transfer`.
     pub moves_leadership: bool,
 }
 
-/// The cluster's work in one second: the stream's `tick` event. In `GET /api/v1/metrics`, the averages of an
-/// interval, and for each node the highest values.
+/// The metrics of one second: the stream's `tick` event. In `GET /api/v1/metrics`, the averages of an interval, and for
+/// each node the highest values.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Tick {
     /// The end of the second or interval.
     pub t: u64,
-    /// Reads answered per second, over all nodes.
+    /// Reads served per second, over all nodes.
     pub reads: Option<f64>,
     /// Writes acknowledged per second.
     pub writes: Option<f64>,
-    /// Requests per second that failed by a fault of the cluster (5xx).
+    /// Requests per second that failed with a 5xx status.
     pub errors: Option<f64>,
     /// Log entries committed per second.
     pub commits: Option<f64>,
-    /// The median of the writes' latencies, in milliseconds. Percentiles are those of the latest 1,000 requests
-    /// or more, if there were as many in the last minute.
+    /// The median write latency, in milliseconds. Percentiles are those of the latest 1,000 requests or more, if there
+    /// were as many in the last minute.
     pub write_p50_ms: Option<f64>,
-    /// Their 99th percentile.
+    /// The 99th percentile of the write latency.
     pub write_p99_ms: Option<f64>,
-    /// The 99th percentile of the reads' latencies.
+    /// The 99th percentile of the read latency.
     pub read_p99_ms: Option<f64>,
-    /// What each node did, by name.
+    /// The metrics of each node, by name.
     #[cfg_attr(test, ts(type = "Record<string, NodeTick>"))]
     pub nodes: std::collections::BTreeMap<String, NodeTick>,
 }
 
-/// One second of one node.
+/// The metrics of one node in a tick.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct NodeTick {
     /// Entries behind the leader.
     pub lag: Option<u64>,
-    /// Share of one processor.
+    /// CPU usage, as a fraction of one core.
     pub cpu: Option<f64>,
-    /// Memory, in bytes.
+    /// Resident memory, in bytes.
     pub rss: Option<u64>,
-    /// Bytes that its log takes on disk.
+    /// The size of its Raft log on disk, in bytes.
     pub log_bytes: Option<u64>,
-    /// Bytes that its directory takes.
+    /// The size of its data directory, in bytes.
     pub disk: Option<u64>,
-    /// The 99th percentile of its log's latest syncs.
+    /// The 99th percentile of its recent fsync latencies.
     pub sync_p99_ms: Option<f64>,
-    /// How long it took to answer the launcher's last probe.
+    /// The round-trip time of the last probe.
     pub probe_rtt_ms: Option<f64>,
 }
 
-/// The metrics of a longer time: the answer of `GET /api/v1/metrics`.
+/// The metrics history: the response of `GET /api/v1/metrics`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct MetricsPage {
     /// The length of an interval.
     pub interval_ms: u64,
-    /// The intervals, oldest first; the last one is not over yet.
+    /// The intervals, oldest first; the last one is incomplete.
     pub ticks: Vec<Tick>,
 }
 
-/// A time at which the cluster or a node needed attention, as `GET /api/v1/incidents` lists it.
+/// A period in which the cluster or a node needed attention, as `GET /api/v1/incidents` lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Incident {
-    /// Its number.
     pub id: u64,
     /// `outage`, `no_redundancy`, `lag`, `slow_disk` or `low_space`.
     pub kind: String,
-    /// How bad it was at worst.
+    /// The highest severity that it reached.
     pub severity: Severity,
     /// The node that it is about; null: the cluster.
     pub node: Option<String>,
-    /// When it began.
     pub started: u64,
-    /// When it ended; null: it has not.
+    /// When it was resolved; null while it is ongoing.
     pub ended: Option<u64>,
     /// What happened, a sentence each; the first is the cause.
     pub causes: Vec<String>,
-    /// Requests that failed meanwhile by a fault of the cluster (5xx).
+    /// Requests that failed with a 5xx status during the incident.
     pub failed_requests: u64,
-    /// What to do next, in a sentence.
+    /// The suggested next step.
     pub next_step: Option<String>,
-    /// Who has acknowledged it.
     pub acknowledged_by: Option<String>,
 }
 
-/// When something becomes an incident, and who is notified: `/api/v1/alerts`.
+/// The thresholds of incidents, and the webhook: `/api/v1/alerts`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub struct AlertSettings {
-    /// Receives a JSON message when an incident begins or ends; null: nobody.
+    /// Receives a JSON message when an incident begins or ends; null disables it.
     pub webhook: Option<String>,
     /// The lag of a node, in entries, that is an incident after a minute.
     pub lag_entries: u64,
-    /// The 99th percentile of a log's syncs that is an incident after 30 s.
+    /// The 99th percentile of the fsync latency that is an incident after 30 s.
     pub sync_p99_ms: u64,
     /// The minutes without redundancy after which that is an incident.
     pub redundancy_minutes: u64,
 }
 
-/// The first message of a stream: everything as it is.
+/// The first message of a stream: the whole current state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Snapshot {
-    /// Tells starts of the launcher apart; ids of messages are `<epoch>-<seq>`.
+    /// Identifies this run of the launcher; ids of messages are `<epoch>-<seq>`.
     pub epoch: u64,
     /// The number of the last message before this one.
     pub seq: u64,
     /// The launcher's time.
     pub now: u64,
-    /// The launcher's version, so that an older page can tell.
+    /// The launcher's version, so that a page can detect an upgrade.
     pub version: String,
-    /// The cluster.
     pub cluster: Cluster,
-    /// Its nodes.
     pub nodes: Vec<Node>,
-    /// Operations that run, and the latest that ended.
+    /// The running and the recently finished operations.
     pub operations: Vec<Operation>,
     /// The latest 100 events.
     pub events: Vec<Event>,

@@ -12,9 +12,9 @@
 //! 8 delete its entry in the manifest                 knows nothing of it
 //! ```
 //!
-//! Data is deleted only after the cluster has confirmed the removal. If the cluster rejects it, because it would
-//! lose its quorum, the mark is cleared and the node stays. If there is no answer, the removal may have
-//! happened: the mark stays, and the launcher repeats the request.
+//! Data is deleted only after the cluster has confirmed the removal. If the cluster rejects it, because it would lose
+//! its quorum, the mark is cleared and the node stays. If there is no response, the removal may have happened: the mark
+//! stays, and the launcher repeats the request.
 
 use crate::data_dir::manifest::{Decommission, Desired, NodeName};
 use crate::error::ControlError;
@@ -103,7 +103,7 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(
         return Ok(());
     }
     if let Err(error) = remove(supervisor, node).await {
-        // While the launcher stops its nodes, they do not answer: that is no decision.
+        // While the launcher stops its nodes, they do not respond: that is no decision.
         let decided = matches!(error, ControlError::Rejected(_) | ControlError::Unavailable(_));
         if decided && supervisor.nodes.check_open().is_ok() {
             supervisor.manifest.update_node(name, |node| node.decommission = None).await?;
@@ -117,7 +117,7 @@ async fn remove_and_stop(supervisor: &Supervisor, node: &NodeHandle) -> Result<(
     }
     node.stop().await;
     node.until_stopped().await?;
-    // It was removed once, so the mark stays, whatever the answer.
+    // It was removed once, so the mark stays, whatever the response.
     remove(supervisor, node).await.map_err(|error| {
         ControlError::OutcomeUnknown(format!("{error}. The launcher keeps retrying"))
     })

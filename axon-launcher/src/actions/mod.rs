@@ -1,8 +1,9 @@
-//! Requests for actions: decided, started as operations, and recorded as events.
+//! Operator actions: checked against the quorum ([`plan`]), run as operations ([`steps`], [`rolling_restart`],
+//! [`decommission`]), and recorded as events. [`recover`] works offline, on a stopped cluster.
 //!
 //! * A dry run and the action use the same decision, and the action repeats it right before it takes a node down.
 //! * Every request is an event with its actor, whether it was started or rejected.
-//! * An operation continues when the client disconnects: half of it would be worse than all or nothing.
+//! * An operation continues when the client disconnects: it must not be left half done.
 
 pub mod decommission;
 pub mod plan;
@@ -22,7 +23,7 @@ use std::time::Duration;
 use steps::{cluster_state, decide_now};
 use tokio::task::JoinHandle;
 
-/// How long a request of the first control API waits for the operation before it.
+/// How long a request of `/api/control` waits for the operation before it.
 const QUEUE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Longer than any operation that does more than wait.
@@ -40,9 +41,6 @@ pub struct Started {
 
 impl Started {
     /// Waits until the operation is done, or only waits, such as for a started node to be ready.
-    ///
-    /// # Errors
-    /// The error of the operation.
     pub async fn done(self) -> Result<(), ControlError> {
         let operation = self.operations.until_waits(self.operation.id, WORK_TIMEOUT).await;
         match (operation, self.end) {
@@ -59,17 +57,12 @@ impl Started {
 /// Starts actions. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Actions {
-    /// The operations.
     pub operations: Operations,
-    /// Runs the nodes.
     pub supervisor: Supervisor,
 }
 
 impl Actions {
     /// Returns what an action would do now.
-    ///
-    /// # Errors
-    /// When there is no such node.
     pub async fn dry_run(&self, action: Action, name: &NodeName) -> Result<DryRun, ControlError> {
         Ok(decide_now(&self.supervisor, action, name).await?.0)
     }
@@ -79,10 +72,8 @@ impl Actions {
         decide_rolling(&cluster_state(&self.supervisor).await).0
     }
 
-    /// Starts an action on a node. With `queue`, it waits for the node's running operation instead of failing.
-    ///
-    /// # Errors
-    /// When there is no such node, another operation is under way, or the action would do harm.
+    /// Starts an action on a node. With `queue`, it waits for the node's running operation instead of failing. Fails if
+    /// there is no such node, another operation is in progress, or the action is unsafe.
     pub async fn act(
         &self,
         action: Action,
@@ -111,10 +102,7 @@ impl Actions {
         })
     }
 
-    /// Starts a rolling restart.
-    ///
-    /// # Errors
-    /// When another operation is under way, or it would do harm.
+    /// Starts a rolling restart. Fails if another operation is in progress, or the restart is unsafe.
     pub async fn rolling_restart(&self, actor: &str) -> Result<Started, ControlError> {
         self.supervisor.nodes.check_open()?;
         let cluster = cluster_state(&self.supervisor).await;
@@ -130,10 +118,8 @@ impl Actions {
         })
     }
 
-    /// Starts to add a node. It joins as a learner, and the cluster promotes it unless it is to stay a `learner`.
-    ///
-    /// # Errors
-    /// When the name is taken, there are too many nodes, or another operation is under way.
+    /// Starts to add a node. It joins as a learner, and the cluster promotes it unless it is to stay a `learner`. Fails
+    /// if the name is taken, there are too many nodes, or another operation is in progress.
     pub async fn add(
         &self,
         name: &NodeName,
@@ -156,7 +142,7 @@ impl Actions {
             steps::add(&supervisor, &node, learner, &run).await
         });
         if started.is_err() {
-            // A rolling restart is under way. The node was not started.
+            // A rolling restart is in progress. The node was not started.
             let keeps = |node: &NodeSpec| node.name != *name;
             self.supervisor.manifest.update(|manifest| manifest.nodes.retain(keeps)).await?;
             self.supervisor.nodes.remove(name.as_str());

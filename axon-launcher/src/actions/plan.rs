@@ -1,10 +1,9 @@
-//! Decides whether an action is carried out, by its effect on the quorum. Pure: a dry run and the action use the
-//! same function.
+//! Decides whether an action is allowed, by its effect on the quorum. Pure: a dry run and the action use the same
+//! function.
 //!
 //! * Starting, stopping, restarting and killing are always allowed, with a warning when the quorum is lost.
-//! * A rolling restart, a replacement, a decommission and a promotion are rejected when too few voters would
-//!   answer, with the arithmetic.
-//! * When no node answers, the voters are unknown, and so is the effect.
+//! * A rolling restart, a replacement, a decommission and a promotion are rejected when too few voters would be online.
+//! * When no node responds, the voters are unknown, and so is the effect.
 //!
 //! The cluster decides last: its leader may reject a removal or a promotion.
 
@@ -21,17 +20,12 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
-    /// Start it.
     Start,
-    /// Stop it.
     Stop,
-    /// Stop it and start it again.
     Restart,
     /// Kill its process; it is restarted if it should run.
     Kill,
-    /// Promote it to voter.
     Promote,
-    /// Make it the leader.
     Transfer,
     /// Delete its data and let it join again, as after the loss of its disk.
     Replace,
@@ -53,12 +47,11 @@ impl Action {
         }
     }
 
-    /// Its name.
     pub const fn as_str(self) -> &'static str {
         self.words().0
     }
 
-    /// The words before the name of the node in "restarting node2 leaves 1 of 3 voters".
+    /// Returns the verb for messages such as "restarting node2 leaves 1 of 3 voters".
     pub const fn doing(self) -> &'static str {
         self.words().1
     }
@@ -72,13 +65,11 @@ pub struct NodeState {
     pub name: String,
     /// Its membership; `None` also when that is unknown.
     pub membership: Membership,
-    /// Whether it answers as itself.
+    /// Whether it responds with its own identity.
     pub online: bool,
-    /// Whether it can serve.
+    /// Whether it is ready to serve requests.
     pub ready: bool,
-    /// Whether it is the leader.
     pub is_leader: bool,
-    /// Whether it should run.
     pub wanted: bool,
     /// Whether it is being decommissioned.
     pub leaving: bool,
@@ -114,7 +105,7 @@ impl DryRun {
     }
 }
 
-/// Returns how many of `voters` a decision needs.
+/// Returns the size of a quorum of `voters`.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -160,7 +151,6 @@ impl ClusterState {
         Self { known: reports.informed.is_some(), formed: manifest.formed, nodes }
     }
 
-    /// Finds a node.
     pub fn node(&self, name: &str) -> Option<&NodeState> {
         self.nodes.iter().find(|node| node.name == name)
     }
@@ -246,7 +236,7 @@ fn effect(cluster: &ClusterState, action: Action, node: &NodeState) -> Effect {
     effect
 }
 
-/// Rejects an action that would do harm, or does not apply to the node as it is.
+/// Rejects an action that is unsafe, or does not apply to the node.
 fn check(
     cluster: &ClusterState,
     action: Action,

@@ -1,7 +1,7 @@
 //! `axon-launcher recover`: creates a new cluster from the survivor of one that lost its majority permanently.
 //!
-//! `axon-server recover` changes the replica. This module changes the launcher's files. Each step is durable before
-//! the next one, and can be repeated:
+//! `axon-server recover` changes the replica. This module changes the launcher's files. Each step is durable before the
+//! next one, and is idempotent:
 //!
 //! ```text
 //! 1 recovery.json             the lost cluster and the survivor; from here on the launcher refuses to start
@@ -27,7 +27,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-/// A recovery that is under way.
+/// A recovery that is in progress.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Plan {
@@ -39,9 +39,6 @@ struct Plan {
 }
 
 /// Checks that no recovery was interrupted.
-///
-/// # Errors
-/// A sentence with the command that finishes it.
 pub fn check_finished(data: &DataDir) -> Result<(), StartError> {
     let Some(plan) = read_plan(data)? else { return Ok(()) };
     let (root, lost) = (data.root().display(), plan.lost);
@@ -53,9 +50,6 @@ pub fn check_finished(data: &DataDir) -> Result<(), StartError> {
 
 /// Shows what is left of the cluster in `root`. With the id of the lost cluster as `confirmation`, creates a new
 /// cluster from it. Starts nothing.
-///
-/// # Errors
-/// A sentence: why it is rejected, or what interrupted it. It can be repeated.
 pub fn run(root: &Path, server: &Path, confirmation: Option<&str>) -> Result<ExitCode, StartError> {
     if !root.join("cluster.json").is_file() {
         let root = root.display();

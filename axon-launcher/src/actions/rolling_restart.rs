@@ -67,7 +67,7 @@ pub async fn renew(supervisor: Supervisor, outdated: Arc<[RunningNode]>) {
         let Ok(node) = supervisor.nodes.find(name) else { continue };
         let _taking_down = supervisor.taking_down.lock().await;
         let order = Arc::clone(&node.order).lock_owned().await;
-        // Somebody may have stopped or restarted it meanwhile.
+        // It may have been stopped or restarted meanwhile.
         if node.view().pid != Some(*pid) || !should_run(&supervisor, name) {
             continue;
         }

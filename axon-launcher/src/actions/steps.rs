@@ -1,4 +1,4 @@
-//! Carries actions out on the nodes, step by step.
+//! Executes actions on the nodes, step by step.
 //!
 //! * A node that should run is never left stopped: between its stop and its start nothing can fail or cancel the
 //!   start, and no other request reaches the node.
@@ -30,7 +30,7 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-/// How long a node may take to answer after its start.
+/// How long a node may take to respond after its start.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a node may take to be ready again.
@@ -42,13 +42,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a transfer of leadership may take, with all attempts.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time between two checks of a condition.
+/// Interval between checks of a condition.
 pub const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// Time between two attempts to finish interrupted work.
+/// Interval between attempts to finish interrupted work.
 const RESUME_EVERY: Duration = Duration::from_secs(1);
 
-/// Carries out the steps that [`decide`] has returned for an action.
+/// Executes the steps that [`decide`] has returned for an action.
 pub async fn execute(
     supervisor: &Supervisor,
     action: Action,
@@ -60,8 +60,7 @@ pub async fn execute(
         run.next(Cancel::AfterStep)?;
         match run.wait(move_leadership(supervisor, node)).await? {
             Err(error) if matches!(action, Action::Restart | Action::Replace) => return Err(error),
-            // It continues all the same: the node tries again as it stops, and the cluster before it
-            // removes a leader.
+            // It continues anyway: the node tries again as it stops, and the cluster before it removes a leader.
             Err(error) => run.note(&error.to_string()),
             Ok(()) => {}
         }
@@ -245,7 +244,7 @@ fn is_member(shown: &Node) -> bool {
     shown.membership.as_deref().is_some_and(|found| found != Membership::None.as_str())
 }
 
-/// Reports whether a node can serve. Then it has caught up with the leader.
+/// Returns whether a node can serve. Then it has caught up with the leader.
 pub fn is_ready(shown: &Node) -> bool {
     shown.ready && is_member(shown)
 }
@@ -331,7 +330,7 @@ async fn change(supervisor: &Supervisor, path: &str, body: String) -> Result<(),
     supervisor.client.change(Method::POST, node.api_port, path, body).await
 }
 
-/// Decides on an action by the present state of the cluster.
+/// Decides on an action by the current state of the cluster.
 pub async fn decide_now(
     supervisor: &Supervisor,
     action: Action,
@@ -392,7 +391,7 @@ pub async fn bring_up(node: &NodeHandle, order: OwnedMutexGuard<()>) -> Result<(
     until_started(node).await
 }
 
-/// Waits until a node answers, joined or not, or has failed to start.
+/// Waits until a node responds, joined or not, or has failed to start.
 async fn until_started(node: &NodeHandle) -> Result<(), ControlError> {
     let is_decided = |view: &View| {
         matches!(view.phase, Phase::Running { .. } | Phase::Crashed { .. } | Phase::Removed)

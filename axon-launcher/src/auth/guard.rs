@@ -1,23 +1,23 @@
 //! Decides which requests are served.
 //!
-//! Whoever reaches the control API can delete a node. There are three kinds of [`Access`]:
+//! Any client of the control API can delete a node. There are three kinds of [`Access`]:
 //!
 //! | | listens on | serves |
 //! |---|---|---|
 //! | `Loopback` | this machine only | its programs and the dashboard |
-//! | `Token` | any address | clients that show the token, or the cookie of a session that began with it |
+//! | `Token` | any address | clients that present the token, or the cookie of a session that began with it |
 //! | `Anyone` | any address, with `--insecure` | every client except pages of other sites |
 //!
-//! In all three, [`Hosts`] rejects requests that a page of another site sends through the browser of a user
-//! who has access. With a token, any value of `Host` is accepted, so that a proxy can stand in front: a page
-//! that rebound its name to our address has neither token nor cookie.
+//! In all three, [`Hosts`] rejects requests that a page of another site sends through the browser of a user who has
+//! access. With a token, any value of `Host` is accepted, so that a proxy can stand in front: a page that uses DNS
+//! rebinding has neither token nor cookie.
 //!
 //! Once the cluster has users ([`users`](crate::auth::users)), a client needs a token of the launcher or of a user in
 //! each of them. A user with the permission `operator` may do everything here; others only what the nodes allow.
 //!
-//! * Every answer carries the security headers, also that of a rejection.
-//! * A client that needs a token and has not shown it gets the sign-in page and nothing else; it cannot learn
-//!   what exists.
+//! * Every response carries the security headers, also that of a rejection.
+//! * A client that needs a token and has not presented one gets the sign-in page and nothing else; it cannot learn what
+//!   exists.
 //! * A stream ends when its client signs out or loses the right to it.
 //!
 //! Browsers share cookies between ports, so another server on the same host sees the
@@ -56,7 +56,7 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 pub enum Access {
     /// Programs of this machine and the dashboard.
     Loopback,
-    /// Clients that show the token.
+    /// Clients that present the token.
     Token(AccessToken),
     /// Every client.
     Anyone,
@@ -64,9 +64,7 @@ pub enum Access {
 
 impl Access {
     /// Decides by the command line and the variable that may hold the token.
-    ///
-    /// # Errors
-    /// A sentence, when the token is bad, or missing where one is needed.
+    /// Fails if the token is bad, or missing where one is needed.
     pub fn choose(args: &Args, variable: Option<OsString>) -> Result<Self, String> {
         let token = access::token(args.token_file.as_deref(), TOKEN_VARIABLE, variable)
             .map_err(|(ArgsError::Usage(line) | ArgsError::Text(line))| line)?;
@@ -87,7 +85,6 @@ impl Access {
         }
     }
 
-    /// Returns the token, if there is one.
     pub fn token(&self) -> Option<&AccessToken> {
         match self {
             Self::Token(token) => Some(token),
@@ -108,7 +105,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Makes the rules for `access`. Its token, and the launcher's `own`, allow everything.
+    /// Creates the rules for `access`. Its token, and the launcher's `own`, allow everything.
     pub fn new(access: &Access, own: &AccessToken, supervisor: Supervisor) -> Self {
         let accepted = access.token().into_iter().chain([own]).map(|it| it.token.clone()).collect();
         let hosts = match access {
@@ -232,7 +229,7 @@ impl Guard {
     }
 }
 
-/// Reports whether a browser requests a page, and not a script data.
+/// Returns whether a browser requests a page, as opposed to a script that requests data.
 fn wants_page(request: &Request) -> bool {
     let accepts = request.headers().get_all(header::ACCEPT).iter();
     let mut accepts = accepts.filter_map(|value| value.to_str().ok());
@@ -240,7 +237,7 @@ fn wants_page(request: &Request) -> bool {
         && accepts.any(|accept| accept.contains("text/html"))
 }
 
-/// Serves or rejects a request, and adds the security headers to the answer.
+/// Serves or rejects a request, and adds the security headers to the response.
 pub async fn guard(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
     let mut response = match guard.hosts.check(&request) {
         Ok(()) => guard.serve(request, next).await,

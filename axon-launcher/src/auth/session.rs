@@ -3,10 +3,10 @@
 //! Everything is in memory: after a restart of the launcher, browsers sign in again. Only the digest of a
 //! session's id is stored.
 //!
-//! * There are at most [`SESSIONS_MAX`] sessions; a further one ends the oldest of the user who has most.
+//! * There are at most [`SESSIONS_MAX`] sessions; a further one ends the oldest of the user with the most sessions.
 //!   Each ends after [`SESSION_TIME`].
-//! * A right token is always accepted, however many wrong ones are sent: a token is too long to guess, and
-//!   nobody can lock others out. Nodes limit how fast passwords are guessed.
+//! * A valid token is always accepted, so nobody can lock others out: tokens are too long to guess. The nodes
+//!   rate-limit passwords.
 
 use crate::journal::events::EventLog;
 use crate::supervisor::client::Client;
@@ -23,7 +23,7 @@ const SESSIONS_MAX: usize = 4_096;
 /// How long a session lasts.
 pub const SESSION_TIME: Duration = Duration::from_hours(12);
 
-/// Least time between two events about refused clients.
+/// Minimum time between two events about refused clients.
 const REPORT_EVERY: Duration = Duration::from_mins(1);
 
 /// The tokens of the launcher, and who has signed in.
@@ -41,7 +41,7 @@ impl Credentials {
         Self { tokens, events, sessions: Mutex::default(), refusals: Mutex::default() }
     }
 
-    /// Reports whether `presented` is a token of the launcher.
+    /// Returns whether `presented` is a token of the launcher.
     pub fn is_own(&self, presented: &[u8]) -> bool {
         self.tokens.iter().any(|token| token.is(presented))
     }
@@ -72,7 +72,6 @@ impl Credentials {
         self.sessions().find(id, Instant::now())
     }
 
-    /// Closes a session.
     pub fn close_session(&self, id: &str) {
         self.sessions().close(id);
     }

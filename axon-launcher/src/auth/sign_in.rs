@@ -66,7 +66,7 @@ pub fn peer(request: &Request) -> Option<IpAddr> {
     request.extensions().get().map(Connection::address)
 }
 
-/// Answers at [`PATH`] and [`OUT_PATH`].
+/// Serves [`PATH`] and [`OUT_PATH`].
 pub async fn respond(credentials: &Credentials, users: &Users, request: Request) -> Response {
     let leaves = request.uri().path() == OUT_PATH;
     match *request.method() {
@@ -149,7 +149,7 @@ fn is_secure(request: &Request) -> bool {
         || request.extensions().get::<Encrypted>().is_some()
 }
 
-/// Makes the page, with a nonce for its style.
+/// Creates the page, with a nonce for its style.
 fn page(status: StatusCode, error: &str, next: &str) -> Response {
     let nonce = random_digits();
     let error = if error.is_empty() {

@@ -2,9 +2,9 @@
 //!
 //! The launcher stores no users. It asks a node what a token allows (`GET /v1/me`).
 //!
-//! * An answer is used for [`VALID_FOR`], but not to allow an action.
-//! * While no node can tell, clients are served only if they need no token, and the cluster had no users when a
-//!   ready node last answered. The launcher's own tokens always work.
+//! * A response is cached for [`VALID_FOR`], but not to allow an action.
+//! * While no node is available, clients are served only if they need no token, and the cluster had no users when a
+//!   ready node last responded. The launcher's own tokens always work.
 
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::{Client, ForwardError};
@@ -23,16 +23,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long an answer of a node is used.
+/// How long a node's response is cached.
 pub const VALID_FOR: Duration = Duration::from_secs(1);
 
-/// The most answers that are stored.
+/// The capacity of the cache.
 const CACHED_MAX: usize = 1_000;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// How long a node may take to tell what a client may do.
+/// The timeout of a permission lookup.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reports whether the launcher forwards requests for `path` to a node, which then decides about them.
+/// Returns whether the launcher forwards requests for `path` to a node, which then decides about them.
 ///
 /// It has routes of its own to sign in, to change the members, and for the events of all nodes.
 pub fn is_forwarded(path: &str) -> bool {
@@ -53,7 +53,7 @@ pub enum Rights {
     Nothing,
 }
 
-/// What a node has answered about a client.
+/// The cached permissions of a client.
 #[derive(Debug, Clone)]
 struct Cached {
     at: Instant,
@@ -62,7 +62,7 @@ struct Cached {
     user: Option<String>,
 }
 
-/// Asks the nodes about clients.
+/// Looks up the permissions of clients.
 #[derive(Debug)]
 pub struct Users {
     supervisor: Supervisor,
@@ -80,10 +80,8 @@ impl Users {
         Self { supervisor, open, cache: Mutex::default(), marker }
     }
 
-    /// Returns what `client` may do, whose address is `peer`, as a node has told at most `age_max` ago.
-    ///
-    /// # Errors
-    /// When no node can tell.
+    /// Returns what `client` may do, whose address is `peer`, from a lookup at most `age_max` old. Fails if no node is
+    /// available.
     pub async fn rights(
         &self,
         client: &Client,
@@ -120,12 +118,13 @@ impl Users {
         Ok(rights)
     }
 
-    /// Returns the name of a client that is a user, if a node has just answered.
+    /// Returns the name of a client that is a user, if it is cached.
     pub fn name(&self, client: &Client) -> Option<String> {
         self.cache().get(client)?.user.clone()
     }
 
-    /// Asks a node who `client` is. Returns `None` if no node can tell, and the status if the node rejects the client.
+    /// Asks a node who `client` is. Returns `None` if no node is available, and the status if the node rejects the
+    /// client.
     async fn ask(
         &self,
         client: &Client,
@@ -146,7 +145,8 @@ impl Users {
         (me.enforced || is_current).then_some(Ok(me))
     }
 
-    /// Keeps track of whether the cluster has users, for when no node can tell. They may be created through any node.
+    /// Keeps track of whether the cluster has users, for when no node is available. They may be created through any
+    /// node.
     pub async fn track(self: Arc<Self>) {
         loop {
             self.ask(&Client::Owner, None).await;
@@ -154,7 +154,7 @@ impl Users {
         }
     }
 
-    /// Decides while no node can tell.
+    /// Decides while no node is available.
     fn without_nodes(&self) -> Result<Rights, Problem> {
         if self.open && !self.marker.exists() {
             return Ok(Rights::Operator);
@@ -178,10 +178,7 @@ impl Users {
         }
     }
 
-    /// Signs in with a password. Returns the client, or `None` if it is wrong.
-    ///
-    /// # Errors
-    /// When no node can tell.
+    /// Signs in with a password. Returns the client, or `None` if it is wrong. Fails if no node is available.
     pub async fn sign_in(
         &self,
         user: &str,

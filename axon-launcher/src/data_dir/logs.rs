@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 /// A log file that has grown beyond this is rotated.
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
 
-/// Older files.
+/// The number of rotated files that are kept.
 pub const OLD_FILES_MAX: u32 = 3;
 
 /// How much of the end of a file [`tail`] reads.
@@ -80,7 +80,7 @@ fn part(path: &Path, from: impl FnOnce(u64) -> u64, count: u64) -> io::Result<(u
     Ok((start, bytes))
 }
 
-/// Removes terminal escape sequences and other control characters.
+/// Strips terminal escape sequences and other control characters.
 fn plain(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
     let mut rest = line.chars();

@@ -35,7 +35,6 @@ pub const NODES_MAX: usize = 32;
 pub struct NodeName(String);
 
 impl NodeName {
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -78,13 +77,13 @@ pub fn random_cluster_id() -> ClusterId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Desired {
-    /// It should run, and is restarted when it exits.
+    /// The node is restarted whenever it exits.
     Running,
-    /// It was stopped on request, and stays stopped when the launcher restarts.
+    /// The node stays stopped, also across restarts of the launcher.
     Stopped,
 }
 
-/// The progress of a decommissioning. The steps after each mark can be repeated.
+/// The progress of a decommissioning. The steps after each mark are idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Decommission {
@@ -98,11 +97,8 @@ pub enum Decommission {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSpec {
-    /// Its name.
     pub name: NodeName,
-    /// Where its API answers.
     pub api_port: u16,
-    /// Where its peers reach it.
     pub peer_port: u16,
     /// The id that the cluster gave it, as it last reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,18 +106,16 @@ pub struct NodeSpec {
     /// Whether it stays a learner until it is promoted on request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub learner: bool,
-    /// Whether it should run.
     pub desired: Desired,
-    /// The progress of its decommissioning, if that is under way.
+    /// The progress of its decommissioning, if that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decommission: Option<Decommission>,
 }
 
-/// A rolling restart that is under way.
+/// A rolling restart that is in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RollingRestart {
-    /// Who requested it.
     pub actor: String,
 }
 
@@ -138,7 +132,7 @@ pub struct Manifest {
     pub formed: bool,
     /// The API port of the first slot.
     pub base_port: u16,
-    /// The rolling restart that is under way. One that a start finds ended with its launcher.
+    /// The rolling restart that is in progress. If set at startup, it was interrupted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolling_restart: Option<RollingRestart>,
     /// The nodes, in the order they were added. The first one creates the cluster.
@@ -166,12 +160,10 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Finds a node.
     pub fn node(&self, name: &NodeName) -> Option<&NodeSpec> {
         self.nodes.iter().find(|node| node.name == *name)
     }
 
-    /// Finds a node, to change it.
     pub fn node_mut(&mut self, name: &NodeName) -> Option<&mut NodeSpec> {
         self.nodes.iter_mut().find(|node| node.name == *name)
     }

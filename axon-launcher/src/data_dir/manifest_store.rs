@@ -20,12 +20,11 @@ impl ManifestStore {
         Self { path, saved: Arc::new(watch::channel(manifest).0), editing: Arc::default() }
     }
 
-    /// Returns the manifest.
     pub fn get(&self) -> Manifest {
         self.saved.borrow().clone()
     }
 
-    /// Changes the manifest and saves it before anybody sees the change.
+    /// Changes the manifest and saves it before the change is visible.
     ///
     /// # Errors
     /// The error of `change`, or that the manifest cannot be saved; then nothing has changed.
@@ -46,10 +45,7 @@ impl ManifestStore {
         Ok(out)
     }
 
-    /// The same for a change that cannot fail.
-    ///
-    /// # Errors
-    /// When the manifest cannot be saved.
+    /// Like [`edit`](Self::edit), for a change that cannot fail.
     pub async fn update(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), ControlError> {
         self.edit(|manifest| {
             change(manifest);
@@ -58,10 +54,8 @@ impl ManifestStore {
         .await
     }
 
-    /// The same for the entry of a node.
-    ///
-    /// # Errors
-    /// When there is no such node, or the manifest cannot be saved.
+    /// Like [`update`](Self::update), for the entry of a node. Fails if there is no such node, or the manifest cannot
+    /// be saved.
     pub async fn update_node(
         &self,
         name: &NodeName,
@@ -72,9 +66,7 @@ impl ManifestStore {
     }
 
     /// Saves whether a node should run. The caller holds the node's order lock.
-    ///
-    /// # Errors
-    /// When there is no such node, or it is being decommissioned.
+    /// Fails if there is no such node, or it is being decommissioned.
     pub async fn desire(&self, name: &NodeName, desired: Desired) -> Result<(), ControlError> {
         if self.get().node(name).is_some_and(|node| node.decommission.is_some()) {
             return Err(ControlError::Rejected(format!("{name} is being deleted")));

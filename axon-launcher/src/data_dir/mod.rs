@@ -1,30 +1,30 @@
-//! The data directory: its layout, its lock, and what may be deleted.
+//! The data directory: its layout, its lock, and what may be deleted; the [`manifest`] and the nodes' [`logs`] in it.
 //!
-//! Every path is made here, from the data root and a [`NodeName`], which cannot hold a slash or a dot.
+//! The paths of a node are made here, from the data root and a [`NodeName`], which cannot hold a slash or a dot.
 //!
 //! ```text
 //! axon-data/launcher.lock             locked while a launcher runs; names the process
 //!           cluster.json              the manifest
-//!           cluster.secret            the secret that the nodes prove to each other
+//!           cluster.secret            the shared secret that authenticates peers
 //!           node.token                the token that the nodes require, if the launcher has one
 //!           launcher.token            the token with which the launcher manages the nodes
 //!           users                     exists if the cluster has users
 //!           nodes/NAME/launcher.json  the marker: the directory belongs to NAME, of this cluster
 //!           nodes/NAME/data/          the replica's own; never opened by the launcher
 //!           logs/NAME.log             the output of the node
-//!           events/                   what happened
-//!           incidents.json            when that needed attention
-//!           alerts.json               who is notified
+//!           events/                   the event log
+//!           incidents.json            the incidents
+//!           alerts.json               the thresholds and the webhook
 //!           metrics.json              the metrics of the last 24 hours
 //!           trash/NAME/               about to be deleted
 //! ```
 //!
 //! * One launcher at a time holds a data directory, by a lock that the kernel releases with the process.
-//! * A node's directory appears together with its marker: it is created aside and renamed.
+//! * A node's directory appears together with its marker: it is created under a temporary name and renamed.
 //! * Only their owner may enter the directories.
-//! * A directory is deleted only if it lies in the data root, no link is on the way to it, and it carries the
-//!   marker of that name and cluster. It is first renamed into `trash/`, so that a crash leaves no partly
-//!   deleted directory under a live name.
+//! * A directory is deleted only if it lies in the data root, its path has no symlink, and it carries the marker of
+//!   that name and cluster. It is first renamed into `trash/`, so that a crash leaves no partly deleted directory under
+//!   a live name.
 
 pub mod files;
 pub mod logs;
@@ -42,7 +42,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long, and how often, a lock that is held is tried.
+/// The timeout and the retry interval for taking the lock.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 const LOCK_RETRY_EVERY: Duration = Duration::from_millis(10);
 
@@ -104,12 +104,10 @@ impl DataDir {
         &self.root
     }
 
-    /// The manifest.
     pub fn manifest(&self) -> PathBuf {
         self.root.join("cluster.json")
     }
 
-    /// The cluster's secret.
     pub fn secret(&self) -> PathBuf {
         self.root.join("cluster.secret")
     }
@@ -129,12 +127,10 @@ impl DataDir {
         self.root.join("users")
     }
 
-    /// The incidents.
     pub fn incidents(&self) -> PathBuf {
         self.root.join("incidents.json")
     }
 
-    /// The settings of the alerts.
     pub fn alerts(&self) -> PathBuf {
         self.root.join("alerts.json")
     }
@@ -144,7 +140,6 @@ impl DataDir {
         self.root.join("metrics.json")
     }
 
-    /// The log of a node.
     pub fn log(&self, name: &NodeName) -> PathBuf {
         self.root.join("logs").join(format!("{name}.log"))
     }
@@ -172,7 +167,7 @@ impl DataDir {
         Ok(found)
     }
 
-    /// Reports whether a node's replica has any files.
+    /// Returns whether a node's replica has any files.
     pub fn holds_replica(&self, name: &NodeName) -> bool {
         fs::read_dir(self.replica(name)).is_ok_and(|mut entries| entries.next().is_some())
     }
@@ -193,7 +188,7 @@ impl DataDir {
         sync_directory(&nodes).map_err(at(&nodes))
     }
 
-    /// Moves the node's directory into the trash, if it exists and is ours. Can be repeated.
+    /// Moves the node's directory into the trash, if it exists and is ours. Idempotent.
     pub fn retire(&self, name: &NodeName, cluster: ClusterId) -> Result<(), FileError> {
         if self.node(name).symlink_metadata().is_ok() {
             self.empty_trash(name)?;
@@ -201,8 +196,7 @@ impl DataDir {
         self.set_aside(name, cluster, "trash")
     }
 
-    /// Moves the node's directory to `keep`, below the data root, if it exists and belongs to cluster `id`.
-    /// Can be repeated.
+    /// Moves the node's directory to `keep`, below the data root, if it exists and belongs to cluster `id`. Idempotent.
     pub fn set_aside(&self, name: &NodeName, id: ClusterId, keep: &str) -> Result<(), FileError> {
         let path = self.node(name);
         if path.symlink_metadata().is_err() {
@@ -219,7 +213,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Changes the cluster in the node's marker from `former` to `id`. Can be repeated.
+    /// Changes the cluster in the node's marker from `former` to `id`. Idempotent.
     pub fn update_marker(
         &self,
         name: &NodeName,
@@ -240,7 +234,7 @@ impl DataDir {
         replace_file(&path.join("launcher.json"), &bytes).map_err(at(path))
     }
 
-    /// Deletes the node's directory from the trash. Can be repeated.
+    /// Deletes the node's directory from the trash. Idempotent.
     pub fn empty_trash(&self, name: &NodeName) -> Result<(), FileError> {
         // Only `retire` moves directories here, after it has checked the marker. The marker itself may be
         // deleted already, if an earlier attempt was interrupted.
@@ -273,8 +267,8 @@ fn foreign(path: &Path, reason: &str) -> FileError {
     FileError::Foreign { path: path.to_path_buf(), reason: reason.to_owned() }
 }
 
-/// Rejects a path below the data root that is no directory, or has a link in it. The root is canonical, so a
-/// path without links is its own canonical form.
+/// Rejects a path below the data root that is not a directory, or contains a symlink. The root is canonical, so a path
+/// without links is its own canonical form.
 fn check_directory(path: &Path) -> Result<(), FileError> {
     let leads_to = path.canonicalize().map_err(at(path))?;
     if leads_to != path {

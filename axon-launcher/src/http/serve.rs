@@ -1,7 +1,7 @@
-//! Connections to the launcher: the limits, and the way to the router.
+//! Accepts connections, enforces their limits, and passes requests to the router.
 //!
-//! [`axon_server::net`] enforces the limits on heads, idle connections and stalled answers. Request bodies
-//! have one here, so that a slow client holds neither a connection nor a node behind the proxy.
+//! [`axon_server::net`] enforces the limits on heads, idle connections and stalled responses. Request bodies have one
+//! here, so that a slow client holds neither a connection nor a node behind the proxy.
 
 use axon_server::net::tls::Tls;
 use axon_server::net::{self, Arrival, Connection, Connections, RequestBody, Timeouts};
@@ -20,13 +20,13 @@ use tower::ServiceExt;
 
 /// More than dashboards and scripts ever need.
 const CONNECTIONS_MAX: usize = 2_000;
-/// What a connection may take: its own descriptor, and that of a node's answer or a log that it reads.
+/// File descriptors per connection: its own, and one for a proxied request or a log file.
 const DESCRIPTORS: u64 = 2;
 
 /// How long a request's body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Answers requests at `listener` with `router`; those of other machines with `tls` only. Each request has its
+/// Serves requests at `listener` with `router`; those of other machines with `tls` only. Each request has its
 /// [`Connection`] as an extension. Dropping the future closes every connection.
 pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
     let (_open, draining) = watch::channel(false);

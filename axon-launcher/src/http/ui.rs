@@ -3,8 +3,8 @@
 //! * A path that is not a file is a page of the dashboard and gets `index.html`, except below `/_app`: there it is a
 //!   missing file, such as one that an old page requests from a new build.
 //! * `/_app/immutable` has names made of content hashes and is cached forever; other files are revalidated.
-//! * Each answer with a page has a new nonce in its scripts and its content security policy, so that injected
-//!   scripts do not run.
+//! * Each response with a page has a new nonce in its scripts and its content security policy, so that injected scripts
+//!   do not run.
 //! * A path never leaves the directory: only plain names are looked up.
 
 use axon_server::random_digits;
@@ -38,7 +38,6 @@ struct Built;
 /// The source of the dashboard.
 #[derive(Debug)]
 pub enum Ui {
-    /// It is built in.
     BuiltIn,
     /// A directory, read for each request.
     Directory(PathBuf),
@@ -89,7 +88,7 @@ impl Ui {
     }
 }
 
-/// Answers a request for the dashboard.
+/// Serves a request for the dashboard.
 pub async fn serve(
     State(ui): State<Arc<Ui>>,
     method: Method,
@@ -167,7 +166,7 @@ fn asset(ui: &Ui, name: &str, headers: &HeaderMap) -> Option<Response> {
     Some((cache, kind, encoding, found.bytes.into_owned()).into_response())
 }
 
-/// Answers a page, with a nonce for its own scripts.
+/// Serves a page, with a nonce for its own scripts.
 fn page(text: &str) -> Response {
     let nonce = random_digits();
     let text = text.replace("<script", &format!("<script nonce=\"{nonce}\""));

@@ -67,7 +67,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Reports whether it selects `event`.
+    /// Returns whether it selects `event`.
     pub fn accepts(&self, event: &Event) -> bool {
         let about = |node: &String| event.node.as_ref() == Some(node) || event.actor == *node;
         (self.kinds.is_empty() || self.kinds.contains(&event.kind))
@@ -112,9 +112,6 @@ impl Recent {
 
 impl EventLog {
     /// Opens the log in `directory`, with the events of earlier launchers.
-    ///
-    /// # Errors
-    /// When its files cannot be read or written.
     pub fn open(directory: &Path) -> io::Result<Self> {
         let store = EventStore::open(directory)?;
         let mut recent = Recent::default();
@@ -145,9 +142,6 @@ impl EventLog {
     }
 
     /// Returns up to `limit` events that `filter` selects, newest first. May read files, and block.
-    ///
-    /// # Errors
-    /// When the files cannot be read.
     pub fn find(&self, filter: &Filter, limit: usize) -> io::Result<Vec<Event>> {
         let (mut found, mut before, files) = {
             let recent = self.lock();
@@ -181,7 +175,7 @@ impl EventLog {
         latest
     }
 
-    /// Returns how far a node's own list was read: the start of the node, and the last number.
+    /// Returns how far a node's own list was read: the node's boot id, and the last sequence number.
     pub fn position(&self, node: &str) -> Option<(u64, u64)> {
         self.lock().positions.get(node).copied()
     }
@@ -191,7 +185,7 @@ impl EventLog {
         self.lock().positions.insert(node, (boot, seq));
     }
 
-    /// Reports whether an event in memory matches.
+    /// Returns whether an event in memory matches.
     pub fn any(&self, matches: impl FnMut(&Event) -> bool) -> bool {
         self.lock().newest.iter().rev().any(matches)
     }

@@ -1,7 +1,7 @@
-//! Operations: actions that take a while, with their steps and progress.
+//! Operations: long-running actions, with their steps and progress.
 //!
-//! This module knows nothing about nodes: whoever carries an operation out holds its [`Run`], advances it from
-//! step to step, and ends it.
+//! This module knows nothing about nodes: the task that executes an operation holds its [`Run`], advances it from step
+//! to step, and ends it.
 //!
 //! * There is one operation per node at a time, and one on the whole cluster excludes all others. Stopping
 //!   and killing are always admitted, concurrently with what runs.
@@ -38,7 +38,7 @@ struct Entry {
     cancel: watch::Sender<bool>,
 }
 
-/// Reports whether an operation is always admitted.
+/// Returns whether an operation is always admitted.
 fn is_urgent(kind: &str) -> bool {
     matches!(kind, "stop" | "kill")
 }
@@ -49,19 +49,18 @@ impl Operations {
         self.entries().values().rev().map(Entry::now).collect()
     }
 
-    /// Finds an operation.
     pub fn find(&self, id: u64) -> Option<Operation> {
         self.entries().get(&id).map(Entry::now)
     }
 
     /// Starts an operation with the names of its `steps`, unless another one on the same `node`, or on the whole
-    /// cluster, is under way.
+    /// cluster, is in progress.
     ///
-    /// Stopping and killing do not wait for another operation. They cancel it where that does no harm. There is
-    /// at most one of each per node.
+    /// Stopping and killing do not wait for another operation. They cancel it where that is safe. There is at most one
+    /// of each per node.
     ///
     /// # Errors
-    /// [`ControlError::Busy`] with the operation that is under way.
+    /// [`ControlError::Busy`] with the operation that is in progress.
     pub fn begin(
         &self,
         kind: &str,
@@ -109,9 +108,7 @@ impl Operations {
     }
 
     /// Cancels an operation.
-    ///
-    /// # Errors
-    /// When there is no such operation, it has ended, or its step cannot be cancelled.
+    /// Fails if there is no such operation, it has ended, or its step cannot be cancelled.
     pub fn cancel(&self, id: u64) -> Result<Operation, ControlError> {
         let entries = self.entries();
         let entry = entries.get(&id).ok_or(ControlError::UnknownOperation(id))?;
@@ -195,20 +192,17 @@ pub enum Cancel {
     Now,
 }
 
-/// A running operation, for the task that carries it out.
+/// A running operation, for the task that executes it.
 #[derive(Debug)]
 pub struct Run {
     operations: Operations,
-    /// Its number.
     pub id: u64,
     cancelled: watch::Receiver<bool>,
 }
 
 impl Run {
     /// Begins the next step, unless the operation was cancelled.
-    ///
-    /// # Errors
-    /// When it was cancelled; the step does not begin.
+    /// Fails if it was cancelled; the step does not begin.
     pub fn next(&self, cancel: Cancel) -> Result<(), ControlError> {
         if *self.cancelled.borrow() {
             return Err(ControlError::Cancelled);
@@ -240,9 +234,6 @@ impl Run {
     }
 
     /// Awaits `waiting`, unless the operation is cancelled.
-    ///
-    /// # Errors
-    /// When it was cancelled.
     pub async fn wait<T>(&self, waiting: impl Future<Output = T>) -> Result<T, ControlError> {
         let mut cancelled = self.cancelled.clone();
         tokio::select! {
@@ -274,7 +265,7 @@ impl Run {
     fn change(&self, change: impl FnOnce(&mut Entry)) {
         if let Some(entry) = self.operations.entries().get_mut(&self.id) {
             change(entry);
-            // Wakes whoever waits for a step or the end.
+            // Wakes the tasks that wait for a step or the end.
             entry.cancel.send_modify(|_| {});
         }
     }

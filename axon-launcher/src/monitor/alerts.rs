@@ -1,4 +1,4 @@
-//! Alerts: the limits that make an incident, and the webhook that is notified of incidents.
+//! Alerts: the thresholds of incidents, and the webhook that is notified of incidents.
 //!
 //! * A message is sent when an incident begins and when it ends, in order, with retries for about a minute.
 //! * At most [`QUEUE_MAX`] messages wait; while the webhook is down, further ones are dropped with a warning.
@@ -19,10 +19,10 @@ use tokio::sync::mpsc;
 /// Messages that wait for the webhook.
 const QUEUE_MAX: usize = 64;
 
-/// How long the webhook may take to answer.
+/// How long the webhook may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pauses between attempts to send a message.
+/// The back-off between attempts to send a message.
 const RETRY_AFTER: [Duration; 4] = [
     Duration::from_secs(1),
     Duration::from_secs(4),
@@ -41,9 +41,6 @@ impl Default for AlertSettings {
 
 impl AlertSettings {
     /// Checks settings of a client.
-    ///
-    /// # Errors
-    /// A sentence about what is wrong.
     pub fn check(&self) -> Result<(), String> {
         let Some(url) = &self.webhook else { return Ok(()) };
         if url.len() > URL_BYTES_MAX {
@@ -81,15 +78,12 @@ impl Alerts {
         Self { path, settings: Mutex::new(settings), queue, waiting: waiting.into() }
     }
 
-    /// Returns the settings.
     pub fn settings(&self) -> AlertSettings {
         self.lock().clone()
     }
 
     /// Replaces the settings, also on disk. May block.
-    ///
-    /// # Errors
-    /// When the file cannot be written; then the settings stay.
+    /// Fails if the file cannot be written; then the settings stay.
     pub fn replace(&self, settings: AlertSettings) -> std::io::Result<()> {
         // Locked to the end: the file must have the same settings.
         let mut current = self.lock();

@@ -1,9 +1,9 @@
 //! Copies the events of the nodes into the launcher's event log, without duplicates.
 //!
-//! Every node has a list of its own events. Once a second, each node that answers is asked for new ones.
+//! Every node has a list of its own events. Once a second, each node that responds is asked for new ones.
 //!
 //! * An election is recorded once per term. A quorum, or a member, that is lost or back is recorded once within
-//!   [`SAME_WITHIN`], whoever reports it first.
+//!   [`SAME_WITHIN`], by the first node that reports it.
 //! * Each list is read from the last position, also after a restart of the launcher. A restarted node has a new
 //!   list, which is read from the start.
 
@@ -16,7 +16,7 @@ use axon_server::wire::{Events, events::Event as Reported};
 use futures_util::future::join_all;
 use std::time::Duration;
 
-/// Time between two requests to a node.
+/// Interval between requests to a node.
 const COLLECT_EVERY: Duration = Duration::from_secs(1);
 
 /// Reports of different nodes within this time are about the same event.
@@ -78,7 +78,7 @@ pub async fn run(supervisor: Supervisor) {
     }
 }
 
-/// Returns the new events of the node at `port`; `None` when it does not answer.
+/// Returns the new events of the node at `port`; `None` when it does not respond.
 async fn new_events(
     client: &NodeClient,
     port: u16,
@@ -133,7 +133,7 @@ fn term(text: &str) -> Option<u64> {
     behind.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
-/// Reports whether another node has reported the same event.
+/// Returns whether another node has reported the same event.
 pub fn is_recorded(new: &Event, log: &EventLog) -> bool {
     let is_recent = |event: &Event| u128::from(event.t.abs_diff(new.t)) <= SAME_WITHIN.as_millis();
     let by_another = |event: &Event| event.node == new.node && event.actor != new.actor;

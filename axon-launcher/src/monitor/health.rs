@@ -1,12 +1,12 @@
-//! The health of the cluster, in a word and in a sentence. Pure.
+//! The health of the cluster, and its summary. Pure.
 //!
-//! The members are those that the best informed node reports, or else the last ones reported ([`Members`]), or
-//! else all nodes of the manifest. Whether a member answers is what the launcher sees; for members that it does
-//! not run, what the leader sees.
+//! The members are those that the most up-to-date node reports, or else the last ones reported ([`Members`]), or else
+//! all nodes of the manifest. Whether a member responds is what the launcher sees; for members that it does not run,
+//! what the leader sees.
 //!
 //! * A voter that was stopped on request counts as missing: it cannot vote.
 //! * A learner counts as missing only if it should run and does not.
-//! * A leader without a quorum means no quorum and no leader, whatever answers the launcher.
+//! * A leader without a quorum means no quorum and no leader, even if the other voters respond to the launcher.
 
 use crate::actions::plan::majority;
 use crate::data_dir::manifest::{Desired, Manifest, NodeSpec};
@@ -20,14 +20,12 @@ use std::collections::BTreeMap;
 /// The members of the cluster, as last reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
-    /// The voters.
     pub voters: Vec<NodeId>,
-    /// The learners.
     pub learners: Vec<NodeId>,
 }
 
 impl Members {
-    /// Returns what the best informed node reports, if any answers.
+    /// Returns what the most up-to-date node reports, if any responds.
     pub fn reported(reports: Reports<'_>) -> Option<Self> {
         let informed = reports.informed.filter(|informed| !informed.voters.is_empty())?;
         Some(Self { voters: informed.voters.clone(), learners: informed.learners.clone() })
@@ -57,7 +55,7 @@ pub fn cluster(manifest: &Manifest, views: &BTreeMap<String, View>, last: &Membe
         quorum = leader.quorum.needed;
         online = online.min(leader.quorum.alive);
     }
-    // Other nodes that should run and do not answer.
+    // Other nodes that should run and do not respond.
     let is_missing = |node: &&NodeSpec| {
         let phase = view(node).map(|view| view.phase);
         node.desired == Desired::Running
@@ -149,7 +147,7 @@ pub(crate) mod tests {
 
     const UP: Phase = Phase::Running { failures: failed(0) };
 
-    /// A cluster of `voters` and `learners`. The first `up` of them answer; the first is the leader if `leads`.
+    /// A cluster of `voters` and `learners`. The first `up` of them respond; the first is the leader if `leads`.
     pub(crate) fn site(
         voters: u64,
         learners: u64,
@@ -187,7 +185,7 @@ pub(crate) mod tests {
         cluster(manifest, views, &Members::default())
     }
 
-    /// Voters, learners, how many of all answer, whether there is a leader; and the sentence.
+    /// Voters, learners, how many of all respond, whether there is a leader; and the sentence.
     const SENTENCES: &str = "\
 3 0 3 leads: Healthy. 3 of 3 voters online; the cluster survives 1 more failure.
 5 0 5 leads: Healthy. 5 of 5 voters online; the cluster survives 2 more failures.

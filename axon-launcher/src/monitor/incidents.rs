@@ -1,4 +1,4 @@
-//! Incidents: times at which the cluster or a node needed attention.
+//! Incidents: periods in which the cluster or a node needed attention.
 //!
 //! Each update of the live state is compared with [`conditions`]. A condition that holds for long enough opens an
 //! incident; the incident ends when the condition has been absent for [`QUIET`].
@@ -58,7 +58,7 @@ impl Condition {
 }
 
 impl Incident {
-    /// Reports whether it still needs attention: it has not ended, or nobody has acknowledged it.
+    /// Returns whether it still needs attention: it has not ended, or nobody has acknowledged it.
     pub fn is_open(&self) -> bool {
         self.ended.is_none() || self.acknowledged_by.is_none()
     }
@@ -161,7 +161,7 @@ fn crash(name: &str, cause: String, stays_down: bool) -> Condition {
     Condition::new(OUTAGE, severity, cause, next)
 }
 
-/// Reports whether an outage continues: a node that should run is not ready, or there is no leader.
+/// Returns whether an outage continues: a node that should run is not ready, or there is no leader.
 fn is_recovering(cluster: &Cluster, nodes: &[Node]) -> bool {
     cluster.leader.is_none() || nodes.iter().any(|node| node.desired_running && !node.ready)
 }

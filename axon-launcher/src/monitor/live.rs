@@ -37,7 +37,7 @@ pub const READERS_MAX: usize = 64;
 /// Followers of logs.
 pub const FOLLOWERS_MAX: usize = 32;
 
-/// Time between two updates while the stream has readers, and while it has none.
+/// Interval between updates while the stream has readers, and while it has none.
 const UPDATE_EVERY: Duration = Duration::from_millis(100);
 const UPDATE_EVERY_UNWATCHED: Duration = Duration::from_millis(500);
 
@@ -49,7 +49,7 @@ const MEASURE_EVERY: u32 = 10;
 /// The metrics are saved with every 300th sample.
 const SAVE_EVERY: u32 = 300;
 
-/// A crash that happened longer ago is no news.
+/// Older crash events, in milliseconds, do not open an incident.
 const RECENT: u64 = 10_000;
 
 /// How long a node may take to return its metrics.
@@ -64,19 +64,14 @@ const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 /// The live state of the cluster.
 #[derive(Debug)]
 pub struct Live {
-    /// The messages of the stream.
     pub ring: Ring,
     /// A permit for each reader of the stream.
     pub readers: Arc<Semaphore>,
     /// A permit for each follower of a log.
     pub followers: Arc<Semaphore>,
-    /// Runs the nodes.
     pub supervisor: Supervisor,
-    /// What needed attention.
     pub incidents: Arc<Incidents>,
-    /// Who is notified.
     pub alerts: Arc<Alerts>,
-    /// The last 24 hours.
     metrics: Mutex<MetricsHistory>,
     operations: Operations,
     memory: Mutex<Memory>,
@@ -95,7 +90,7 @@ struct Memory {
 }
 
 impl Live {
-    /// Makes the state; [`start`](Self::start) keeps it up to date.
+    /// Creates the state; [`start`](Self::start) keeps it up to date.
     pub fn new(supervisor: Supervisor, operations: Operations) -> Self {
         let mut saved = Saved::load(&supervisor.data.metrics());
         let metrics = Mutex::new(MetricsHistory::new(&mut saved));

@@ -1,7 +1,7 @@
 //! What each node did in the last second, from its counters. Pure, except [`size`].
 //!
-//! A rate is the difference of two samples over the time between them. A gap is `None`, never 0: the first
-//! sample of a node, or a node that does not answer.
+//! A rate is the difference of two samples over the time between them. A gap is `None`, never 0: the first sample of a
+//! node, or a node that does not respond.
 
 use crate::supervisor::resources;
 use crate::wire::Tick;
@@ -13,11 +13,9 @@ use std::time::Instant;
 /// The counters of a node at one moment.
 #[derive(Debug, Clone)]
 pub struct Sample {
-    /// When.
     pub at: Instant,
-    /// Its process.
     pub pid: Option<u32>,
-    /// Its metrics, if it answered.
+    /// Its metrics, if it responded.
     pub counters: Option<Counters>,
     /// The resources that its process has used, if known.
     pub used: Option<resources::Usage>,
@@ -28,9 +26,7 @@ pub struct Sample {
 pub struct Work {
     /// The rates and resources; its percentiles are left out.
     pub tick: Tick,
-    /// The latencies of the reads.
     pub reads: Latencies,
-    /// The latencies of the writes.
     pub writes: Latencies,
 }
 
@@ -70,7 +66,7 @@ pub fn to_thousandths(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }
 
-/// Returns the share of one processor between two samples of the same process.
+/// Returns the CPU usage, as a fraction of one core, between two samples of the same process.
 fn share(last: &Sample, now: &Sample) -> Option<f64> {
     if last.pid != now.pid {
         return None;

@@ -1,10 +1,10 @@
 //! A client for the HTTP API of the nodes.
 //!
-//! Requests carry the access token, so the other end must prove first that it is a node of this cluster: with a
-//! certificate of the cluster's authority ([`NodeClient::trust`]).
+//! Requests carry the access token, so the server must first authenticate with a certificate from the cluster's CA
+//! ([`NodeClient::trust`]).
 //!
-//! Every request has a deadline, and every answer a size limit. A node that does not answer is an
-//! [`Observation`], not an error.
+//! Every request has a deadline, and every response a size limit. A node that does not respond is an [`Observation`],
+//! not an error.
 
 use super::secret::AccessToken;
 use crate::data_dir::manifest::NodeName;
@@ -30,33 +30,33 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-/// The longest answer that is read.
+/// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// How long a node may take to report its status.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a node may take to begin its answer, once it has the whole request.
+/// How long a node may take to begin its response, once it has the whole request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a node may take to answer a request to change the cluster.
+/// How long a node may take to respond to a request to change the cluster.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Time between two checks whether a request has been sent completely.
+/// Interval between checks whether a request has been sent completely.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Why a node did not answer.
+/// Why a forwarded request got no response.
 #[derive(Debug)]
 pub enum ForwardError {
-    /// It could not be reached: the request was not sent.
+    /// The node is unreachable: the request was not sent.
     Unreachable(String),
     /// The connection broke: the node may have the request.
     Broken(String),
-    /// It has the request, and did not answer in time.
+    /// The request was sent, and timed out.
     TimedOut,
 }
 
-/// Who sends a request to the launcher.
+/// The identity of a client of the launcher.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Client {
     /// Has a token of the launcher.
@@ -78,7 +78,7 @@ pub struct NodeClient {
 /// The connections to nodes, and the scheme of their addresses.
 type Http = (&'static str, legacy::Client<HttpsConnector<HttpConnector>, Body>);
 
-/// A complete answer.
+/// A complete response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// Its status.
@@ -92,7 +92,7 @@ impl Answer {
         serde_json::from_slice(&self.body).ok()
     }
 
-    /// Returns the error in a sentence.
+    /// Returns the error message.
     pub fn error(&self) -> String {
         self.problem().map_or_else(
             || format!("the node returned {}", self.status),
@@ -100,7 +100,7 @@ impl Answer {
         )
     }
 
-    /// Reports whether the request certainly changed nothing.
+    /// Returns whether the request certainly changed nothing.
     fn is_not_applied(&self) -> bool {
         self.problem().is_some_and(|problem| problem.outcome == NOT_APPLIED)
     }
@@ -109,28 +109,26 @@ impl Answer {
 /// The state of a node when it was last probed.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum Observation {
-    /// It answers as itself.
+    /// The node responds with its own name and cluster id.
     Responding {
-        /// What it reports.
         status: Box<Status>,
-        /// Whether it can serve.
+        /// Whether it is ready to serve requests.
         ready: bool,
-        /// How long it took to answer.
         rtt: Duration,
     },
-    /// It answers, and is no member yet.
+    /// The node responds, but is not a member yet.
     Joining,
-    /// Another server answers at its address.
+    /// Another server responds at its address.
     Foreign(String),
-    /// A server with another token answers at its address, so its identity is unknown.
+    /// The server at its address rejects the token, so its identity is unknown.
     Unauthorized,
-    /// Nothing answers.
+    /// Nothing responds.
     #[default]
     Unresponsive,
 }
 
 impl Observation {
-    /// Returns the node's status, if it answers as itself.
+    /// Returns the node's status, if it responds with its own identity.
     pub fn status(&self) -> Option<&Status> {
         match self {
             Self::Responding { status, .. } => Some(status),
@@ -138,7 +136,7 @@ impl Observation {
         }
     }
 
-    /// Returns how long the node took to answer, if it answers as itself.
+    /// Returns how long the node took to respond, if it responds with its own identity.
     pub fn rtt(&self) -> Option<Duration> {
         match self {
             Self::Responding { rtt, .. } => Some(*rtt),
@@ -146,13 +144,13 @@ impl Observation {
         }
     }
 
-    /// Reports whether the node can serve.
+    /// Returns whether the node can serve.
     pub fn ready(&self) -> bool {
         matches!(self, Self::Responding { ready: true, .. })
     }
 }
 
-/// Makes the connections of a client with these settings.
+/// Creates the connections of a client with these settings.
 fn connections(tls: rustls::ClientConfig) -> legacy::Client<HttpsConnector<HttpConnector>, Body> {
     let mut connector = HttpConnector::new();
     connector.set_connect_timeout(Some(PROBE_TIMEOUT));
@@ -170,8 +168,8 @@ fn connections(tls: rustls::ClientConfig) -> legacy::Client<HttpsConnector<HttpC
 }
 
 impl NodeClient {
-    /// Makes a client that sends requests with `token`. Its clones share its connections. It speaks plain HTTP, until it
-    /// knows whom to [`trust`](Self::trust).
+    /// Creates a client that sends requests with `token`. Its clones share its connections. It uses plain HTTP until
+    /// [`trust`](Self::trust) is called.
     pub fn new(token: AccessToken) -> Self {
         let http = ("http", connections(trusting(iter::empty())));
         Self { http: Arc::new(RwLock::new(http)), token }
@@ -203,10 +201,10 @@ impl NodeClient {
         http.request(request)
     }
 
-    /// Sends a request to a port of this machine and reads the whole answer.
+    /// Sends a request to a port of this machine and reads the whole response.
     ///
     /// # Errors
-    /// A sentence, when there is no answer, not in time, or too large a one.
+    /// When the request fails or times out, or the response is too large.
     pub async fn send(
         &self,
         method: Method,
@@ -235,11 +233,11 @@ impl NodeClient {
             .unwrap_or_else(|_| Err(format!("no response within {deadline:?}")))
     }
 
-    /// Forwards a request of `client`, who connects from `peer`, to a port of this machine. Both bodies are streamed; dropping the answer closes the
-    /// connection.
+    /// Forwards a request of `client`, who connects from `peer`, to a port of this machine. Both bodies are streamed;
+    /// dropping the response closes the connection.
     ///
     /// # Errors
-    /// When there is no answer; the request is never sent a second time.
+    /// When there is no response; the request is never sent a second time.
     pub async fn forward(
         &self,
         port: u16,
@@ -291,7 +289,7 @@ impl NodeClient {
             return Observation::Unauthorized;
         }
         if response.status != StatusCode::OK {
-            // A node that is no member yet has no status; `/livez` tells it from other servers.
+            // A node that is not a member yet has no status; `/livez` tells it from other servers.
             return match get("/livez").await {
                 Ok(live) if live.status.is_success() => Observation::Joining,
                 Ok(_) => Observation::Foreign(format!("another server ({})", response.error())),
@@ -311,7 +309,7 @@ impl NodeClient {
         Observation::Responding { status: Box::new(status), ready, rtt }
     }
 
-    /// Requests a change of the cluster from the node at `port`. What is deleted may be missing.
+    /// Requests a change of the cluster from the node at `port`. A 404 for a `DELETE` counts as success.
     ///
     /// # Errors
     /// [`ControlError::Rejected`], [`ControlError::Unavailable`] if nothing was changed, or

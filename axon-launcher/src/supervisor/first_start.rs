@@ -15,9 +15,9 @@
 //! the first node runs alone, without `--join`, so that it can neither create nor join a cluster. If it reports
 //! our cluster id and its name, the cluster exists. Otherwise the launcher says so and changes nothing.
 //!
-//! Steps 2 and 5 are durable before the next one begins. So node directories without a manifest mean that the
-//! manifest was lost. That is an error, and so is a formed cluster without any node directory: a new cluster
-//! under the old names would look like success to everybody but the owners of the data.
+//! Steps 2 and 5 are durable before the next one begins. So node directories without a manifest mean that the manifest
+//! was lost. That is an error, and so is a formed cluster without any node directory: a new cluster under the old names
+//! would hide the loss of the data.
 
 use super::Supervisor;
 use super::process::{ExitReason, run_to_end};

@@ -1,7 +1,7 @@
 //! The state machine of a node's process: one enum, one transition function, no effects.
 //!
 //! ```text
-//!             start                    answers
+//!             start                   responds
 //!   Stopped ---------> Starting ------------------> Running <----> Unhealthy
 //!      ^  ^               | exits                      |  exits       |
 //!      |  |               v                            v              |
@@ -10,19 +10,18 @@
 //!      +-- exits --- Stopping <-- stop                 +-----> Removed
 //! ```
 //!
-//! A node that exits unexpectedly is restarted after a back-off that doubles up to a maximum. One that keeps
-//! failing stays down with its reason until it is started on request: more attempts would only bury the
-//! reason in the log, and a replica that halts because of its files does not recover. Causes from outside do
-//! not count, and are retried without end: a signal says nothing about the node, and somebody who does not
-//! know of Axon may free a full disk.
+//! A node that exits unexpectedly is restarted after a back-off that doubles up to a maximum. One that keeps failing
+//! stays down with its reason until it is started on request: more attempts would only bury the reason in the log, and
+//! a replica that halts because of its files does not recover. External causes do not count, and are retried
+//! indefinitely: a signal says nothing about the node, and a full disk may be freed at any time.
 
 use super::process::ExitReason;
 use axon_server::exit_code;
 use std::io;
 use std::time::Duration;
 
-/// After a process has answered for this long, its failures to start are forgotten. A replica that halts
-/// because of its files does so much earlier.
+/// After a process has responded for this long, its failures to start are forgotten. A replica that halts because of
+/// its files does so much earlier.
 pub const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// After this long without a fault, earlier faults are forgotten.
@@ -31,10 +30,10 @@ pub const FAULTLESS_AFTER: Duration = Duration::from_mins(10);
 /// How long a process may take to stop before it is killed.
 pub const STOP_GRACE: Duration = Duration::from_secs(15);
 
-/// Failures in a row, without having settled, after which a node stays down.
+/// Consecutive failures, without having settled, after which a node stays down.
 pub const FAILURES_MAX: u32 = 10;
 
-/// Halts by a fault in a row after which a node stays down, whether it had settled or not.
+/// Consecutive halts after which a node stays down, whether it had settled or not.
 pub const FAULTS_MAX: u32 = 5;
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(500);
@@ -43,63 +42,51 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(30);
 /// The failures of a node since it last ran for a while.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Failures {
-    /// Unexpected exits in a row.
+    /// Consecutive unexpected exits.
     pub row: u32,
     /// Those of them that the node itself caused.
     pub own: u32,
-    /// Halts by a fault in a row. [`SETTLED_AFTER`] does not clear these.
+    /// Consecutive halts. [`SETTLED_AFTER`] does not clear these.
     pub faults: u32,
 }
 
 /// The phase of a node's process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// Nothing runs and nothing should.
+    /// Stopped on request, or not started yet.
     #[default]
     Stopped,
-    /// It runs and has not answered yet.
-    Starting {
-        /// Its earlier failures.
-        failures: Failures,
-    },
-    /// It runs and answers.
-    Running {
-        /// Its earlier failures.
-        failures: Failures,
-    },
-    /// It runs, and no longer answers.
-    Unhealthy {
-        /// Its earlier failures.
-        failures: Failures,
-    },
-    /// It was asked to stop and has not exited yet.
+    /// The process is running but has not responded yet.
+    Starting { failures: Failures },
+    /// The process is running and responding.
+    Running { failures: Failures },
+    /// The process is running but has stopped responding.
+    Unhealthy { failures: Failures },
+    /// The process was asked to stop and has not exited yet.
     Stopping {
         /// Whether it is started again afterwards.
         again: bool,
     },
-    /// It exited unexpectedly.
+    /// The process exited unexpectedly.
     Crashed {
-        /// Its failures.
         failures: Failures,
         /// Whether it is restarted after a back-off, or only on request.
         again: bool,
     },
-    /// It was removed from its cluster, and is not started again.
+    /// The node was removed from the cluster and is not restarted.
     Removed,
 }
 
 /// Why a process exited unexpectedly, as far as it matters for the next phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// It was removed from its cluster.
     Removed,
-    /// It halted by a fault.
+    /// The replica halted after a fault.
     Fault,
-    /// Its disk is full.
     DiskFull,
-    /// A signal from outside or a shortage of descriptors, memory or threads ended it, or the cause is unknown.
+    /// An external signal, resource exhaustion, or an unknown cause.
     External,
-    /// Another failure, also to start.
+    /// Any other failure, including a failed start.
     Failed,
 }
 
@@ -122,40 +109,33 @@ impl End {
     }
 }
 
-/// Hang-up, interrupt, kill and terminate. The process causes others itself, such as an abort.
+/// SIGHUP, SIGINT, SIGKILL and SIGTERM. Other signals, such as SIGABRT, count as failures of the node.
 const ENDING_SIGNALS: [i32; 4] = [1, 2, 9, 15];
 
-/// An event in the life of a node's process.
+/// An input of the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Input {
-    /// It should run.
     Start,
-    /// It should stop.
     Stop,
     /// A process that an earlier launcher left was found.
     Adopted,
     /// The adopted process is not this node's, and must not be signalled.
     Disowned,
-    /// It answers.
     ProbeSucceeded,
-    /// It does not answer.
     ProbeFailed,
-    /// It exited unexpectedly, or could not be started.
+    /// The process exited unexpectedly, or could not be started.
     Ended(End),
-    /// The timer has expired.
     TimerExpired,
 }
 
 /// What the task must do now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Output {
-    /// Nothing.
     None,
     /// Start a process; report [`Input::Ended`] if that fails.
     Spawn,
     /// Ask the process to stop, and report [`Input::TimerExpired`] after [`STOP_GRACE`].
     Terminate,
-    /// Kill the process.
     Kill,
     /// Report [`Input::TimerExpired`] after this time.
     Wait(Duration),
@@ -415,7 +395,7 @@ pub(crate) mod tests {
         assert_eq!(tries(ever(Fault), 0), Some(5));
         assert_eq!(tries(ever(Fault), 1), Some(5));
         assert_eq!(tries(ever(Fault).take(1_000), 2), None);
-        // Causes from outside are retried without end, and do not hide those of the node.
+        // External causes are retried indefinitely, and do not hide those of the node.
         assert_eq!(tries(ever(DiskFull).take(1_000), 0), None);
         assert_eq!(tries(ever(External).take(1_000), 0), None);
         assert_eq!(tries([External, Fault].into_iter().cycle(), 0), Some(10));

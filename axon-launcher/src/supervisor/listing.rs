@@ -1,11 +1,11 @@
 //! The nodes as `/api/v1` shows them: from the view of each node's task, the node's own status, and the
 //! leader's status. Pure.
 //!
-//! * Unknown values are `None`. A node that does not answer has no status, whatever it reported before.
+//! * Unknown values are `None`. A node that does not respond has no status, whatever it reported before.
 //! * The replication lag is what the leader reports, and unknown without a leader.
-//! * `membership` is what the best informed node reports, not the node itself.
+//! * `membership` is what the most up-to-date node reports, not the node itself.
 //!
-//! [`report`](crate::supervisor::report) does the same for the first control API.
+//! [`report`](crate::supervisor::report) does the same for `/api/control`.
 
 use super::client::Observation;
 use super::lifecycle::Phase;

@@ -3,6 +3,10 @@
 //! `axon-server run` never creates a cluster: a node that is not a member keeps sending join requests to the
 //! others. So a node is always started with the same command line. Elections, promotions and repairs are the
 //! cluster's own work.
+//!
+//! A [`node`] task runs the state machine of [`lifecycle`] on a [`process`], probes it with the [`client`] and
+//! publishes a [`view`]; [`listing`] and [`report`] turn the views into JSON. [`first_start`] creates the cluster, and
+//! [`secret`] the files that its nodes share.
 
 pub mod client;
 pub mod first_start;
@@ -60,27 +64,22 @@ const NOT_FOR_NODES: &[&str] = &[
     "AXON_LAUNCHER_TOKEN",
 ];
 
-/// How long the nodes keep old revisions, so that one can look up in the morning what was stored at night.
+/// The nodes' history retention: long enough to inspect last night's revisions.
 const HISTORY_AGE: [&str; 2] = ["--history-age", "24h"];
 
-/// Variables that set it otherwise.
+/// Variables that override it.
 const HISTORY_VARIABLES: [&str; 2] = ["AXON_HISTORY_AGE", "AXON_HISTORY_LATEST_ONLY"];
 
-/// Time between two looks at the nodes while waiting for them.
+/// The polling interval while waiting for nodes.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// Keeps the nodes of a cluster running. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Supervisor {
-    /// The data directory.
     pub data: Arc<DataDir>,
-    /// Which nodes there should be.
     pub manifest: ManifestStore,
-    /// The nodes.
     pub nodes: Nodes,
-    /// What happened.
     pub events: Arc<EventLog>,
-    /// Sends requests to the nodes.
     pub client: NodeClient,
     /// Held while a node is taken down, from the decision until it is down.
     pub taking_down: Arc<Mutex<()>>,
@@ -180,7 +179,7 @@ impl Supervisor {
         node
     }
 
-    /// Makes the command line that starts a node, the same for its first start and every later one.
+    /// Creates the command line that starts a node, the same for its first start and every later one.
     fn make_launch(&self, node: &NodeSpec) -> MakeLaunch {
         let (data, server, store) = (self.data.clone(), self.server.clone(), self.manifest.clone());
         let token = self.has_token.then(|| data.token());
@@ -216,7 +215,7 @@ impl Supervisor {
         })
     }
 
-    /// Makes the command line of `axon-server init` for a node.
+    /// Creates the command line of `axon-server init` for a node.
     pub fn init(&self, name: &NodeName) -> Launch {
         launch(&self.server, "init", name, &self.data)
     }
@@ -225,7 +224,7 @@ impl Supervisor {
     pub async fn start_desired(&self) {
         for name in self.manifest.get().nodes.into_iter().map(|node| node.name) {
             let Ok(node) = self.nodes.find(name.as_str()) else { continue };
-            // Whoever holds the lock acts on a newer request.
+            // The holder of the lock acts on a newer request.
             let Ok(_order) = node.order.try_lock() else { continue };
             let manifest = self.manifest.get();
             let Some(wanted) = manifest.node(&name) else { continue };
@@ -274,16 +273,11 @@ impl Nodes {
         self.all().iter().map(|node| (node.name().to_string(), node.view())).collect()
     }
 
-    /// Finds a node.
-    ///
-    /// # Errors
-    /// [`ControlError::UnknownNode`].
     pub fn find(&self, name: &str) -> Result<NodeHandle, ControlError> {
         let nodes = self.0.nodes.read().unwrap_or_else(PoisonError::into_inner);
         nodes.get(name).cloned().ok_or_else(|| ControlError::UnknownNode(name.to_owned()))
     }
 
-    /// Adds a node.
     pub fn insert(&self, node: NodeHandle) {
         let mut nodes = self.0.nodes.write().unwrap_or_else(PoisonError::into_inner);
         nodes.insert(node.name().to_string(), node);
@@ -300,9 +294,6 @@ impl Nodes {
     }
 
     /// Checks that the launcher is not stopping its nodes.
-    ///
-    /// # Errors
-    /// [`ControlError::Unavailable`].
     pub fn check_open(&self) -> Result<(), ControlError> {
         if self.0.closing.load(Ordering::SeqCst) {
             return Err(ControlError::Unavailable("the launcher is stopping".to_owned()));
@@ -317,7 +308,7 @@ fn launch(server: &Path, command: &str, name: &NodeName, data: &DataDir) -> Laun
     Launch { program: server.to_path_buf(), args, unset: NOT_FOR_NODES, log: data.log(name) }
 }
 
-/// Reports whether both ports of a slot are free.
+/// Returns whether both ports of a slot are free.
 pub fn slot_is_free(api_port: u16) -> bool {
     let taken = [api_port, api_port + 1]
         .into_iter()

@@ -1,13 +1,13 @@
 //! The task of one supervised node: it owns the node's process and keeps it in the desired state.
 //!
-//! [`lifecycle`] decides what follows from an event; this task carries it out.
+//! [`lifecycle`] decides what follows from an event; this task executes it.
 //!
 //! * A node has at most one process: only this task starts one, and first it looks for one that an earlier
 //!   launcher left.
 //! * The [`View`] is never older than the last transition, so a stopped node is never shown as running.
-//! * An adopted process is signalled only if no other server answers at the node's address, which is checked
-//!   right before.
-//! * Transitions that matter to people become events, here and nowhere else.
+//! * An adopted process is signalled only if no other server responds at the node's address, which is checked right
+//!   before.
+//! * Transitions that matter to operators become events, here and nowhere else.
 //! * The process survives the task, which ends when its [`NodeHandle`] is dropped.
 
 use super::client::{NodeClient, Observation};
@@ -27,17 +27,17 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Time between two probes of a node that runs, and of one that has not answered yet.
+/// Interval between probes of a node that runs, and of one that has not responded yet.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 const PROBE_EVERY_AT_START: Duration = Duration::from_millis(50);
 
 /// How long after its start a node that is not ready yet is probed as often as at its start.
 const EAGER_FOR: Duration = Duration::from_secs(10);
 
-/// Probes in a row without an answer after which a node counts as silent.
+/// Consecutive failed probes after which a node counts as unresponsive.
 const UNRESPONSIVE_AFTER: u32 = 2;
 
-/// Time between two checks of the log's size.
+/// Interval between checks of the log's size.
 const ROTATE_EVERY: Duration = Duration::from_secs(10);
 
 /// Lines of the log that are stored with the exit of a process.
@@ -46,15 +46,11 @@ const LAST_LINES: usize = 50;
 /// The name, port and files of a node. They never change.
 #[derive(Debug)]
 pub struct Location {
-    /// Its name.
     pub name: NodeName,
-    /// Its cluster.
     pub cluster: ClusterId,
-    /// The port of its API.
     pub api_port: u16,
     /// Its replica's directory, absolute.
     pub replica: std::path::PathBuf,
-    /// Its log.
     pub log: Log,
 }
 
@@ -69,7 +65,6 @@ enum Command {
 /// A handle on a supervised node.
 #[derive(Debug, Clone)]
 pub struct NodeHandle {
-    /// Its name, port and files.
     pub location: Arc<Location>,
     /// Held while it is started, stopped or deleted on request, so that requests do not interleave.
     pub order: Arc<Mutex<()>>,
@@ -110,22 +105,20 @@ impl NodeHandle {
         Self { location, order: Arc::default(), commands, view }
     }
 
-    /// Its name.
     pub fn name(&self) -> &NodeName {
         &self.location.name
     }
 
-    /// Its state.
     pub fn view(&self) -> View {
         self.view.borrow().clone()
     }
 
-    /// Starts it; returns once that is under way.
+    /// Starts it; returns once that is in progress.
     pub async fn start(&self) {
         self.send(Command::Start).await;
     }
 
-    /// Stops it; returns once that is under way.
+    /// Stops it; returns once that is in progress.
     pub async fn stop(&self) {
         self.send(Command::Stop).await;
     }
@@ -148,9 +141,7 @@ impl NodeHandle {
     }
 
     /// Waits until it has no process; one that does not stop in time is killed.
-    ///
-    /// # Errors
-    /// When the killed process has not exited.
+    /// Fails if the killed process has not exited.
     pub async fn until_stopped(&self) -> Result<(), ControlError> {
         if self.until(STOP_GRACE * 2, |view| view.pid.is_none()).await {
             return Ok(());
@@ -202,7 +193,7 @@ impl Task {
                         Command::Stop => self.step(Input::Stop),
                         Command::Kill => self.process.iter().for_each(Process::kill),
                     }
-                    // The caller may be gone; the command was carried out all the same.
+                    // The caller may be gone; the command was executed anyway.
                     done.send(()).ok();
                 }
                 Some(exit) = OptionFuture::from(self.process.as_mut().map(Process::exited)) => {
@@ -266,7 +257,7 @@ impl Task {
         }
     }
 
-    /// Records a transition that matters to people.
+    /// Records a transition that matters to operators.
     fn announce(&self, before: Phase, phase: Phase) {
         let view = self.publish.borrow();
         let name = &self.location.name;
@@ -298,8 +289,8 @@ impl Task {
         self.events.record(Event { exit, ..event });
     }
 
-    /// Disowns an adopted process if another server answers at the node's address: then the process is not
-    /// this node's.
+    /// Disowns an adopted process if another server responds at the node's address: then the process is not this
+    /// node's.
     async fn check_adopted(&mut self) {
         let Some(pid) = self.process.as_ref().filter(|found| found.is_adopted()).map(Process::pid)
         else {

@@ -11,7 +11,7 @@
 //! * A signal goes only to the process that was started or adopted, never to a reused id.
 //! * Dropping a [`Process`] leaves it running.
 //!
-//! Adoption needs Linux. Elsewhere a left-over process shows as a taken port.
+//! Adoption needs Linux. Elsewhere an orphaned process shows as a port in use.
 
 use super::resources;
 use crate::data_dir::logs;
@@ -28,16 +28,14 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, SystemTime};
 use tokio::process::{Child, Command};
 
-/// Time between two checks whether an adopted process has exited.
+/// Interval between checks whether an adopted process has exited.
 #[cfg(target_os = "linux")]
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// A command line, and the file for its output.
 #[derive(Debug, Clone)]
 pub struct Launch {
-    /// The program.
     pub program: PathBuf,
-    /// Its arguments.
     pub args: Vec<OsString>,
     /// Variables of the launcher's environment that it does not inherit.
     pub unset: &'static [&'static str],
@@ -59,9 +57,7 @@ impl Launch {
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitReason {
-    /// With this code.
     Code(u8),
-    /// By this signal.
     Signal(i32),
     /// Unknown: it was adopted.
     Unknown,
@@ -124,6 +120,9 @@ enum Kind {
 
 impl Process {
     /// Starts a process.
+    ///
+    /// # Errors
+    /// When the log cannot be opened, or the program cannot be executed.
     pub fn spawn(launch: &Launch) -> io::Result<Self> {
         let log = logs::open(&launch.log)?;
         let child = launch.command().stdout(log.try_clone()?).stderr(log).spawn()?;
@@ -163,12 +162,12 @@ impl Process {
         None
     }
 
-    /// Reports whether it was started by an earlier launcher.
+    /// Returns whether it was started by an earlier launcher.
     pub fn is_adopted(&self) -> bool {
         !matches!(self.kind, Kind::Child(_))
     }
 
-    /// Reports whether `flag value` is on its command line.
+    /// Returns whether `flag value` is on its command line.
     pub fn was_given(&self, flag: &str, value: &Path) -> bool {
         holds_argument(self.pid, flag, value)
     }
@@ -203,12 +202,12 @@ impl Process {
         }
     }
 
-    /// Asks it to stop.
+    /// Sends SIGTERM.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// Kills it.
+    /// Sends SIGKILL.
     pub fn kill(&self) {
         self.signal(Signal::KILL);
     }
@@ -241,7 +240,7 @@ fn has_ended(pidfd: &std::os::fd::OwnedFd) -> bool {
     poll(&mut polled, Some(&no_wait)).is_ok_and(|ready| ready > 0)
 }
 
-/// Reports whether a process of this user has `flag value` on its command line.
+/// Returns whether a process of this user has `flag value` on its command line.
 fn holds_argument(pid: u32, flag: &str, value: &Path) -> bool {
     let owner = std::fs::metadata(format!("/proc/{pid}")).map(|found| found.uid());
     if owner.is_ok_and(|owner| owner != rustix::process::geteuid().as_raw()) {

@@ -1,4 +1,4 @@
-//! The state of the nodes for the first control API, from the view of each node's task. Pure.
+//! The state of the nodes for `/api/control`, from the view of each node's task. Pure.
 //!
 //! Unknown values are `null`.
 
@@ -11,62 +11,49 @@ use axon_server::wire::{Peer, Status};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// A node in the answer to `GET /api/control/nodes`.
+/// A node in the response to `GET /api/control/nodes`.
 #[derive(Debug, Clone, Serialize, PartialEq, Eq)]
 pub struct NodeReport {
-    /// Its name.
     pub id: String,
-    /// The port of its API.
     pub api_port: u16,
-    /// `online` if it runs and answers, else `offline`.
+    /// `online` if it runs and responds, else `offline`.
     pub status: &'static str,
     /// Whether it is the leader, as far as is known: true for one node at most.
     pub is_leader: bool,
-    /// The id that the cluster gave it.
     pub node_id: Option<NodeId>,
-    /// `voter`, `learner` or `none`, as the best informed node reports.
+    /// `voter`, `learner` or `none`, as the most up-to-date node reports.
     pub membership: Option<&'static str>,
     /// Its Raft state, as it reports: `leader`, `follower`, `candidate` or `learner`.
     pub role: Option<String>,
-    /// Whether it can serve.
+    /// Whether it is ready to serve requests.
     pub ready: bool,
-    /// Its Raft term.
     pub term: Option<u64>,
-    /// The last entry that it has applied.
     pub applied_index: Option<u64>,
-    /// Its version.
     pub version: Option<String>,
-    /// The port for its peers.
     pub peer_port: u16,
-    /// Its process id.
     pub pid: Option<u32>,
-    /// The phase of its process.
     pub phase: &'static str,
     /// When the phase began, in milliseconds since 1970.
     pub since: u64,
-    /// Whether it should run.
     pub desired: Desired,
-    /// The progress of its decommissioning.
     pub decommission: Option<Decommission>,
-    /// What is wrong, in a sentence.
+    /// The current error, if any.
     pub trouble: Option<String>,
-    /// How its last process ended.
     pub last_exit: Option<Exit>,
 }
 
 /// The reports of the nodes that matter for the cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Reports<'a> {
-    /// The leader's, if a quorum answers it.
+    /// The leader's, if a quorum acknowledges it.
     pub leader: Option<&'a Status>,
     /// That of the node that claims to be the leader, with or without a quorum.
     pub claimant: Option<&'a Status>,
-    /// The best informed node's, if any node answers.
+    /// The most up-to-date node's, if any node responds.
     pub informed: Option<&'a Status>,
 }
 
 impl<'a> Reports<'a> {
-    /// Selects them.
     pub fn of(views: &'a BTreeMap<String, View>) -> Self {
         let statuses = || views.values().filter_map(View::status);
         // Two may claim it: the one of the older term does not know yet that it was deposed.
@@ -76,12 +63,12 @@ impl<'a> Reports<'a> {
         Self { leader, claimant, informed }
     }
 
-    /// Reports whether the claimed leader reaches another member.
+    /// Returns whether the claimed leader reaches another member.
     pub fn reaches(self, id: NodeId) -> bool {
         self.claimant.and_then(|leader| peer(leader, id)).is_some_and(|peer| peer.alive)
     }
 
-    /// Returns a node's membership, if any node answers.
+    /// Returns a node's membership, if any node responds.
     pub fn membership(self, id: Option<NodeId>) -> Option<Membership> {
         let informed = self.informed?;
         Some(match id {
@@ -92,7 +79,7 @@ impl<'a> Reports<'a> {
     }
 }
 
-/// Reports whether a node claims to be the leader.
+/// Returns whether a node claims to be the leader.
 pub fn is_leader(status: &Status) -> bool {
     status.raft_state == RaftState::Leader.as_str()
 }
@@ -166,7 +153,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// A node with that status that runs and answers.
+    /// A node with that status that runs and responds.
     pub(crate) fn view(name: &str, id: u64, raft_state: &str, term: u64) -> View {
         let status = status(name, id, raft_state, term);
         View {

@@ -1,4 +1,4 @@
-//! The age and the resources of a running process, from `/proc`. Unknown on systems other than Linux, and for a
+//! The start time and the resource usage of a process, from `/proc`. Unknown on systems other than Linux, and for a
 //! process that has exited.
 
 use procfs_core::process::Stat;
@@ -6,10 +6,10 @@ use procfs_core::{FromRead, Uptime};
 use rustix::param::{clock_ticks_per_second, page_size};
 use std::time::{Duration, SystemTime};
 
-/// The resources that a process uses.
+/// The resource usage of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// Processor time since its start.
+    /// CPU time since its start.
     pub cpu: Duration,
     /// Resident memory, in bytes.
     pub rss: u64,

@@ -1,4 +1,4 @@
-//! Secrets in files: the cluster's secret, which its nodes prove to each other, and the access token.
+//! Secrets in files: the cluster secret, which authenticates peers, and the access token.
 //!
 //! * A secret is never on a command line, in a log or in an error. Nodes get the names of files.
 //! * A file that others may read is rejected, not repaired: somebody may have read it already.
@@ -10,8 +10,8 @@
 //! reject it and the cluster would lose its members one by one; so the launcher refuses to start and says
 //! what to do.
 //!
-//! The launcher's own token is only between it and its nodes. They take up a new one by themselves; a node that was
-//! started without the token's file is restarted ([`rolling_restart::renew`](crate::actions::rolling_restart::renew)).
+//! The launcher's own token is only between it and its nodes. They reload it on change; a node that was started without
+//! the token's file is restarted ([`rolling_restart::renew`](crate::actions::rolling_restart::renew)).
 
 use super::process::Process;
 use crate::data_dir::DataDir;
@@ -30,10 +30,9 @@ pub const OPTION: &str = "--secret-file";
 /// The option of `axon-server` that names the file with the launcher's own token.
 pub const LAUNCHER_OPTION: &str = "--launcher-token-file";
 
-/// The token that clients show to the launcher, and the launcher to its nodes.
+/// A bearer token, which clients present to the launcher and the launcher to its nodes.
 #[derive(Clone)]
 pub struct AccessToken {
-    /// Checks what clients show.
     pub token: Token,
     text: String,
 }
@@ -44,30 +43,30 @@ impl AccessToken {
         Self { token, text }
     }
 
-    /// Makes a token that no node knows yet.
+    /// Creates a token that no node knows yet.
     pub fn random() -> Self {
         let text = random_digits();
         Self::new((Token::new(&text).expect("random digits are a valid token"), text))
     }
 
-    /// The header that shows it to a node.
+    /// Returns it as an `Authorization` header.
     pub fn bearer(&self) -> HeaderValue {
         Self::header(&self.text)
     }
 
-    /// The header that shows the token `text`.
+    /// Returns the token `text` as an `Authorization` header.
     pub fn header(text: &str) -> HeaderValue {
         sensitive(&format!("Bearer {text}"))
     }
 
-    /// The header that tells a node for which client the launcher sends a request.
+    /// Returns the header that passes the address of a forwarded request's client to a node.
     pub fn forwarded_for(&self, peer: IpAddr) -> HeaderValue {
         sensitive(&format!("{} {peer}", self.text))
     }
 }
 
 fn sensitive(text: &str) -> HeaderValue {
-    // A node's tokens have only such characters; anything else is no token.
+    // Valid tokens are printable ASCII, so anything else may be replaced by an empty one.
     let mut value = HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""));
     value.set_sensitive(true);
     value
@@ -82,9 +81,7 @@ impl fmt::Debug for AccessToken {
 /// What the launcher and its nodes share.
 #[derive(Debug)]
 pub struct Shared {
-    /// The cluster's secret.
     pub secret: Secret,
-    /// The launcher's own token.
     pub own: AccessToken,
     /// The nodes that run without the launcher's own token.
     pub outdated: Vec<RunningNode>,
@@ -92,9 +89,6 @@ pub struct Shared {
 
 /// Writes the files that the nodes share, before any node is started: the cluster's secret, the access token
 /// and the launcher's own token.
-///
-/// # Errors
-/// A sentence that says what to do.
 pub fn share(
     data: &DataDir,
     manifest: &Manifest,
@@ -174,9 +168,7 @@ fn provide(path: &Path, running: &[RunningNode]) -> Result<(), String> {
 /// A node that runs before the launcher has started any.
 #[derive(Debug)]
 pub struct RunningNode {
-    /// Its name.
     pub name: String,
-    /// Its process.
     pub pid: u32,
     /// Whether it was started with the secret's file.
     has_secret: bool,

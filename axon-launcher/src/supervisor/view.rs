@@ -9,7 +9,6 @@ use axon_server::wire::Status;
 /// How a process ended.
 #[derive(Debug, Clone)]
 pub struct LastExit {
-    /// How, and when.
     pub exit: Exit,
     /// Whether it was asked to stop.
     pub wanted: bool,
@@ -18,7 +17,6 @@ pub struct LastExit {
 /// The state of a node, as its task sees it. Times are milliseconds since 1970.
 #[derive(Debug, Clone, Default)]
 pub struct View {
-    /// The phase of its process.
     pub phase: Phase,
     /// When the phase began.
     pub since: u64,
@@ -32,14 +30,13 @@ pub struct View {
     pub observed: Observation,
     /// The id that it last reported, also while it is down.
     pub node_id: Option<NodeId>,
-    /// How its last process ended.
     pub last_exit: Option<LastExit>,
-    /// What is wrong, in a sentence, if anything is.
+    /// The current error, if any.
     pub trouble: Option<String>,
 }
 
 impl View {
-    /// Reports whether the node runs and answers.
+    /// Returns whether the node runs and responds.
     pub fn online(&self) -> bool {
         matches!(self.phase, Phase::Running { .. })
     }
@@ -51,7 +48,7 @@ impl View {
         self.observed = observed;
     }
 
-    /// Returns the node's status, if it runs and answers.
+    /// Returns the node's status, if it runs and responds.
     pub fn status(&self) -> Option<&Status> {
         self.observed.status().filter(|_| self.online())
     }

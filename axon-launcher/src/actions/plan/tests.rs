@@ -18,8 +18,8 @@ const ACTIONS: [Action; 8] = [
     Action::Decommission,
 ];
 
-/// A cluster in letters, node1 first: `L` is the leader, `v` a voter that answers, `x` one that does not,
-/// `l` a learner that answers, `y` one that does not, `n` runs and is no member, `b` has no data.
+/// A cluster in letters, node1 first: `L` is the leader, `v` a voter that responds, `x` one that does not, `l` a
+/// learner that responds, `y` one that does not, `n` runs and is no member, `b` has no data.
 fn cluster(letters: &str) -> ClusterState {
     let node = |(number, letter): (usize, char)| NodeState {
         name: format!("node{}", number + 1),

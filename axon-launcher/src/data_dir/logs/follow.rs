@@ -4,7 +4,7 @@
 //! counts the rotations, which only it does.
 //!
 //! * A follower gets every line once and in order, or the number of dropped lines.
-//! * A line is returned once it is complete. One without an end is cut.
+//! * A line is returned once it is complete. An overlong line is truncated.
 //! * The size of a read is bounded, and so is how far a follower may fall behind.
 //!
 //! All functions read files, and may block.
@@ -35,7 +35,6 @@ const CAUGHT_UP_BYTES: u64 = 64 << 10;
 /// The log of a node, for its rotation and its readers.
 #[derive(Debug)]
 pub struct Log {
-    /// The file that is written.
     pub path: PathBuf,
     /// Grows with each rotation. Starts with the time, so that positions of an earlier launcher are not valid.
     generation: RwLock<u64>,
@@ -141,7 +140,7 @@ impl Log {
             let (_, bytes) = part(&path, |_| at.offset, READ_BYTES)?;
             let ends_here = at.offset + bytes.len() as u64 >= length;
             let whole = match bytes.iter().rposition(|byte| *byte == b'\n') {
-                // An old file does not grow any more; a line without an end is cut.
+                // An old file does not grow any more; an overlong line is truncated.
                 _ if is_old && ends_here => bytes.len(),
                 None if bytes.len() as u64 == READ_BYTES => bytes.len(),
                 found => found.map_or(0, |at| at + 1),

@@ -6,37 +6,30 @@
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// How bad it is.
+/// The level of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogLevel"))]
 pub enum Level {
-    /// Every step.
     Trace,
-    /// For whoever looks for a fault.
     Debug,
-    /// Worth knowing.
     Info,
-    /// Worth a look.
     Warn,
-    /// Something is broken.
     Error,
 }
 
-/// A line, as it is shown.
+/// A parsed log line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogLine"))]
 pub struct Line {
-    /// When it was written, in milliseconds since 1970, if it says so.
+    /// The timestamp of the line, if any, in milliseconds since 1970.
     pub time: Option<u64>,
-    /// How bad it is, if it says so.
     pub level: Option<Level>,
     /// The line, without colours.
     pub text: String,
 }
 
 impl Line {
-    /// Parses a line.
     pub fn parse(text: String) -> Self {
         let (time, level) = if text.starts_with('{') { of_object(&text) } else { of_text(&text) };
         Self { time, level, text }
@@ -60,7 +53,7 @@ impl LineFilter {
         Self { level, text: text.map(str::to_lowercase), level_accepted: None }
     }
 
-    /// Reports whether it selects a line. Must be called for all lines, in order.
+    /// Returns whether it selects a line. Must be called for all lines, in order.
     pub fn accepts(&mut self, line: &Line) -> bool {
         let accepted = match (self.level, line.level) {
             (None, _) => true,

@@ -1,4 +1,4 @@
-//! `/api/v1/alerts`: the limits of incidents and the webhook.
+//! `/api/v1/alerts`: the thresholds of incidents and the webhook.
 
 use super::request::{actor, body};
 use crate::monitor::alerts::post as send;
@@ -43,7 +43,7 @@ async fn replace(
     Ok(Json(settings))
 }
 
-/// Sends a test message to the webhook, and answers when it was accepted.
+/// Sends a test message to the webhook, and responds when it was accepted.
 async fn test(State(live): State<Arc<Live>>) -> Result<Json<Value>, Problem> {
     let Some(url) = live.alerts.settings().webhook else {
         return Err(Problem::new(Code::Conflict, "no webhook is configured"));

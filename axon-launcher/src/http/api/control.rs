@@ -1,7 +1,7 @@
-//! `/api/control`: the first control API, which scripts rely on.
+//! `/api/control`: the control API for scripts.
 //!
-//! Its requests are the operations of `/api/v1`, with two differences: a request waits for the running operation on
-//! the same node instead of failing, and is answered when the operation is done or only waits.
+//! Its requests are the operations of `/api/v1`, with two differences: a request waits for the running operation on the
+//! same node instead of failing, and returns when the operation is done or only waits.
 
 use super::request::{Id, actor, body, detached};
 use crate::actions::plan::Action;
@@ -58,7 +58,7 @@ fn act(action: Action) -> MethodRouter<Actions> {
     })
 }
 
-/// Starts an operation, waits until it is done, and answers with the node as it is then.
+/// Starts an operation, waits until it is done, and responds with the node as it is then.
 async fn respond(
     actions: &Actions,
     id: String,

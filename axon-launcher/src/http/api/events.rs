@@ -1,4 +1,4 @@
-//! `GET /api/v1/events`: what happened, newest first, as a page or as lines of JSON.
+//! `GET /api/v1/events`: what happened, newest first, as a page or as JSON lines.
 
 use super::request::number;
 use crate::journal::events::{EventLog, Filter};
@@ -43,13 +43,13 @@ async fn list(
     Ok(Json(json!({ "events": found, "next": next })).into_response())
 }
 
-/// Reports whether the client accepts lines of JSON.
+/// Returns whether the client accepts JSON lines.
 pub fn accepts_lines(headers: &HeaderMap) -> bool {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     accept.is_some_and(|accept| accept.contains(NDJSON))
 }
 
-/// Answers with a line of JSON for each item.
+/// Responds with a line of JSON for each item.
 pub fn as_lines(items: &[impl Serialize]) -> Response {
     let mut body = Vec::new();
     for item in items {

@@ -28,7 +28,7 @@ async fn metrics(
     Ok(Json(live.metrics().page(interval.unwrap_or(hour))))
 }
 
-/// Answers with pairs of a time and the revision from then on, oldest first.
+/// Responds with pairs of a time and the revision from then on, oldest first.
 async fn revisions(
     State(live): State<Arc<Live>>,
     RawQuery(query): RawQuery,

@@ -22,7 +22,7 @@ use axum::{Router, middleware};
 use request::BODY_BYTES_MAX;
 use std::sync::Arc;
 
-/// Makes the router for all requests to the launcher.
+/// Creates the router for all requests to the launcher.
 pub fn router(launcher: &Launcher, ui: Ui) -> Router {
     let Launcher { guard, actions, live, .. } = launcher;
     let supervisor = &actions.supervisor;

@@ -1,7 +1,7 @@
 //! `/api/v1/nodes`, `/api/v1/actions`, `/api/v1/cluster`: the nodes, and actions on them.
 //!
-//! `?dry_run=true` returns what an action would do. Otherwise the action starts and is answered 202 with its
-//! operation, or, with `?wait=true`, 200 once it has ended.
+//! `?dry_run=true` returns what an action would do. Otherwise the action starts and returns 202 with its operation, or,
+//! with `?wait=true`, 200 once it has ended.
 
 use super::request::{Id, actor, body, detached};
 use crate::actions::plan::Action;
@@ -23,7 +23,7 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest wait for the end of an operation; then the answer is 202.
+/// The longest wait for the end of an operation; then the response is 202.
 const WAIT_MAX: Duration = Duration::from_mins(2);
 
 pub fn routes(actions: Actions, live: Arc<Live>) -> Router {
@@ -143,7 +143,7 @@ fn check_empty(received: Result<Bytes, BytesRejection>) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Starts an operation and answers with it.
+/// Starts an operation and responds with it.
 async fn respond(
     actions: &Actions,
     wait: bool,

@@ -26,7 +26,7 @@ async fn find(State(actions): State<Actions>, Id(id): Id<u64>) -> Result<Json<Op
     Ok(Json(actions.operations.find(id).ok_or(ControlError::UnknownOperation(id))?))
 }
 
-/// Cancels an operation before its next step, or immediately if it only waits; answers with its present state.
+/// Cancels an operation before its next step, or immediately if it only waits; responds with its current state.
 async fn cancel(
     State(actions): State<Actions>,
     Id(id): Id<u64>,

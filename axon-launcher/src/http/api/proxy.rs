@@ -1,7 +1,7 @@
 //! `/api/v1/kv` and other routes of the cluster's own API, so that a browser needs one origin.
 //!
 //! The request goes to the node in `?node=`, or else to the leader, or else to a node that is ready, or else to one
-//! that answers.
+//! that responds.
 //!
 //! * Bodies are streamed both ways; only the node limits their size.
 //! * A request is sent to one node, once.
@@ -40,7 +40,7 @@ const HEADERS: [HeaderName; 10] = [
     HeaderName::from_static("x-request-id"),
 ];
 
-/// The answer headers that are only for the connection to the node.
+/// The response headers that are only for the connection to the node.
 const NOT_RETURNED: [HeaderName; 2] = [header::CONNECTION, header::TRANSFER_ENCODING];
 
 /// Takes all paths below `/api` that have no route of their own.
@@ -128,7 +128,7 @@ fn known_headers(headers: &HeaderMap) -> HeaderMap {
     known
 }
 
-/// Selects the node that answers and is the best to represent the cluster, or the one that is `wanted`.
+/// Selects the node that responds and is the best to represent the cluster, or the one that is `wanted`.
 fn choose(nodes: &Nodes, wanted: Option<&str>) -> Result<NodeHandle, Problem> {
     let (node, unresponsive) = if let Some(name) = wanted {
         let _: NodeName = name.parse().map_err(Problem::bad_request)?;

@@ -65,7 +65,7 @@ pub async fn detached<T: Send + 'static>(
     Ok(tokio::spawn(work).await.map_err(ControlError::from)??)
 }
 
-/// Rejects one reader or follower too many.
+/// Rejects a stream beyond the limit.
 pub fn too_many(error: String) -> Problem {
     Problem::new(Code::Overloaded, error).retryable()
 }

@@ -1,4 +1,4 @@
-//! Server-sent events: the answer with a stream of them.
+//! Responses with server-sent events.
 
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
@@ -12,7 +12,7 @@ const PING_EVERY: Duration = Duration::from_secs(10);
 /// When a browser reconnects.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
-/// Answers with a stream of events, at the pace of the reader.
+/// Responds with a stream of events, at the pace of the reader.
 pub fn respond(events: impl Stream<Item = Event> + Send + 'static) -> Response {
     let first = Event::default().retry(RECONNECT_AFTER);
     let events = stream::iter([first]).chain(events).map(Ok::<_, Infallible>);

@@ -1,7 +1,7 @@
 //! `GET /api/v1/stream`: the cluster as it changes, as server-sent events.
 //!
 //! The first message is a `snapshot`, unless the reader resumes with `Last-Event-ID`. A reader holds a number and
-//! nothing else: one that is too slow for the ring gets another snapshot. The answer ends after `bye`.
+//! nothing else: one that is too slow for the ring gets another snapshot. The response ends after `bye`.
 
 use super::request::too_many;
 use super::sse;

@@ -1,7 +1,7 @@
-//! Events on disk: lines of JSON in a few files of bounded size. The oldest file is dropped.
+//! Events on disk: JSON lines in a few files of bounded size. The oldest file is dropped.
 //!
-//! `events.jsonl` is written; `events.jsonl.1` to `.3` are older. A line that is incomplete or garbled is
-//! skipped and stays in the file; the next event begins on a new line.
+//! `events.jsonl` is written; `events.jsonl.1` to `.3` are older. A line that is incomplete or malformed is skipped and
+//! stays in the file; the next event begins on a new line.
 
 use crate::data_dir::files::{if_exists, private_directory};
 use crate::data_dir::logs;
@@ -30,11 +30,10 @@ const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 /// The position of an event in a node's own list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
-    /// The node that reported it.
     pub node: String,
-    /// The start of the node.
+    /// The node's boot id.
     pub boot: u64,
-    /// The event's number since that start.
+    /// The event's sequence number within that boot.
     pub seq: u64,
 }
 
@@ -53,7 +52,6 @@ type Job = (Vec<u8>, Option<SyncSender<()>>);
 /// The files, and the thread that writes them. It ends when this is dropped and everything is written.
 #[derive(Debug)]
 pub(super) struct EventStore {
-    /// The file that is written.
     path: PathBuf,
     jobs: SyncSender<Job>,
 }

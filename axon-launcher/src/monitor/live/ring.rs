@@ -24,7 +24,7 @@ pub const MESSAGES_MAX: usize = 4_096;
 /// Bytes of the messages in the ring.
 pub const BYTES_MAX: usize = 16 << 20;
 
-/// Messages in one answer to a reader.
+/// Messages in one response to a reader.
 const READ_MAX: usize = 64;
 
 /// Ticks in a snapshot: 15 minutes.
@@ -39,18 +39,16 @@ const OPERATIONS_MAX: usize = 100;
 /// Incidents in a snapshot.
 const INCIDENTS_MAX: usize = 50;
 
-/// Least time between two messages with figures of the same node.
+/// Minimum time between two messages with figures of the same node.
 const FIGURES_EVERY: Duration = Duration::from_millis(500);
 
-/// Least time between two messages about a running operation.
+/// Minimum time between two messages about a running operation.
 const OPERATION_EVERY: Duration = Duration::from_millis(250);
 
 /// One message of the stream.
 #[derive(Debug)]
 pub struct Message {
-    /// Its number.
     pub seq: u64,
-    /// Its kind.
     pub event: &'static str,
     /// Its content: a JSON object on one line.
     pub data: String,
@@ -59,7 +57,7 @@ pub struct Message {
 /// The ring of messages.
 #[derive(Debug)]
 pub struct Ring {
-    /// Tells starts of the launcher apart.
+    /// Identifies this run of the launcher.
     pub epoch: u64,
     inner: Mutex<Inner>,
     last: watch::Sender<u64>,
@@ -168,7 +166,7 @@ impl Ring {
         });
     }
 
-    /// Reports whether the last message was sent.
+    /// Returns whether the last message was sent.
     pub fn is_closed(&self) -> bool {
         self.lock().closed
     }

@@ -51,7 +51,7 @@ async fn every_request_carries_the_token_of_its_sender_and_its_own_path() {
 
 #[tokio::test]
 async fn bodies_are_streamed_both_ways() {
-    // Answers each part immediately, before the request is complete.
+    // Echoes each part immediately, before the request is complete.
     let echo = |body: Body| async move { body };
     let port = serve(Router::new().fallback(any(echo))).await;
     let (parts, rest) = mpsc::channel::<Bytes>(1);

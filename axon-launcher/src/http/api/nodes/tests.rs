@@ -113,7 +113,7 @@ async fn a_dry_run_and_the_action_are_rejected_alike_and_each_action_is_an_event
     assert_eq!((event.kind.as_str(), event.actor.as_str()), ("decommission", "anna"));
     assert_eq!(event.node.as_deref(), Some("node1"));
 
-    // No node answers, so the effect on the quorum is unknown.
+    // No node responds, so the effect on the quorum is unknown.
     let (status, _, dry) =
         ask(&app, "POST", "/api/v1/actions/rolling_restart?dry_run=true", "").await;
     assert_eq!((status, &dry["allowed"]), (200, &json!(false)));
