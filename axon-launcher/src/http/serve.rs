@@ -48,7 +48,7 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Arc<Tls>) {
         .await;
 }
 
-async fn response<B>(router: Router, request: Request<B>) -> Response
+async fn respond<B>(router: Router, request: Request<B>) -> Response
 where
     B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static,
 {
