@@ -47,7 +47,7 @@ pub struct Node {
     pub since: u64,
     pub desired_running: bool,
     /// The current error, if any.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
     /// The last exit, if it was unexpected.
     pub exit: Option<Exit>,
     /// The number of consecutive unexpected exits.

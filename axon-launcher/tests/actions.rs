@@ -290,10 +290,10 @@ async fn a_node_that_keeps_halting_stays_down_with_its_reason_until_it_is_starte
         })
         .await;
     assert_eq!((&down["failures"], &down["exit"]["code"]), (&json!(5), &json!(3)), "{down}");
-    let trouble = down["trouble"].as_str().unwrap();
+    let error = down["error"].as_str().unwrap();
     assert!(
-        trouble.contains("a checksum is wrong") && trouble.contains("until it is started"),
-        "{trouble}"
+        error.contains("a checksum is wrong") && error.contains("until it is started"),
+        "{error}"
     );
     assert_eq!(down["desired_running"], true);
     std::fs::remove_file(&broken).unwrap();

@@ -272,7 +272,7 @@ pub async fn until_shown(
             return Ok(());
         }
         let lag = shown.lag.map(|lag| format!("{lag} entries behind"));
-        let missing = shown.trouble.or(lag).unwrap_or_else(|| "not ready yet".to_owned());
+        let missing = shown.error.or(lag).unwrap_or_else(|| "not ready yet".to_owned());
         run.note(&missing);
         let stays_down = match shown.state {
             State::Crashed => shown.next_start.is_none(),
@@ -400,8 +400,7 @@ async fn until_started(node: &NodeHandle) -> Result<(), ControlError> {
     let (name, view) = (node.name(), node.view());
     match view.phase {
         Phase::Crashed { .. } => {
-            let reason =
-                view.trouble.unwrap_or_else(|| "the process exited immediately".to_owned());
+            let reason = view.error.unwrap_or_else(|| "the process exited immediately".to_owned());
             Err(ControlError::StartFailed { name: name.to_string(), reason })
         }
         Phase::Removed => Err(ControlError::Rejected(format!(

@@ -128,8 +128,8 @@ fn of_node(node: &Node, limits: &AlertSettings, found: &mut Vec<Condition>) {
     let warning =
         |kind, cause: String, next: String| Condition::new(kind, Severity::Warning, cause, next);
     if node.state == State::Crashed {
-        let trouble = node.trouble.as_deref().unwrap_or("the process exited");
-        found.push(crash(name, format!("{name}: {trouble}"), node.next_start.is_none()));
+        let error = node.error.as_deref().unwrap_or("the process exited");
+        found.push(crash(name, format!("{name}: {error}"), node.next_start.is_none()));
     }
     if node.state == State::Unhealthy && node.role.is_none() {
         let cause = format!("{name} is running but not responding");
@@ -329,7 +329,7 @@ mod tests {
     fn state(down: usize) -> (Cluster, Vec<Node>) {
         let (manifest, mut views) = site(3, 0, 3 - down, true);
         for view in views.values_mut().filter(|view| matches!(view.phase, Phase::Crashed { .. })) {
-            view.trouble = Some("was killed (signal 9)".to_owned());
+            view.error = Some("was killed (signal 9)".to_owned());
         }
         let cluster = health::cluster(&manifest, &views, &Members::default());
         (cluster, listing::nodes(&manifest, &views))

@@ -38,7 +38,7 @@ fn node(spec: &NodeSpec, view: &View, reports: Reports<'_>) -> Node {
         state: state(spec, view, reports),
         since: view.since,
         desired_running: spec.desired == Desired::Running,
-        trouble: view.trouble.clone(),
+        error: view.error.clone(),
         exit: view.last_exit.as_ref().filter(|last| !last.wanted).map(|last| last.exit.clone()),
         failures: view.phase.failures(),
         next_start: view.next_start,

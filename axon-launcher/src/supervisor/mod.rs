@@ -1,4 +1,4 @@
-//! Runs the nodes of the manifest, one [`NodeHandle`] task each.
+//! Runs the nodes of the manifest, one task each.
 //!
 //! `axon-server run` never creates a cluster: a node that is not a member keeps sending join requests to the
 //! others. So a node is always started with the same command line. Elections, promotions and repairs are the

@@ -1,6 +1,6 @@
 //! The task of one supervised node: it owns the node's process and keeps it in the desired state.
 //!
-//! [`lifecycle`] decides what follows from an event; this task executes it.
+//! [`lifecycle`] decides the transitions; this task executes their outputs.
 //!
 //! * A node has at most one process: only this task starts one, and first it looks for one that an earlier
 //!   launcher left.
@@ -113,12 +113,12 @@ impl NodeHandle {
         self.view.borrow().clone()
     }
 
-    /// Starts it; returns once that is in progress.
+    /// Starts the node, without waiting for it to respond.
     pub async fn start(&self) {
         self.send(Command::Start).await;
     }
 
-    /// Stops it; returns once that is in progress.
+    /// Stops the node, without waiting for it to exit.
     pub async fn stop(&self) {
         self.send(Command::Stop).await;
     }
@@ -229,9 +229,9 @@ impl Task {
             if let Phase::Crashed { failures, again: false } = phase
                 && changes
             {
-                let reason = view.trouble.take().unwrap_or_else(|| "the process exited".to_owned());
+                let reason = view.error.take().unwrap_or_else(|| "the process exited".to_owned());
                 let times = failures.row;
-                view.trouble = Some(format!(
+                view.error = Some(format!(
                     "{reason}. The node has failed {times} times in a row and stays stopped until it is started"
                 ));
             }
@@ -261,7 +261,7 @@ impl Task {
     fn announce(&self, before: Phase, phase: Phase) {
         let view = self.publish.borrow();
         let name = &self.location.name;
-        let trouble = view.trouble.as_deref().unwrap_or("the process exited");
+        let error = view.error.as_deref().unwrap_or("the process exited");
         let (severity, kind, text) = match (before, phase) {
             (Phase::Stopping { .. }, Phase::Stopped | Phase::Starting { .. }) => {
                 (Severity::Info, "stopped", format!("{name} stopped"))
@@ -274,7 +274,7 @@ impl Task {
             }
             (_, Phase::Crashed { again, .. }) => {
                 let severity = if again { Severity::Warning } else { Severity::Error };
-                (severity, "crashed", format!("{name}: {trouble}"))
+                (severity, "crashed", format!("{name}: {error}"))
             }
             (_, Phase::Removed) => (
                 Severity::Warning,
@@ -301,17 +301,17 @@ impl Task {
         else {
             return;
         };
-        let trouble = format!(
+        let error = format!(
             "process {pid} has the directory of {name} on its command line, but {what} responds on port \
              {api_port}; the process was left alone. Check the process, and stop it manually if it is {name}"
         );
-        tracing::warn!(node = %name, "{trouble}");
-        self.events.record(Event::new(Severity::Warning, "disowned", &trouble).node(name));
+        tracing::warn!(node = %name, "{error}");
+        self.events.record(Event::new(Severity::Warning, "disowned", &error).node(name));
         (self.process, self.probe, self.timer) = (None, None, None);
         self.publish.send_modify(|view| {
             (view.pid, view.started) = (None, None);
             view.observed = Observation::Unresponsive;
-            view.trouble = Some(trouble);
+            view.error = Some(error);
         });
         self.step(Input::Disowned);
     }
@@ -345,7 +345,7 @@ impl Task {
             Err((end, error)) => {
                 tracing::error!(node = %self.location.name, "{error}");
                 self.publish.send_modify(|view| {
-                    view.trouble = Some(error);
+                    view.error = Some(error);
                     // The exit of an earlier process does not explain why this one was not started.
                     view.last_exit = None;
                 });
@@ -358,7 +358,7 @@ impl Task {
         self.publish.send_modify(|view| {
             view.pid = Some(process.pid());
             view.started = Some(millis(process.started()));
-            view.trouble = None;
+            view.error = None;
         });
         self.process = Some(process);
         self.timer = None;
@@ -391,7 +391,7 @@ impl Task {
         let unresponsive = self.misses >= UNRESPONSIVE_AFTER;
         if responds || unresponsive {
             let port = self.location.api_port;
-            let trouble = match &observed {
+            let error = match &observed {
                 Observation::Unauthorized => Some(format!(
                     "the server on port {port} rejects the launcher's token; restart the node"
                 )),
@@ -399,7 +399,7 @@ impl Task {
                 _ => None,
             };
             self.publish.send_modify(|view| {
-                view.trouble = trouble;
+                view.error = error;
                 view.observe(observed);
             });
             self.step(if responds { Input::ProbeSucceeded } else { Input::ProbeFailed });
@@ -428,7 +428,7 @@ impl Task {
             view.observed = Observation::Unresponsive;
             view.last_exit = Some(last_exit);
             // The last line of a process that was killed does not explain its end.
-            view.trouble = (!wanted).then(|| match last.filter(|_| exit.code().is_some()) {
+            view.error = (!wanted).then(|| match last.filter(|_| exit.code().is_some()) {
                 Some(last) => format!("{exit}: {last}"),
                 None => exit.to_string(),
             });

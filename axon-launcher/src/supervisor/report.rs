@@ -38,7 +38,7 @@ pub struct NodeReport {
     pub desired: Desired,
     pub decommission: Option<Decommission>,
     /// The current error, if any.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
     pub last_exit: Option<Exit>,
 }
 
@@ -120,7 +120,7 @@ pub fn report(manifest: &Manifest, views: &BTreeMap<String, View>) -> BTreeMap<S
             since: view.since,
             desired: node.desired,
             decommission: node.decommission,
-            trouble: view.trouble.clone(),
+            error: view.error.clone(),
             last_exit: view.last_exit.as_ref().map(|last| last.exit.clone()),
         };
         Some((name, report))

@@ -32,7 +32,7 @@ pub struct View {
     pub node_id: Option<NodeId>,
     pub last_exit: Option<LastExit>,
     /// The current error, if any.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
 impl View {

@@ -81,11 +81,10 @@ async fn an_adopted_process_is_not_signalled_if_another_node_answers() {
     node.close().await;
     let view = node.view();
     assert_eq!((view.phase, view.pid), (Phase::Stopped, None));
-    let trouble = view.trouble.unwrap();
+    let error = view.error.unwrap();
     assert!(
-        trouble.contains("another node, \"node7\" responds on port")
-            && trouble.contains("left alone"),
-        "{trouble}"
+        error.contains("another node, \"node7\" responds on port") && error.contains("left alone"),
+        "{error}"
     );
     let ended = tokio::time::timeout(Duration::from_millis(200), process.exited()).await;
     assert!(ended.is_err(), "it still runs");

@@ -2,7 +2,7 @@
 // UPDATE=1 cargo test -p axon-launcher --lib wire && npm --prefix ui-svelte run format
 
 /**
- * What a node is doing, in one word.
+ * The state of a node's process.
  */
 export type State =
 	| 'stopped'
@@ -18,48 +18,30 @@ export type State =
  * A node, as `GET /api/v1/nodes` lists it and the stream's `node` event carries it.
  */
 export type Node = {
-	/**
-	 * Its name.
-	 */
 	id: string;
-	/**
-	 * The id that the cluster gave it.
-	 */
 	node_id: number | null;
-	/**
-	 * Where its API answers.
-	 */
 	address: string;
-	/**
-	 * Where its peers reach it.
-	 */
 	peer_address: string;
-	/**
-	 * What it is doing.
-	 */
 	state: State;
 	/**
-	 * Since when.
+	 * When `state` last changed.
 	 */
 	since: number;
-	/**
-	 * Whether it should run.
-	 */
 	desired_running: boolean;
 	/**
-	 * What is wrong, in a sentence.
+	 * The current error, if any.
 	 */
-	trouble: string | null;
+	error: string | null;
 	/**
-	 * How its last process ended, if it did by itself.
+	 * The last exit, if it was unexpected.
 	 */
 	exit: Exit | null;
 	/**
-	 * How often in a row its process has ended by itself.
+	 * The number of consecutive unexpected exits.
 	 */
 	failures: number;
 	/**
-	 * When a crashed one starts again; null: not by itself.
+	 * When a crashed node is restarted; null if it stays down.
 	 */
 	next_start: number | null;
 	/**
@@ -71,92 +53,83 @@ export type Node = {
 	 */
 	started: number | null;
 	/**
-	 * `voter`, `learner` or `none`, by the best informed node that answers.
+	 * `voter`, `learner` or `none`, according to the most up-to-date node.
 	 */
 	membership: string | null;
 	/**
-	 * `leader`, `follower`, `candidate` or `learner`, by its own words.
+	 * `leader`, `follower`, `candidate` or `learner`, as the node itself reports.
 	 */
 	role: string | null;
 	/**
 	 * Whether it can serve linearizable reads.
 	 */
 	ready: boolean;
-	/**
-	 * Its Raft term.
-	 */
 	term: number | null;
 	/**
-	 * Whom it last voted for, by its id.
+	 * The id of the node that it last voted for.
 	 */
 	vote: number | null;
 	/**
-	 * Whom it takes for the leader, by its id.
+	 * The id of the leader, as this node sees it.
 	 */
 	leader_seen: number | null;
 	/**
-	 * The last entry of its log.
+	 * The index of its last log entry.
 	 */
 	last_log: number | null;
 	/**
-	 * The last entry that it knows to be committed.
+	 * Its commit index.
 	 */
 	committed: number | null;
-	/**
-	 * The last entry that it has applied.
-	 */
 	applied: number | null;
 	/**
-	 * How far its log agrees with the leader's, as the leader says.
+	 * Its match index, as the leader reports.
 	 */
 	matched: number | null;
 	/**
-	 * Entries behind the leader, as the leader says; null without a leader.
+	 * Entries behind the leader, as the leader reports; null without a leader.
 	 */
 	lag: number | null;
 	/**
-	 * The last entry in its checkpoint.
+	 * The log index of its checkpoint.
 	 */
 	snapshot: number | null;
 	/**
-	 * Entries up to here are gone from its log.
+	 * The index up to which its log is purged.
 	 */
 	purged: number | null;
 	/**
-	 * How long ago a quorum answered it, if it leads.
+	 * The time since a quorum acknowledged it, if it is the leader.
 	 */
 	quorum_ack_age_ms: number | null;
 	/**
-	 * How long it took to answer the launcher's last question.
+	 * The round-trip time of the last probe.
 	 */
 	probe_rtt_ms: number | null;
 	/**
-	 * The 99th percentile of its log's latest syncs.
+	 * The 99th percentile of its recent fsync latencies.
 	 */
 	sync_p99_ms: number | null;
 	/**
-	 * Share of one processor that it uses.
+	 * CPU usage, as a fraction of one core.
 	 */
 	cpu: number | null;
 	/**
-	 * Memory that it uses, in bytes.
+	 * Resident memory, in bytes.
 	 */
 	rss: number | null;
 	/**
-	 * What its directory takes, in bytes.
+	 * The size of its data directory, in bytes.
 	 */
 	disk: number | null;
 	/**
-	 * Free bytes of the disk that its directory is on.
+	 * Free space on its disk, in bytes.
 	 */
 	disk_free: number | null;
 	/**
-	 * Whether that is too little for writes.
+	 * Whether free space is too low for writes.
 	 */
 	disk_low: boolean | null;
-	/**
-	 * The version that it runs.
-	 */
 	version: string | null;
 };
 
@@ -165,16 +138,13 @@ export type Node = {
  */
 export type Exit = {
 	/**
-	 * Its exit code, if it had one and it is known.
+	 * The exit code, if known.
 	 */
 	code: number | null;
 	/**
-	 * The same in words.
+	 * The exit as a message.
 	 */
 	text: string;
-	/**
-	 * When.
-	 */
 	at: number;
 	/**
 	 * The last lines of its log at that moment.
@@ -183,7 +153,7 @@ export type Exit = {
 };
 
 /**
- * How the cluster is.
+ * The health of the cluster.
  */
 export type Health = 'healthy' | 'degraded' | 'no_leader' | 'no_quorum';
 
@@ -191,20 +161,14 @@ export type Health = 'healthy' | 'degraded' | 'no_leader' | 'no_quorum';
  * The cluster, as `GET /api/v1/cluster` and the stream's `cluster` event show it.
  */
 export type Cluster = {
-	/**
-	 * Its id.
-	 */
 	id: string;
-	/**
-	 * How it is, in a word.
-	 */
 	health: Health;
 	/**
-	 * How it is, in a sentence: what it can do now, and how many more failures it survives.
+	 * A summary: whether it accepts writes, and how many more failures it tolerates.
 	 */
 	sentence: string;
 	/**
-	 * Since when its health is this.
+	 * When `health` last changed.
 	 */
 	since: number;
 	/**
@@ -216,74 +180,59 @@ export type Cluster = {
 	 */
 	leader: string | null;
 	/**
-	 * The names of the voters; an id without a known name stands as `#7`.
+	 * The names of the voters; a member without a known name appears as `#7`.
 	 */
 	voters: Array<string>;
-	/**
-	 * The names of the learners.
-	 */
 	learners: Array<string>;
 	/**
-	 * How many voters a decision needs.
+	 * The size of a quorum.
 	 */
 	quorum: number;
 	/**
-	 * How many voters answer.
+	 * The number of voters that are online.
 	 */
 	online: number;
 	/**
-	 * How many more voters may fail before nothing can be decided; null while that is not known.
+	 * How many more voters may fail without losing the quorum; null if unknown.
 	 */
 	failures_tolerated: number | null;
 	/**
-	 * The last entry known to be committed.
+	 * The highest known commit index.
 	 */
 	committed: number | null;
 	/**
-	 * Whether a change of membership is half done.
+	 * Whether the cluster is in a joint configuration.
 	 */
 	joint: boolean;
 };
 
 /**
- * How bad an event is.
+ * The severity of an event or an incident.
  */
 export type Severity = 'info' | 'warning' | 'error';
 
 /**
- * Something that happened, as `GET /api/v1/events` lists it.
+ * An event, as `GET /api/v1/events` lists it.
  */
 export type Event = {
 	/**
-	 * Its number; grows by one, over restarts of the launcher too.
+	 * Increases by one, also across restarts of the launcher.
 	 */
 	id: number;
-	/**
-	 * When.
-	 */
 	t: number;
-	/**
-	 * How bad it is.
-	 */
 	severity: Severity;
 	/**
-	 * What kind of thing, such as `leader_elected`, `crashed`, `started`, `operation`.
+	 * Such as `leader_elected`, `crashed`, `started`, `operation`.
 	 */
 	kind: string;
 	/**
 	 * The node that it is about.
 	 */
 	node: string | null;
-	/**
-	 * The Raft term it happened in.
-	 */
 	term: number | null;
-	/**
-	 * In a sentence.
-	 */
 	text: string;
 	/**
-	 * Who did it: `launcher` by itself, the cluster's node by its name, or who asked.
+	 * `launcher`, the name of the reporting node, or the client that made the request.
 	 */
 	actor: string;
 	/**
@@ -293,7 +242,7 @@ export type Event = {
 };
 
 /**
- * How far an operation, or a step of one, has come.
+ * The progress of an operation or a step.
  */
 export type Progress = 'pending' | 'running' | 'done' | 'failed' | 'cancelled';
 
@@ -302,30 +251,24 @@ export type Progress = 'pending' | 'running' | 'done' | 'failed' | 'cancelled';
  */
 export type Step = {
 	/**
-	 * What is done, for people: `move leadership away from node1`.
+	 * A description, such as `transfer leadership away from node1`.
 	 */
 	name: string;
-	/**
-	 * How far it has come.
-	 */
 	state: Progress;
 	/**
 	 * How long it took, or has taken so far.
 	 */
 	ms: number;
 	/**
-	 * What is waited for or was found, for people.
+	 * What the step is waiting for, or its result.
 	 */
 	note: string | null;
 };
 
 /**
- * Something that takes a while, as `GET /api/v1/operations/{id}` shows it.
+ * A long-running action, as `GET /api/v1/operations/{id}` shows it.
  */
 export type Operation = {
-	/**
-	 * Its number.
-	 */
 	id: number;
 	/**
 	 * `start`, `stop`, `restart`, `kill`, `promote`, `transfer`, `replace`, `decommission`, `add`
@@ -337,57 +280,42 @@ export type Operation = {
 	 */
 	node: string | null;
 	/**
-	 * Who asked for it.
+	 * Who requested it.
 	 */
 	actor: string;
 	/**
-	 * How far it has come; never `pending`.
+	 * Never `pending`.
 	 */
 	state: Progress;
-	/**
-	 * Its steps, in order.
-	 */
 	steps: Array<Step>;
-	/**
-	 * When it began.
-	 */
 	started: number;
-	/**
-	 * When it ended.
-	 */
 	ended: number | null;
 	/**
-	 * Why it failed, in a sentence.
+	 * Why it failed.
 	 */
 	error: string | null;
 	/**
-	 * Whether it can be cancelled now without harm.
+	 * Whether the current step can be cancelled.
 	 */
 	can_cancel: boolean;
 };
 
 /**
- * What an action would do: the answer to `?dry_run=true`.
+ * What an action would do: the response to `?dry_run=true`.
  */
 export type DryRun = {
-	/**
-	 * Whether it would be done.
-	 */
 	allowed: boolean;
 	/**
-	 * Why not, with the arithmetic.
+	 * Why it is rejected.
 	 */
 	reason: string | null;
-	/**
-	 * What else to know before it is done.
-	 */
 	warnings: Array<string>;
 	/**
-	 * What it does to the quorum; null while nobody says who votes.
+	 * The effect on the quorum; null if the voters are unknown.
 	 */
 	effect: Effect | null;
 	/**
-	 * The steps that would be done, in words.
+	 * The steps that would run.
 	 */
 	steps: Array<string>;
 };
@@ -396,39 +324,21 @@ export type DryRun = {
  * The quorum before and after an action.
  */
 export type Effect = {
-	/**
-	 * Voters now.
-	 */
 	voters_before: number;
-	/**
-	 * Of them, how many answer.
-	 */
 	online_before: number;
-	/**
-	 * How many a decision needs now.
-	 */
 	needed_before: number;
-	/**
-	 * Voters after it.
-	 */
 	voters_after: number;
-	/**
-	 * Of them, how many would answer.
-	 */
 	online_after: number;
-	/**
-	 * How many a decision would need.
-	 */
 	needed_after: number;
 	/**
-	 * Whether leadership moves: away first, or to the node if that is the action.
+	 * Whether leadership is transferred: away from the node first, or to it by `transfer`.
 	 */
 	moves_leadership: boolean;
 };
 
 /**
- * The cluster's work in one second: the stream's `tick` event. In `GET /api/v1/metrics`, the averages of an
- * interval, and for each node the highest values.
+ * The metrics of one second: the stream's `tick` event. In `GET /api/v1/metrics`, the averages of an interval, and for
+ * each node the highest values.
  */
 export type Tick = {
 	/**
@@ -436,7 +346,7 @@ export type Tick = {
 	 */
 	t: number;
 	/**
-	 * Reads answered per second, over all nodes.
+	 * Reads served per second, over all nodes.
 	 */
 	reads: number | null;
 	/**
@@ -444,7 +354,7 @@ export type Tick = {
 	 */
 	writes: number | null;
 	/**
-	 * Requests per second that failed by a fault of the cluster (5xx).
+	 * Requests per second that failed with a 5xx status.
 	 */
 	errors: number | null;
 	/**
@@ -452,26 +362,26 @@ export type Tick = {
 	 */
 	commits: number | null;
 	/**
-	 * The median of the writes' latencies, in milliseconds. Percentiles are those of the latest 1,000 requests
-	 * or more, if there were as many in the last minute.
+	 * The median write latency, in milliseconds. Percentiles are those of the latest 1,000 requests or more, if there
+	 * were as many in the last minute.
 	 */
 	write_p50_ms: number | null;
 	/**
-	 * Their 99th percentile.
+	 * The 99th percentile of the write latency.
 	 */
 	write_p99_ms: number | null;
 	/**
-	 * The 99th percentile of the reads' latencies.
+	 * The 99th percentile of the read latency.
 	 */
 	read_p99_ms: number | null;
 	/**
-	 * What each node did, by name.
+	 * The metrics of each node, by name.
 	 */
 	nodes: Record<string, NodeTick>;
 };
 
 /**
- * One second of one node.
+ * The metrics of one node in a tick.
  */
 export type NodeTick = {
 	/**
@@ -479,33 +389,33 @@ export type NodeTick = {
 	 */
 	lag: number | null;
 	/**
-	 * Share of one processor.
+	 * CPU usage, as a fraction of one core.
 	 */
 	cpu: number | null;
 	/**
-	 * Memory, in bytes.
+	 * Resident memory, in bytes.
 	 */
 	rss: number | null;
 	/**
-	 * Bytes that its log takes on disk.
+	 * The size of its Raft log on disk, in bytes.
 	 */
 	log_bytes: number | null;
 	/**
-	 * Bytes that its directory takes.
+	 * The size of its data directory, in bytes.
 	 */
 	disk: number | null;
 	/**
-	 * The 99th percentile of its log's latest syncs.
+	 * The 99th percentile of its recent fsync latencies.
 	 */
 	sync_p99_ms: number | null;
 	/**
-	 * How long it took to answer the launcher's last probe.
+	 * The round-trip time of the last probe.
 	 */
 	probe_rtt_ms: number | null;
 };
 
 /**
- * The metrics of a longer time: the answer of `GET /api/v1/metrics`.
+ * The metrics history: the response of `GET /api/v1/metrics`.
  */
 export type MetricsPage = {
 	/**
@@ -513,37 +423,31 @@ export type MetricsPage = {
 	 */
 	interval_ms: number;
 	/**
-	 * The intervals, oldest first; the last one is not over yet.
+	 * The intervals, oldest first; the last one is incomplete.
 	 */
 	ticks: Array<Tick>;
 };
 
 /**
- * A time at which the cluster or a node needed attention, as `GET /api/v1/incidents` lists it.
+ * A period in which the cluster or a node needed attention, as `GET /api/v1/incidents` lists it.
  */
 export type Incident = {
-	/**
-	 * Its number.
-	 */
 	id: number;
 	/**
 	 * `outage`, `no_redundancy`, `lag`, `slow_disk` or `low_space`.
 	 */
 	kind: string;
 	/**
-	 * How bad it was at worst.
+	 * The highest severity that it reached.
 	 */
 	severity: Severity;
 	/**
 	 * The node that it is about; null: the cluster.
 	 */
 	node: string | null;
-	/**
-	 * When it began.
-	 */
 	started: number;
 	/**
-	 * When it ended; null: it has not.
+	 * When it was resolved; null while it is ongoing.
 	 */
 	ended: number | null;
 	/**
@@ -551,25 +455,22 @@ export type Incident = {
 	 */
 	causes: Array<string>;
 	/**
-	 * Requests that failed meanwhile by a fault of the cluster (5xx).
+	 * Requests that failed with a 5xx status during the incident.
 	 */
 	failed_requests: number;
 	/**
-	 * What to do next, in a sentence.
+	 * The suggested next step.
 	 */
 	next_step: string | null;
-	/**
-	 * Who has acknowledged it.
-	 */
 	acknowledged_by: string | null;
 };
 
 /**
- * When something becomes an incident, and who is notified: `/api/v1/alerts`.
+ * The thresholds of incidents, and the webhook: `/api/v1/alerts`.
  */
 export type AlertSettings = {
 	/**
-	 * Receives a JSON message when an incident begins or ends; null: nobody.
+	 * Receives a JSON message when an incident begins or ends; null disables it.
 	 */
 	webhook: string | null;
 	/**
@@ -577,7 +478,7 @@ export type AlertSettings = {
 	 */
 	lag_entries: number;
 	/**
-	 * The 99th percentile of a log's syncs that is an incident after 30 s.
+	 * The 99th percentile of the fsync latency that is an incident after 30 s.
 	 */
 	sync_p99_ms: number;
 	/**
@@ -587,11 +488,11 @@ export type AlertSettings = {
 };
 
 /**
- * The first message of a stream: everything as it is.
+ * The first message of a stream: the whole current state.
  */
 export type Snapshot = {
 	/**
-	 * Tells starts of the launcher apart; ids of messages are `<epoch>-<seq>`.
+	 * Identifies this run of the launcher; ids of messages are `<epoch>-<seq>`.
 	 */
 	epoch: number;
 	/**
@@ -603,19 +504,13 @@ export type Snapshot = {
 	 */
 	now: number;
 	/**
-	 * The launcher's version, so that an older page can tell.
+	 * The launcher's version, so that a page can detect an upgrade.
 	 */
 	version: string;
-	/**
-	 * The cluster.
-	 */
 	cluster: Cluster;
-	/**
-	 * Its nodes.
-	 */
 	nodes: Array<Node>;
 	/**
-	 * Operations that run, and the latest that ended.
+	 * The running and the recently finished operations.
 	 */
 	operations: Array<Operation>;
 	/**
@@ -633,21 +528,18 @@ export type Snapshot = {
 };
 
 /**
- * How bad it is.
+ * The level of a log line.
  */
 export type LogLevel = 'trace' | 'debug' | 'info' | 'warn' | 'error';
 
 /**
- * A line, as it is shown.
+ * A parsed log line.
  */
 export type LogLine = {
 	/**
-	 * When it was written, in milliseconds since 1970, if it says so.
+	 * The timestamp of the line, if any, in milliseconds since 1970.
 	 */
 	time: number | null;
-	/**
-	 * How bad it is, if it says so.
-	 */
 	level: LogLevel | null;
 	/**
 	 * The line, without colours.

@@ -39,11 +39,11 @@ describe('the model of the cluster', () => {
 		const { model, apply } = setup();
 		apply('snapshot', snapshot());
 		const [first, second] = model.nodes;
-		expect(apply('node', { id: 'node2', lag: 7, trouble: 'slow' })).toEqual({
+		expect(apply('node', { id: 'node2', lag: 7, error: 'slow' })).toEqual({
 			...noChanges(),
 			nodes: true
 		});
-		expect(model.nodes[1]).toEqual({ ...second, lag: 7, trouble: 'slow' });
+		expect(model.nodes[1]).toEqual({ ...second, lag: 7, error: 'slow' });
 		expect(model.nodes[0]).toBe(first);
 		expect(apply('cluster', cluster({ health: 'degraded' }))).toEqual({
 			...noChanges(),

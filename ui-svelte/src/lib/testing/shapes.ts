@@ -11,7 +11,7 @@ export function node(id: string, more: Partial<Node> = {}): Node {
 		state: 'running',
 		since: 1,
 		desired_running: true,
-		trouble: null,
+		error: null,
 		exit: null,
 		failures: 0,
 		next_start: null,

@@ -4,7 +4,7 @@ import { aNode } from './testing';
 
 const nodes = [
 	aNode({ id: 'node10', lag: 3, cpu: 0.5, role: 'follower' }),
-	aNode({ id: 'node2', lag: null, cpu: null, role: null, state: 'crashed', trouble: 'port taken' }),
+	aNode({ id: 'node2', lag: null, cpu: null, role: null, state: 'crashed', error: 'port taken' }),
 	aNode({ id: 'node1', lag: 0, cpu: 0.1, role: 'leader' }),
 	aNode({ id: 'node3', lag: 8_214, cpu: 0.1, role: 'learner', membership: 'learner' })
 ];

@@ -139,8 +139,8 @@ export function filtered(nodes: readonly Node[], search: string, state: State | 
 	const words = search.toLowerCase().split(/\s+/).filter(Boolean);
 	return nodes.filter((node) => {
 		if (state !== 'all' && node.state !== state) return false;
-		const { id, address, role, membership, version, trouble } = node;
-		const text = [id, address, role, membership, version, trouble, STATE_LABEL[node.state]];
+		const { id, address, role, membership, version, error } = node;
+		const text = [id, address, role, membership, version, error, STATE_LABEL[node.state]];
 		const content = text.join(' ').toLowerCase();
 		return words.every((word) => content.includes(word));
 	});

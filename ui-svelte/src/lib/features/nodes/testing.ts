@@ -10,7 +10,7 @@ export function aNode(but: Partial<Node> = {}): Node {
 		state: 'running',
 		since: 1_000,
 		desired_running: true,
-		trouble: null,
+		error: null,
 		exit: null,
 		failures: 0,
 		next_start: null,

@@ -29,7 +29,7 @@ it('distinguishes a process that hangs from one that has exited', () => {
 		exit,
 		failures: 3,
 		next_start: 7_000,
-		trouble: 'could not start (code 1): port 9000 is taken'
+		error: 'could not start (code 1): port 9000 is taken'
 	});
 	expect(troubleOf(crashed, 5_000)).toEqual({
 		tone: 'crit',
@@ -57,7 +57,7 @@ it('names the signal of a kill, and says when the node is not restarted', () => 
 		role: null,
 		exit: killed,
 		failures: 1,
-		trouble: killed.text
+		error: killed.text
 	});
 	expect(troubleOf(node, 5_000)).toMatchObject({
 		text: 'Process was killed (signal 9)',

@@ -31,7 +31,7 @@ export function troubleOf(node: Node, now: number): Trouble | null {
 				remedy: node.exit?.code === DAMAGED ? 'replace' : node.next_start === null ? 'start' : null
 			};
 		case 'starting':
-			if (node.failures === 0) return node.trouble ? wrong('warn', node.trouble) : null;
+			if (node.failures === 0) return node.error ? wrong('warn', node.error) : null;
 			return {
 				tone: 'warn',
 				text: `Restarting after the process ${exitText(node)}`,
@@ -40,18 +40,18 @@ export function troubleOf(node: Node, now: number): Trouble | null {
 				remedy: node.exit?.code === DAMAGED ? 'replace' : null
 			};
 		case 'unhealthy':
-			if (node.role !== null) return wrong('warn', node.trouble ?? 'Responding, but not ready');
+			if (node.role !== null) return wrong('warn', node.error ?? 'Responding, but not ready');
 			return {
 				tone: 'crit',
 				text: `Process is running but not responding${pidText(node)}`,
-				next: node.trouble,
+				next: node.error,
 				lines: [],
 				remedy: 'restart'
 			};
 		case 'removed':
 			return wrong('warn', 'Removed from the cluster: it is not started again');
 		default:
-			return node.trouble ? wrong('warn', node.trouble) : null;
+			return node.error ? wrong('warn', node.error) : null;
 	}
 }
 
@@ -69,11 +69,11 @@ function exitText({ exit }: Node): string {
 }
 
 function ended(node: Node): string {
-	const { exit, trouble } = node;
+	const { exit, error } = node;
 	const text = `Process ${exitText(node)}`;
-	if (!trouble || trouble === exit?.text) return text;
+	if (!error || error === exit?.text) return text;
 	// The launcher's text is the exit and the last log line; only the line is added here.
-	const rest = exit ? trouble.replace(`${exit.text}: `, '') : trouble;
+	const rest = exit ? error.replace(`${exit.text}: `, '') : error;
 	return `${text}: ${rest}`;
 }
 
