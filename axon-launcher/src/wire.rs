@@ -37,6 +37,7 @@ pub enum State {
 /// A node, as `GET /api/v1/nodes` lists it and the stream's `node` event carries it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
+#[allow(clippy::struct_field_names, reason = "`node_id` is the name in the API")]
 pub struct Node {
     pub id: String,
     pub node_id: Option<u64>,

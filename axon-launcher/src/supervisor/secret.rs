@@ -33,7 +33,7 @@ pub const LAUNCHER_OPTION: &str = "--launcher-token-file";
 /// A bearer token, which clients present to the launcher and the launcher to its nodes.
 #[derive(Clone)]
 pub struct AccessToken {
-    pub token: Token,
+    pub(crate) token: Token,
     text: String,
 }
 
