@@ -1,73 +1,96 @@
 //! Errors of actions and of the start, and the HTTP status of each.
 
-use crate::manifest::{FileError, NodeName};
 use crate::wire::Effect;
 use axon_server::wire::problem::{Code, Problem};
+use std::error::Error;
+use std::io;
+use std::path::{Path, PathBuf};
 use tokio::task::JoinError;
 
-/// Why the cluster cannot be started, in a sentence for the user.
-pub type StartError = Box<dyn std::error::Error + Send + Sync>;
+/// A startup failure, as a message for the user.
+pub type StartError = Box<dyn Error + Send + Sync>;
 
-/// Why an action was not carried out.
+/// Why a file or directory of the launcher cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FileError {
+    #[error("{}: {source}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+    /// Another launcher holds the data directory.
+    #[error("{} is in use by another axon-launcher ({holder})", root.display())]
+    InUse {
+        root: PathBuf,
+        /// The holder, as it describes itself.
+        holder: String,
+    },
+    /// The launcher did not create the directory.
+    #[error("{} is not this node's directory: {reason}. Nothing was changed", path.display())]
+    Foreign { path: PathBuf, reason: String },
+    /// The manifest is corrupt or inconsistent.
+    #[error(
+        "{} is not a valid manifest: {reason}. Nothing was changed. Restore the file from a backup; the nodes' \
+         data is untouched",
+        path.display()
+    )]
+    Malformed { path: PathBuf, reason: String },
+    /// A newer launcher wrote the manifest.
+    #[error(
+        "{} has format {found}, and this axon-launcher reads formats up to {supported}. Nothing was \
+         changed. Use the launcher that wrote it, or a later one", path.display()
+    )]
+    Newer { path: PathBuf, found: u64, supported: u64 },
+    #[error(
+        "an earlier build of Axon wrote {} in a format that is not supported. Nothing was changed. Use \
+         that build, or choose another --data-dir", path.display()
+    )]
+    EarlierBuild { path: PathBuf },
+}
+
+/// Adds the path to an I/O error.
+pub fn at(path: &Path) -> impl FnOnce(io::Error) -> FileError + '_ {
+    |source| FileError::Io { path: path.to_path_buf(), source }
+}
+
+/// Why an action failed or was rejected.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ControlError {
-    /// There is no such node.
-    #[error("there is no node {0:?}")]
+    #[error("unknown node {0:?}")]
     UnknownNode(String),
-    /// There is no operation with that number.
-    #[error(
-        "there is no operation {0}; the launcher stores those that run and the latest that ended"
-    )]
+    #[error("unknown operation {0}; only running and recent operations are kept")]
     UnknownOperation(u64),
-    /// It contradicts the state of the node or what is under way. A retry alone does not help.
+    /// The action conflicts with the state of the node. Not retryable.
     #[error("{0}")]
     Rejected(String),
-    /// It would cost the cluster its quorum, or does not apply to the node as it is.
+    /// The action would lose the quorum, or does not apply to the node.
     #[error("{reason}")]
-    Harm {
-        /// Why, with the arithmetic.
+    Unsafe {
+        /// The reason, with the numbers of voters.
         reason: String,
         /// Its effect on the quorum, as far as that is known.
         effect: Option<Effect>,
     },
-    /// Another operation is under way.
     #[error(
-        "operation {id} ({kind}) is running on {}; wait until it has ended, or cancel it",
+        "operation {id} ({kind}) is running on {}; wait for the operation to finish, or cancel it",
         .node.as_deref().unwrap_or("the whole cluster")
     )]
-    Busy {
-        /// Its number.
-        id: u64,
-        /// Its kind.
-        kind: String,
-        /// The node that it concerns.
-        node: Option<String>,
-    },
-    /// It was cancelled before it was done.
-    #[error("it was cancelled")]
+    Busy { id: u64, kind: String, node: Option<String> },
+    #[error("the operation was cancelled")]
     Cancelled,
-    /// It was not done; a retry may succeed.
+    /// Nothing was changed; a retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// It may have been done; the launcher keeps trying.
+    /// The action may have taken effect; the launcher keeps retrying.
     #[error("{0}")]
     OutcomeUnknown(String),
-    /// The node does not start.
-    #[error("{name} does not start: {reason}")]
-    StartFailed {
-        /// The node.
-        name: NodeName,
-        /// What is wrong.
-        reason: String,
-    },
+    #[error("{name} failed to start: {reason}")]
+    StartFailed { name: String, reason: String },
     /// The launcher cannot use its own files.
     #[error(transparent)]
     File(#[from] FileError),
     /// A task panicked.
     #[error(transparent)]
     Task(#[from] JoinError),
-    /// It failed otherwise.
     #[error("{0}")]
     Internal(String),
 }
@@ -79,7 +102,7 @@ impl From<ControlError> for Problem {
         match error {
             ControlError::UnknownNode(_) | ControlError::UnknownOperation(_) => new(Code::NotFound),
             ControlError::Rejected(_) => new(Code::Conflict),
-            ControlError::Harm { effect, .. } => {
+            ControlError::Unsafe { effect, .. } => {
                 let effect = serde_json::to_value(effect).unwrap_or_default();
                 let fields = effect.as_object().into_iter().flatten();
                 fields.fold(new(Code::Conflict), |problem, (name, value)| {
@@ -91,11 +114,16 @@ impl From<ControlError> for Problem {
             ControlError::Unavailable(_) => new(Code::NotReady).retryable(),
             ControlError::OutcomeUnknown(_) => new(Code::Timeout).retryable().outcome_unknown(),
             ControlError::StartFailed { name, .. } => {
-                new(Code::StartFailed).detail("node", name.as_str()).outcome_unknown()
+                new(Code::StartFailed).detail("node", name).outcome_unknown()
             }
             ControlError::File(_) | ControlError::Task(_) | ControlError::Internal(_) => {
                 new(Code::Internal).outcome_unknown()
             }
         }
     }
+}
+
+/// Returns the message of the innermost source of `error`, which names the problem.
+pub fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }

@@ -1,19 +1,19 @@
 //! The parts of a launcher, put together.
 
-use crate::action_handlers;
 use crate::actions::Actions;
-use crate::directory::DataDir;
+use crate::actions::rolling_restart;
+use crate::actions::steps;
+use crate::auth::guard::{Access, Guard};
+use crate::data_dir::DataDir;
 use crate::error::StartError;
-use crate::events::EventLog;
-use crate::guard::Access;
-use crate::live::Live;
-use crate::operations::Operations;
-use crate::probe::NodeClient;
-use crate::secret::{self, Shared};
+use crate::journal::events::EventLog;
+use crate::journal::operations::Operations;
+use crate::monitor::live::Live;
 use crate::supervisor::Supervisor;
-use crate::{first_start, rolling_restart};
+use crate::supervisor::client::NodeClient;
+use crate::supervisor::first_start;
+use crate::supervisor::secret::{self, Shared};
 use axon_core::config::Secret;
-use axon_server::Token;
 use axon_server::cli::args::access;
 use axon_server::cli::watched_file::WatchedFile;
 use axon_server::net::tls::{Certificates, Tls};
@@ -21,21 +21,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two checks whether the secret was replaced.
+/// Interval between checks whether the secret was replaced.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// A launcher: its nodes, what can be done to them, and what is shown of them.
+/// A launcher: its nodes, the actions on them, and their live state.
 #[derive(Debug)]
 pub struct Launcher {
-    /// Who may use it.
-    pub access: Access,
-    /// The tokens that allow everything.
-    pub accepted: Vec<Token>,
-    /// Starts actions.
+    pub guard: Arc<Guard>,
     pub actions: Actions,
-    /// The live state for the stream.
     pub live: Arc<Live>,
-    /// The certificate of its port.
+    /// The TLS configuration of its listener.
     pub tls: Arc<Tls>,
     /// The file with the cluster's secret.
     secret: WatchedFile,
@@ -46,51 +41,45 @@ impl Launcher {
     ///
     /// The data directory is locked. `server` is the `axon-server` program, absolute. A new cluster gets `nodes`
     /// nodes, from `base_port` on.
-    ///
-    /// # Errors
-    /// When the data directory cannot be used.
     pub fn open(
         data: DataDir,
         server: PathBuf,
         base_port: u16,
         nodes: u8,
-        access: Access,
+        access: &Access,
     ) -> Result<Self, StartError> {
         let manifest = first_start::load_or_create(&data, base_port, nodes)?;
         let watched = WatchedFile::new(data.secret());
         let Shared { secret, own } = secret::share(&data, &manifest, access.token())?;
-        let accepted = access.token().into_iter().chain([&own]).map(|token| token.token.clone());
-        let accepted = accepted.collect();
-        let client = NodeClient::new(own);
+        let client = NodeClient::new(own.clone());
         client.trust(&secret);
         let tls = Tls::new(&certificates(secret), None)?;
         let events = EventLog::open(&data.root().join("events"))
-            .map_err(|error| format!("cannot open the events: {error}"))?;
+            .map_err(|error| format!("cannot open the event log: {error}"))?;
         let has_token = access.token().is_some();
         let supervisor = Supervisor::new(data, manifest, events, server, client, has_token);
+        let guard = Arc::new(Guard::new(access, &own, supervisor.clone()));
         let operations = Operations::default();
         let live = Arc::new(Live::new(supervisor.clone(), operations.clone()));
         let actions = Actions { operations, supervisor };
-        Ok(Self { access, accepted, actions, live, tls: Arc::new(tls), secret: watched })
+        Ok(Self { guard, actions, live, tls: Arc::new(tls), secret: watched })
     }
 
     /// Creates the cluster if it does not exist, and starts the nodes that should run.
-    ///
-    /// # Errors
-    /// When the cluster cannot be created.
     pub async fn start(&self) -> Result<(), StartError> {
         let supervisor = &self.actions.supervisor;
-        rolling_restart::end_left_over(supervisor).await?;
+        tokio::spawn(self.guard.users.clone().track());
+        rolling_restart::end_interrupted(supervisor).await?;
         self.live.start();
         let (secret, client) = (self.secret.clone(), supervisor.client.clone());
-        tokio::spawn(follow(secret, client, self.tls.clone()));
+        tokio::spawn(reload_secret(secret, client, self.tls.clone()));
         if supervisor.manifest.get().formed {
             supervisor.start_desired().await;
         } else {
             let exists = first_start::init(supervisor).await?;
             tokio::spawn(first_start::start_nodes(supervisor.clone(), exists));
         }
-        tokio::spawn(action_handlers::resume(supervisor.clone()));
+        tokio::spawn(steps::resume(supervisor.clone()));
         Ok(())
     }
 }
@@ -100,8 +89,8 @@ pub(crate) fn certificates(secret: Secret) -> Certificates {
     Certificates::Cluster { secret, advertised_host: None }
 }
 
-/// Takes up a new secret when its file changes, as the nodes do.
-async fn follow(mut file: WatchedFile, client: NodeClient, tls: Arc<Tls>) {
+/// Reloads the secret when its file changes, as the nodes do.
+async fn reload_secret(mut file: WatchedFile, client: NodeClient, tls: Arc<Tls>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if !file.has_changed() {
@@ -112,7 +101,7 @@ async fn follow(mut file: WatchedFile, client: NodeClient, tls: Arc<Tls>) {
             tls.set(&certificates(secret), None)
         });
         if let Err(error) = renewed {
-            tracing::warn!("{error}; the old secret stays in use");
+            tracing::warn!("cannot reload the cluster secret, keeping the old one: {error}");
         }
     }
 }

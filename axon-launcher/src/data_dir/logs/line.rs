@@ -1,0 +1,169 @@
+//! Parses the time and the level of log lines. Pure.
+//!
+//! Nodes write `2026-01-02T03:04:05.678901Z  INFO text`, or objects with `timestamp` and `level`. Other lines, such as
+//! those of a panic, belong to the line before them.
+
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The level of a log line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogLevel"))]
+pub enum Level {
+    Trace,
+    Debug,
+    Info,
+    Warn,
+    Error,
+}
+
+/// A parsed log line.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogLine"))]
+pub struct Line {
+    /// The timestamp of the line, if any, in milliseconds since 1970.
+    pub time: Option<u64>,
+    pub level: Option<Level>,
+    /// The line, without colours.
+    pub text: String,
+}
+
+impl Line {
+    pub fn parse(text: String) -> Self {
+        let (time, level) = if text.starts_with('{') { of_object(&text) } else { of_text(&text) };
+        Self { time, level, text }
+    }
+}
+
+/// Selects lines.
+#[derive(Debug, Clone, Default)]
+pub struct LineFilter {
+    /// Of this level or a higher one.
+    pub level: Option<Level>,
+    /// With this text in lower case, ignoring case.
+    pub text: Option<String>,
+    /// Whether the level of the last line with one was accepted.
+    level_accepted: Option<bool>,
+}
+
+impl LineFilter {
+    /// Selects lines of a level or a higher one, with a text.
+    pub fn new(level: Option<Level>, text: Option<&str>) -> Self {
+        Self { level, text: text.map(str::to_lowercase), level_accepted: None }
+    }
+
+    /// Returns whether it selects a line. Must be called for all lines, in order.
+    pub fn accepts(&mut self, line: &Line) -> bool {
+        let accepted = match (self.level, line.level) {
+            (None, _) => true,
+            (Some(least), Some(level)) => level >= least,
+            (Some(_), None) => self.level_accepted.unwrap_or(true),
+        };
+        self.level_accepted = Some(accepted);
+        accepted && self.text.as_ref().is_none_or(|text| line.text.to_lowercase().contains(text))
+    }
+}
+
+fn of_text(text: &str) -> (Option<u64>, Option<Level>) {
+    let mut words = text.split_ascii_whitespace();
+    let Some(time) = words.next().and_then(millis) else { return (None, None) };
+    (Some(time), words.next().and_then(level))
+}
+
+fn of_object(text: &str) -> (Option<u64>, Option<Level>) {
+    #[derive(Deserialize)]
+    struct Object {
+        timestamp: Option<String>,
+        level: Option<String>,
+    }
+    let Ok(object) = serde_json::from_str::<Object>(text) else { return (None, None) };
+    (object.timestamp.as_deref().and_then(millis), object.level.as_deref().and_then(level))
+}
+
+/// Returns a level by its name, ignoring case.
+pub fn level(name: &str) -> Option<Level> {
+    serde_json::from_value(name.to_ascii_lowercase().into()).ok()
+}
+
+/// Parses a time such as `2026-01-02T03:04:05.678901Z` to milliseconds since 1970.
+fn millis(text: &str) -> Option<u64> {
+    let parts: Vec<&str> = text.strip_suffix('Z')?.split(['-', 'T', ':']).collect();
+    let [year, month, day, hour, minute, seconds] = parts[..] else { return None };
+    let number = |text: &str, valid: Range<u64>| {
+        text.parse::<u64>().ok().filter(|number| valid.contains(number))
+    };
+    let (year, month) = (number(year, 1970..10_000)?, number(month, 1..13)?);
+    let (day, hour, minute) = (number(day, 1..32)?, number(hour, 0..24)?, number(minute, 0..60)?);
+    let seconds = seconds.parse::<f64>().ok().filter(|seconds| (0.0..61.0).contains(seconds))?;
+    // Days since 1970, in years that begin in March: leap days come last.
+    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
+    let days =
+        year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 719_469;
+    let minutes = (days * 24 + hour) * 60 + minute;
+    Some(minutes * 60_000 + (seconds * 1e3) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(text: &str) -> (Option<u64>, Option<Level>) {
+        let line = Line::parse(text.to_owned());
+        (line.time, line.level)
+    }
+
+    #[test]
+    fn both_formats_have_a_time_and_a_level() {
+        let text = "2026-11-23T06:35:06.123456Z  WARN axon_server: slow";
+        assert_eq!(parsed(text), (Some(1_795_415_706_123), Some(Level::Warn)));
+        let object =
+            r#"{"timestamp":"1970-01-01T00:00:01.5Z","level":"ERROR","fields":{"message":"x"}}"#;
+        assert_eq!(parsed(object), (Some(1_500), Some(Level::Error)));
+        assert_eq!(parsed("2000-02-29T00:00:00Z INFO x").0, Some(951_782_400_000));
+        assert_eq!(parsed("2000-03-01T00:00:00Z INFO x").0, Some(951_868_800_000));
+    }
+
+    #[test]
+    fn other_lines_have_neither() {
+        for text in [
+            "",
+            "  at src/main.rs",
+            "{",
+            "{}",
+            "[1]",
+            "9999999-01-01T00:00:00Z x",
+            "2026-13-01T00:00:00Z INFO",
+            "2026-01-01T25:00:00Z INFO",
+            "T:Z",
+            "axon-server: no",
+        ] {
+            assert_eq!(parsed(text), (None, None), "{text}");
+        }
+    }
+
+    #[test]
+    fn lines_without_a_level_belong_to_the_line_before() {
+        let mut filter = LineFilter::new(Some(Level::Warn), None);
+        let lines = [
+            "start",
+            "2026-01-01T00:00:00Z INFO a",
+            "  of a",
+            "2026-01-01T00:00:00Z ERROR b",
+            "  of b",
+        ];
+        let accepted: Vec<_> = lines
+            .into_iter()
+            .filter(|text| filter.accepts(&Line::parse((*text).to_owned())))
+            .collect();
+        assert_eq!(accepted, ["start", lines[3], "  of b"]);
+        let mut filter = LineFilter::new(None, Some("OF"));
+        assert_eq!(
+            lines
+                .into_iter()
+                .filter(|text| filter.accepts(&Line::parse((*text).to_owned())))
+                .count(),
+            2
+        );
+    }
+}

@@ -1,0 +1,40 @@
+//! `/api/v1/operations`: running and recent operations, and how to cancel them.
+
+use super::request::{Id, actor};
+use crate::actions::Actions;
+use crate::error::ControlError;
+use crate::wire::{Event, Operation, Severity};
+use axon_server::wire::problem::Problem;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+
+pub fn routes(actions: Actions) -> Router {
+    Router::new()
+        .route("/api/v1/operations", get(list))
+        .route("/api/v1/operations/{id}", get(find))
+        .route("/api/v1/operations/{id}/cancel", post(cancel))
+        .with_state(actions)
+}
+
+async fn list(State(actions): State<Actions>) -> Json<Vec<Operation>> {
+    Json(actions.operations.list())
+}
+
+async fn find(State(actions): State<Actions>, Id(id): Id<u64>) -> Result<Json<Operation>, Problem> {
+    Ok(Json(actions.operations.find(id).ok_or(ControlError::UnknownOperation(id))?))
+}
+
+/// Cancels an operation before its next step, or immediately if it only waits; responds with its current state.
+async fn cancel(
+    State(actions): State<Actions>,
+    Id(id): Id<u64>,
+    headers: HeaderMap,
+) -> Result<Json<Operation>, Problem> {
+    let operation = actions.operations.cancel(id)?;
+    let text = format!("asked to cancel operation {id} ({})", operation.kind);
+    let event = Event::new(Severity::Info, "operation", text).actor(actor(&headers));
+    actions.supervisor.events.record(Event { node: operation.node.clone(), ..event });
+    Ok(Json(operation))
+}

@@ -1,0 +1,353 @@
+//! A client for the HTTP API of the nodes.
+//!
+//! Requests carry the access token, so the server must first authenticate with a certificate from the cluster's CA
+//! ([`NodeClient::trust`]).
+//!
+//! Every request has a deadline, and every response a size limit. A node that does not respond is an [`Observation`],
+//! not an error.
+
+use super::secret::AccessToken;
+use crate::data_dir::manifest::NodeName;
+use crate::error::{ControlError, root_cause};
+use axon_core::config::Secret;
+use axon_core::types::ClusterId;
+use axon_server::FORWARDED_FOR;
+use axon_server::net::Arrival;
+use axon_server::net::tls::{client_config, trusting};
+use axon_server::wire::{self, NOT_APPLIED, Status};
+use axum::body::Body;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::header::HeaderValue;
+use hyper::{Method, Request, Response, StatusCode, Uri, header};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::{self, ResponseFuture, connect::HttpConnector};
+use hyper_util::rt::TokioExecutor;
+use serde::de::DeserializeOwned;
+use std::iter;
+use std::net::IpAddr;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+/// The longest response that is read.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// How long a node may take to report its status.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a node may take to begin its response, once it has the whole request.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a node may take to respond to a request to change the cluster.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Interval between checks whether a request has been sent completely.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// Why a forwarded request got no response.
+#[derive(Debug)]
+pub enum ForwardError {
+    /// The node is unreachable: the request was not sent.
+    Unreachable(String),
+    /// The connection broke: the node may have the request.
+    Broken(String),
+    /// The request was sent, and timed out.
+    TimedOut,
+}
+
+/// The identity of a client of the launcher.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Client {
+    /// Has a token of the launcher.
+    Owner,
+    /// Has a token of the cluster, in this header. It is marked as sensitive: `Debug` does not show it.
+    User(HeaderValue),
+    /// Has no token.
+    Anonymous,
+}
+
+/// Sends requests to nodes on this machine.
+#[derive(Debug, Clone)]
+pub struct NodeClient {
+    http: Arc<RwLock<Http>>,
+    /// The token that the nodes accept from the launcher.
+    token: AccessToken,
+}
+
+/// The connections to nodes, and the scheme of their addresses.
+type Http = (&'static str, legacy::Client<HttpsConnector<HttpConnector>, Body>);
+
+/// A complete response.
+#[derive(Debug, Clone)]
+pub struct Answer {
+    /// Its status.
+    pub status: StatusCode,
+    /// Its body.
+    pub body: Bytes,
+}
+
+impl Answer {
+    fn problem(&self) -> Option<wire::ProblemDocument<'static>> {
+        serde_json::from_slice(&self.body).ok()
+    }
+
+    /// Returns the error message.
+    pub fn error(&self) -> String {
+        self.problem().map_or_else(
+            || format!("the node returned {}", self.status),
+            |problem| problem.error.into(),
+        )
+    }
+
+    /// Returns whether the request certainly changed nothing.
+    fn is_not_applied(&self) -> bool {
+        self.problem().is_some_and(|problem| problem.outcome == NOT_APPLIED)
+    }
+}
+
+/// The state of a node when it was last probed.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub enum Observation {
+    /// The node responds with its own name and cluster id.
+    Responding {
+        status: Box<Status>,
+        /// Whether it is ready to serve requests.
+        ready: bool,
+        rtt: Duration,
+    },
+    /// The node responds, but is not a member yet.
+    Joining,
+    /// Another server responds at its address.
+    Foreign(String),
+    /// The server at its address rejects the token, so its identity is unknown.
+    Unauthorized,
+    /// Nothing responds.
+    #[default]
+    Unresponsive,
+}
+
+impl Observation {
+    /// Returns the node's status, if it responds with its own identity.
+    pub fn status(&self) -> Option<&Status> {
+        match self {
+            Self::Responding { status, .. } => Some(status),
+            _ => None,
+        }
+    }
+
+    /// Returns how long the node took to respond, if it responds with its own identity.
+    pub fn rtt(&self) -> Option<Duration> {
+        match self {
+            Self::Responding { rtt, .. } => Some(*rtt),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the node can serve.
+    pub fn ready(&self) -> bool {
+        matches!(self, Self::Responding { ready: true, .. })
+    }
+}
+
+/// Creates the connections of a client with these settings.
+fn connections(tls: rustls::ClientConfig) -> legacy::Client<HttpsConnector<HttpConnector>, Body> {
+    let mut connector = HttpConnector::new();
+    connector.set_connect_timeout(Some(PROBE_TIMEOUT));
+    connector.set_nodelay(true);
+    connector.enforce_http(false);
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(tls)
+        .https_or_http()
+        .enable_http1()
+        .wrap_connector(connector);
+    legacy::Client::builder(TokioExecutor::new())
+        .pool_idle_timeout(Duration::from_secs(10))
+        .pool_max_idle_per_host(2)
+        .build(connector)
+}
+
+impl NodeClient {
+    /// Creates a client that sends requests with `token`. Its clones share its connections. It uses plain HTTP until
+    /// [`trust`](Self::trust) is called.
+    pub fn new(token: AccessToken) -> Self {
+        let http = ("http", connections(trusting(iter::empty())));
+        Self { http: Arc::new(RwLock::new(http)), token }
+    }
+
+    /// Connects only to nodes of the cluster with this secret from now on, with HTTPS.
+    pub fn trust(&self, secret: &Secret) {
+        let http = ("https", connections(client_config(secret)));
+        *self.http.write().unwrap_or_else(PoisonError::into_inner) = http;
+    }
+
+    fn http(&self) -> Http {
+        self.http.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sends a request of `client`.
+    fn begin(
+        &self,
+        (_, http): &Http,
+        client: &Client,
+        mut request: Request<Body>,
+    ) -> ResponseFuture {
+        let authorization = match client {
+            Client::Owner => Some(self.token.bearer()),
+            Client::User(header) => Some(header.clone()),
+            Client::Anonymous => None,
+        };
+        request.headers_mut().extend(authorization.map(|it| (header::AUTHORIZATION, it)));
+        http.request(request)
+    }
+
+    /// Sends a request to a port of this machine and reads the whole response.
+    ///
+    /// # Errors
+    /// When the request fails or times out, or the response is too large.
+    pub async fn send(
+        &self,
+        method: Method,
+        port: u16,
+        path: &str,
+        body: impl Into<Bytes>,
+        deadline: Duration,
+    ) -> Result<Answer, String> {
+        let http = self.http();
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}://127.0.0.1:{port}{path}", http.0))
+            .header(header::ACCEPT, "application/json")
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(Body::from(body.into()))
+            .map_err(|error| error.to_string())?;
+        let exchange = async {
+            let response = self.begin(&http, &Client::Owner, request).await;
+            let response = response.map_err(|error| root_cause(&error))?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+            Ok(Answer { status, body: body.map_err(|error| error.to_string())?.to_bytes() })
+        };
+        tokio::time::timeout(deadline, exchange)
+            .await
+            .unwrap_or_else(|_| Err(format!("no response within {deadline:?}")))
+    }
+
+    /// Forwards a request of `client`, who connects from `peer`, to a port of this machine. Both bodies are streamed;
+    /// dropping the response closes the connection.
+    ///
+    /// # Errors
+    /// When there is no response; the request is never sent a second time.
+    pub async fn forward(
+        &self,
+        port: u16,
+        client: &Client,
+        peer: Option<IpAddr>,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, ForwardError> {
+        let (mut head, body) = request.into_parts();
+        head.headers.extend(peer.map(|peer| (FORWARDED_FOR, self.token.forwarded_for(peer))));
+        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+        let http = self.http();
+        let uri = format!("{}://127.0.0.1:{port}{path}", http.0).parse::<Uri>();
+        head.uri = uri.map_err(|error| ForwardError::Unreachable(error.to_string()))?;
+        let (body, arrival) = Arrival::of(body);
+        let late = async {
+            // The time that the request takes to arrive is not the node's. A client that never sends all of it is
+            // disconnected elsewhere.
+            while !arrival.is_over() {
+                tokio::time::sleep(CHECK_EVERY).await;
+            }
+            tokio::time::sleep(HEAD_TIMEOUT).await;
+        };
+        // The client repeats a request only if none of it was written.
+        let response = self.begin(&http, client, Request::from_parts(head, Body::new(body)));
+        let response = tokio::select! {
+            response = response => response,
+            () = late => return Err(ForwardError::TimedOut),
+        };
+        response.map_err(|error| {
+            let failure =
+                if error.is_connect() { ForwardError::Unreachable } else { ForwardError::Broken };
+            failure(root_cause(&error))
+        })
+    }
+
+    /// Probes the node at `port`.
+    pub(crate) async fn observe(
+        &self,
+        port: u16,
+        name: &NodeName,
+        cluster: ClusterId,
+    ) -> Observation {
+        let get = |path| self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT);
+        let begun = Instant::now();
+        let status = async { (get("/v1/status").await, begun.elapsed()) };
+        let ((status, rtt), ready) = futures_util::future::join(status, get("/readyz")).await;
+        let Ok(response) = status else { return Observation::Unresponsive };
+        if response.status == StatusCode::UNAUTHORIZED {
+            return Observation::Unauthorized;
+        }
+        if response.status != StatusCode::OK {
+            // A node that is not a member yet has no status; `/livez` tells it from other servers.
+            return match get("/livez").await {
+                Ok(live) if live.status.is_success() => Observation::Joining,
+                Ok(_) => Observation::Foreign(format!("another server ({})", response.error())),
+                Err(_) => Observation::Unresponsive,
+            };
+        }
+        let Ok(status) = serde_json::from_slice::<Status>(&response.body) else {
+            return Observation::Foreign("a server that is not axon-server".to_owned());
+        };
+        if status.name != name.as_str() {
+            return Observation::Foreign(format!("another node, {:?}", status.name));
+        }
+        if status.cluster_id != cluster {
+            return Observation::Foreign(format!("a node of cluster {}", status.cluster_id));
+        }
+        let ready = ready.is_ok_and(|response| response.status.is_success());
+        Observation::Responding { status: Box::new(status), ready, rtt }
+    }
+
+    /// Requests a change of the cluster from the node at `port`. A 404 for a `DELETE` counts as success.
+    ///
+    /// # Errors
+    /// [`ControlError::Rejected`], [`ControlError::Unavailable`] if nothing was changed, or
+    /// [`ControlError::OutcomeUnknown`].
+    pub(crate) async fn change(
+        &self,
+        method: Method,
+        port: u16,
+        path: &str,
+        body: String,
+    ) -> Result<(), ControlError> {
+        let may_be_missing = method == Method::DELETE;
+        let sent = self.send(method, port, path, body, CHANGE_TIMEOUT).await;
+        let response = sent.map_err(ControlError::OutcomeUnknown)?;
+        Err(match response.status {
+            StatusCode::NOT_FOUND if may_be_missing => return Ok(()),
+            status if status.is_success() => return Ok(()),
+            StatusCode::TOO_MANY_REQUESTS => ControlError::Unavailable(response.error()),
+            status if status.is_client_error() => ControlError::Rejected(response.error()),
+            _ if response.is_not_applied() => ControlError::Unavailable(response.error()),
+            _ => ControlError::OutcomeUnknown(response.error()),
+        })
+    }
+
+    /// Requests a JSON document from the node at `port`.
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        port: u16,
+        path: &str,
+    ) -> Result<T, String> {
+        let response = self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT * 2).await?;
+        if !response.status.is_success() {
+            return Err(response.error());
+        }
+        serde_json::from_slice(&response.body)
+            .map_err(|error| format!("malformed response to {path} ({error})"))
+    }
+}
+
+#[cfg(test)]
+mod tests;
