@@ -43,7 +43,7 @@ use tokio::time::timeout;
 pub mod exit_code {
     /// It failed to start, or to stop cleanly.
     pub const FAILED: u8 = 1;
-    /// The command line, the environment or the configuration file is invalid.
+    /// The command line, the environment or the settings file is invalid.
     pub const USAGE: u8 = 2;
     /// The replica halted after a fault.
     pub const HALTED: u8 = 3;
@@ -139,3 +139,6 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! The options of `import-etcd`. They do not come from a configuration file; the token can come from `AXON_TOKEN`.
+//! The options of `import-etcd`. They do not come from a settings file; the token can come from `AXON_TOKEN`.
 
 use super::access::{TOKEN_VARIABLE, token};
 use super::{ArgsError, Environment, args_error};
@@ -69,7 +69,7 @@ pub struct Import {
 impl Import {
     pub(super) fn parser() -> Parser {
         Self::augment_args(Parser::new("import-etcd"))
-            .about("Copies the keys of a running etcd cluster to a running Axon cluster, and then every change")
+            .about("Copy the keys of a running etcd cluster, then follow its changes")
             .after_help(HELP)
     }
 

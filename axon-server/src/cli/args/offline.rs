@@ -1,12 +1,12 @@
 //! The options of `restore` and `recover`, which work on the directories of stopped replicas.
 //!
-//! They do not read a configuration file. `--data-dir`, `--name` and `--cluster-id` can also come from the
+//! They do not read a settings file. `--data-dir`, `--name` and `--cluster-id` can also come from the
 //! environment, as for `run`.
 
-use super::{ArgsError, Environment, args_error, missing, override_with};
+use super::{ArgsError, Environment, args_error, missing, only, read_only};
 use axon_core::backup::RestoreOptions;
 use axon_core::types::ClusterId;
-use clap::{ArgMatches, Args, Command as Parser, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command as Parser, FromArgMatches, value_parser};
 use std::path::PathBuf;
 
 const RESTORE_HELP: &str = "\
@@ -71,29 +71,21 @@ pub struct Recover {
     pub json: bool,
 }
 
-#[derive(Debug, Default, Args)]
-struct RestoreArgs {
-    /// The data directory of the new replica, which must be empty or missing
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
-
-    /// The new replica's name: 1 to 32 characters of a-z, 0-9 and '-'
-    #[arg(long, value_name = "NAME")]
-    name: Option<String>,
-
-    /// The id of the new cluster, 32 hexadecimal digits [default: random]
-    #[arg(long, value_name = "ID")]
-    cluster_id: Option<ClusterId>,
-
-    /// The backup file, or `-` for standard input
-    #[arg(long, value_name = "FILE", default_value = "-")]
-    from: PathBuf,
-}
+/// The settings of the new replica.
+const RESTORE_FLAGS: &[&str] = &["name", "data-dir", "cluster-id"];
 
 impl Restore {
     pub(super) fn parser() -> Parser {
-        RestoreArgs::augment_args(Parser::new("restore"))
-            .about("Creates a new cluster from a backup, in an empty directory, and exits")
+        let from = Arg::new("from")
+            .long("from")
+            .value_name("FILE")
+            .value_parser(value_parser!(PathBuf))
+            .default_value("-")
+            .help("Backup file, or `-` for standard input");
+        Parser::new("restore")
+            .about("Create a new cluster from a backup")
+            .arg(from)
+            .args(only(RESTORE_FLAGS))
             .after_help(RESTORE_HELP)
     }
 
@@ -101,20 +93,21 @@ impl Restore {
         flags: &ArgMatches,
         environment: Environment<'_>,
     ) -> Result<Self, ArgsError> {
-        let args = override_with(RestoreArgs::default(), environment, flags)?;
+        let values = read_only(RESTORE_FLAGS, flags, environment)?;
         let options = RestoreOptions {
-            data_dir: args.data_dir.ok_or_else(|| missing("data-dir"))?,
-            name: args.name.ok_or_else(|| missing("name"))?,
-            cluster_id: args.cluster_id,
+            data_dir: values.config.data_dir.ok_or_else(|| missing("data-dir"))?,
+            name: values.name.ok_or_else(|| missing("name"))?,
+            cluster_id: values.cluster_id,
         };
-        Ok(Self { options, from: Some(args.from).filter(|from| from.as_os_str() != "-") })
+        let from = flags.get_one::<PathBuf>("from").filter(|from| from.as_os_str() != "-");
+        Ok(Self { options, from: from.cloned() })
     }
 }
 
 impl Recover {
     pub(super) fn parser() -> Parser {
         Self::augment_args(Parser::new("recover"))
-            .about("Creates a new cluster from a surviving replica, after a permanent loss of the majority")
+            .about("Create a new cluster from a surviving replica after permanent quorum loss")
             .after_help(RECOVER_HELP)
     }
 

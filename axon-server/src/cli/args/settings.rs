@@ -1,7 +1,8 @@
 //! The validated settings: those of the program, and those for core and for the API.
 
-use super::values::{LogFormat, Promotion};
-use super::{ArgsError, Layer, access, memory, missing};
+use super::syntax::{format_duration, format_size};
+use super::values::{LogFormat, Values};
+use super::{ArgsError, access, memory, missing};
 use crate::auth::credentials::{Credentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
 use crate::cli::watched_file::WatchedFile;
@@ -9,8 +10,7 @@ use crate::net::tls::{Certificates, Tls};
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
 use axon_core::Config;
-use axon_core::config::{self, History, Origin, RuntimeChoice, Secret};
-use axon_core::types::Limits;
+use axon_core::config::{History, Origin, RuntimeChoice, Secret};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -58,23 +58,23 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    fn of(layer: &Layer) -> Self {
+    fn of(values: &Values) -> Self {
         let watched = |path: &Option<PathBuf>| path.clone().map(WatchedFile::new);
         Self {
-            secret: watched(&layer.secret_file),
-            token: watched(&layer.token_file),
-            launcher_token: watched(&layer.launcher_token_file),
-            certificate: watched(&layer.tls_cert),
-            key: watched(&layer.tls_key),
-            client_ca: watched(&layer.tls_client_ca),
+            secret: watched(&values.secret_file),
+            token: watched(&values.token_file),
+            launcher_token: watched(&values.launcher_token_file),
+            certificate: watched(&values.tls_cert),
+            key: watched(&values.tls_key),
+            client_ca: watched(&values.tls_client_ca),
         }
     }
 }
 
 /// Returns the addresses on which the API and the replica listen.
-fn listen_addresses(layer: &Layer) -> Result<(HostPort, HostPort), ArgsError> {
-    let listen = layer.listen.clone().unwrap_or_else(|| HostPort::new("127.0.0.1", 9000));
-    let peer_listen = layer.peer_listen.clone().or_else(|| listen.next_port());
+fn listen_addresses(values: &Values) -> Result<(HostPort, HostPort), ArgsError> {
+    let listen = values.listen.clone();
+    let peer_listen = values.peer_listen.clone().or_else(|| listen.next_port());
     let peer_listen = peer_listen.ok_or_else(|| {
         ArgsError::Usage("--listen has the highest port: set --peer-listen as well".into())
     })?;
@@ -82,52 +82,51 @@ fn listen_addresses(layer: &Layer) -> Result<(HostPort, HostPort), ArgsError> {
 }
 
 /// Returns what the replica authenticates with: the given secret, or else the credentials in its data directory.
-fn secret(layer: &Layer) -> Result<(Option<Secret>, Option<Credentials>), ArgsError> {
-    if let Some(file) = &layer.secret_file {
+fn secret(values: &Values) -> Result<(Option<Secret>, Option<Credentials>), ArgsError> {
+    if let Some(file) = &values.secret_file {
         return Ok((Some(access::given_secret(file)?), None));
     }
-    let credentials =
-        layer.data_dir.as_deref().map_or(Ok(None), Credentials::load).map_err(ArgsError::Usage)?;
+    let credentials = values
+        .config
+        .data_dir
+        .as_deref()
+        .map_or(Ok(None), Credentials::load)
+        .map_err(ArgsError::Usage)?;
     let secret =
         credentials.as_ref().map(Credentials::secret).transpose().map_err(ArgsError::Usage)?;
     Ok((secret, credentials))
 }
 
 /// Returns the history settings.
-fn history(layer: &Layer) -> Result<History, ArgsError> {
-    match (layer.history_latest_only, layer.history_bytes, layer.history_age) {
-        (Some(true), None, None) => Ok(History::LatestOnly),
-        (Some(true), ..) => Err(ArgsError::Usage(
+fn history(values: &Values) -> Result<History, ArgsError> {
+    if !values.history_latest_only {
+        return Ok(History::Keep { bytes: values.history_bytes, age: values.history_age });
+    }
+    if values.given.contains("history-bytes") || values.given.contains("history-age") {
+        return Err(ArgsError::Usage(
             "--history-latest-only keeps no history: remove --history-bytes and --history-age"
                 .into(),
-        )),
-        (_, bytes, age) => Ok(History::Keep {
-            bytes: bytes.unwrap_or(History::BYTES_DEFAULT),
-            age: age.map_or(History::AGE_DEFAULT, |span| span.0),
-        }),
+        ));
     }
+    Ok(History::LatestOnly)
 }
 
 /// Returns how the replica gets into a cluster.
-fn origin(layer: &Layer, init: bool) -> Origin {
+fn origin(values: &Values, init: bool) -> Origin {
     let addresses = |list: &[HostPort]| list.iter().map(HostPort::to_string).collect();
-    let members = layer.members.as_deref().unwrap_or_default();
-    let join = layer.join.as_deref().unwrap_or_default();
-    match (members, join) {
-        _ if init => Origin::Init(layer.cluster_id),
-        _ if layer.join_token.is_some() => {
-            Origin::Join(layer.join_token.iter().map(|token| token.peer.to_string()).collect())
-        }
-        ([], []) => Origin::Resume,
-        ([], join) => Origin::Join(addresses(join)),
-        (members, _) => Origin::Members(addresses(members)),
+    match (&values.join_token, &values.members[..], &values.join[..]) {
+        _ if init => Origin::Init(values.cluster_id),
+        (Some(invitation), ..) => Origin::Join(vec![invitation.peer.to_string()]),
+        (None, [], []) => Origin::Resume,
+        (None, [], join) => Origin::Join(addresses(join)),
+        (None, members, _) => Origin::Members(addresses(members)),
     }
 }
 
 /// Returns the address for other replicas, if it is not the listen address.
-fn peer_advertise(layer: &Layer, peer_listen: &HostPort) -> Option<HostPort> {
-    layer.peer_advertise.clone().or_else(|| {
-        let Advertise { host, port } = layer.advertise.as_ref()?;
+fn peer_advertise(values: &Values, peer_listen: &HostPort) -> Option<HostPort> {
+    values.peer_advertise.clone().or_else(|| {
+        let Advertise { host, port } = values.advertise.as_ref()?;
         // After the highest port there is none: fall back to the listen port.
         let next = port.and_then(|port| port.checked_add(1));
         Some(HostPort::new(host, next.unwrap_or(peer_listen.port)))
@@ -136,104 +135,81 @@ fn peer_advertise(layer: &Layer, peer_listen: &HostPort) -> Option<HostPort> {
 
 /// Returns the settings of the replica, without the address of its API.
 fn replica_config(
-    layer: &Layer,
+    values: &Values,
     secret: Option<Secret>,
     peer_listen: &HostPort,
     init: bool,
 ) -> Result<Config, ArgsError> {
-    let defaults = Config::default();
-    Ok(Config {
-        name: layer.name.clone().ok_or_else(|| missing("name"))?,
-        data_dir: Some(layer.data_dir.clone().ok_or_else(|| missing("data-dir"))?),
-        listen: Some(peer_listen.to_string()),
-        advertise: peer_advertise(layer, peer_listen).map(|address| address.to_string()),
-        origin: origin(layer, init),
-        replace: layer.replace.unwrap_or(false),
-        promotion: match layer.promotion.unwrap_or_default() {
-            Promotion::Auto => config::Promotion::Auto,
-            Promotion::Manual => config::Promotion::Manual,
-            Promotion::Never => config::Promotion::Never,
-        },
-        limits: Limits {
-            key_bytes_max: layer.key_bytes_max.unwrap_or(defaults.limits.key_bytes_max),
-            value_bytes_max: layer.value_bytes_max.unwrap_or(defaults.limits.value_bytes_max),
-        },
-        request_timeout: layer.request_timeout.map_or(defaults.request_timeout, |span| span.0),
-        gossip_interval: layer.gossip_interval.map_or(defaults.gossip_interval, |span| span.0),
-        log_retention_bytes: layer.log_retention_bytes.unwrap_or(defaults.log_retention_bytes),
-        state_cache_bytes: layer.state_cache_bytes.unwrap_or(defaults.state_cache_bytes),
-        history: history(layer)?,
-        compare_revisions: layer.compare_revisions.unwrap_or(defaults.compare_revisions),
-        scrub_bytes_max: layer.scrub_bytes_max.unwrap_or(defaults.scrub_bytes_max),
-        scrub_interval: layer.scrub_interval.map_or(defaults.scrub_interval, |span| span.0),
-        scrub_bytes_per_second: layer
-            .scrub_bytes_per_second
-            .unwrap_or(defaults.scrub_bytes_per_second),
-        secret,
-        disk_reserve_bytes: layer.disk_reserve_bytes.unwrap_or(defaults.disk_reserve_bytes),
-        disk_low_bytes: layer.disk_low_bytes.unwrap_or(defaults.disk_low_bytes),
-        sync_p99_max: layer.sync_p99_max.map_or(defaults.sync_p99_max, |span| span.0),
-        runtime: RuntimeChoice::Callers,
-        ..defaults
-    })
+    let mut config = values.config.clone();
+    config.name = values.name.clone().ok_or_else(|| missing("name"))?;
+    config.data_dir.as_ref().ok_or_else(|| missing("data-dir"))?;
+    config.listen = Some(peer_listen.to_string());
+    config.advertise = peer_advertise(values, peer_listen).map(|address| address.to_string());
+    config.origin = origin(values, init);
+    config.history = history(values)?;
+    config.secret = secret;
+    config.runtime = RuntimeChoice::Callers;
+    Ok(config)
 }
 
 /// Returns the options of the server, without its tokens and certificates.
-fn server_options(layer: &Layer, config: &Config) -> Options {
+fn server_options(values: &Values, config: &Config) -> Options {
     /// The memory of an idle connection with TLS.
     const CONNECTION_BYTES: usize = 48 << 10;
-    let defaults = Options::default();
-    let half = || memory::limit().map_or(usize::MAX, |bytes| bytes / 2);
-    let fitting = || half().clamp(CLIENT_MEMORY_BYTES_MIN, defaults.client_memory_bytes);
-    let client_memory_bytes = layer.client_memory_bytes.unwrap_or_else(fitting);
-    let connections = defaults.connections_max.min(client_memory_bytes / 4 / CONNECTION_BYTES);
-    Options {
+
+    let mut options = Options {
         name: config.name.clone(),
         limits: config.limits,
-        connections_max: layer.connections_max.unwrap_or(connections),
-        client_memory_bytes,
-        advertised_host: layer.advertise.as_ref().map(|advertise| advertise.host.clone()),
-        slow_request: layer.slow_request.map_or(defaults.slow_request, |span| span.0),
-        access_log: layer.access_log.unwrap_or(defaults.access_log),
-        ..defaults
+        advertised_host: values.advertise.as_ref().map(|advertise| advertise.host.clone()),
+        ..values.options.clone()
+    };
+    if !values.given.contains("client-memory-bytes") {
+        let half = memory::limit().map_or(usize::MAX, |bytes| bytes / 2);
+        options.client_memory_bytes =
+            half.clamp(CLIENT_MEMORY_BYTES_MIN, options.client_memory_bytes);
     }
+    if !values.given.contains("connections-max") {
+        let fitting = options.client_memory_bytes / 4 / CONNECTION_BYTES;
+        options.connections_max = options.connections_max.min(fitting);
+    }
+    options
 }
 
 impl Settings {
-    pub(super) fn from_layer(
-        layer: Layer,
+    pub(super) fn new(
+        values: Values,
         token: Option<OsString>,
         init: bool,
     ) -> Result<Self, ArgsError> {
-        let (listen, peer_listen) = listen_addresses(&layer)?;
-        let files = Files::of(&layer);
+        let (listen, peer_listen) = listen_addresses(&values)?;
+        let files = Files::of(&values);
         // `init` does not need it.
-        let (secret, credentials) = if init { (None, None) } else { secret(&layer)? };
-        let config = replica_config(&layer, secret, &peer_listen, init)?;
+        let (secret, credentials) = if init { (None, None) } else { secret(&values)? };
+        let config = replica_config(&values, secret, &peer_listen, init)?;
         let token = if init {
             None
         } else {
-            access::token(layer.token_file.as_deref(), access::TOKEN_VARIABLE, token)?
+            access::token(values.token_file.as_deref(), access::TOKEN_VARIABLE, token)?
         };
-        let launcher_token = match &layer.launcher_token_file {
+        let launcher_token = match &values.launcher_token_file {
             Some(file) if !init => access::token(Some(file), access::TOKEN_VARIABLE, None)?,
             _ => None,
         };
         let options = Options {
             token: token.map(|(token, _)| token),
             launcher_token: launcher_token.map(|(token, _)| token),
-            ..server_options(&layer, &config)
+            ..server_options(&values, &config)
         };
         let mut settings = Self {
-            invitation: layer.join_token.filter(|_| config.secret.is_none()),
+            invitation: values.join_token.filter(|_| config.secret.is_none()),
             credentials,
             files,
             listen,
             peer_listen,
-            advertise: layer.advertise,
-            insecure: layer.insecure.unwrap_or(false),
-            log: layer.log.unwrap_or_else(|| "info".into()),
-            log_format: layer.log_format.unwrap_or_default(),
+            advertise: values.advertise,
+            insecure: values.insecure,
+            log: values.log,
+            log_format: values.log_format,
             options,
             config,
         };
@@ -277,16 +253,16 @@ impl Settings {
 
     /// Makes an invitation through the member with these options.
     pub(super) fn invitation(
-        layer: &Layer,
+        values: &Values,
         host: Option<&String>,
         valid_for: Duration,
     ) -> Result<Invitation, ArgsError> {
-        let (listen, peer_listen) = listen_addresses(layer)?;
+        let (listen, peer_listen) = listen_addresses(values)?;
         let secret = access::given_secret(
-            layer.secret_file.as_ref().ok_or_else(|| missing("secret-file"))?,
+            values.secret_file.as_ref().ok_or_else(|| missing("secret-file"))?,
         )?;
-        let peer = peer_advertise(layer, &peer_listen).unwrap_or(peer_listen);
-        let api = layer.advertise.clone().map_or_else(
+        let peer = peer_advertise(values, &peer_listen).unwrap_or(peer_listen);
+        let api = values.advertise.clone().map_or_else(
             || listen.clone(),
             |Advertise { host, port }| HostPort::new(&host, port.unwrap_or(listen.port)),
         );
@@ -297,7 +273,8 @@ impl Settings {
             )));
         }
         if valid_for > VALID_FOR_MAX {
-            return Err(ArgsError::Usage("--valid-for: at most 24h".into()));
+            let max = format_duration(VALID_FOR_MAX);
+            return Err(ArgsError::Usage(format!("--valid-for: must be at most {max}")));
         }
         let host = host.map(|host| canonical_host(host));
         Ok(Invitation::new(&secret, api, peer, host.as_deref(), valid_for))
@@ -356,12 +333,14 @@ impl Settings {
             return Err("--connections-max: must be at least 1".into());
         }
         if options.client_memory_bytes < CLIENT_MEMORY_BYTES_MIN {
-            return Err(format!(
-                "--client-memory-bytes: must be at least {CLIENT_MEMORY_BYTES_MIN}"
-            ));
+            let min = format_size(CLIENT_MEMORY_BYTES_MIN as u64);
+            return Err(format!("--client-memory-bytes: must be at least {min}"));
         }
         if init {
             return Ok(());
+        }
+        if self.files.certificate.is_some() != self.files.key.is_some() {
+            return Err("--tls-cert and --tls-key must be set together".into());
         }
         if listen == peer_listen && listen.port != 0 {
             return Err(format!(
@@ -424,6 +403,8 @@ impl Settings {
             Some(Advertise { host, port }) => (host, port.unwrap_or(api_port)),
             None => (&self.listen.host, api_port),
         };
-        Config { api_address: format!("{host}:{port}"), ..self.config.clone() }
+        let mut config = self.config.clone();
+        config.api_address = format!("{host}:{port}");
+        config
     }
 }

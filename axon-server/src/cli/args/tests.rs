@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod reference;
+
 use super::*;
 use crate::Token;
 use axon_core::config::Secret;
@@ -10,6 +12,7 @@ use proptest::prelude::*;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::time::Duration;
 
 /// A valid secret and a valid token.
@@ -292,7 +295,7 @@ fn the_token_can_come_from_the_environment_but_not_from_a_flag_or_the_config_fil
     assert!(line(&[], &twice).contains("use only one of them"));
     assert!(line(&["--token", token.1], &here).contains("--token"));
     let toml = self::file(&format!("token = \"{}\"\n", token.1), 0o600);
-    assert!(line(&["--config", toml.path().to_str().unwrap()], &here).contains("unknown field"));
+    assert!(line(&["--config", toml.path().to_str().unwrap()], &here).contains("unknown setting"));
 }
 
 #[test]
@@ -349,7 +352,7 @@ fn an_error_is_one_line_that_names_the_option() {
     let here = ["--name", "n1", "--data-dir", "/d"];
     let rejected = |flags: &[&str]| line(&[&here, flags].concat(), &[]);
     let both = ["--history-latest-only", "--history-age", "1h"];
-    let cases: [(String, &[&str]); 25] = [
+    let cases: [(String, &[&str]); 27] = [
         (line(&[], &[]), &["--name is missing", "AXON_NAME"]),
         (line(&["--name", "n1"], &[]), &["--data-dir is missing", "AXON_DATA_DIR"]),
         (line(&["--nam", "n1"], &[]), &["'--nam'", "did you mean --name?", "--help"]),
@@ -363,6 +366,8 @@ fn an_error_is_one_line_that_names_the_option() {
         (rejected(&["--listen", "h:65535"]), &["--peer-listen"]),
         (rejected(&["--listen", "10.0.0.1:1"]), &["10.0.0.1:1", "--token-file", "--insecure"]),
         (rejected(&["--peer-listen", "h:1"]), &["connect to h:1", "--secret-file"]),
+        (line(&here, &[("AXON_TLS_KEY", "key.pem")]), &["--tls-cert and --tls-key"]),
+        (rejected(&["--join", "a:1", "--members", "a:1,b:1"]), &["--join", "--members"]),
         (rejected(&["--insecure=perhaps"]), &["perhaps", "--insecure"]),
         (
             rejected(&["--secret-file", "/nowhere/s"]),
@@ -426,9 +431,40 @@ fn help_and_version_are_not_errors() {
     for flags in [&["--help"][..], &["init", "--help"], &["--version"], &["help", "init"]] {
         assert!(matches!(parse_with(flags, &[]), Err(ArgsError::Text(_))), "{flags:?}");
     }
-    let Err(ArgsError::Text(help)) = parse_with(&["--help"], &[]) else { panic!() };
-    for part in ["--listen", "127.0.0.1:9000", "AXON_DATA_DIR", "Exit codes", "init"] {
-        assert!(help.contains(part), "{part}");
+}
+
+#[test]
+fn the_help_fits_two_screens_and_the_help_of_run_has_the_rest() {
+    parser().debug_assert();
+    let short = parser().term_width(100).render_help().to_string();
+    assert!(short.lines().count() <= 50, "{short}");
+    for part in ["--listen", "127.0.0.1:9000", "AXON_DATA_DIR", "init", "help run"] {
+        assert!(short.contains(part), "{part}");
+    }
+    let Err(ArgsError::Text(long)) = parse_with(&["help", "run"], &[]) else { panic!() };
+    for part in ["--listen", "--scrub-interval", "1GiB]", "Exit codes"] {
+        assert!(long.contains(part), "{part}");
+    }
+}
+
+#[test]
+fn every_default_in_the_help_is_accepted_and_changes_nothing() {
+    let defaults = run(&[]).config(9000);
+    for setting in SETTINGS.iter() {
+        let Some(default) = &setting.default else { continue };
+        let flag = format!("--{}={default}", setting.flag);
+        assert_eq!(run(&[&flag]).config(9000), defaults, "{flag}");
+    }
+}
+
+#[test]
+fn a_size_is_a_number_of_bytes_or_has_a_unit() {
+    for (text, bytes) in [("4096", 4096), ("1GiB", 1 << 30), ("1.5 MiB", 3 << 19), ("2kB", 2000)] {
+        assert_eq!(run(&["--log-retention-bytes", text]).config(9000).log_retention_bytes, bytes);
+    }
+    for wrong in ["", "-1", "GiB", "1 gibibyte", "99EiB"] {
+        let rejected = line(&[&format!("--log-retention-bytes={wrong}")], &[]);
+        assert!(rejected.contains("--log-retention-bytes") && rejected.contains("1GiB"), "{wrong}");
     }
 }
 
@@ -472,7 +508,8 @@ proptest! {
 
     #[test]
     fn any_file_is_parsed_or_rejected_with_one_line(parts in prop::collection::vec(fragment(), 0..12)) {
-        if let Err(ArgsError::Usage(line)) = Layer::from_text(Path::new("axon.toml"), &parts.join(" ")) {
+        let settings: Vec<_> = SETTINGS.iter().collect();
+        if let Err(line) = sources::parse_file(&settings, &parts.join(" ")) {
             prop_assert!(!line.contains('\n'), "more than one line: {line}");
         }
     }

@@ -1,77 +1,84 @@
-//! The types of option values. Flags, variables and files use the same parser.
+//! The values of the settings, before they are combined and validated.
 
 use crate::auth::invitation::Invitation;
+use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
-use serde::{Deserialize, Deserializer};
-use std::fmt;
-use std::str::FromStr;
+use axon_core::Config;
+use axon_core::config::History;
+use axon_core::types::ClusterId;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
-/// A duration: a whole number with the unit `ms`, `s`, `m` or `h`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span(pub Duration);
+/// The fields that the entries of the [table](super::table) set.
+pub(super) struct Values {
+    /// The settings of the library.
+    pub(super) config: Config,
+    /// The settings of the server.
+    pub(super) options: Options,
+    pub(super) name: Option<String>,
+    pub(super) settings_file: Option<PathBuf>,
+    pub(super) listen: HostPort,
+    pub(super) peer_listen: Option<HostPort>,
+    pub(super) advertise: Option<Advertise>,
+    pub(super) peer_advertise: Option<HostPort>,
+    pub(super) join: Vec<HostPort>,
+    pub(super) members: Vec<HostPort>,
+    pub(super) join_token: Option<Invitation>,
+    pub(super) cluster_id: Option<ClusterId>,
+    pub(super) secret_file: Option<PathBuf>,
+    pub(super) token_file: Option<PathBuf>,
+    pub(super) launcher_token_file: Option<PathBuf>,
+    pub(super) tls_cert: Option<PathBuf>,
+    pub(super) tls_key: Option<PathBuf>,
+    pub(super) tls_client_ca: Option<PathBuf>,
+    pub(super) insecure: bool,
+    pub(super) log: String,
+    pub(super) log_format: LogFormat,
+    pub(super) history_bytes: u64,
+    pub(super) history_age: Duration,
+    pub(super) history_latest_only: bool,
+    /// The flags of the settings that any source has set.
+    pub(super) given: BTreeSet<&'static str>,
+}
 
-impl FromStr for Span {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("{text:?} is not a duration: use for example 500ms, 5s, 1m or 1h");
-        let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, unit) = text.split_at(digits);
-        let millis_per_unit = match unit {
-            "ms" => 1,
-            "s" => 1_000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            _ => return Err(invalid()),
-        };
-        let millis =
-            number.parse().ok().and_then(|number: u64| number.checked_mul(millis_per_unit));
-        millis.map(|millis| Self(Duration::from_millis(millis))).ok_or_else(invalid)
+impl Default for Values {
+    fn default() -> Self {
+        Self {
+            config: Config::default(),
+            options: Options::default(),
+            name: None,
+            settings_file: None,
+            listen: HostPort::new("127.0.0.1", 9000),
+            peer_listen: None,
+            advertise: None,
+            peer_advertise: None,
+            join: Vec::new(),
+            members: Vec::new(),
+            join_token: None,
+            cluster_id: None,
+            secret_file: None,
+            token_file: None,
+            launcher_token_file: None,
+            tls_cert: None,
+            tls_key: None,
+            tls_client_ca: None,
+            insecure: false,
+            log: "info".into(),
+            log_format: LogFormat::Text,
+            history_bytes: History::BYTES_DEFAULT,
+            history_age: History::AGE_DEFAULT,
+            history_latest_only: false,
+            given: BTreeSet::new(),
+        }
     }
 }
 
-/// When a new replica is promoted to voter.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Promotion {
-    /// Once it has caught up.
-    #[default]
-    Auto,
-    /// By an operator.
-    Manual,
-    /// Never.
-    Never,
-}
-
 /// The format of the log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
     /// Lines of text.
-    #[default]
     Text,
     /// One JSON object per line.
     Json,
-}
-
-macro_rules! from_text {
-    ($($kind:ty)*) => {
-        $(impl<'de> Deserialize<'de> for $kind {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
-            }
-        })*
-    };
-}
-
-from_text!(HostPort Advertise Span Invitation);
-
-/// Deserializes an option with the parser of its type.
-pub(super) fn optional<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: FromStr<Err: fmt::Display>,
-{
-    String::deserialize(deserializer)?.parse().map(Some).map_err(serde::de::Error::custom)
 }

@@ -1,0 +1,160 @@
+//! Reads settings from their three sources: flags override the environment, which overrides the settings file.
+
+use super::syntax::Syntax;
+use super::values::Values;
+use clap::{Arg, ArgMatches, value_parser};
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+use toml::{Spanned, Value};
+
+/// Looks up an environment variable.
+pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+
+type Assign = dyn Fn(&mut Values, &OsStr) -> Result<(), String> + Send + Sync;
+
+/// An entry of the [table](super::table).
+pub(super) struct Setting {
+    /// Without the leading dashes.
+    pub(super) flag: &'static str,
+    /// The lines of the help. The first is a summary.
+    help: &'static [&'static str],
+    pub(super) default: Option<String>,
+    /// Whether the short help lists it.
+    is_common: bool,
+    arg: Arg,
+    assign: Box<Assign>,
+}
+
+impl Setting {
+    pub(super) fn new<T: 'static>(
+        group: &'static str,
+        flag: &'static str,
+        help: &'static [&'static str],
+        Syntax { arg, parse, show }: Syntax<T>,
+        field: fn(&mut Values) -> &mut T,
+    ) -> Self {
+        Self {
+            flag,
+            help,
+            default: show(field(&mut Values::default())),
+            is_common: false,
+            arg: arg.id(flag).long(flag).help_heading(group).value_parser(value_parser!(OsString)),
+            assign: Box::new(move |values, text| {
+                *field(values) = parse(text)?;
+                values.given.insert(flag);
+                Ok(())
+            }),
+        }
+    }
+
+    /// Lists the setting in the short help.
+    pub(super) fn common(self) -> Self {
+        Self { is_common: true, ..self }
+    }
+
+    /// Omits the setting from the help of `run`.
+    pub(super) fn hidden(self) -> Self {
+        Self { arg: self.arg.hide(true), ..self }
+    }
+
+    /// Rejects a command line that also has one of `flags`.
+    pub(super) fn conflicts_with(self, flags: &'static [&'static str]) -> Self {
+        Self { arg: self.arg.conflicts_with_all(flags), ..self }
+    }
+
+    /// Returns the complete help, without the default.
+    pub(super) fn help(&self) -> String {
+        self.help.concat().trim().to_owned()
+    }
+
+    /// Returns the flag with its complete help.
+    pub(super) fn arg(&self) -> Arg {
+        self.arg_with(&self.help())
+    }
+
+    /// Returns the flag as the short help shows it.
+    pub(super) fn short_arg(&self) -> Arg {
+        self.arg_with(self.help[0].trim()).hide(!self.is_common)
+    }
+
+    fn arg_with(&self, help: &str) -> Arg {
+        let default = self.default.as_ref().map(|default| format!(" [default: {default}]"));
+        let help = help.trim_end_matches('.').to_owned() + &default.unwrap_or_default();
+        self.arg.clone().help(help)
+    }
+}
+
+/// Returns the key of `flag` in the settings file.
+pub(super) fn key(flag: &str) -> String {
+    flag.replace('-', "_")
+}
+
+/// Returns the environment variable of `flag`.
+pub(super) fn variable(flag: &str) -> String {
+    format!("AXON_{}", key(flag).to_uppercase())
+}
+
+/// Reads `settings`, all of which the parser of `flags` must have. An empty variable counts as unset.
+pub(super) fn read(
+    settings: &[&Setting],
+    flags: &ArgMatches,
+    environment: Environment<'_>,
+) -> Result<Values, String> {
+    let overridden = |mut values: Values| {
+        for Setting { flag, assign, .. } in settings {
+            let variable = variable(flag);
+            if let Some(text) = environment(&variable).filter(|text| !text.is_empty()) {
+                assign(&mut values, &text).map_err(|error| format!("{variable}: {error}"))?;
+            }
+            if let Some(texts) = flags.get_raw(flag) {
+                let text = texts.collect::<Vec<_>>().join(OsStr::new(","));
+                assign(&mut values, &text).map_err(|error| format!("--{flag}: {error}"))?;
+            }
+        }
+        Ok::<_, String>(values)
+    };
+    let values = overridden(Values::default())?;
+    match &values.settings_file {
+        Some(path) => overridden(read_file(settings, path)?),
+        None => Ok(values),
+    }
+}
+
+fn read_file(settings: &[&Setting], path: &Path) -> Result<Values, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+    text.and_then(|text| parse_file(settings, &text))
+        .map_err(|error| format!("invalid settings file {}: {error}", path.display()))
+}
+
+/// Parses the content of a settings file.
+pub(super) fn parse_file(settings: &[&Setting], text: &str) -> Result<Values, String> {
+    let at = |offset: usize, error: &str| {
+        let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+        format!("line {line}: {}", error.replace('\n', " "))
+    };
+    let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text)
+        .map_err(|error| at(error.span().map_or(0, |span| span.start), error.message()))?;
+    let mut values = Values::default();
+    for (name, value) in &table {
+        let (offset, name) = (name.span().start, name.get_ref());
+        let setting = settings.iter().find(|it| key(it.flag) == *name && it.flag != "config");
+        let setting = setting.ok_or_else(|| at(offset, &format!("unknown setting {name:?}")))?;
+        let assigned = as_text(value).and_then(|text| (setting.assign)(&mut values, text.as_ref()));
+        assigned.map_err(|error| at(offset, &format!("{name}: {error}")))?;
+    }
+    Ok(values)
+}
+
+/// Returns a TOML value as a flag would have it.
+fn as_text(value: &Value) -> Result<String, String> {
+    match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Integer(number) => Ok(number.to_string()),
+        Value::Boolean(on) => Ok(on.to_string()),
+        Value::Array(items) => {
+            Ok(items.iter().map(as_text).collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        other => Err(format!("unexpected {}", other.type_str())),
+    }
+}

@@ -1,0 +1,142 @@
+//! How the values of settings are written. Flags, variables and the settings file use the same syntax.
+
+use super::values::LogFormat;
+use crate::wire::HostPort;
+use axon_core::config::Promotion;
+use bytesize::{ByteSize, GIB, KIB, MIB};
+use clap::{Arg, ArgAction};
+use std::ffi::OsStr;
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+const SIZE_UNITS: [(&str, u64); 4] = [("GiB", GIB), ("MiB", MIB), ("KiB", KIB), ("", 1)];
+/// In milliseconds.
+const TIME_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+
+/// The syntax of a value of type `T`.
+pub(super) struct Syntax<T> {
+    /// How the flag takes its value.
+    pub(super) arg: Arg,
+    pub(super) parse: fn(&OsStr) -> Result<T, String>,
+    /// Formats a default for the help; `None` shows no default.
+    pub(super) show: fn(&T) -> Option<String>,
+}
+
+fn takes(placeholder: &'static str) -> Arg {
+    Arg::default().value_name(placeholder)
+}
+
+fn from_str<T: FromStr<Err: Display>>(text: &OsStr) -> Result<T, String> {
+    text.to_string_lossy().parse().map_err(|error: T::Err| error.to_string())
+}
+
+/// A value with its own parser, and a default.
+pub(super) fn text<T: FromStr<Err: Display> + Display>(placeholder: &'static str) -> Syntax<T> {
+    Syntax { arg: takes(placeholder), parse: from_str, show: |value| Some(value.to_string()) }
+}
+
+/// A value with its own parser, and no default.
+pub(super) fn optional<T: FromStr<Err: Display>>(placeholder: &'static str) -> Syntax<Option<T>> {
+    Syntax { arg: takes(placeholder), parse: |text| from_str(text).map(Some), show: |_| None }
+}
+
+/// A path, which need not be UTF-8.
+pub(super) fn path(placeholder: &'static str) -> Syntax<Option<PathBuf>> {
+    let parse = |text: &OsStr| {
+        if text.is_empty() { Err("the path is empty".into()) } else { Ok(Some(text.into())) }
+    };
+    Syntax { arg: takes(placeholder), parse, show: |_| None }
+}
+
+/// Comma-separated addresses. The flag may be repeated.
+pub(super) fn addresses() -> Syntax<Vec<HostPort>> {
+    Syntax {
+        arg: takes("HOST:PORT,...").action(ArgAction::Append),
+        parse: |text| text.to_string_lossy().split_terminator(',').map(str::parse).collect(),
+        show: |_| None,
+    }
+}
+
+/// A number of bytes, with or without a unit.
+pub(super) fn size<T: Copy + TryFrom<u64> + TryInto<u64>>() -> Syntax<T> {
+    let parse = |text: &OsStr| {
+        // bytesize saturates on overflow.
+        let bytes = from_str(text).ok().filter(|ByteSize(bytes)| i64::try_from(*bytes).is_ok());
+        bytes.and_then(|ByteSize(bytes)| bytes.try_into().ok()).ok_or_else(|| {
+            let text = text.to_string_lossy();
+            format!("{text:?} is not a size: use for example 4096, 64KiB, 8MiB or 1GiB")
+        })
+    };
+    Syntax { arg: takes("SIZE"), parse, show: |&bytes| bytes.try_into().ok().map(format_size) }
+}
+
+pub(super) fn format_size(bytes: u64) -> String {
+    with_unit(bytes, &SIZE_UNITS)
+}
+
+/// A whole number with the unit `ms`, `s`, `m` or `h`.
+pub(super) fn duration() -> Syntax<Duration> {
+    Syntax {
+        arg: takes("DURATION"),
+        parse: |text| parse_duration(&text.to_string_lossy()),
+        show: |duration| Some(format_duration(*duration)),
+    }
+}
+
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let unit = TIME_UNITS.iter().find(|(name, _)| *name == unit);
+    let millis = unit.and_then(|(_, millis)| millis.checked_mul(number.parse().ok()?));
+    let invalid = || format!("{text:?} is not a duration: use for example 500ms, 5s, 1m or 1h");
+    millis.map(Duration::from_millis).ok_or_else(invalid)
+}
+
+pub(super) fn format_duration(duration: Duration) -> String {
+    with_unit(duration.as_millis() as u64, &TIME_UNITS)
+}
+
+/// Formats `number` exactly, with the largest unit that divides it.
+fn with_unit(number: u64, units: &[(&str, u64)]) -> String {
+    let unit = units.iter().find(|(_, unit)| number.is_multiple_of(*unit));
+    let (name, unit) = unit.expect("the last unit is 1");
+    format!("{}{name}", number / unit)
+}
+
+/// A type with a few named values.
+pub(super) trait Choice: Copy + PartialEq + 'static {
+    const NAMES: &[(&str, Self)];
+}
+
+impl Choice for bool {
+    const NAMES: &[(&str, Self)] = &[("true", true), ("false", false)];
+}
+
+impl Choice for Promotion {
+    const NAMES: &[(&str, Self)] =
+        &[("auto", Self::Auto), ("manual", Self::Manual), ("never", Self::Never)];
+}
+
+impl Choice for LogFormat {
+    const NAMES: &[(&str, Self)] = &[("text", Self::Text), ("json", Self::Json)];
+}
+
+/// One of the names of a [`Choice`].
+pub(super) fn choice<T: Choice>(placeholder: &'static str) -> Syntax<T> {
+    let parse = |text: &OsStr| {
+        T::NAMES.iter().find(|(name, _)| text == *name).map(|(_, value)| *value).ok_or_else(|| {
+            let names: Vec<_> = T::NAMES.iter().map(|(name, _)| *name).collect();
+            format!("{:?} is not one of {}", text.to_string_lossy(), names.join(", "))
+        })
+    };
+    let show = |value: &T| T::NAMES.iter().find(|it| it.1 == *value).map(|it| it.0.to_owned());
+    Syntax { arg: takes(placeholder), parse, show }
+}
+
+/// A flag without a value, or with `=true` or `=false`.
+pub(super) fn switch() -> Syntax<bool> {
+    let Syntax { arg, parse, .. } = choice("BOOL");
+    let arg = arg.num_args(0..=1).require_equals(true).default_missing_value("true");
+    Syntax { arg, parse, show: |on| on.then(|| "true".into()) }
+}

@@ -1,0 +1,184 @@
+//! Every setting of a node, declared once.
+//!
+//! An entry has the help, the flag, the [syntax](super::syntax) of the value, and the field of [`Values`] that gets it.
+//! The environment variable and the key in the settings file are derived from the flag. The default is that of the
+//! field, so a setting of the library needs only its entry here. `common()` lists a setting in `axon-server --help`,
+//! with the first line of its help.
+//!
+//! [`Values`]: super::values::Values
+
+use super::sources::Setting;
+use super::syntax::{addresses, choice, duration, optional, path, size, switch, text};
+use std::sync::LazyLock;
+
+macro_rules! settings {
+    ($($group:literal {$(
+        $(#[doc = $help:literal])+
+        $flag:literal: $syntax:expr => $($field:ident).+ $(, $rule:ident($($argument:expr)?))*;
+    )*})*) => {
+        /// All settings, in the order of the help.
+        pub(super) static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| vec![$($(
+            Setting::new($group, $flag, &[$($help),+], $syntax, |values| &mut values.$($field).+)
+                $(.$rule($($argument)?))*,
+        )*)*]);
+    };
+}
+
+settings! {
+    "Node" {
+        /// Replica name: 1 to 32 characters of a-z, 0-9 and '-'.
+        /// Required. Cannot be changed later.
+        "name": optional("NAME") => name, common();
+        /// Directory for the replica's identity, log and state.
+        /// Required. Each replica needs its own.
+        "data-dir": path("DIR") => config.data_dir, common();
+        /// TOML file with any of the other settings.
+        "config": path("FILE") => settings_file, common();
+    }
+
+    "Network" {
+        /// Client API address.
+        /// Serves HTTP, HTTPS and etcd's gRPC API.
+        "listen": text("HOST:PORT") => listen, common();
+        /// Peer address; by default --listen with its port + 1.
+        "peer-listen": optional("HOST:PORT") => peer_listen, common();
+        /// Address that clients and peers connect to, if not --listen.
+        /// Needed with a wildcard such as 0.0.0.0, in a container or behind NAT. HOST alone keeps the listen ports.
+        /// With PORT, clients connect to PORT and peers to PORT + 1.
+        "advertise": optional("HOST[:PORT]") => advertise, common();
+        /// Address that peers connect to; by default derived from --advertise.
+        "peer-advertise": optional("HOST:PORT") => peer_advertise;
+    }
+
+    "Cluster" {
+        /// Peer addresses of members to join through.
+        /// The node retries until it is accepted. Ignored once the replica is a member.
+        "join": addresses() => join, common();
+        /// Peer addresses of all replicas, instead of `init` and --join.
+        /// Use the same list on every node. With an empty directory, the replica joins the existing cluster. If all
+        /// replicas report that there is none, the one whose address sorts first creates it.
+        "members": addresses() => members, common(), conflicts_with(&["join"]);
+        /// Invitation printed by `axon-server invite`.
+        /// A node with an empty directory uses it to get certificates for its own key, and joins. Ignored once the node
+        /// has certificates.
+        "join-token": optional("TOKEN") => join_token, common(), conflicts_with(&["join", "members", "secret-file"]);
+        /// When joining, replace an unreachable member with the same --name and another peer address.
+        /// That member must never return. Not needed if only the data directory was lost.
+        "replace": switch() => config.replace;
+        /// When a learner is promoted to voter: `auto` (once it has caught up), `manual` or `never`.
+        "promotion": choice("WHEN") => config.promotion;
+        /// Id of the new cluster, 32 hexadecimal digits; random by default.
+        "cluster-id": optional("ID") => cluster_id, hidden();
+    }
+
+    "Security" {
+        /// Cluster secret, which authenticates and encrypts peer traffic.
+        /// 16 to 1024 random characters, the same on every member, in a file that only its owner can read. A second
+        /// line holds the other secret during a rotation. Required with a token or users, and if --peer-listen is not a
+        /// loopback address. Reloaded on change.
+        "secret-file": path("FILE") => secret_file, common();
+        /// Bearer token that clients must send.
+        /// 16 to 1024 printable ASCII characters without spaces, in a file that only its owner can read. A second line
+        /// holds the other token during a rotation. Required if --listen is not a loopback address. Reloaded on change.
+        "token-file": path("FILE") => token_file, common();
+        /// Token of the launcher that manages this node.
+        "launcher-token-file": path("FILE") => launcher_token_file, hidden();
+        /// PEM certificate chain of the API; reloaded on change.
+        /// By default the cluster's CA issues the certificate: see `axon-server ca`.
+        "tls-cert": path("FILE") => tls_cert, common();
+        /// PEM private key of --tls-cert.
+        "tls-key": path("FILE") => tls_key, common();
+        /// CA bundle for client certificates (mTLS).
+        /// A client with such a certificate needs no token. Reloaded on change.
+        "tls-client-ca": path("FILE") => tls_client_ca;
+        /// Serve other machines without --token-file.
+        "insecure": switch() => insecure, common();
+    }
+
+    "Logging" {
+        /// Log level or filter.
+        /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,axon_core=debug`. The log goes to
+        /// standard error. openraft and h2 log only if the filter names them.
+        "log": text("FILTER") => log, common();
+        /// `text` or `json`.
+        "log-format": choice("FORMAT") => log_format, common();
+        /// Log requests that take longer, with their user, route and key prefix.
+        "slow-request": duration() => options.slow_request;
+        /// Log every request.
+        "access-log": switch() => options.access_log;
+    }
+
+    "Limits" {
+        /// Maximum size of a key. Must be the same on every replica.
+        "key-bytes-max": size() => config.limits.key_bytes_max;
+        /// Maximum size of a value. Must be the same on every replica.
+        "value-bytes-max": size() => config.limits.value_bytes_max;
+        /// How long a request may wait for the cluster before it fails with 503 or 504.
+        "request-timeout": duration() => config.request_timeout;
+        /// Maximum number of client connections; further ones get 503.
+        /// The default is lowered to fit --client-memory-bytes.
+        "connections-max": text("N") => options.connections_max;
+        /// Memory budget for client connections, requests, responses and watches.
+        /// The default is lowered to half of the machine's or the container's memory.
+        "client-memory-bytes": size() => options.client_memory_bytes;
+        /// Maximum size of the writes in flight; further ones are rejected as overloaded.
+        "inflight-bytes-max": size() => config.inflight_bytes_max;
+    }
+
+    "History" {
+        /// Maximum size of the history, which serves watches and reads at older revisions.
+        /// The oldest revisions are compacted first. The leader's setting applies.
+        "history-bytes": size() => history_bytes;
+        /// Maximum age of the history. The leader's setting applies.
+        "history-age": duration() => history_age;
+        /// Keep only the latest version of each key, and compact as soon as possible.
+        "history-latest-only": switch() => history_latest_only;
+    }
+
+    "Timing" {
+        /// Interval between the leader's heartbeats. Must be less than half of --election-timeout-min.
+        "heartbeat-interval": duration() => config.heartbeat_interval;
+        /// Lower bound of the randomized election timeout.
+        "election-timeout-min": duration() => config.election_timeout_min;
+        /// Upper bound of the randomized election timeout.
+        "election-timeout-max": duration() => config.election_timeout_max;
+        /// Interval between gossip rounds.
+        "gossip-interval": duration() => config.gossip_interval;
+        /// The leader transfers leadership if its p99 log sync latency stays above this.
+        /// It does so only if another voter's latency is at most half as high.
+        "sync-p99-max": duration() => config.sync_p99_max;
+    }
+
+    "Storage" {
+        /// Size of the Raft log retained on disk for lagging members.
+        "log-retention-bytes": size() => config.log_retention_bytes;
+        /// Size of the in-memory cache of recent log entries.
+        "log-cache-bytes": size() => config.log_cache_bytes;
+        /// Size of the in-memory cache of the state on disk.
+        "state-cache-bytes": size() => config.state_cache_bytes;
+        /// Size of the overlay (the changes since the last checkpoint) that triggers a checkpoint.
+        "checkpoint-bytes": size() => config.checkpoint_bytes;
+        /// Age of the oldest change in the overlay that triggers a checkpoint.
+        "checkpoint-interval": duration() => config.checkpoint_interval;
+        /// Size of the overlay at which writes stall until the checkpoint completes.
+        /// Must be greater than --checkpoint-bytes.
+        "overlay-bytes-max": size() => config.overlay_bytes_max;
+        /// Disk space reserved in advance and released when the disk is full; at most 10% of the disk.
+        "disk-reserve-bytes": size() => config.disk_reserve_bytes;
+        /// Free disk space below which the replica rejects writes; at most 5% of the disk.
+        "disk-low-bytes": size() => config.disk_low_bytes;
+    }
+
+    "Integrity" {
+        /// Number of revisions between comparisons of the members' state hashes; 0 disables them.
+        /// The leader's setting applies.
+        "compare-revisions": text("N") => config.compare_revisions;
+        /// A smaller state is scrubbed before the node starts, a larger one soon after.
+        /// A row counts as at least 1KiB.
+        "scrub-bytes-max": size() => config.scrub_bytes_max;
+        /// Interval between scrubs, which read the whole state on disk to detect corruption.
+        "scrub-interval": duration() => config.scrub_interval;
+        /// Maximum read rate of a background scrub.
+        "scrub-bytes-per-second": size() => config.scrub_bytes_per_second;
+    }
+}

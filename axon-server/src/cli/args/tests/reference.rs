@@ -1,0 +1,77 @@
+//! Generates `docs/settings.md` from the table of settings, and compares the table with the library.
+
+use crate::cli::args::sources::key;
+use crate::cli::args::table::SETTINGS;
+use crate::tests::assert_current;
+use axon_core::Config;
+
+const INTRODUCTION: &str = "\
+# Settings
+
+<!-- Generated from axon-server/src/cli/args/table.rs. Do not edit. -->
+
+The settings of `axon-server run`. `axon-server help run` prints the same list.
+
+Each setting can be given in three ways. Flags override the environment, which overrides the file.
+
+| Source | Example |
+|---|---|
+| Flag | `--history-bytes 4GiB` |
+| Environment variable | `AXON_HISTORY_BYTES=4GiB` |
+| Key in the TOML file of `--config` | `history_bytes = \"4GiB\"` |
+
+- A `SIZE` is a number of bytes, or has a unit: `4096`, `64KiB`, `8MiB`, `1GiB`. `KB`, `MB` and `GB` are powers of 1000.
+- A `DURATION` is a whole number with a unit: `500ms`, `5s`, `10m`, `24h`.
+- A flag without a value is off by default. It also accepts `=true` and `=false`, the values of its variable and its key.
+- A list is comma-separated; in the file it can also be an array.
+- The token can be given as `AXON_TOKEN` instead of `--token-file`, but never as a flag or a key.
+";
+
+fn reference() -> String {
+    let mut lines = vec![INTRODUCTION.trim_end().to_owned()];
+    let mut group = None;
+    for setting in SETTINGS.iter() {
+        let arg = setting.arg();
+        if arg.is_hide_set() {
+            continue;
+        }
+        let heading = arg.get_help_heading().unwrap_or_default().to_owned();
+        if group.replace(heading.clone()).as_ref() != Some(&heading) {
+            lines
+                .push(format!("\n## {heading}\n\n| Flag | Default | Description |\n|---|---|---|"));
+        }
+        let value = arg.get_value_names().filter(|_| !arg.is_require_equals_set());
+        let value = value.map(|names| format!(" {}", names[0])).unwrap_or_default();
+        let default = setting.default.as_ref().map(|it| format!("`{it}`")).unwrap_or_default();
+        lines.push(format!("| `--{}{value}` | {default} | {} |", setting.flag, setting.help()));
+    }
+    lines.join("\n") + "\n"
+}
+
+#[test]
+fn the_reference_of_settings_is_current() {
+    assert_current("docs/settings.md", &reference());
+}
+
+#[test]
+fn every_setting_of_the_library_has_a_flag() {
+    /// Fields that the program derives: from `--join` and `--members`, `--advertise`, `--secret-file`, and its runtime.
+    const DERIVED: [&str; 4] = ["origin", "api_address", "secret", "runtime"];
+
+    // The flag has the name of the field, because the library's errors name the field.
+    let has_flag = |field: &str| SETTINGS.iter().any(|setting| key(setting.flag) == field);
+    let config = format!("{:#?}", Config::default());
+    let fields: Vec<_> = config.lines().filter_map(|line| line.trim().split_once(": ")).collect();
+    assert!(fields.iter().any(|(field, _)| *field == "key_bytes_max"), "{config}");
+    let mut outer = "";
+    for (field, value) in fields {
+        if value.ends_with('{') {
+            outer = field;
+            continue;
+        }
+        assert!(
+            has_flag(field) || has_flag(&format!("{outer}_{field}")) || DERIVED.contains(&field),
+            "`Config::{field}` has no flag: add one to axon-server/src/cli/args/table.rs"
+        );
+    }
+}
