@@ -5,7 +5,7 @@ pub(crate) mod rest;
 mod table;
 
 use crate::net::RequestBody;
-use crate::service::{Access, Api, Call, Class, Route, Router};
+use crate::service::{Access, Api, Call, Class, Route, Router, Rules};
 use crate::wire::problem::{Code, Problem};
 use axum::body::Body;
 use axum::http::{Method, Request, Response};
@@ -36,7 +36,7 @@ pub(crate) fn router() -> &'static Router {
         },
     };
     static ROUTER: LazyLock<Router> = LazyLock::new(|| {
-        let rules = (Access::Public, Class::Read, None);
+        let rules = Rules { access: Access::Public, class: Class::Read, waits: false, audit: None };
         let mut other =
             Route::new(&EITHER, Method::GET, vec!["other".into()], rules, |call, request| {
                 ready(unknown(&call, &request)).boxed()

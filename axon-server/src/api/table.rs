@@ -1,7 +1,11 @@
 //! Every HTTP route and every method of etcd's API, with its rules.
 //!
-//! A line names the handler, its [`Access`], its [`Class`], and its action in the audit log if it has one. Dispatch,
-//! authorization, budgets, audit, metrics, `OpenAPI` and the launcher's proxy all come from here.
+//! A line names the handler, its [`Access`] and its [`Class`]; then `Waits` if it [waits](Route::waits), or its action
+//! in the audit log. Dispatch, authorization, budgets, audit, metrics, `OpenAPI` and the launcher's proxy all come from
+//! here.
+//!
+//! A new route needs a handler in the file of its resource, a line here, and a request in
+//! `tests/fixtures/permissions.txt` that states who may send it.
 
 use super::{etcd, rest};
 use crate::service::{Access, Class, Handler, Route, Rules};
@@ -10,8 +14,11 @@ use futures_util::FutureExt;
 use utoipa::{OpenApi, openapi};
 
 macro_rules! rules {
+    ($access:ident, $class:ident, Waits) => {
+        Rules { waits: true, ..rules!($access, $class) }
+    };
     ($access:ident, $class:ident $(, $audit:literal)?) => {
-        (Access::$access, Class::$class, None$(.or(Some($audit)))?)
+        Rules { access: Access::$access, class: Class::$class, waits: false, audit: None$(.or(Some($audit)))? }
     };
 }
 
@@ -69,7 +76,7 @@ pub(super) fn rest() -> Vec<Route> {
         range::delete: Keys, Write;
         history::history: Keys, Read;
         txn::transact: Keys, Write;
-        watch::watch: Keys, Wait;
+        watch::watch: Keys, Read, Waits;
 
         leases::list: ReadAll, Read;
         leases::grant: User, Write;
@@ -77,11 +84,11 @@ pub(super) fn rest() -> Vec<Route> {
         leases::keep_alive: Keys, Write;
         leases::revoke: Keys, Write;
         lock::get: Keys, Read;
-        lock::acquire: Keys, Wait;
+        lock::acquire: Keys, Write, Waits;
         lock::release: Keys, Write;
-        election::get: Keys, Wait;
+        election::get: Keys, Read, Waits;
         election::proclaim: Keys, Write;
-        election::campaign: Keys, Wait;
+        election::campaign: Keys, Write, Waits;
         election::resign: Keys, Write;
 
         cluster::status: Monitor, Read;
@@ -128,21 +135,21 @@ pub(super) fn etcd() -> Vec<Route> {
         "etcdserverpb.KV/DeleteRange" "kv/deleterange" => unary kv::delete_range: Keys, Write;
         "etcdserverpb.KV/Txn" "kv/txn" => unary txn::txn: Keys, Write;
         "etcdserverpb.KV/Compact" "kv/compaction" => unary kv::compact: Operator, Admin, "compact";
-        "etcdserverpb.Watch/Watch" "watch" => stream watch::watch: Keys, Wait;
+        "etcdserverpb.Watch/Watch" "watch" => stream watch::watch: Keys, Read, Waits;
 
         "etcdserverpb.Lease/LeaseGrant" "lease/grant" => unary lease::grant: User, Write;
         "etcdserverpb.Lease/LeaseRevoke" "lease/revoke" "kv/lease/revoke" => unary lease::revoke: Keys, Write;
-        "etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" => stream lease::keep_alive: Keys, Wait;
+        "etcdserverpb.Lease/LeaseKeepAlive" "lease/keepalive" => stream lease::keep_alive: Keys, Write, Waits;
         "etcdserverpb.Lease/LeaseTimeToLive" "lease/timetolive" "kv/lease/timetolive"
             => unary lease::time_to_live: Keys, Read;
         "etcdserverpb.Lease/LeaseLeases" "lease/leases" "kv/lease/leases" => unary lease::leases: ReadAll, Read;
 
-        "v3lockpb.Lock/Lock" "lock/lock" => unary lock::lock: Keys, Wait;
+        "v3lockpb.Lock/Lock" "lock/lock" => unary lock::lock: Keys, Write, Waits;
         "v3lockpb.Lock/Unlock" "lock/unlock" => unary lock::unlock: Keys, Write;
-        "v3electionpb.Election/Campaign" "election/campaign" => unary election::campaign: Keys, Wait;
+        "v3electionpb.Election/Campaign" "election/campaign" => unary election::campaign: Keys, Write, Waits;
         "v3electionpb.Election/Proclaim" "election/proclaim" => unary election::proclaim: Keys, Write;
         "v3electionpb.Election/Leader" "election/leader" => unary election::leader: Keys, Read;
-        "v3electionpb.Election/Observe" "election/observe" => stream election::observe: Keys, Wait;
+        "v3electionpb.Election/Observe" "election/observe" => stream election::observe: Keys, Read, Waits;
         "v3electionpb.Election/Resign" "election/resign" => unary election::resign: Keys, Write;
 
         // Clients find the nodes by the list of members.
@@ -186,6 +193,6 @@ pub(super) fn etcd() -> Vec<Route> {
             => unary auth::revoke_permission: Admin, Admin, "put_role";
 
         "grpc.health.v1.Health/Check" => unary health::check: Public, Read;
-        "grpc.health.v1.Health/Watch" => stream health::watch: Public, Wait;
+        "grpc.health.v1.Health/Watch" => stream health::watch: Public, Read, Waits;
     }
 }

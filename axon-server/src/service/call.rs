@@ -18,6 +18,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use std::net::IpAddr;
 use std::ops::{Bound, Deref};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -98,6 +99,38 @@ impl Call {
         lock(&self.notes)
     }
 
+    /// Brings the replica's users and permissions up to date, if they are too old for this request.
+    ///
+    /// A write fails if that is impossible. A read proceeds with the permissions that the replica knows.
+    pub(crate) async fn catch_up(&self) -> Result<(), Problem> {
+        if !self.must_catch_up() {
+            return Ok(());
+        }
+        let caught_up = Box::pin(self.store.snapshot()).await;
+        self.recheck()?;
+        match caught_up {
+            Err(error) if self.route.class != Class::Read => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// A partitioned replica serves local reads without trying to catch up, unless it has never been current since it
+    /// started.
+    fn must_catch_up(&self) -> bool {
+        let was_current = self.was_current.load(Ordering::Relaxed);
+        match (self.route.class, &self.caller) {
+            (Class::Admin, Caller::User(_)) => return true,
+            (_, Caller::Owner(..)) => return false,
+            (Class::Read, _) if was_current => return false,
+            _ => {}
+        }
+        let is_current = self.cluster.is_access_current();
+        if is_current && !was_current {
+            self.was_current.store(true, Ordering::Relaxed);
+        }
+        !is_current
+    }
+
     /// Checks that the caller has the permissions `needed`.
     ///
     /// A refusal is up to date: the replica first catches up, if there is a leader. So a new permission is valid on
@@ -172,7 +205,7 @@ impl Call {
         })
     }
 
-    /// Waits until a request that [waits](Class::Wait) must end.
+    /// Waits until a request that [waits](Route::waits) must end.
     pub(crate) async fn interrupted(self: Arc<Self>) -> Problem {
         tokio::select! {
             biased;
@@ -206,9 +239,10 @@ impl Call {
     pub(super) fn admit(&self, bytes: usize) -> Result<(), Problem> {
         /// What a running request takes besides its head and its body.
         const REQUEST_BYTES: usize = 16 << 10;
-        let Route { access, class, .. } = *self.route;
+        let Route { access, class, waits, .. } = *self.route;
         // Operators must see a node that has too many connections.
-        let is_watched = matches!(access, Access::Public | Access::Monitor) && class == Class::Read;
+        let is_watched =
+            matches!(access, Access::Public | Access::Monitor) && class == Class::Read && !waits;
         if !self.caller.is_stranger()
             && let Err(problem) = self.connection.admit(&self.client)
             && !is_watched
@@ -216,7 +250,7 @@ impl Call {
             self.requests.connections_refused.inc();
             return Err(problem);
         }
-        let usual = if class == Class::Wait { &self.memory.streams } else { &self.memory.requests };
+        let usual = if waits { &self.memory.streams } else { &self.memory.requests };
         let mut head = self.permit(usual);
         let mut is_charged = head.try_resize(REQUEST_BYTES + bytes);
         if !is_charged && is_watched {

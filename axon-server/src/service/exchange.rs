@@ -18,7 +18,6 @@ use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 const SERVED_BY: HeaderName = HeaderName::from_static("x-axon-served-by");
@@ -154,19 +153,20 @@ impl Exchange {
         if route.access != Access::Public {
             if self.call.caller.is_stranger() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
-            } else if must_catch_up(&self.call) {
-                Box::pin(catch_up(&self.call)).await?;
+            } else {
+                self.call.catch_up().await?;
             }
             self.call.authorize(&route.access.needed()).await?;
         }
         let call = &self.call;
         let handling = (route.handler)(call.clone(), request);
-        let response = match route.class {
-            Class::Wait => match select(handling, call.clone().interrupted().boxed()).await {
+        let response = if route.waits {
+            match select(handling, call.clone().interrupted().boxed()).await {
                 Either::Left((response, _)) => response,
                 Either::Right((problem, _)) => return Err(problem),
-            },
-            _ => handling.await,
+            }
+        } else {
+            handling.await
         };
         let bytes = response.body().size_hint().lower() as usize;
         if route.class == Class::Read && route.access != Access::Public {
@@ -204,7 +204,7 @@ impl Exchange {
         let charge = move |data: bytes::Bytes| {
             if is_stream {
                 // A download ends with its permission. Other streams say why: see `Call::guard`.
-                if call.route.class != Class::Wait && call.recheck().is_err() {
+                if !call.route.waits && call.recheck().is_err() {
                     return Err(axum::Error::new("the client has lost its permission"));
                 }
                 let load = Load { sent_bytes: data.len() as u64, ..Load::default() };
@@ -242,7 +242,7 @@ impl Drop for Exchange {
         {
             call.audit.record(call.entry(), action, object, status);
         }
-        let is_slow = elapsed >= call.options.slow_request && call.route.class != Class::Wait;
+        let is_slow = elapsed >= call.options.slow_request && !call.route.waits;
         let omitted = is_slow.then(|| call.slow.admit(call.caller.name().cloned())).flatten();
         macro_rules! log {
             ($level:ident, $target:literal, $($more:tt)*) => {
@@ -286,33 +286,6 @@ async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<A
     known.notes().object = call.notes().object.take();
     known.admit(head_bytes(request)?)?;
     Ok(Arc::new(known))
-}
-
-/// Reports whether the replica is too far behind to decide about `call`. A replica that is cut off still serves local
-/// reads with the permissions that it knew, unless it has just started and may simply not have heard the news yet.
-fn must_catch_up(call: &Call) -> bool {
-    let was_current = call.was_current.load(Ordering::Relaxed);
-    let is_exempt = was_current && matches!(call.route.class, Class::Read | Class::Wait);
-    if call.route.class == Class::Admin && call.caller.name().is_some() {
-        return true;
-    }
-    if is_exempt || matches!(call.caller, Caller::Owner(..)) {
-        return false;
-    }
-    let is_current = call.cluster.is_access_current();
-    if is_current && !was_current {
-        call.was_current.store(true, Ordering::Relaxed);
-    }
-    !is_current
-}
-
-async fn catch_up(call: &Call) -> Result<(), Problem> {
-    let caught_up = call.store.snapshot().await;
-    call.recheck()?;
-    match (caught_up, call.route.class) {
-        (Err(error), Class::Write | Class::Admin) => Err(error.into()),
-        _ => Ok(()),
-    }
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> &str {

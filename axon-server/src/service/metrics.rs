@@ -66,7 +66,7 @@ impl Requests {
         self.durations.with_label_values(&labels).observe(elapsed.as_secs_f64());
         let [reads, writes, errors] = &self.of_keys;
         let of_keys = match route.class {
-            _ if !matches!(route.access, Access::Keys | Access::ReadAll) => return,
+            _ if route.waits || !matches!(route.access, Access::Keys | Access::ReadAll) => return,
             Class::Read | Class::Write if status.is_server_error() => errors,
             Class::Read => reads,
             Class::Write if status.is_success() => writes,

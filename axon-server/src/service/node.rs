@@ -58,7 +58,7 @@ pub(super) struct Memory {
     pub(super) requests: Budget,
     /// Responses, from when they are built until the client has read them.
     pub(super) responses: Budget,
-    /// Requests that [wait](super::Class::Wait).
+    /// Requests that [wait](super::Route::waits).
     pub(super) streams: Budget,
 }
 

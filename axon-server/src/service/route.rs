@@ -63,15 +63,13 @@ impl Access {
     }
 }
 
-/// What a request does. That decides when it is authorized, and which budget it uses.
+/// What a request does. That decides when it is authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     /// Changes nothing. So it is authorized again afterwards, and may be refused for the size of its response.
     Read,
     /// Changes keys or leases. A node that is behind catches up before it authorizes it.
     Write,
-    /// Lasts as long as the client wants: a stream, or a place in a queue. It uses a budget of its own.
-    Wait,
     /// Changes the cluster or its users, or copies all of it. A node always catches up before it authorizes it.
     Admin,
 }
@@ -89,6 +87,9 @@ pub struct Route {
     pub access: Access,
     /// What it does.
     pub class: Class,
+    /// Whether it lasts as long as the client wants: a stream, or a place in a queue. Such requests have a budget of
+    /// their own, and are never logged as slow.
+    pub waits: bool,
     /// The action in the audit log, if it is recorded there.
     pub audit: Option<&'static str>,
     /// Its first path, as metrics and `OpenAPI` write it.
@@ -109,20 +110,38 @@ pub(crate) struct Api {
     pub(crate) refuse: fn(&Call, Problem) -> Response<Body>,
 }
 
-/// The rules of a route: who may send it, what it does, and its action in the audit log.
-pub(crate) type Rules = (Access, Class, Option<&'static str>);
+/// The fields of a [`Route`] that its line in the table states.
+#[derive(Clone, Copy)]
+pub(crate) struct Rules {
+    pub(crate) access: Access,
+    pub(crate) class: Class,
+    pub(crate) waits: bool,
+    pub(crate) audit: Option<&'static str>,
+}
 
 impl Route {
     pub(crate) fn new(
         api: &'static Api,
         method: Method,
         paths: Vec<String>,
-        (access, class, audit): Rules,
+        Rules { access, class, waits, audit }: Rules,
         handler: Handler,
     ) -> Self {
         let label = paths[0].replace('*', "");
         let name = format!("{method} {label}");
-        Self { method, paths, access, class, audit, label, name, api, handler, description: None }
+        Self {
+            method,
+            paths,
+            access,
+            class,
+            waits,
+            audit,
+            label,
+            name,
+            api,
+            handler,
+            description: None,
+        }
     }
 
     /// Returns the parameters in `path`, which must be this route's, still percent-encoded.

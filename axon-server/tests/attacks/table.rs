@@ -109,6 +109,14 @@ fn every_route_has_a_line() {
     }
 }
 
+/// A lagging node catches up before it authorizes anything but a read.
+#[test]
+fn no_route_for_writers_is_classed_as_a_read() {
+    for line in lines().iter().filter(|line| line.allowed.trim() == "writer") {
+        assert_ne!(line.route.class, Class::Read, "{line:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ready_node_allows_exactly_what_the_roles_say() {
     let site = site().await;
@@ -152,9 +160,7 @@ async fn a_node_without_a_quorum_changes_nothing_and_allows_no_more() {
         (status["membership"] == "voter").then_some(())
     });
     site.node.kill();
-    let only_reads = |line: &Line, client: &str| {
-        let is_stream = line.route.class == Class::Wait && line.allowed != "writer";
-        line.allows(client) && (line.route.class == Class::Read || is_stream)
-    };
+    let only_reads =
+        |line: &Line, client: &str| line.allows(client) && line.route.class == Class::Read;
     assert_refused(&site, node.api, only_reads).await;
 }

@@ -61,6 +61,8 @@ pub(crate) fn keep_alive(
         {
             ids.push(LeaseId(id.cast_unsigned()));
         }
+        // The replica may have fallen behind since the stream was opened.
+        call.catch_up().await?;
         for id in &ids {
             match call.authorize_lease(*id).await {
                 // Its response says so.
