@@ -21,35 +21,41 @@ impl Call {
     /// Checks that the caller may keep `lease` alive, and attach keys to it: as its owner, or because it may
     /// [revoke](Self::authorize_revoke) it. Its id is no secret.
     pub(crate) async fn authorize_lease(&self, lease: LeaseId) -> Result<(), Problem> {
+        // The local read spares the owner a round trip to the leader.
         if self.caller.name().is_none() || self.owns(&self.local, lease).await == Ok(true) {
             return Ok(());
         }
         Box::pin(async {
-            if self.owns(&self.store, lease).await? {
-                Ok(())
-            } else {
-                self.authorize_revoke(lease).await
+            if self.owns(&self.store, lease).await? || self.authorize_attached(lease).await? {
+                return Ok(());
             }
+            self.authorize_write(KeyRange::all()).await
         })
         .await
     }
 
-    /// Checks that the caller may change all keys of `lease`. If it has none, only its owner may revoke it, and who
-    /// may change all keys of the store.
+    /// Checks that the caller may write all keys of `lease`. A lease without keys can be revoked only by its owner, or
+    /// with write access to the whole store.
     pub(crate) async fn authorize_revoke(&self, lease: LeaseId) -> Result<(), Problem> {
-        if self.caller.name().is_none() {
+        if self.caller.name().is_none()
+            || self.authorize_attached(lease).await?
+            || self.owns(&self.store, lease).await?
+        {
             return Ok(());
         }
+        self.authorize_write(KeyRange::all()).await
+    }
+
+    /// Checks that the caller may write the keys attached to `lease`. Returns whether there are any.
+    async fn authorize_attached(&self, lease: LeaseId) -> Result<bool, Problem> {
         let leases = self.store.leases();
         let mut keys = leases.keys(lease, None, LEASE_LIMIT_MAX).await?;
-        if keys.is_empty() && !self.owns(&self.store, lease).await? {
-            return self.authorize_write(KeyRange::all()).await;
-        }
+        let has_keys = !keys.is_empty();
         while let Some(last) = keys.last().cloned() {
             self.authorize_keys(Permission::Write, &keys).await?;
             keys = leases.keys(lease, Some(&last), LEASE_LIMIT_MAX).await?;
         }
-        Ok(())
+        Ok(has_keys)
     }
 
     async fn owns(&self, store: &Store, lease: LeaseId) -> Result<bool, Error> {

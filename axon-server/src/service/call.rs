@@ -8,11 +8,11 @@ use crate::net::receive::{self, Received, in_time};
 use crate::net::{Account, Budget, Client, Connection, Permit, RequestBody, drained};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
-use axon_core::Store;
 use axon_core::access::Permission;
 use axon_core::runtime::lock;
 use axon_core::store::{PAGE_BYTES_MAX, Reservation, WatchBudget};
 use axon_core::types::KeyRange;
+use axon_core::{Error, Store};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -61,7 +61,7 @@ pub(super) struct Notes {
     /// The first segment of its first key.
     pub(super) prefix: Option<Box<[u8]>>,
     /// What it acts on, for the audit log.
-    pub(super) object: Option<String>,
+    pub(super) object: String,
     /// Whether it is in the audit log as refused.
     pub(super) is_refused: bool,
     pub(super) received_bytes: u64,
@@ -180,16 +180,31 @@ impl Call {
 
     /// Names what the request acts on, for the audit log. By default, that is the parameters in its path.
     pub(crate) fn acts_on(&self, object: impl Into<String>) {
-        self.notes().object = Some(object.into());
+        self.notes().object = object.into();
     }
 
-    /// Returns `items`, which end with an error when the server stops or the caller loses its right to them.
+    /// Waits in the queue of a lock or an election, until the server stops or the caller loses its permission. Then it
+    /// drops `queued` or its result, which must leave the queue.
+    pub(crate) async fn wait<T>(
+        &self,
+        queued: impl IntoFuture<Output = Result<T, Error>>,
+    ) -> Result<T, Problem> {
+        let acquired = tokio::select! {
+            biased;
+            acquired = queued => acquired?,
+            problem = self.interrupted() => return Err(problem),
+        };
+        self.recheck().map(|()| acquired)
+    }
+
+    /// Returns `items`, which end with an error when the server stops or the caller loses its permission.
     pub(crate) fn guard<T, E: From<Problem>, S: Stream<Item = Result<T, E>>>(
         self: Arc<Self>,
         items: S,
     ) -> impl Stream<Item = Result<T, E>> + Unpin + use<T, E, S> {
         let mut items = Box::pin(items);
-        let mut interrupted = Some(self.clone().interrupted().boxed());
+        let call = self.clone();
+        let mut interrupted = Some(async move { call.interrupted().await }.boxed());
         stream::poll_fn(move |context| {
             let Some(waiting) = &mut interrupted else { return Poll::Ready(None) };
             let problem = match waiting.poll_unpin(context) {
@@ -206,7 +221,7 @@ impl Call {
     }
 
     /// Waits until a request that [waits](Route::waits) must end.
-    pub(crate) async fn interrupted(self: Arc<Self>) -> Problem {
+    async fn interrupted(&self) -> Problem {
         tokio::select! {
             biased;
             () = drained(self.draining.subscribe()) => shutting_down().into(),

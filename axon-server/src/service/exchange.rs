@@ -13,7 +13,6 @@ use axum::body::{Body, HttpBody};
 use axum::http::header::{CONNECTION, CONTENT_TYPE};
 use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -70,6 +69,9 @@ impl Service {
         let caller = node.authenticator.identify(&request).unwrap_or(Caller::Stranger);
         let address = node.authenticator.address(headers, connection.address());
         let call = Call::new(node.clone(), route, caller, address, is_grpc, connection.clone());
+        if route.audit.is_some() {
+            call.acts_on(route.parameters(request.uri().path()).collect::<Vec<_>>().join("/"));
+        }
         let trace = chosen_id(headers);
         let id = match trace {
             Some(_) => headers.get(REQUEST_ID).cloned(),
@@ -147,9 +149,6 @@ impl Exchange {
 
     async fn serve(&mut self, request: Request<RequestBody>) -> Result<Response<Body>, Problem> {
         let route = self.call.route;
-        if route.audit.is_some() {
-            self.call.acts_on(route.parameters(request.uri().path()).collect::<Vec<_>>().join("/"));
-        }
         if route.access != Access::Public {
             if self.call.caller.is_stranger() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
@@ -159,15 +158,7 @@ impl Exchange {
             self.call.authorize(&route.access.needed()).await?;
         }
         let call = &self.call;
-        let handling = (route.handler)(call.clone(), request);
-        let response = if route.waits {
-            match select(handling, call.clone().interrupted().boxed()).await {
-                Either::Left((response, _)) => response,
-                Either::Right((problem, _)) => return Err(problem),
-            }
-        } else {
-            handling.await
-        };
+        let response = (route.handler)(call.clone(), request).await;
         let bytes = response.body().size_hint().lower() as usize;
         if route.class == Class::Read && route.access != Access::Public {
             // This replica may have learned of the end of a permission only together with the data.
@@ -237,10 +228,8 @@ impl Drop for Exchange {
 
         // What a stranger did not achieve is a refusal, or nothing.
         let counts = !notes.is_refused && (status < 400 || !call.caller.is_stranger());
-        if let Some((action, object)) =
-            call.route.audit.zip(notes.object.as_ref()).filter(|_| counts)
-        {
-            call.audit.record(call.entry(), action, object, status);
+        if let Some(action) = call.route.audit.filter(|_| counts) {
+            call.audit.record(call.entry(), action, &notes.object, status);
         }
         let is_slow = elapsed >= call.options.slow_request && !call.route.waits;
         let omitted = is_slow.then(|| call.slow.admit(call.caller.name().cloned())).flatten();
@@ -283,7 +272,7 @@ async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<A
     let caller = caller.map_err(|problem| call.refuse(problem))?;
     let Call { node, route, address, is_grpc, connection, .. } = call;
     let known = Call::new(node.clone(), route, caller, *address, *is_grpc, connection.clone());
-    known.notes().object = call.notes().object.take();
+    known.acts_on(std::mem::take(&mut call.notes().object));
     known.admit(head_bytes(request)?)?;
     Ok(Arc::new(known))
 }

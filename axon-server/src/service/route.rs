@@ -88,7 +88,7 @@ pub struct Route {
     /// What it does.
     pub class: Class,
     /// Whether it lasts as long as the client wants: a stream, or a place in a queue. Such requests have a budget of
-    /// their own, and are never logged as slow.
+    /// their own, and are never logged as slow. Their handlers use `Call::guard` or `Call::wait`.
     pub waits: bool,
     /// The action in the audit log, if it is recorded there.
     pub audit: Option<&'static str>,

@@ -34,6 +34,7 @@ pub use join::{
 pub use simple::{Pair, PutRequest, Success};
 
 use bytes::Bytes;
+use problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use utoipa::ToSchema;
@@ -71,7 +72,7 @@ pub(crate) fn parse_object<'a, T: Deserialize<'a>>(
 }
 
 /// Rejects a JSON document with more values than any request has: parsed, each takes a hundred times its size.
-pub(crate) fn check_complexity(document: &[u8]) -> Result<(), problem::Problem> {
+pub(crate) fn check_complexity(document: &[u8]) -> Result<(), Problem> {
     const VALUES_MAX: usize = 20_000;
     let (mut values, mut is_text, mut is_escaped) = (0, false, false);
     for byte in document {
@@ -83,8 +84,12 @@ pub(crate) fn check_complexity(document: &[u8]) -> Result<(), problem::Problem> 
             _ => {}
         }
     }
-    let (what, limit) = ("JSON values in a request", VALUES_MAX as u64);
-    if values > VALUES_MAX { Err(axon_core::Error::TooMany { what, limit }.into()) } else { Ok(()) }
+    if values <= VALUES_MAX {
+        return Ok(());
+    }
+    let what = "JSON values in a request";
+    let problem = Problem::new(Code::TooLarge, format!("more than {VALUES_MAX} {what}"));
+    Err(problem.detail("what", what).detail("limit", VALUES_MAX))
 }
 
 /// The `outcome` of a request that changed nothing.

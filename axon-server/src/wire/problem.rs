@@ -140,6 +140,7 @@ struct Fields {
     outcome: ErrorOutcome,
     details: Map<String, Value>,
     headers: HeaderMap,
+    cause: Option<Error>,
 }
 
 impl Problem {
@@ -152,6 +153,7 @@ impl Problem {
             outcome: ErrorOutcome::NotApplied,
             details: Map::new(),
             headers: HeaderMap::new(),
+            cause: None,
         }))
     }
 
@@ -232,6 +234,11 @@ impl Problem {
     #[must_use]
     pub fn message(&self) -> &str {
         &self.0.error
+    }
+
+    /// Returns the library's error, if the problem was made from one.
+    pub(crate) fn cause(&self) -> Option<&Error> {
+        self.0.cause.as_ref()
     }
 
     /// Encodes the JSON document.
@@ -335,6 +342,7 @@ impl From<Error> for Problem {
         problem.0.retryable = error.is_retryable();
         problem.0.outcome = error.outcome();
         problem.0.details = details;
+        problem.0.cause = Some(error.clone());
         match &error {
             Error::Timeout { waited, .. } => problem.detail("waited_ms", waited.as_millis() as u64),
             Error::DuplicateKey { key } => {

@@ -23,9 +23,8 @@ pub(crate) async fn campaign(
 ) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
     let lease = session(&call, lease).await?;
-    let leadership = call.store.election(name.clone()).lease(&lease).campaign(value).await?;
-    // It may have waited for long. Dropping the leadership resigns.
-    call.recheck()?;
+    let leadership =
+        call.wait(call.store.election(name.clone()).lease(&lease).campaign(value)).await?;
     let rev = convert::revision(leadership.token());
     let lease = leadership.detach();
     let leader =

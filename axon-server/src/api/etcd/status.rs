@@ -152,17 +152,16 @@ impl From<Error> for Status {
 
 impl From<Problem> for Status {
     fn from(problem: Problem) -> Self {
+        if let Some(error) = problem.cause() {
+            return error.clone().into();
+        }
+        // The server's own rejections.
         let code = match problem.code() {
             problem::Code::Unauthorized if problem.message() == MISSING => return Self::NO_USER,
             problem::Code::Unauthorized => return Self::BAD_TOKEN,
             problem::Code::Forbidden => return Self::PERMISSION_DENIED,
             problem::Code::Overloaded => return Self::TOO_MANY_REQUESTS,
             problem::Code::TooLarge => return Self::TOO_LARGE,
-            problem::Code::LeaseNotFound => return Self::LEASE_NOT_FOUND,
-            problem::Code::NoLeader => return Self::NO_LEADER,
-            problem::Code::NoQuorum | problem::Code::Timeout => return Self::TIMED_OUT,
-            problem::Code::DiskFull => return Self::NO_SPACE,
-            problem::Code::Halted | problem::Code::Removed => return Self::STOPPED,
             problem::Code::RequestTimeout => Code::DeadlineExceeded,
             problem::Code::Internal => Code::Internal,
             code if code.status().is_server_error() => Code::Unavailable,

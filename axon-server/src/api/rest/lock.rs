@@ -55,9 +55,7 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     call.authorize_write(places(&name)).await?;
     let parse = lease::LockRequest::parse;
     let times = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
-    let guard = call.store.lock_within(name, times.wait).ttl(times.ttl).await?;
-    // It may have waited for long. Dropping the guard releases the lock.
-    call.recheck()?;
+    let guard = call.wait(call.store.lock_within(name, times.wait).ttl(times.ttl)).await?;
     // From here on the client keeps the lease alive: it gets the full time.
     call.store.leases().keep_alive(guard.lease().id()).await?;
     let token = guard.token();
