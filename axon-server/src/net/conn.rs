@@ -1,13 +1,10 @@
 //! One connection: hyper on a socket, with deadlines.
 //!
 //! Hyper's own timers cannot distinguish a client that is slow to send a head from one that is idle between
-//! two requests, and they allocate per request. And hyper answers a head that it cannot parse without a body.
-//! Here one coarse timer per connection checks the current phase, which is kept in atomics, and a wrapper
-//! around the socket replaces hyper's bare rejections by ones with a body. Guarantees:
+//! two requests, and they allocate per request. Here one coarse timer per connection checks the current phase,
+//! which is kept in atomics. Guarantees:
 //!
 //! * A phase lasts at most its limit plus half of the shortest limit.
-//! * Responses of handlers are never changed: a rejection is replaced only while no request runs and hyper's
-//!   buffer holds nothing of an earlier response.
 //! * A socket is closed only after the client's remaining bytes were drained (bounded). Otherwise the kernel
 //!   would reset the connection and discard our last response.
 
@@ -28,8 +25,8 @@ use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -67,12 +64,8 @@ struct Activity {
     accepted: AtomicU64,
     /// Milliseconds after `began` at which a slow client has read the bytes accepted before it stalled.
     read: AtomicU64,
-    /// Whether hyper's buffer may hold bytes of a response.
-    unflushed: AtomicBool,
     /// Whether a request was accepted. Until then the client is unknown, and may not stay idle for long.
     accepted_request: AtomicBool,
-    /// The problem with the input that hyper has rejected.
-    rejection: OnceLock<Problem>,
 }
 
 /// Why a connection ended.
@@ -80,6 +73,8 @@ struct Activity {
 enum End {
     /// Hyper or the client closed it.
     Closed,
+    /// The client speaks HTTP/2, which hyper does not answer.
+    Http2,
     /// A head did not arrive in time.
     SlowHead,
     /// It was idle, or did not accept its response, for too long.
@@ -95,9 +90,7 @@ impl Activity {
             stalled: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
             read: AtomicU64::new(0),
-            unflushed: AtomicBool::new(false),
             accepted_request: AtomicBool::new(false),
-            rejection: OnceLock::new(),
         }
     }
 
@@ -139,34 +132,10 @@ impl Activity {
         }
     }
 
-    fn on_flush(&self) {
-        if self.phase() != BUSY {
-            self.unflushed.store(false, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the problem if `bytes` are a bare rejection by hyper.
-    fn bare_rejection(&self, bytes: &[u8]) -> Option<Problem> {
-        if self.phase() == BUSY || self.unflushed.load(Ordering::Relaxed) {
-            return None;
-        }
-        let status = bytes.strip_prefix(b"HTTP/1.1 ")?.get(..3)?;
-        match status {
-            b"400" => Some(Problem::bad_request("the request is not well-formed HTTP/1.1")),
-            b"414" => Some(Problem::new(Code::UriTooLong, "the request line is too long")),
-            b"431" => {
-                let sentence = "the request's headers are too large";
-                Some(Problem::new(Code::HeadersTooLarge, sentence).detail("limit", HEAD_BYTES_MAX))
-            }
-            _ => None,
-        }
-    }
-
     /// Returns how the connection ended, when hyper is done with it.
     fn end(&self, outcome: &Result<(), hyper::Error>, stopping: bool) -> End {
-        if outcome.as_ref().is_err_and(hyper::Error::is_parse) && self.phase() == HEAD {
-            // Hyper has rejected the input, but it does not answer the preface of HTTP/2.
-            let _ = self.rejection.set(Problem::bad_request("only HTTP/1.1 is supported"));
+        if outcome.as_ref().is_err_and(hyper::Error::is_parse_version_h2) {
+            return End::Http2;
         }
         // An idle connection has no unread bytes: a shutdown need not wait for the client to close it.
         if stopping && self.phase() == IDLE { End::Abandoned } else { End::Closed }
@@ -198,12 +167,11 @@ struct EndOfRequest(Arc<Activity>);
 
 impl Drop for EndOfRequest {
     fn drop(&mut self) {
-        self.0.unflushed.store(true, Ordering::Relaxed);
         self.0.enter(IDLE);
     }
 }
 
-/// The socket. Reports reads and writes to the activity and withholds hyper's bare rejections.
+/// The socket. Reports reads and writes to the activity.
 struct ObservedSocket<S> {
     stream: S,
     activity: Arc<Activity>,
@@ -230,11 +198,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ObservedSocket<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if let Some(problem) = self.activity.bare_rejection(bytes) {
-            // Hyper ends the connection next. Then `drive` sends the problem.
-            let _ = self.activity.rejection.set(problem);
-            return Poll::Ready(Ok(bytes.len()));
-        }
         let outcome = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.activity.on_write(&outcome);
         outcome
@@ -245,10 +208,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ObservedSocket<S> {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // A bare rejection has no body: it is always a single slice.
-        if let [single] = slices {
-            return self.poll_write(context, single);
-        }
         let outcome = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         self.activity.on_write(&outcome);
         outcome
@@ -266,8 +225,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ObservedSocket<S> {
         } else {
             Poll::Ready(Ok(0))
         });
-        // Hyper flushes the socket only once its own buffer is empty.
-        self.activity.on_flush();
         outcome
     }
 
@@ -346,15 +303,16 @@ pub async fn drive<F, B>(
         }
     };
     let stream = connection.into_parts().io.into_inner().stream;
-    if end == End::Abandoned {
-        return;
-    }
-    if end == End::SlowHead {
-        let sentence = format!("the request head did not arrive within {:?}", timeouts.head);
-        let problem = Problem::new(Code::RequestTimeout, sentence).retryable();
-        let _ = activity.rejection.set(problem);
-    }
-    linger(stream, activity.rejection.get()).await;
+    let problem = match end {
+        End::Abandoned => return,
+        End::Closed => None,
+        End::Http2 => Some(Problem::bad_request("only HTTP/1.1 is supported")),
+        End::SlowHead => {
+            let error = format!("request head timed out after {:?}", timeouts.head);
+            Some(Problem::new(Code::RequestTimeout, error).retryable())
+        }
+    };
+    linger(stream, problem.as_ref()).await;
 }
 
 #[cfg(test)]
@@ -411,26 +369,5 @@ mod tests {
         assert_eq!(activity.expired(&timeouts), None);
         wait(1).await;
         assert_eq!(activity.expired(&timeouts), Some(End::Abandoned));
-    }
-
-    #[tokio::test]
-    async fn only_a_bare_rejection_by_hyper_is_replaced() {
-        let rejection =
-            b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
-        let activity = Arc::new(Activity::new());
-        assert!(activity.bare_rejection(rejection).is_some());
-        assert!(activity.bare_rejection(b"HTTP/1.1 100 Continue\r\n\r\n").is_none());
-        activity.enter(BUSY);
-        assert!(
-            activity.bare_rejection(rejection).is_none(),
-            "the value of a key may contain the same bytes"
-        );
-        drop(EndOfRequest(activity.clone()));
-        assert!(
-            activity.bare_rejection(rejection).is_none(),
-            "hyper may still hold a part of the response"
-        );
-        activity.on_flush();
-        assert!(activity.bare_rejection(rejection).is_some());
     }
 }

@@ -12,7 +12,7 @@
 //! One port serves HTTP and HTTPS, told apart by the first byte of a connection. Without TLS only clients on this
 //! machine are served; others are told to use it.
 //!
-//! Input that is not HTTP gets a [`Problem`](crate::wire::problem::Problem), where hyper would send a bare status.
+//! A request head that is malformed or too large gets hyper's 400, 414 or 431, without a body.
 //! HTTP/2 connections have limits of their own ([`http2`]). Routing is out of scope.
 
 mod accept;

@@ -1,6 +1,6 @@
 //! Errors as HTTP responses. Only this file maps errors to status codes.
 //!
-//! * Every error response of the server, from whichever layer, is a [`Problem`]: JSON, never empty.
+//! * Every error response to a request that parses as HTTP is a [`Problem`]: JSON, never empty.
 //! * `outcome` is `unknown` if core reports that a write may have entered the log.
 //! * A request that the server itself rejects never reached the log: `not_applied`.
 
@@ -93,8 +93,6 @@ codes! {
     PreconditionFailed = PRECONDITION_FAILED, "precondition_failed", "Precondition failed";
     /// The body, a key, a value or a list is too large.
     TooLarge = PAYLOAD_TOO_LARGE, "too_large", "Too large";
-    /// The request line is too long.
-    UriTooLong = URI_TOO_LONG, "uri_too_long", "URI too long";
     /// The media type of the body is not supported.
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", "Unsupported media type";
     /// The idempotency key was used for another request.

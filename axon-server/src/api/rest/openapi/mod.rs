@@ -28,7 +28,7 @@ use utoipa::{Modify, OpenApi};
     info(
         title = "Axon",
         description = "A strongly consistent replicated key-value store. Every node serves all requests. \
-            Every error is a problem document: `code` identifies the error, `retryable` tells whether the \
+            Every error, except for a malformed request head, is a problem document: `code` identifies the error, `retryable` tells whether the \
             same request may succeed later, and `outcome` whether a write may have happened. If there are users, \
             or a node has a token of its own, a request must carry one, unless its operation has an \
             empty `security`.",

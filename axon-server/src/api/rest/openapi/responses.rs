@@ -17,7 +17,6 @@ pub(super) const ANY: &[Code] = &[
     Code::Unauthorized,
     Code::Forbidden,
     Code::RequestTimeout,
-    Code::UriTooLong,
     Code::HeadersTooLarge,
     Code::Internal,
     Code::TooManyConnections,

@@ -1,7 +1,7 @@
 //! A request as data: the bytes that are sent, and the answers that are allowed.
 //!
-//! * An error is a complete problem document (RFC 9457), even if the request was not valid HTTP; for `HEAD`
-//!   without the body.
+//! * An error is a complete problem document (RFC 9457); for `HEAD` without the body. Only a head that does
+//!   not parse gets a bare 400, 414 or 431.
 //! * The only 5xx are 503 and 507.
 //! * A success has a `Content-Type`, and valid JSON if that says so.
 
@@ -198,6 +198,9 @@ impl Case {
             ensure!(bare || !kind.is_empty(), "{status} has no content type");
             let valid = bare || self.to_head || kind != "application/json" || json.is_ok();
             ensure!(valid, "{status} is not valid JSON: {}", shown(body));
+            return Ok(());
+        }
+        if matches!(status, 400 | 414 | 431) && kind.is_empty() && body.is_empty() {
             return Ok(());
         }
         ensure!(kind == "application/problem+json", "{status} is an error of type {kind:?}");
