@@ -30,6 +30,15 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// jemalloc's options. It returns the memory of a checkpoint before the next one needs as much again (the default is
+/// ten seconds), and threads reuse what others have freed, including the large blocks of a dropped overlay.
+#[cfg(feature = "jemalloc")]
+#[allow(unsafe_code, reason = "jemalloc reads this symbol as a pointer to a C string")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static MALLOC_CONF: &u8 =
+    &c"dirty_decay_ms:500,narenas:2,lg_extent_max_active_fit:20,tcache_max:131072"
+        .to_bytes_with_nul()[0];
+
 /// How long a replica may take to transfer leadership and write its checkpoint. The log has whatever a
 /// checkpoint misses.
 const REPLICA_SHUTDOWN_MAX: Duration = Duration::from_secs(10);
