@@ -1,4 +1,4 @@
-//! Tests backups with `GET /v1/snapshot` and `axon-server restore`.
+//! Tests backups with `GET /v1/backup` and `axon-server restore`.
 
 use crate::common::child::{Running, run_to_end};
 use crate::common::{Answer, Client, PATIENCE, Server};
@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 const BACKUPS_MAX: usize = 8;
 
 async fn snapshot(server: &Server) -> Answer {
-    server.call("GET", "/v1/snapshot", "").await
+    server.call("GET", "/v1/backup", "").await
 }
 
 async fn put(server: &Server, key: &str, bytes: usize) {
@@ -46,7 +46,7 @@ async fn restore_creates_a_cluster_from_a_snapshot() {
     let name = format!("attachment; filename=\"{cluster_id}-2.axon\"");
     assert_eq!(answer.header("content-disposition"), Some(name.as_str()));
     let metrics = server.call("GET", "/metrics", "").await;
-    let counted = r#"axon_http_requests_total{method="GET",route="/v1/snapshot",status="200"} 1"#;
+    let counted = r#"axon_http_requests_total{method="GET",route="/v1/backup",status="200"} 1"#;
     assert!(metrics.text().contains(counted));
 
     let dir = tempfile::tempdir().unwrap();
@@ -135,7 +135,7 @@ async fn stalled_backups_are_limited_and_do_not_block_writes() {
     }
     let mut idle = Vec::new();
     for _ in 0..BACKUPS_MAX {
-        let (head, stream) = server.client().await.open("/v1/snapshot", &[]).await;
+        let (head, stream) = server.client().await.open("/v1/backup", &[]).await;
         assert_eq!(head.status, 200);
         idle.push(stream);
     }
@@ -182,7 +182,7 @@ async fn an_error_during_a_backup_leaves_the_body_incomplete() {
     let address = listener.local_addr().unwrap();
     tokio::spawn(serve(cluster, listener, Options::default(), std::future::pending()));
     let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(b"GET /v1/snapshot HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+    stream.write_all(b"GET /v1/backup HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
     let read = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut answer);
     let _ = tokio::time::timeout(PATIENCE, read).await.expect("it is closed");

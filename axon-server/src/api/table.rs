@@ -97,7 +97,7 @@ pub(super) fn rest() -> Vec<Route> {
         cluster::remove: Operator, Admin, "remove_member";
         cluster::promote: Operator, Admin, "promote_member";
         cluster::transfer: Operator, Admin, "transfer_leadership";
-        snapshot::snapshot: Backup, Admin, "backup";
+        backup::backup: Backup, Admin, "backup";
         join::invite: Admin, Admin, "create_invitation";
         join::revoke: Admin, Admin, "revoke_invitation";
         join::join: Public, Admin, "use_invitation";

@@ -63,7 +63,7 @@ async fn an_invitation_yields_a_certificate_for_one_host() {
 async fn a_backup_needs_the_permission_to_read_all_keys() {
     let mut site = Site::start(&[]).await;
     site.add_user("operator", &json!([{"allow": "operator"}])).await;
-    for (method, path) in [("GET", "/v1/snapshot"), ("POST", "/v3/maintenance/snapshot")] {
+    for (method, path) in [("GET", "/v1/backup"), ("POST", "/v3/maintenance/snapshot")] {
         assert_eq!(site.call("operator", method, path, "").await.status, 403);
         assert_eq!(site.call("root", method, path, "").await.status, 200);
     }

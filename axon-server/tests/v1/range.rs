@@ -221,7 +221,7 @@ async fn the_number_of_concurrent_streams_is_limited() {
     let small = request(&mut client, "GET", "/v1/kv?keys_only=true", &[NDJSON]).await;
     assert_eq!(small.status, 200, "a response of one chunk needs no permit: {small:?}");
     assert_eq!(
-        request(&mut client, "GET", "/v1/snapshot", &[]).await.status,
+        request(&mut client, "GET", "/v1/backup", &[]).await.status,
         200,
         "backups have separate permits"
     );

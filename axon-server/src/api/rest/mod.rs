@@ -6,6 +6,7 @@
 //! * Caches must not store a response, or must revalidate it.
 
 pub(crate) mod access;
+pub(crate) mod backup;
 mod chunks;
 pub(crate) mod cluster;
 mod conditions;
@@ -21,7 +22,6 @@ pub(crate) mod lock;
 pub(crate) mod openapi;
 pub mod params;
 pub(crate) mod range;
-pub(crate) mod snapshot;
 pub(crate) mod txn;
 pub(crate) mod value;
 pub(crate) mod watch;

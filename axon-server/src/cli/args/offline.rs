@@ -15,7 +15,7 @@ backup was read and all checksums, counts and hashes were verified. The new
 cluster has one member: start it with `run`, then join others with empty
 directories. Replicas of the original cluster cannot join it.
 
-  curl -fsS http://10.0.0.1:9000/v1/snapshot -o monday.axon
+  curl -fsS http://10.0.0.1:9000/v1/backup -o monday.axon
   axon-server restore --name node1 --data-dir ./data --from monday.axon
 
 Exit codes:

@@ -1,11 +1,11 @@
-//! `GET /v1/snapshot`: streams a backup of the whole store.
+//! `GET /v1/backup`: streams a backup of the whole store.
 //!
 //! * It shows one revision, which `X-Axon-Revision` reports.
 //! * It holds one part in memory. The next one is built when the client has accepted the previous one.
 //! * After an error the body ends without its terminating chunk. `axon-server restore` rejects an incomplete
 //!   backup.
 //! * The stall timeout of the connection ends a client that reads nothing. The number of concurrent backups
-//!   is limited, and slow ones give way to new ones ([`stream_permits`](crate::net::stream_permits)).
+//!   is limited, and slow ones are evicted for new ones ([`stream_permits`](crate::net::stream_permits)).
 
 use super::openapi::responses::{QUORUM, problems};
 use super::with_revision;
@@ -18,7 +18,7 @@ use futures_util::stream;
 use std::sync::Arc;
 
 problems! {
-    SnapshotProblems = QUORUM;
+    BackupProblems = QUORUM;
 }
 
 /// Returns a backup of the whole store, for `axon-server restore`.
@@ -26,17 +26,17 @@ problems! {
 /// It shows one revision and contains all writes acknowledged before the request, the history and the
 /// idempotency keys. It is streamed: a body that ends early is not a valid backup.
 #[utoipa::path(
-    get, path = "/v1/snapshot", tag = "cluster",
+    get, path = "/v1/backup", tag = "cluster",
     responses(
         (status = 200, description = "The backup.", body = Vec<u8>, content_type = "application/octet-stream",
             headers(
                 ("X-Axon-Revision" = u64, description = "The revision of the backup."),
                 ("Content-Disposition" = String, description = "A file name with the cluster id and the revision."),
             )),
-        SnapshotProblems,
+        BackupProblems,
     ),
 )]
-pub(crate) async fn snapshot(call: Arc<Call>, _: Request) -> Answer {
+pub(crate) async fn backup(call: Arc<Call>, _: Request) -> Answer {
     let permit = call.backups.acquire(call.client())?;
     let backup = call.cluster.backup().await?;
     let revision = backup.revision();
