@@ -13,6 +13,8 @@
 //! | `service` | the one path of every request, which applies the rules of its route |
 //! | `api` | the table of [`routes`], and the handlers of Axon's own API and of etcd's |
 //! | [`cli`] | the settings and the commands of the program |
+//!
+//! A setting is declared in `cli/args/table.rs`, a metric in `service/metrics.rs`, and a route in `api/table.rs`.
 
 #![deny(missing_docs)]
 

@@ -262,7 +262,7 @@ impl Call {
             && let Err(problem) = self.connection.admit(&self.client)
             && !is_watched
         {
-            self.requests.connections_refused.inc();
+            self.metrics.connections_refused.inc();
             return Err(problem);
         }
         let usual = if waits { &self.memory.streams } else { &self.memory.requests };

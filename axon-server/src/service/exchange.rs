@@ -77,7 +77,7 @@ impl Service {
             Some(_) => headers.get(REQUEST_ID).cloned(),
             None => is_browser.then(|| self.ids.generate()),
         };
-        node.requests.running.inc();
+        node.metrics.running.inc();
         let exchange = Exchange {
             call: Arc::new(call),
             method: request.method().clone(),
@@ -216,8 +216,8 @@ impl Drop for Exchange {
         let (call, elapsed) = (&self.call, self.begun.elapsed());
         let cancelled = || (StatusCode::from_u16(CANCELLED).expect("it has three digits"), 0);
         let (status, sent_bytes) = self.answered.unwrap_or_else(cancelled);
-        call.requests.running.dec();
-        call.requests.observe(call.route, &self.method, status, elapsed);
+        call.metrics.running.dec();
+        call.metrics.observe(call.route, &self.method, status, elapsed);
 
         let (mut notes, status) = (call.notes(), status.as_u16());
         notes.is_recorded = true;

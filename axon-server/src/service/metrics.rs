@@ -2,6 +2,9 @@
 //!
 //! A series of requests appears with its first request. Times are in seconds and sizes in bytes, as Prometheus
 //! recommends.
+//!
+//! To count something in the server, add a field to [`Metrics`] and update it through `call.metrics`. To report a
+//! current value, add a line to [`families`]. The library's measurements appear without any change here.
 
 use super::{Access, Class, Node, Route};
 use crate::net::Budget;
@@ -12,7 +15,7 @@ use prometheus::core::Collector;
 use prometheus::proto::{
     Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType,
 };
-use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntGauge, TextEncoder};
+use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntGauge, Registry, TextEncoder};
 use rustix::param::{clock_ticks_per_second, page_size};
 use std::time::Duration;
 
@@ -23,9 +26,9 @@ pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const BOUNDS: [f64; 14] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
 
-/// The counters of requests.
-#[derive(Debug)]
-pub(crate) struct Requests {
+/// What the server counts.
+pub(crate) struct Metrics {
+    registry: Registry,
     durations: HistogramVec,
     /// The requests for keys, as [`Counters`] has them: reads, writes and errors.
     of_keys: [prometheus::Histogram; 3],
@@ -33,21 +36,38 @@ pub(crate) struct Requests {
     pub(super) connections_refused: IntCounter,
 }
 
-impl Requests {
+/// Adds `metric` to `registry`, and returns it.
+fn register<M: Collector + Clone + 'static>(
+    registry: &Registry,
+    metric: prometheus::Result<M>,
+) -> M {
+    let metric = metric.expect("the names of the metric are valid");
+    registry.register(Box::new(metric.clone())).expect("the name of the metric is unique");
+    metric
+}
+
+impl Metrics {
     pub(super) fn new() -> Self {
-        const VALID: &str = "the names are valid";
-        let help = "Time from request head to response head.";
-        let options = HistogramOpts::new("axon_http_request_duration_seconds", help);
-        let options = options.buckets(BOUNDS.into());
-        let refused = "Requests rejected: too many connections.";
+        let registry = Registry::new();
+        let counter = |name: &str, help: &str| register(&registry, IntCounter::new(name, help));
+        let gauge = |name: &str, help: &str| register(&registry, IntGauge::new(name, help));
+        let help = "Latency from request head to response head.";
+        let latency =
+            HistogramOpts::new("axon_http_request_duration_seconds", help).buckets(BOUNDS.into());
         Self {
-            of_keys: [(); 3]
-                .map(|()| prometheus::Histogram::with_opts(options.clone()).expect(VALID)),
-            durations: HistogramVec::new(options, &["method", "route", "status"]).expect(VALID),
-            running: IntGauge::new("axon_http_requests_running", "Requests in flight.")
-                .expect(VALID),
-            connections_refused: IntCounter::new("axon_http_connections_refused_total", refused)
-                .expect(VALID),
+            of_keys: [(); 3].map(|()| {
+                prometheus::Histogram::with_opts(latency.clone()).expect("the bounds ascend")
+            }),
+            durations: register(
+                &registry,
+                HistogramVec::new(latency, &["method", "route", "status"]),
+            ),
+            running: gauge("axon_http_requests_running", "Requests in flight."),
+            connections_refused: counter(
+                "axon_http_connections_refused_total",
+                "Requests rejected at the connection limit.",
+            ),
+            registry,
         }
     }
 
@@ -82,17 +102,19 @@ impl Requests {
             count.set_counter(counter(series.get_histogram().get_sample_count() as f64));
             count
         });
-        let mut total =
-            family("axon_http_requests_total", "Requests answered.", MetricType::COUNTER);
+        let mut total = family(
+            "axon_http_requests_total",
+            "Requests completed; status 499 if the client cancelled.",
+            MetricType::COUNTER,
+        );
         total.set_metric(counts.collect());
-        [vec![total], durations, self.running.collect(), self.connections_refused.collect()]
-            .concat()
+        [vec![total], self.registry.gather()].concat()
     }
 }
 
 /// Returns the requests for keys in a few numbers.
 pub(crate) fn counters(node: &Node) -> Counters {
-    let [reads, writes, errors] = node.requests.of_keys.each_ref().map(|histogram| {
+    let [reads, writes, errors] = node.metrics.of_keys.each_ref().map(|histogram| {
         let metric = prometheus::core::Metric::metric(histogram);
         let histogram = metric.get_histogram();
         let micros = |bucket: &Bucket| (bucket.upper_bound() * 1e6).round() as u64;
@@ -104,15 +126,22 @@ pub(crate) fn counters(node: &Node) -> Counters {
 
 /// Renders the page.
 pub(crate) fn page(node: &Node) -> String {
+    TextEncoder::new()
+        .encode_to_string(&families(node))
+        .expect("each metric has a name and a value")
+}
+
+/// Returns all metrics that have a value.
+fn families(node: &Node) -> Vec<MetricFamily> {
     let mut page = Page(Vec::new());
     let ready = f64::from(node.readiness().is_ok());
     page.gauge("axon_ready", "1 if linearizable reads can be served.", ready);
     node.cluster.measurements().into_iter().for_each(|measurement| page.add(measurement));
-    page.0.extend(node.requests.collect());
+    page.0.extend(node.metrics.collect());
     page.clients(node);
     page.process();
     page.0.retain(|family| !family.get_metric().is_empty());
-    TextEncoder::new().encode_to_string(&page.0).expect("each metric has a name and a value")
+    page.0
 }
 
 struct Page(Vec<MetricFamily>);
@@ -163,7 +192,7 @@ impl Page {
         type Figure = fn(&Budget) -> MeasuredValue;
         let (memory, connections) = (&node.memory, &node.connections);
         let open = connections.admitted.statistics().0 + connections.strangers.statistics().0;
-        self.gauge("axon_http_connections", "Open connections.", open as f64);
+        self.gauge("axon_http_connections", "Open client connections.", open as f64);
         let budgets = [
             ("connections", &connections.admitted),
             ("stranger_connections", &connections.strangers),
@@ -173,15 +202,19 @@ impl Page {
             ("stranger_bytes", &memory.strangers),
         ];
         let figures: [(_, _, Figure); 3] = [
-            ("axon_budget_capacity", "What all clients together can hold.", |budget| {
-                MeasuredValue::Gauge(budget.capacity() as f64)
-            }),
-            ("axon_budget_used", "What clients hold.", |budget| {
+            (
+                "axon_budget_capacity",
+                "Capacity of a budget that clients share, in connections or bytes.",
+                |budget| MeasuredValue::Gauge(budget.capacity() as f64),
+            ),
+            ("axon_budget_used", "Amount of a budget in use.", |budget| {
                 MeasuredValue::Gauge(budget.statistics().0 as f64)
             }),
-            ("axon_budget_evictions_total", "Connections closed to make room.", |budget| {
-                MeasuredValue::Counter(budget.statistics().1 as f64)
-            }),
+            (
+                "axon_budget_evictions_total",
+                "Connections evicted because a budget was exhausted.",
+                |budget| MeasuredValue::Counter(budget.statistics().1 as f64),
+            ),
         ];
         for (name, help, figure) in figures {
             for (label, budget) in budgets {
@@ -192,13 +225,13 @@ impl Page {
         let Some(tls) = &node.options.tls else { return };
         for (reason, count) in tls.failures() {
             let (name, help) =
-                ("axon_tls_handshake_failures_total", "Failed handshakes of clients.");
+                ("axon_tls_handshake_failures_total", "Failed TLS handshakes with clients.");
             let (labels, value) =
                 (vec![("reason", reason.into())], MeasuredValue::Counter(count as f64));
             self.add(Measurement { name, help, labels, value });
         }
         if let Some(expires) = tls.expires() {
-            let help = "When the certificate of the API expires, in seconds since 1970.";
+            let help = "Expiry of the API's certificate, as a Unix timestamp.";
             self.gauge("axon_tls_certificate_expiry_seconds", help, expires as f64);
         }
     }
@@ -213,15 +246,11 @@ impl Page {
             let field = |number: usize| fields.get(number - 3).copied().unwrap_or_default();
             let ticks_per_second = clock_ticks_per_second() as f64;
             let value = MeasuredValue::Counter((field(14) + field(15)) / ticks_per_second);
-            let (name, help) = ("process_cpu_seconds_total", "CPU time used.");
+            let (name, help) = ("process_cpu_seconds_total", "User and system CPU time.");
             self.add(Measurement { name, help, labels: Vec::new(), value });
             if let Some(boot) = boot_time() {
                 let start = boot + field(22) / ticks_per_second;
-                self.gauge(
-                    "process_start_time_seconds",
-                    "Start time, in seconds since 1970.",
-                    start,
-                );
+                self.gauge("process_start_time_seconds", "Start time, as a Unix timestamp.", start);
             }
             self.gauge("process_threads", "Threads.", field(20));
             let resident = field(24) * page_size() as f64;
@@ -273,3 +302,6 @@ fn histogram(values: &status::Histogram, per_unit: f64) -> Histogram {
     histogram.set_sample_sum(values.sum() as f64 / per_unit);
     histogram
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,6 @@
 //! What all requests share: the replica, the options, the budgets and the counters.
 
-use super::metrics::Requests;
+use super::metrics::Metrics;
 use super::usage::Usage;
 use super::{Options, Router};
 use crate::auth::audit::Audit;
@@ -36,7 +36,7 @@ pub(crate) struct Node {
     /// For listings that do not fit into one chunk.
     pub(crate) lists: StreamPermits,
     pub(crate) passwords: Passwords,
-    pub(crate) requests: Requests,
+    pub(crate) metrics: Metrics,
     pub(crate) usage: Usage,
     pub(crate) connections: Connections,
     /// `true` from the start of a shutdown.
@@ -87,7 +87,7 @@ impl Node {
             backups: StreamPermits::default(),
             lists: StreamPermits::default(),
             passwords: Passwords::default(),
-            requests: Requests::new(),
+            metrics: Metrics::new(),
             usage: Usage::default(),
             connections: Connections::new(options.connections_max, 1),
             draining: Sender::new(false),

@@ -1,0 +1,102 @@
+//! Generates `docs/metrics.md` from the metrics of a node that has all of them.
+
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use super::*;
+use crate::net::tls::{Certificates, Tls};
+use crate::service::Options;
+use crate::tests::assert_current;
+use crate::wire::Base64;
+use axon_core::config::Origin;
+use axon_core::{Cluster, Config};
+use std::path::Path;
+use std::sync::Arc;
+use tokio::time::{sleep, timeout};
+
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+const INTRODUCTION: &str = "\
+# Metrics
+
+<!-- Generated from axon-server/src/service/metrics.rs and the library's measurements. Do not edit. -->
+
+Each node serves its metrics at `GET /metrics`, in Prometheus' text format. If the cluster has users, the request needs
+the `monitor` permission. Times are in seconds and sizes in bytes. Counters start at zero when the node starts.
+
+A metric is absent while it has no value: replication lag on a follower, the age of a scrub before the first one, TLS
+metrics without TLS, the requests of a route before its first one. The `process_` metrics exist only on Linux.
+
+| Metric | Type | Labels | Description |
+|---|---|---|---|
+";
+
+fn config(directory: &Path, name: &str, origin: Origin) -> Config {
+    Config {
+        name: name.into(),
+        data_dir: Some(directory.join(name)),
+        listen: Some("127.0.0.1:0".into()),
+        origin,
+        scrub_interval: Config::SCRUB_INTERVAL_MIN,
+        ..Config::default()
+    }
+}
+
+/// Starts two replicas. Returns them once the first is the leader, has heard from the second, and has scrubbed its state.
+async fn leader_and_peer(directory: &Path) -> (Cluster, Cluster) {
+    Cluster::init(config(directory, "n1", Origin::Init(None))).await.unwrap();
+    let leader = Cluster::start(config(directory, "n1", Origin::Resume)).await.unwrap();
+    leader.wait_ready(TIMEOUT).await.unwrap();
+    let address = || leader.members().unwrap().swap_remove(0).member.peer_address;
+    until(|| !address().is_empty() && !address().ends_with(":0")).await;
+    let mut joining = config(directory, "n2", Origin::Join(vec![address()]));
+    // A learner cannot take over the leadership.
+    joining.promotion = axon_core::config::Promotion::Never;
+    let peer = Cluster::start(joining).await.unwrap();
+    until(|| {
+        let status = leader.status().unwrap();
+        status.integrity.scrubbed_age.is_some()
+            && status.disk.is_some()
+            && status.quorum_ack_age.is_some()
+            && status.peers.iter().any(|it| it.lag.is_some() && it.clock_offset_millis.is_some())
+    })
+    .await;
+    (leader, peer)
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    let waiting = async {
+        while !holds() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(TIMEOUT, waiting).await.unwrap();
+}
+
+fn tls() -> Arc<Tls> {
+    let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let (certificate, key) = (issued.cert.der().to_vec(), issued.signing_key.serialize_der());
+    Arc::new(Tls::new(&Certificates::Invited { certificate, key: Base64(key) }, None).unwrap())
+}
+
+fn row(family: &MetricFamily) -> String {
+    let labels = family.get_metric()[0].get_label().iter().map(|it| format!("`{}`", it.name()));
+    let labels = labels.collect::<Vec<_>>().join(", ");
+    let kind = format!("{:?}", family.get_field_type()).to_lowercase();
+    format!("| `{}` | {kind} | {labels} | {} |\n", family.name(), family.help())
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "the metrics of the process come from /proc")]
+async fn the_reference_of_metrics_is_current() {
+    let directory = tempfile::tempdir().unwrap();
+    let (leader, peer) = leader_and_peer(directory.path()).await;
+    let options = Options { tls: Some(tls()), ..Options::default() };
+    let node = Node::new(leader.clone(), options, crate::api::router());
+    node.metrics.observe(&crate::routes()[0], &Method::GET, StatusCode::OK, Duration::ZERO);
+
+    let mut rows: Vec<_> = families(&node).iter().map(row).collect();
+    rows.sort();
+    peer.shutdown().await.unwrap();
+    leader.shutdown().await.unwrap();
+    assert_current("docs/metrics.md", &(INTRODUCTION.to_owned() + &rows.concat()));
+}
