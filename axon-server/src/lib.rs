@@ -105,7 +105,7 @@ async fn serve_until(
         tracing::warn!(
             connections_max = connections.max(),
             configured = options.connections_max,
-            "the limit on open files allows fewer connections than configured: raise it (ulimit -n)"
+            "the file descriptor limit allows fewer connections than configured: raise ulimit -n"
         );
     }
     let serve = |stream, connection| serve_connection(service.clone(), stream, connection);

@@ -81,7 +81,7 @@ impl From<Error> for Failure {
         };
         let line = match &error {
             Error::Removed { id } => {
-                format!("{error}; id {id} is not reused: to return, join with an empty directory")
+                format!("{error}; id {id} is not reused: rejoin with an empty directory")
             }
             _ => error.to_string(),
         };
@@ -121,7 +121,7 @@ fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failur
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::io(&error, format!("cannot start threads: {error}")))?;
+        .map_err(|error| Failure::io(&error, format!("cannot start the runtime: {error}")))?;
     let result = runtime.block_on(async {
         match command {
             Command::Init(settings) => init(settings).await,
@@ -130,7 +130,10 @@ fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failur
             Command::Recover(recover) => Ok(offline::recover(recover).await?),
             Command::Ca(secret) => ca(secret),
             Command::Invite(invitation) => {
-                eprintln!("to revoke it: DELETE /v1/invitations/{}", invitation.id_and_expiry().0);
+                eprintln!(
+                    "to revoke this invitation: DELETE /v1/invitations/{}",
+                    invitation.id_and_expiry().0
+                );
                 print(&format!("{invitation}\n"))
             }
             Command::Import(options) => import::run(options).await.map_err(Failure::fault),
@@ -175,7 +178,7 @@ async fn init(settings: &Settings) -> Result<(), Failure> {
     })
 }
 
-/// Prints the certificates of the cluster's authority: two while its secret is replaced.
+/// Prints the cluster's CA certificates: two during a rotation of the secret.
 fn ca(secret: &Secret) -> Result<(), Failure> {
     let certificates: String =
         Authority::all_of(secret).iter().map(Authority::certificate).collect();
@@ -184,7 +187,7 @@ fn ca(secret: &Secret) -> Result<(), Failure> {
 
 fn print(text: &str) -> Result<(), Failure> {
     let printed = io::stdout().write_all(text.as_bytes());
-    printed.map_err(|error| Failure::fault(format!("cannot print: {error}")))
+    printed.map_err(|error| Failure::fault(format!("cannot write to standard output: {error}")))
 }
 
 async fn run(settings: &Settings) -> Result<(), Failure> {
@@ -205,7 +208,7 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
         started = Cluster::start(config) => started?,
         // Recovery may take long. Interrupting it is as safe as a crash.
         signal = signals.next() => {
-            tracing::info!(signal, "stopped before the replica was started");
+            tracing::info!(signal, "stopped during startup");
             return Ok(());
         }
     };
@@ -231,7 +234,7 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
             let clean_stop = async {
                 let cut_off = server.await.unwrap_or(0);
                 if cut_off > 0 {
-                    tracing::warn!(connections = cut_off, "closed connections that did not finish in time");
+                    tracing::warn!(connections = cut_off, "closed connections after the shutdown grace period");
                 }
                 shut_down(&cluster).await
             };
@@ -312,7 +315,8 @@ struct Signals {
 impl Signals {
     fn new() -> Result<Self, Failure> {
         let handle = |kind| {
-            signal(kind).map_err(|error| Failure::fault(format!("cannot handle signals: {error}")))
+            signal(kind)
+                .map_err(|error| Failure::fault(format!("cannot install signal handlers: {error}")))
         };
         let terminate = handle(SignalKind::terminate())?;
         Ok(Self { terminate, interrupt: handle(SignalKind::interrupt())? })

@@ -249,9 +249,9 @@ async fn an_invitation_admits_one_node_until_it_expires() {
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
     let mut second = Running::start(&options);
     second.call("GET", "/readyz", "");
-    rejected("n3", &token, "the invitation was used already");
+    rejected("n3", &token, "the invitation was already used");
     first.logged("the invitation has expired");
-    first.logged("the invitation was used already");
+    first.logged("the invitation was already used");
     let stored = root.path().join("n2/credentials");
     assert!(!fs::read_to_string(&stored).unwrap().contains("86a3f7"), "it has not got the secret");
     assert_eq!(fs::metadata(stored).unwrap().permissions().mode() & 0o777, 0o600);
@@ -345,7 +345,7 @@ async fn replaced_files_are_taken_up_without_a_restart() {
     let (first, secret) = start_first(root.path(), &options);
     connect(first.api, old.clone()).await.unwrap();
     let new = issue();
-    first.logged("--tls-cert has changed, and is in use");
+    first.logged("reloaded --tls-cert");
     connect(first.api, new).await.unwrap();
     connect(first.api, old).await.unwrap_err();
 
@@ -364,5 +364,5 @@ async fn replaced_files_are_taken_up_without_a_restart() {
     private(Path::new(&secret), "aaaaaaaaaaaaaaaa");
     first.logged("is easy to guess");
     private(Path::new(&secret), "d1e0937ab5c2f84686a3f7d0c1e95b24\n");
-    first.logged("--secret-file has changed, and is in use");
+    first.logged("reloaded --secret-file");
 }

@@ -101,8 +101,12 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
         for (done, step) in steps.iter().enumerate() {
             replace(Path::new(&secret), step);
             for node in [&second, &third] {
-                let changes =
-                    || node.logged("serving").concat().matches("certificate has changed").count();
+                let changes = || {
+                    node.logged("serving")
+                        .concat()
+                        .matches("reloaded this node's certificate")
+                        .count()
+                };
                 until("it follows", async || changes() > done).await;
             }
         }

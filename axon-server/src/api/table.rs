@@ -64,10 +64,10 @@ macro_rules! etcd {
 
 pub(super) fn rest() -> Vec<Route> {
     rest! {
-        kv::get_pair: Keys, Read;
-        kv::put_pair: Keys, Write;
-        kv::delete_pair: Keys, Write;
-        kv::all_pairs: ReadAll, Read;
+        kv::get_text: Keys, Read;
+        kv::put_text: Keys, Write;
+        kv::delete_text: Keys, Write;
+        kv::list_text: ReadAll, Read;
 
         value::get: Keys, Read;
         value::put: Keys, Write;

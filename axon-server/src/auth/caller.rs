@@ -33,10 +33,10 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a request without credentials is refused.
 pub(crate) const MISSING: &str = "a token is required: send `Authorization: Bearer TOKEN`";
-const WRONG: &str = "the token is wrong or expired";
-const UNKNOWN: &str = "there is no user with the name in the certificate";
+const WRONG: &str = "the token is invalid or expired";
+const UNKNOWN: &str = "no user matches the client certificate's common name";
 
-/// Returns the time in seconds since 1970.
+/// Returns the time in Unix seconds.
 pub(crate) fn unix_seconds() -> u64 {
     runtime::wall_clock_millis() / 1000
 }
@@ -214,7 +214,7 @@ impl Caller {
         if let Some(missing) = needed.iter().find(|needed| !access.allows(&user.name, needed)) {
             let reason = match missing {
                 Permission::Read(_) => "may not read these keys",
-                Permission::Write(_) => "may not change these keys",
+                Permission::Write(_) => "may not write these keys",
                 Permission::Monitor => "needs the permission `monitor`",
                 Permission::Operator => "needs the permission `operator`",
                 Permission::Admin => "needs the permission `admin`",
@@ -271,7 +271,7 @@ impl Caller {
         }
     }
 
-    /// Returns when its named token expires, in seconds since 1970.
+    /// Returns when its named token expires, in Unix seconds.
     fn expires(&self, access: &Access) -> u64 {
         let token = self.token().and_then(|digest| access.tokens.get(&digest));
         token.filter(|token| token.name.is_some()).map_or(u64::MAX, |token| token.expires)
@@ -292,7 +292,7 @@ impl User {
             return Err(gone());
         }
         if !checked.used.iter().all(|permission| access.allows(&self.name, permission)) {
-            return Err(Problem::new(Code::Forbidden, "the user has lost the permission"));
+            return Err(Problem::new(Code::Forbidden, "the user's permission was revoked"));
         }
         (checked.access, checked.signed_out) = (Arc::downgrade(access), signed_out);
         Ok(())

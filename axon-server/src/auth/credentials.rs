@@ -50,7 +50,7 @@ pub struct Credentials {
     /// In PKCS #8.
     pub(crate) private_key: Base64,
     pub(crate) certificates: NodeCertificates,
-    /// When the certificates arrived, in seconds since 1970.
+    /// When the certificates arrived, in Unix seconds.
     received: u64,
 }
 
@@ -67,7 +67,7 @@ impl Credentials {
         }
         let bytes = read_private(&file, 1, BYTES_MAX)?;
         let damaged = |_| {
-            format!("{} is damaged: empty the directory, and invite the node again", file.display())
+            format!("{} is corrupt: empty the directory, and invite the node again", file.display())
         };
         serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }
@@ -95,7 +95,7 @@ impl Credentials {
     /// Returns what the replica authenticates with.
     pub(crate) fn secret(&self) -> Result<Secret, String> {
         let certificate = Certificate::from_bytes(&self.certificates.peer.0);
-        let certificate = certificate.ok_or("this node's certificate is damaged")?;
+        let certificate = certificate.ok_or("this node's certificate is malformed")?;
         Secret::certified(&self.private_key.0, certificate).map_err(|error| error.reason)
     }
 
@@ -138,7 +138,7 @@ pub(crate) async fn request(
 ) -> Result<NodeCertificates, String> {
     let answer = timeout(ANSWER_TIMEOUT, post(client, address, path, body)).await;
     let answer =
-        answer.unwrap_or_else(|_| Err(format!("no answer within {ANSWER_TIMEOUT:?}").into()));
+        answer.unwrap_or_else(|_| Err(format!("timed out after {ANSWER_TIMEOUT:?}").into()));
     answer.map_err(|error| format!("{address}: {error}"))
 }
 
@@ -186,11 +186,11 @@ pub(crate) struct SigningRequest {
 impl SigningRequest {
     /// Checks a node's public key and the host that it advertises.
     pub(crate) fn new(public_key: &[u8], host: &str) -> Result<Self, String> {
-        let key = PublicKey::parse(public_key).ok_or("the public key is not on the curve P-256")?;
+        let key = PublicKey::parse(public_key).ok_or("the public key is not a P-256 key")?;
         let host = canonical_host(host);
         // With that name, or a wildcard, a node would pass for one that has the secret.
         if host == MEMBER || ServerName::try_from(host.as_str()).is_err() {
-            return Err(format!("there are no certificates for the host {host:?}"));
+            return Err(format!("cannot issue a certificate for the host {host:?}"));
         }
         Ok(Self { key, host })
     }

@@ -46,7 +46,7 @@ impl Token {
     /// The longest token, in bytes.
     pub const BYTES_MAX: usize = 1024;
 
-    /// Creates a token. Returns `None` if `text` is too short or too long, or has other than visible ASCII
+    /// Creates a token. Returns `None` if `text` is too short or too long, or has other than printable ASCII
     /// characters, the only ones that a header can carry.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
@@ -172,8 +172,8 @@ impl Hosts {
                      this name with --advertise"
                 }
                 _ => {
-                    "without a token, the `Host` header must be an IP address, localhost or the name that the \
-                     server has from --advertise"
+                    "without a token, the `Host` header must be an IP address, localhost or the host of \
+                     --advertise"
                 }
             };
             return Err(Problem::new(Code::Forbidden, sentence));
@@ -193,7 +193,7 @@ impl Hosts {
         if is_own {
             return Ok(());
         }
-        Err(Problem::new(Code::Forbidden, "the request comes from a page of another site"))
+        Err(Problem::new(Code::Forbidden, "cross-origin requests are not allowed"))
     }
 
     /// Reports whether `host`, with or without a port, is accepted.

@@ -77,7 +77,7 @@ impl Invitation {
         Self { code, authority, api, peer }
     }
 
-    /// Returns its id, in 32 hexadecimal digits, and when it expires, in seconds since 1970.
+    /// Returns its id, in 32 hexadecimal digits, and when it expires, in Unix seconds.
     #[must_use]
     pub fn id_and_expiry(&self) -> (String, u64) {
         id_and_expiry(&self.code)
@@ -89,7 +89,7 @@ impl Invitation {
     /// One line, if the member cannot be reached, is not of the cluster, or rejects the code.
     pub async fn accept(&self, host: String) -> Result<Credentials, String> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-            .map_err(|error| format!("cannot make a key: {error}"))?;
+            .map_err(|error| format!("cannot generate a private key: {error}"))?;
         let (code, public_key) = (Base64(self.code.into()), Base64(key.subject_public_key_info()));
         let body = wire::encode(&wire::JoinRequest { code, public_key, host });
         let client = Arc::new(trusting(std::iter::once(&self.authority[..])));
@@ -126,7 +126,9 @@ impl FromStr for Invitation {
             let (api, peer) = (api.parse().ok()?, peer.parse().ok()?);
             Some(Self { code: *code, authority: *authority, api, peer })
         };
-        parse().ok_or_else(|| "it is not the complete output of `axon-server invite`".into())
+        parse().ok_or_else(|| {
+            "malformed invitation: pass the complete output of `axon-server invite`".into()
+        })
     }
 }
 
@@ -148,20 +150,18 @@ pub(crate) fn verify(
     host: &str,
     address: IpAddr,
 ) -> Result<String, &'static str> {
-    let code = <&[u8; CODE_BYTES]>::try_from(code).map_err(|_| "the invitation is damaged")?;
+    let code = <&[u8; CODE_BYTES]>::try_from(code).map_err(|_| "the invitation is malformed")?;
     let keys = keys(secret);
     let is_for =
         |host| keys.iter().any(|key| hmac::verify(key, &signed(code, host), &code[24..]).is_ok());
     if !is_for(host) {
         if !is_for("") {
-            return Err(
-                "the invitation is for another host or cluster, or the secret was replaced",
-            );
+            return Err("the invitation is for another host or cluster, or the secret was rotated");
         }
         let is_local = address.is_loopback() && HostPort::new(host, 0).is_loopback();
         if !is_local && host.parse() != Ok(address) {
             return Err(
-                "the node advertises another host than it connects from: invite it with --host",
+                "the node advertises another host than its source address: invite the node with --host",
             );
         }
     }
@@ -170,7 +170,7 @@ pub(crate) fn verify(
 }
 
 /// Marks the invitation `id` as used. Returns whether it was unused.
-pub(crate) async fn use_up(store: &Store, id: &str) -> Result<bool, Error> {
+pub(crate) async fn redeem(store: &Store, id: &str) -> Result<bool, Error> {
     // The same key with another command is rejected. Deleting a key that does not exist changes nothing.
     let once = store.with_idempotency_key(format!("axon invitation {id}"))?;
     match once.delete(random_u128().to_be_bytes()).await {

@@ -107,7 +107,7 @@ impl Passwords {
             hashing.push(self.hasher.clone().lock_owned().await);
             Turn { hashing, attempt, address, outcomes: self.outcomes.clone() }
         };
-        let overloaded = |_| Problem::overloaded("too many attempts to sign in; retry shortly");
+        let overloaded = |_| Problem::overloaded("too many sign-in attempts; retry shortly");
         timeout(QUEUE_TIMEOUT, waiting).await.map_err(overloaded)
     }
 
@@ -115,7 +115,7 @@ impl Passwords {
     pub(crate) async fn hash(&self, password: String) -> Result<String, String> {
         if password.chars().count() < CHARACTERS_MIN || password.len() > BYTES_MAX {
             return Err(format!(
-                "a password has at least {CHARACTERS_MIN} characters and at most {BYTES_MAX} bytes"
+                "a password must have at least {CHARACTERS_MIN} characters and at most {BYTES_MAX} bytes"
             ));
         }
         let hashing = self.hasher.clone().lock_owned().await;

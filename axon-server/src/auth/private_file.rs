@@ -28,13 +28,11 @@ pub fn read_private(file: &Path, min: usize, max: usize) -> Result<Vec<u8>, Stri
     let newline = if bytes.ends_with(b"\r\n") { 2 } else { usize::from(bytes.ends_with(b"\n")) };
     bytes.truncate(bytes.len() - newline);
     match bytes.len() {
-        0 => Err(invalid(format!("is empty: fill it with openssl rand -hex 32 > {path}"))),
+        0 => Err(invalid(format!("is empty: generate a value with openssl rand -hex 32 > {path}"))),
         got if got < min => Err(invalid(format!(
-            "has {got} bytes, at least {min} are needed: fill it with openssl rand -hex 32 > {path}"
+            "has {got} bytes, at least {min} are needed: generate a value with openssl rand -hex 32 > {path}"
         ))),
-        got if got > max => {
-            Err(invalid(format!("has more than {max} bytes: is it the right file?")))
-        }
+        got if got > max => Err(invalid(format!("has more than {max} bytes: check the path"))),
         _ => Ok(bytes),
     }
 }

@@ -14,13 +14,15 @@ use crate::api::etcd::messages::{
 use crate::cli::args::Import as Options;
 use crate::net::tls::grpc_config;
 use bytes::Bytes;
-use client::{Client, Failure, encrypting};
+use client::{Client, Failure};
 use prost::Message;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio_rustls::TlsConnector;
 use tonic::Status;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -46,7 +48,7 @@ pub async fn run(options: &Options) -> Result<(), String> {
     if !options.once {
         let interrupts = || {
             signal(SignalKind::interrupt())
-                .map_err(|error| format!("cannot handle Ctrl-C: {error}"))
+                .map_err(|error| format!("cannot install the signal handler: {error}"))
         };
         let (interrupt, mut second) = (interrupts()?, interrupts()?);
         let again = async {
@@ -85,7 +87,7 @@ impl Import {
     fn new(options: &Options) -> Result<Self, String> {
         let certificate = options.cert.as_deref().zip(options.key.as_deref());
         let tls = options.cacert.as_deref().map(|ca| grpc_config(ca, certificate));
-        let tls = tls.transpose()?.map(encrypting);
+        let tls = tls.transpose()?.map(|config| TlsConnector::from(Arc::new(config)));
         Ok(Self {
             from: Client::new("etcd", &options.from, tls.as_ref(), None)?,
             to: Client::new("Axon", &options.to, tls.as_ref(), options.authorization.clone())?,
@@ -103,7 +105,7 @@ impl Import {
 
     fn summary(&self) -> String {
         let Self { revision, written, removed, with_lease, .. } = self;
-        let lease = if self.leased { "copied without their lease" } else { "left out" };
+        let lease = if self.leased { "copied without their lease" } else { "skipped" };
         format!(
             "revision {revision}: {written} keys written, {removed} removed, {with_lease} with a lease {lease}"
         )
@@ -121,7 +123,7 @@ impl Import {
         loop {
             match self.copy_revision().await {
                 Err(Failure::Compacted) => {
-                    eprintln!("etcd has compacted the revision that was copied: comparing again");
+                    eprintln!("etcd compacted the revision during the copy; restarting the copy");
                 }
                 done => return Ok(done?),
             }
@@ -197,16 +199,13 @@ impl Import {
                 match response {
                     Ok(Some(response)) if response.compact_revision > 0 => {
                         eprintln!(
-                            "etcd has compacted changes that were not copied: comparing all keys"
+                            "etcd compacted changes before they were copied; resyncing all keys"
                         );
                         self.copy().await?;
                         break;
                     }
                     Ok(Some(response)) if response.canceled => {
-                        return Err(format!(
-                            "etcd: the watch has ended: {}",
-                            response.cancel_reason
-                        ));
+                        return Err(format!("etcd: watch canceled: {}", response.cancel_reason));
                     }
                     Ok(Some(response)) => {
                         self.from.succeeded();
@@ -215,7 +214,7 @@ impl Import {
                     ended => {
                         let status = ended.err();
                         let status =
-                            status.unwrap_or_else(|| Status::unavailable("the watch has ended"));
+                            status.unwrap_or_else(|| Status::unavailable("watch stream closed"));
                         self.from.failed(&status).await?;
                         break;
                     }
@@ -278,7 +277,7 @@ impl Import {
         let done: Result<TxnResponse, Failure> = self.to.call(TXN, request).await;
         done.map_err(|failure| {
             let text = String::from(failure);
-            Failure::Other(format!("cannot write {keys} keys from {first:?} on: {text}"))
+            Failure::Other(format!("cannot write {keys} keys starting at {first:?}: {text}"))
         })?;
         self.written += written;
         self.removed += removed;

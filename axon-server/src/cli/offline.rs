@@ -165,9 +165,9 @@ fn describe(replica: &Replica, best: Option<&Replica>) -> String {
 
 /// Describes the best survivor, the missing members and the possible data loss.
 fn describe_best(survey: &Survey, best: &Replica) -> String {
-    let name = best.identity.as_ref().map_or("it", |(.., name)| name.as_str());
+    let name = best.identity.as_ref().map_or("unknown", |(.., name)| name.as_str());
     let members = survey.members().iter().map(|(id, member, votes)| {
-        let votes = if *votes { "" } else { ", no vote" };
+        let votes = if *votes { "" } else { ", learner" };
         format!("{} (id {id}{votes})", member.name)
     });
     let missing = survey.missing().map(|(id, member, _)| format!("{} (id {id})", member.name));
@@ -188,8 +188,8 @@ fn describe_best(survey: &Survey, best: &Replica) -> String {
         )
     };
     format!(
-        "\nThe best survivor is {name} (*): no other replica has a later last log entry.\nThe members \
-         according to it: {}.\n{missing}{risk}",
+        "\nThe best survivor is {name} (*): no other replica has a later last log entry.\nIts last \
+         known membership: {}.\n{missing}{risk}",
         members.collect::<Vec<_>>().join(", ")
     )
 }

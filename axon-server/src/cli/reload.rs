@@ -1,4 +1,4 @@
-//! Takes up files that change while a node runs: its secret, its token and its certificates. An invited node also
+//! Reloads files that change while a node runs: its secret, its token and its certificates. An invited node also
 //! renews its [`Credentials`].
 //!
 //! A file that cannot be used is reported once and changes nothing.
@@ -19,7 +19,7 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// Certificates that are overdue are logged this often.
 const WARN_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Takes up the changed files and certificates of a node, until the future is dropped.
+/// Reloads the changed files and certificates of a node, until the future is dropped.
 pub async fn follow(settings: Settings, cluster: Cluster) -> Infallible {
     let (sender, renewed) = mpsc::channel(1);
     let credentials = settings.credentials.clone();
@@ -51,7 +51,7 @@ async fn renew(
             {
                 warned = Some(Instant::now());
                 tracing::warn!(
-                    "no member with --secret-file renews this node's certificates: {error}"
+                    "certificate renewal failed (needs a member with --secret-file): {error}"
                 );
             }
             _ => {}
@@ -78,7 +78,7 @@ async fn check(
         let cluster = cluster.clone();
         // The disk may hang, and deriving keys takes a while.
         let check = tokio::task::spawn_blocking(move || {
-            take_up(&mut settings, &cluster);
+            reload(&mut settings, &cluster);
             pending
                 .take_if(|(new, reported)| use_credentials(&mut settings, &cluster, new, reported));
             (settings, pending)
@@ -97,7 +97,7 @@ fn warn_of_expiry(settings: &Settings) -> bool {
         return false;
     };
     match expires.checked_sub(unix_seconds()).map(|seconds| seconds / 3600) {
-        None => tracing::error!("this node's certificate has expired: clients reject it"),
+        None => tracing::error!("this node's certificate has expired; clients will reject it"),
         Some(hours @ ..168) => tracing::warn!(hours, "this node's certificate expires soon"),
         Some(_) => return false,
     }
@@ -126,7 +126,7 @@ fn use_credentials(
     }
 }
 
-fn take_up(settings: &mut Settings, cluster: &Cluster) {
+fn reload(settings: &mut Settings, cluster: &Cluster) {
     if let Some(file) = &mut settings.files.secret
         && file.has_changed()
     {
@@ -151,7 +151,7 @@ fn take_up(settings: &mut Settings, cluster: &Cluster) {
         match access::token(Some(file.path()), access::TOKEN_VARIABLE, None) {
             Ok(Some((token, _))) => {
                 current.replace_by(&token);
-                tracing::info!("{option} has changed, and is in use");
+                tracing::info!("reloaded {option}");
             }
             Ok(None) => {}
             Err(ArgsError::Usage(line) | ArgsError::Text(line)) => {
@@ -159,7 +159,7 @@ fn take_up(settings: &mut Settings, cluster: &Cluster) {
             }
         }
     }
-    // Every file is checked, so that one change is taken up once.
+    // Every file is checked, so that one change is reloaded once.
     let files = &mut settings.files;
     let certificates = [&mut files.certificate, &mut files.key, &mut files.client_ca];
     let changed =
@@ -171,7 +171,7 @@ fn take_up(settings: &mut Settings, cluster: &Cluster) {
 
 fn renew_certificates(settings: &Settings, option: &str) {
     match settings.renew_certificates() {
-        Ok(()) => tracing::info!("{option} has changed, and is in use"),
+        Ok(()) => tracing::info!("reloaded {option}"),
         Err(error) => tracing::warn!("{error}; the old certificates stay in use"),
     }
 }

@@ -75,8 +75,7 @@ async fn begin(stream: TcpStream, tls: Option<&Tls>) -> Option<Socket> {
     if stream.peer_addr().ok()?.ip().to_canonical().is_loopback() {
         return Some(Either::Left(stream));
     }
-    let sentence =
-        "other machines must use https:// (`axon-server ca` prints the certificate to trust)";
+    let sentence = "remote clients must use https:// (`axon-server ca` prints the CA certificate)";
     linger(stream, Some(&Problem::new(Code::Forbidden, sentence))).await;
     None
 }

@@ -48,7 +48,7 @@ pub(crate) async fn in_time<T>(
         return Ok(read);
     }
     Box::pin(tokio::time::timeout(limit, reading)).await.map_err(|_| {
-        let error = format!("the body did not arrive within {} s", limit.as_secs_f64());
+        let error = format!("request body timed out after {} s", limit.as_secs_f64());
         Problem::new(Code::RequestTimeout, error).retryable()
     })
 }
@@ -74,7 +74,7 @@ pub(crate) async fn receive(
     let mut gathered = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame =
-            frame.map_err(|_| Problem::bad_request("the body is incomplete or malformed"))?;
+            frame.map_err(|_| Problem::bad_request("the body is truncated or malformed"))?;
         let Ok(data) = frame.into_data() else { continue };
         let bytes = first.len() + gathered.len() + data.len();
         if bytes > limit {

@@ -67,7 +67,7 @@ impl StreamPermits {
                 gives_way.then(|| (usize::MAX - others, stream.rate(), at))
             });
             let (_, _, chosen) = candidates.min().ok_or_else(|| {
-                Problem::overloaded("too many clients are streaming the whole store; retry shortly")
+                Problem::overloaded("too many concurrent backups or full listings; retry shortly")
             })?;
             streams.swap_remove(chosen);
         }
@@ -88,7 +88,7 @@ impl StreamPermit {
         if self.permits.streams().iter().any(|stream| Arc::ptr_eq(stream, &self.progress)) {
             return Ok(());
         }
-        tracing::warn!("cut off a client that streams the whole store: others are waiting");
+        tracing::warn!("evicted a slow backup or full listing: other clients are waiting");
         Err(Error::Overloaded { retry_after: PROTECTED_FOR })
     }
 }

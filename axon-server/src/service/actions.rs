@@ -77,7 +77,7 @@ impl Call {
     /// may return and `more_bytes`.
     pub(crate) async fn prepare_txn(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
         let mut leases = BTreeSet::new();
-        let values = survey(txn, &mut leases);
+        let values = collect_leases(txn, &mut leases);
         for lease in leases {
             self.authorize_lease(lease).await?;
         }
@@ -136,7 +136,7 @@ impl Call {
         // After its wait it is the oldest stranger, and would be the next one to lose its connection.
         self.connection.renew();
         let Some(hash) = turn.verify(password, known.flatten()).await else {
-            return Err(self.refuse_as(name, unauthorized("the user or the password is wrong")));
+            return Err(self.refuse_as(name, unauthorized("invalid user name or password")));
         };
         self.acts_on(&user);
         // If there are too many connections, the next request is told.
@@ -147,11 +147,11 @@ impl Call {
 }
 
 /// Adds the leases to which `txn` may attach keys to `leases`. Returns how many values it may return.
-fn survey(txn: &Txn, leases: &mut BTreeSet<LeaseId>) -> usize {
+fn collect_leases(txn: &Txn, leases: &mut BTreeSet<LeaseId>) -> usize {
     let values = [&txn.then, &txn.or_else].map(|ops| {
         let values = ops.iter().map(|op| match op {
             Op::Get { .. } => 1,
-            Op::Txn(inner) => survey(inner, leases),
+            Op::Txn(inner) => collect_leases(inner, leases),
             Op::PutLeased { lease: KeyLease::Attached(lease), .. } => {
                 leases.insert(*lease);
                 0

@@ -227,7 +227,7 @@ impl Call {
             () = drained(self.draining.subscribe()) => shutting_down().into(),
             problem = self.caller.revoked(&self.cluster) => self.refuse(problem),
             () = sleep(STRANGER_STREAM_TIME), if self.caller.is_stranger() => {
-                let error = "without a token, a stream lasts 30 s";
+                let error = "unauthenticated streams are limited to 30 s";
                 Problem::new(Code::RequestTimeout, error).retryable()
             }
         }

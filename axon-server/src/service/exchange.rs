@@ -196,7 +196,7 @@ impl Exchange {
             if is_stream {
                 // A download ends with its permission. Other streams say why: see `Call::guard`.
                 if !call.route.waits && call.recheck().is_err() {
-                    return Err(axum::Error::new("the client has lost its permission"));
+                    return Err(axum::Error::new("the client's permission was revoked"));
                 }
                 let load = Load { sent_bytes: data.len() as u64, ..Load::default() };
                 call.usage.add(&call, call.notes().prefix.as_deref(), load);

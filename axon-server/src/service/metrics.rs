@@ -265,7 +265,7 @@ impl Page {
     }
 }
 
-/// Returns the start time of the system, in seconds since 1970.
+/// Returns the start time of the system, in Unix seconds.
 fn boot_time() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/stat").ok()?;
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()

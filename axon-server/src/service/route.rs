@@ -38,8 +38,8 @@ impl Access {
     /// Returns who that is, in words.
     pub(crate) const fn who(self) -> &'static str {
         match self {
-            Self::Public => "everybody",
-            Self::User => "every user",
+            Self::Public => "anyone, without authentication",
+            Self::User => "any authenticated user",
             Self::Keys => "users with `read` or `write` for the keys",
             Self::ReadAll => "users with `read` for all keys",
             Self::Monitor => "users with `monitor` or `operator`",

@@ -1,4 +1,4 @@
-//! Users, roles and tokens. Times are in milliseconds since 1970.
+//! Users, roles and tokens. Times are in Unix milliseconds.
 
 use super::text::{Encoding, decode};
 use crate::wire::key;
@@ -173,7 +173,7 @@ fn present<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Option<String>>,
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
-    /// The user of the token. Default: the user who requests it.
+    /// The user of the token. Default: the caller.
     pub user: Option<String>,
     /// The name of the token. If there is one with this name, it stays valid for another hour.
     pub name: String,
@@ -305,7 +305,7 @@ impl<'a> Tokens<'a> {
     }
 }
 
-/// The response to `GET /v1/me`: who sends the request, and what they may do.
+/// The response to `GET /v1/me`: the authenticated user and their permissions.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Me<'a> {
     /// The name of the user; null if the request is not from a user.

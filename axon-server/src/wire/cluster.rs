@@ -113,7 +113,7 @@ pub struct Disk {
     pub free: u64,
     /// The size of the disk in bytes.
     pub total: u64,
-    /// Whether there is too little space for writes.
+    /// Whether disk space is too low for writes.
     pub low: bool,
 }
 

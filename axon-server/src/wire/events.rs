@@ -21,7 +21,7 @@ pub struct Event<'a> {
     /// The number of the event since the start. A gap after the requested number means that older events were
     /// dropped.
     pub seq: u64,
-    /// The time by the node's wall clock, in milliseconds since 1970.
+    /// The time by the node's wall clock, in Unix milliseconds.
     pub time: u64,
     /// The kind of event, such as `leader_elected`, `quorum_lost` or `joined`.
     pub kind: Cow<'a, str>,

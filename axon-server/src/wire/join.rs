@@ -45,11 +45,11 @@ pub struct InvitationRequest {
 /// The response to `POST /v1/invitations`.
 #[derive(Serialize, ToSchema)]
 pub struct NewInvitation {
-    /// Names the invitation, to revoke it.
+    /// The id, with which the invitation can be revoked.
     pub id: String,
     /// The value of `--join-token`. It cannot be shown again.
     pub token: String,
-    /// When it expires, in milliseconds since 1970.
+    /// When it expires, in Unix milliseconds.
     pub expires: u64,
 }
 
@@ -59,7 +59,7 @@ pub struct NewInvitation {
 pub struct JoinRequest {
     /// The code of an invitation.
     pub code: Base64,
-    /// The node's key: a `SubjectPublicKeyInfo` in DER, on the curve P-256.
+    /// The node's P-256 public key: a DER `SubjectPublicKeyInfo`.
     pub public_key: Base64,
     /// The name or address that it advertises.
     pub host: String,
@@ -69,17 +69,17 @@ pub struct JoinRequest {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RenewRequest {
-    /// The node's present certificate for peers.
+    /// The node's current peer certificate.
     pub certificate: Base64,
 }
 
 /// The certificates for the key of an invited node. They contain nothing secret.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct NodeCertificates {
-    /// For its peers; names its id.
+    /// The peer certificate, which names the node's id.
     pub peer: Base64,
-    /// For its clients: X.509 in DER.
+    /// The server certificate: X.509 in DER.
     pub https: Base64,
-    /// The public keys of the cluster's authorities for HTTPS.
+    /// The public keys of the cluster's CAs.
     pub authorities: Vec<Base64>,
 }

@@ -45,7 +45,7 @@ pub struct Envelope<'a> {
     mod_revision: u64,
     /// The number of writes since the key was created, that one included.
     version: u64,
-    /// The lease that deletes the key when it ends, in hexadecimal digits.
+    /// The lease that the key is attached to, in hexadecimal digits.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     lease: Option<String>,
@@ -132,7 +132,7 @@ pub struct Delete {
 /// The response to `GET /v1/kv`: a page.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Page<'a> {
-    /// The pairs, in the requested order.
+    /// The key-values, in the requested order.
     pub items: Vec<Envelope<'a>>,
     /// With `delimiter`: the folders.
     #[serde(skip_serializing_if = "Option::is_none")]

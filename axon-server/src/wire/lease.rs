@@ -27,7 +27,7 @@ fn ttl(seconds: u64) -> Result<Duration, String> {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct GrantRequest {
-    /// How long the lease lasts without being kept alive, in seconds.
+    /// The TTL in seconds: the lease expires unless it is renewed within this time.
     #[schema(minimum = 1, maximum = 31_536_000)]
     ttl: u64,
     /// The id, in hexadecimal digits. By default the cluster chooses one.
@@ -47,7 +47,7 @@ impl GrantRequest {
 pub struct Granted {
     /// The id of the lease, in hexadecimal digits.
     pub id: String,
-    /// How long it lasts without being kept alive, in seconds.
+    /// The TTL in seconds.
     pub ttl: u64,
 }
 
@@ -56,9 +56,9 @@ pub struct Granted {
 pub struct Lease<'a> {
     /// The id, in hexadecimal digits.
     id: String,
-    /// How long it lasts without being kept alive, in seconds.
+    /// The TTL in seconds.
     ttl: u64,
-    /// How long it lasts from now without being kept alive, in seconds.
+    /// The remaining TTL in seconds.
     remaining: u64,
     /// Its keys, or the first of them.
     keys: Vec<Key<'a>>,
@@ -107,7 +107,7 @@ pub struct Leases<'a> {
 /// The response to a keepalive.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct KeptAlive {
-    /// How long the lease lasts from now without being kept alive again, in seconds.
+    /// The renewed TTL in seconds.
     pub ttl: u64,
 }
 
@@ -115,7 +115,7 @@ pub struct KeptAlive {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LockRequest {
-    /// How long the lock lasts without a keepalive of its lease, in seconds. Default 10.
+    /// The TTL of the lock's lease, in seconds. Default 10.
     #[schema(minimum = 1, maximum = 31_536_000)]
     ttl: Option<u64>,
     /// How long to wait for the lock, in seconds: up to 60, default 0.
@@ -155,7 +155,7 @@ pub(crate) struct CampaignRequest {
     value: String,
     /// The encoding of `value`.
     encoding: Option<Encoding>,
-    /// How long the leadership lasts without a keepalive of its lease, in seconds. Default 10.
+    /// The TTL of the candidate's lease, in seconds. Default 10.
     #[schema(minimum = 1, maximum = 31_536_000)]
     ttl: Option<u64>,
     /// How long to wait for the leadership, in seconds: up to 60, default 0.
@@ -187,10 +187,10 @@ impl ProclaimRequest {
     }
 }
 
-/// A lock or a leadership that was given.
+/// An acquired lock or leadership.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Acquired {
-    /// The fencing token: higher for each next holder.
+    /// The fencing token: increases with each holder.
     #[schema(value_type = u64)]
     pub token: Revision,
     /// The lease to keep alive, in hexadecimal digits.
@@ -236,14 +236,14 @@ pub struct Lock<'a> {
     /// The holder; null if the lock is free.
     #[schema(required = true)]
     pub holder: Option<Place<'a>>,
-    /// Those who wait for it, in their order.
+    /// The waiters, in queue order.
     pub queue: Vec<Place<'a>>,
 }
 
 /// The response to `GET /v1/elections/{name}`, and an event of it.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Election<'a> {
-    /// The leader; null if nobody leads.
+    /// The leader; null if there is none.
     #[schema(required = true)]
     pub leader: Option<Place<'a>>,
     /// The other candidates, in their order. Events have none.

@@ -57,7 +57,7 @@ codes! {
     BadRequest = BAD_REQUEST, "bad_request", "Bad request";
     /// The token or the password is missing or wrong.
     Unauthorized = UNAUTHORIZED, "unauthorized", "Unauthorized";
-    /// The user may not do this, or the request comes from a page of another site.
+    /// The user may not do this, or the request is cross-origin.
     Forbidden = FORBIDDEN, "forbidden", "Forbidden";
     /// The resource does not exist.
     NotFound = NOT_FOUND, "not_found", "Not found";
@@ -69,7 +69,7 @@ codes! {
     RequestTimeout = REQUEST_TIMEOUT, "request_timeout", "Request timeout";
     /// The requested revision does not exist yet.
     FutureRevision = BAD_REQUEST, "future_revision", "Future revision";
-    /// The cursor is damaged or belongs to another query.
+    /// The cursor is malformed or belongs to another query.
     BadCursor = BAD_REQUEST, "bad_cursor", "Bad cursor";
     /// A compare of a transaction is malformed.
     BadCompare = BAD_REQUEST, "bad_compare", "Bad compare";
@@ -80,7 +80,7 @@ codes! {
     /// The id of the new lease is in use.
     LeaseExists = CONFLICT, "lease_exists", "Lease exists";
     /// Somebody else holds the lock, or leads.
-    Held = CONFLICT, "held", "Held by somebody else";
+    Held = CONFLICT, "held", "Held by another client";
     /// Nobody holds the lock, or leads, with this token.
     NotHeld = CONFLICT, "not_held", "Not held";
     /// The state of the cluster does not allow it.
@@ -162,14 +162,14 @@ impl Problem {
 
     /// The path supports only the methods in `allow`.
     pub fn method_not_allowed(allow: &str) -> Self {
-        let sentence = format!("this path does not support the method; it supports {allow}");
+        let sentence = format!("method not allowed; this path supports {allow}");
         let allow = HeaderValue::from_str(allow).expect("names of methods are a valid header");
         Self::new(Code::MethodNotAllowed, sentence).header(ALLOW, allow)
     }
 
     /// The body is larger than `limit` bytes.
     pub fn body_too_large(limit: usize) -> Self {
-        Self::new(Code::TooLarge, format!("the body is over the limit of {limit} bytes"))
+        Self::new(Code::TooLarge, format!("the body exceeds the limit of {limit} bytes"))
             .detail("what", "body")
             .detail("limit", limit)
     }
@@ -182,7 +182,7 @@ impl Problem {
 
     /// The maximum number of connections, `limit`, is open.
     pub fn too_many_connections(limit: usize) -> Self {
-        Self::new(Code::TooManyConnections, "the maximum number of connections is open")
+        Self::new(Code::TooManyConnections, "connection limit reached")
             .retryable()
             .detail("limit", limit)
             .header(CONNECTION, HeaderValue::from_static("close"))
@@ -190,7 +190,7 @@ impl Problem {
 
     /// The handler panicked. The outcome is unknown.
     pub fn panicked() -> Self {
-        let sentence = "an internal error; the server's log has details under this request's id";
+        let sentence = "internal error; see the server's log for this request id";
         Self::new(Code::Internal, sentence).outcome_unknown()
     }
 

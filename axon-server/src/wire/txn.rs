@@ -246,8 +246,8 @@ impl Convert for CompareRequest {
 enum OpRequest {
     #[schema(value_type = KeyRequest)]
     Get(Strict<KeyRequest>),
-    #[schema(value_type = PairRequest)]
-    Put(Strict<PairRequest>),
+    #[schema(value_type = PutOpRequest)]
+    Put(Strict<PutOpRequest>),
     #[schema(value_type = KeyRequest)]
     Delete(Strict<KeyRequest>),
     #[schema(value_type = RangeRequest)]
@@ -289,7 +289,7 @@ impl Convert for KeyRequest {
 /// A key and its new value.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct PairRequest {
+struct PutOpRequest {
     /// The key.
     key: String,
     /// The encoding of `key`.
@@ -298,11 +298,11 @@ struct PairRequest {
     value: String,
     /// The encoding of `value`.
     encoding: Option<Encoding>,
-    /// Attaches the key to this lease, which deletes it when it ends.
+    /// Attaches the key to this lease, which deletes it on expiry.
     lease: Option<String>,
 }
 
-impl Convert for PairRequest {
+impl Convert for PutOpRequest {
     type Output = txn::Op;
 
     fn convert(self) -> Result<txn::Op, String> {

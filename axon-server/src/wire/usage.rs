@@ -1,4 +1,4 @@
-//! Who causes the load of a node.
+//! The load on a node, by consumer.
 
 use serde::Serialize;
 use std::ops::AddAssign;
@@ -22,7 +22,7 @@ pub struct Usage {
 pub struct Consumer {
     /// Its name. Bytes of a prefix that are not printable ASCII are escaped.
     pub name: String,
-    /// What it has caused.
+    /// Its load.
     #[serde(flatten)]
     pub load: Load,
 }

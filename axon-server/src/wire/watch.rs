@@ -16,10 +16,10 @@ use utoipa::ToSchema;
 pub enum Change<'a> {
     /// A value was stored.
     Put {
-        /// The new pair.
+        /// The new key-value.
         #[serde(flatten)]
         pair: Envelope<'a>,
-        /// With `previous=true`: the previous pair, unless the key is new or the pair was compacted.
+        /// With `previous=true`: the previous key-value, unless the key is new or the key-value was compacted.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
         previous: Option<Envelope<'a>>,
@@ -36,7 +36,7 @@ pub enum Change<'a> {
         /// The revision that deleted it.
         #[schema(value_type = u64)]
         mod_revision: Revision,
-        /// With `previous=true`: the previous pair, unless it was compacted.
+        /// With `previous=true`: the previous key-value, unless it was compacted.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
         previous: Option<Envelope<'a>>,
@@ -64,7 +64,7 @@ impl<'a> From<&'a WatchChange> for Change<'a> {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum EventLine<'a> {
-    /// All changes of one revision; for the initial state, some of the existing pairs.
+    /// All changes of one revision; for the initial state, some of the existing key-values.
     Change {
         /// The revision.
         revision: u64,

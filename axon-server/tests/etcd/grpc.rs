@@ -84,7 +84,7 @@ async fn malformed_calls_get_the_errors_of_grpc() {
             "etcdserverpb.KV/Range",
             Bytes::from_static(&[0, 0, 0, 0, 9, 1]),
             "13",
-            "the request ends within a message",
+            "unexpected EOF in message",
         ),
         (
             "etcdserverpb.KV/Range",

@@ -161,6 +161,6 @@ async fn follows_changes_until_it_is_interrupted() {
     let mut printed = String::new();
     child.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
     assert!(status.success() && printed.contains("done: copied"), "{status}: {printed}");
-    assert!(printed.contains("has compacted"), "{printed}");
+    assert!(printed.contains("etcd compacted"), "{printed}");
     assert_eq!(pairs(to.address).await, pairs(from.address).await, "{printed}");
 }

@@ -42,7 +42,7 @@ pub(crate) async fn promote(
 
 /// The error of calls that add or change members.
 pub(crate) fn joins_by_itself() -> Status {
-    let error = "etcdserver: a node joins by itself: start it with `axon-server run --join`";
+    let error = "etcdserver: members are not added through this API: start the node with `axon-server run --join`";
     Status::new(Code::Unimplemented, error)
 }
 

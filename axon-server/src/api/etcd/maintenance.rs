@@ -23,9 +23,9 @@ use sha2::{Digest, Sha256};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Pairs hashed at once.
+/// Key-values hashed at once.
 const PAGE_ITEMS: usize = 1_000;
-/// Bytes of pairs hashed at once.
+/// Bytes of key-values hashed at once.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Returns the status of this server.
@@ -73,7 +73,7 @@ pub(crate) async fn hash(call: Arc<Call>, _: Empty) -> Result<HashResponse, Stat
     Ok(HashResponse { header: header(&call, status.revision), hash: status.state_hash as u32 })
 }
 
-/// Returns a hash of all pairs at a revision, which is the same on every server.
+/// Returns a hash of all key-values at a revision, which is the same on every server.
 pub(crate) async fn hash_kv(
     call: Arc<Call>,
     request: HashKvRequest,

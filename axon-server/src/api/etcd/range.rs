@@ -11,13 +11,13 @@ use std::cmp::Reverse;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The most bytes of pairs in a response.
+/// The most bytes of key-values in a response.
 pub(super) const RESPONSE_BYTES_MAX: usize = 32 << 20;
-/// The memory of a pair besides its key and its value.
+/// The memory of a key-value besides its key and its value.
 const PAIR_BYTES: usize = 128;
-/// Pairs read from the store at once.
+/// Key-values read from the store at once.
 const PAGE_ITEMS_MAX: usize = 1_000;
-/// Up to so many pairs are read without a switch to another thread, which would cost more.
+/// Up to so many key-values are read without a switch to another thread, which would cost more.
 const IN_PLACE_ITEMS_MAX: usize = 16;
 
 /// Reads a key or a range.
@@ -44,7 +44,7 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Rang
     Ok(request.respond(pairs, count, response_at(&call, newest)))
 }
 
-/// Reads the pairs that the response to `request` needs, and counts all keys of its range.
+/// Reads the key-values that the response to `request` needs, and counts all keys of its range.
 async fn read_range(
     call: &Call,
     request: &RangeRequest,
@@ -105,7 +105,7 @@ impl RangeRequest {
         limits.iter().any(|limit| *limit != 0)
     }
 
-    /// Returns a scan that reads what the response needs: one pair more than its limit, or all.
+    /// Returns a scan that reads what the response needs: one key-value more than its limit, or all.
     pub(super) fn scan(&self, range: KeyRange) -> Scan {
         let (by_key, descending) = self.key_order();
         let items_max = match usize::try_from(self.limit) {
@@ -188,7 +188,7 @@ impl RangeRequest {
     }
 }
 
-/// Reads pairs of a range in steps.
+/// Reads key-values of a range in steps.
 pub(super) struct Scan {
     /// The part of the range that was not read yet.
     rest: KeyRange,
@@ -214,12 +214,12 @@ impl Scan {
         }
     }
 
-    /// Reports whether the range has no more pairs than were read.
+    /// Reports whether the range has no more key-values than were read.
     fn has_all(&self) -> bool {
         self.pairs.len() < self.items_max
     }
 
-    /// Returns the memory that its pairs take, in bytes.
+    /// Returns the memory that its key-values take, in bytes.
     pub(super) fn memory(&self) -> usize {
         self.bytes + self.pairs.len() * PAIR_BYTES
     }

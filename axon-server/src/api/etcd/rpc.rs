@@ -369,7 +369,7 @@ impl Requests {
     fn take_json<Q: Record>(&mut self) -> Result<Q, Status> {
         let text = std::mem::take(&mut self.buffer);
         if self.format == Format::Grpc {
-            return Err(Status::new(Code::Internal, "grpc: the request ends within a message"));
+            return Err(Status::new(Code::Internal, "grpc: unexpected EOF in message"));
         }
         wire::check_complexity(&text)?;
         from_json(&text).map_err(|error| Status::new(Code::InvalidArgument, error))

@@ -1,6 +1,6 @@
 //! Transactions.
 //!
-//! Core's transactions return single keys. Ranges, and the previous pairs of deleted ranges, are read from the history
+//! Core's transactions return single keys. Ranges, and the previous values of deleted ranges, are read from the history
 //! after the transaction was applied. For each key that is its state after the transaction if an operation before the
 //! read has changed it, and its state before the transaction otherwise.
 

@@ -119,7 +119,7 @@ pub(crate) async fn delete_role(call: Arc<Call>, request: Request) -> Answer {
     apply(&call, Edit::RemoveRole(name)).await
 }
 
-/// Lists the tokens of the user who requests them. An administrator can list those of others.
+/// Lists the tokens of the caller. An administrator can list those of others.
 #[utoipa::path(
     get, path = "/v1/tokens", tag = "access", operation_id = "tokens",
     params(("user" = Option<String>, Query, description = "The name of another user, or `*` for all users.")),
@@ -136,9 +136,9 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&Tokens::new(tokens)))
 }
 
-/// Creates a token for the user who requests it, or as an administrator for another user.
+/// Creates a token for the caller, or as an administrator for another user.
 ///
-/// To replace a token, create another one with the same name: the previous one stays valid for an hour.
+/// To rotate a token, create another one with the same name: the previous one stays valid for an hour.
 #[utoipa::path(
     post, path = "/v1/tokens", tag = "access", operation_id = "create_token",
     request_body = TokenRequest,
@@ -198,7 +198,7 @@ pub(crate) async fn logout(call: Arc<Call>, _: Request) -> Answer {
     }
 }
 
-/// Returns who sends the request, and what they may do.
+/// Returns the authenticated user and their permissions.
 #[utoipa::path(
     get, path = "/v1/me", tag = "access", operation_id = "me",
     responses((status = 200, description = "The user.", body = Me<'_>), AccessProblems),

@@ -1,7 +1,7 @@
-//! Streams the pairs of a range, which may be larger than memory, in chunks.
+//! Streams the key-values of a range, which may be larger than memory, in chunks.
 //!
 //! * A response shows one snapshot, which it holds until its last byte was handed over.
-//! * It holds one chunk and the pairs of one page in memory. The next chunk is built on a blocking thread
+//! * It holds one chunk and the key-values of one page in memory. The next chunk is built on a blocking thread
 //!   when the client has accepted the previous one.
 //! * A response that fits into one chunk counts as a page. Only larger ones need a stream permit
 //!   ([`stream_permits`](crate::net::stream_permits)).
@@ -24,18 +24,18 @@ use std::ops::Bound;
 /// The target size of a chunk: large enough to outweigh the switch to a blocking thread, small enough for ten
 /// slow clients.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Pairs read from the store at once.
+/// Key-values read from the store at once.
 const PAGE_ITEMS_MAX: usize = 1000;
 
 /// The format of the body.
 pub(super) trait Encoder: Send + 'static {
-    /// Appends the text before the first pair.
+    /// Appends the text before the first key-value.
     fn begin(&mut self, _chunk: &mut Vec<u8>) {}
 
     /// Appends `pair`.
     fn append(&mut self, pair: &KeyValue, chunk: &mut Vec<u8>);
 
-    /// Appends the text after the last pair.
+    /// Appends the text after the last key-value.
     fn end(&mut self, _chunk: &mut Vec<u8>) {}
 
     /// Returns the trailers of a body of several chunks.
@@ -44,7 +44,7 @@ pub(super) trait Encoder: Send + 'static {
     }
 }
 
-/// The pairs of a range, encoded in chunks.
+/// The key-values of a range, encoded in chunks.
 pub(super) struct Chunks<E> {
     snapshot: Snapshot,
     range: KeyRange,
@@ -56,7 +56,7 @@ pub(super) struct Chunks<E> {
 }
 
 impl<E: Encoder> Chunks<E> {
-    /// Starts with the last pair if `reverse`.
+    /// Starts with the last key-value if `reverse`.
     pub(super) fn new(snapshot: Snapshot, range: KeyRange, reverse: bool, encoder: E) -> Self {
         Self { snapshot, range, reverse, encoder, begun: false, finished: false }
     }

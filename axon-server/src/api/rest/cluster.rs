@@ -79,7 +79,7 @@ pub(crate) async fn transfer(call: Arc<Call>, request: Request) -> Answer {
 
 /// Returns the id of the member in the path.
 fn member_id(call: &Call, request: &Request) -> Result<NodeId, Problem> {
-    let error = "the id of a member is a number; GET /v1/members lists them";
+    let error = "a member id must be a number; GET /v1/members lists them";
     let id = parse_digits(parameter(call, request).as_bytes());
     id.map(NodeId).ok_or_else(|| Problem::bad_request(error))
 }

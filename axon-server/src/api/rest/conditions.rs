@@ -180,7 +180,7 @@ pub(crate) fn idempotent<'a>(
         && keys.next().is_none();
     if !valid {
         return Err(Problem::bad_request(format!(
-            "`Idempotency-Key` must occur once and have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII \
+            "`Idempotency-Key` must occur once and have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} printable ASCII \
              characters"
         ))
         .detail("header", "Idempotency-Key"));

@@ -30,7 +30,7 @@ problems! {
 /// The largest body of a request with a value, besides the value.
 const ENVELOPE_BYTES_MAX: usize = 1 << 10;
 
-/// Returns the leader and the other candidates; with `Accept: text/event-stream` the leader, and then each next
+/// Returns the leader and the other candidates; with `Accept: text/event-stream` the leader, and then each new
 /// one, as `leader` events.
 #[utoipa::path(
     get, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "get_election",
@@ -78,15 +78,15 @@ fn event(leader: Option<&KeyValue>) -> Vec<u8> {
     event
 }
 
-/// Campaigns for the leadership, or waits for it in a fair queue.
+/// Campaigns for leadership, waiting in a fair queue.
 ///
-/// The leader's `token` fences its writes: it is higher for each next leader. Keep `lease` alive for as long as you
+/// The leader's `token` fences its writes: it increases with each leader. Keep `lease` alive for as long as you
 /// lead.
 #[utoipa::path(
     post, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "campaign",
     params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
     request_body(content = lease::CampaignRequest, example = json!({"value": "10.0.0.7:80", "ttl": 10, "wait": 5})),
-    responses((status = 200, description = "The client leads.", body = lease::Acquired), CampaignProblems),
+    responses((status = 200, description = "The client is the leader.", body = lease::Acquired), CampaignProblems),
 )]
 pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();
@@ -131,7 +131,7 @@ pub(crate) async fn proclaim(call: Arc<Call>, request: Request) -> Answer {
         ("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("token" = u64, Query, minimum = 1, description = "The token of the candidate."),
     ),
-    responses((status = 200, description = "The next candidate leads.", body = wire::Success), ResignProblems),
+    responses((status = 200, description = "The candidate has left the election.", body = wire::Success), ResignProblems),
 )]
 pub(crate) async fn resign(call: Arc<Call>, request: Request) -> Answer {
     let name = key::bytes(parameter(&call, &request))?.into_owned();

@@ -50,7 +50,7 @@ pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
     }
 }
 
-/// Reports the same as `/readyz`, in the form of etcd.
+/// Reports the same as `/readyz`, in etcd's format.
 #[utoipa::path(
     get, path = "/health", tag = "process",
     responses((status = 200, description = "The node is ready.", body = wire::EtcdHealth), ReadyProblems),
@@ -112,7 +112,7 @@ pub(crate) async fn counters(call: Arc<Call>, _: Request) -> Answer {
     Ok(json(&metrics::counters(&call)))
 }
 
-/// Returns who has caused the load of this node in the last minute: by user, address and key prefix.
+/// Returns the load on this node in the last minute, by user, address and key prefix.
 #[utoipa::path(
     get, path = "/v1/usage", tag = "process",
     responses((status = 200, description = "The heaviest 100 of each kind.", body = Usage), UsageProblems),

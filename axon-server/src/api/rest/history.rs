@@ -36,7 +36,7 @@ problems! {
         (status = 200, description = "The versions; none if the key never existed.", body = kv::History<'_>,
             headers(
                 ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
-                ("X-Axon-Applied-Index" = u64, description = "Of a local read: the last applied log index."),
+                ("X-Axon-Applied-Index" = u64, description = "For a local read: the last applied log index."),
             )),
         HistoryProblems,
     ),

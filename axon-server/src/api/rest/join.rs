@@ -15,13 +15,13 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 const BODY_BYTES_MAX: usize = 2 << 10;
-const USED: &str = "the invitation was used already, or revoked";
+const USED: &str = "the invitation was already used or revoked";
 
 problems! {
     JoinProblems = [Code::NotFound, Code::Conflict, Code::TooLarge, Code::UpgradeNeeded, Code::DiskFull], QUORUM;
 }
 
-/// Creates an invitation with which one node can join through this one, within an hour.
+/// Creates an invitation for one node to join through this node. It is single-use and expires after an hour.
 #[utoipa::path(
     post, path = "/v1/invitations", tag = "cluster",
     request_body(content = Option<InvitationRequest>, example = json!({"host": "10.0.0.7"})),
@@ -51,17 +51,17 @@ pub(crate) async fn invite(call: Arc<Call>, request: Request) -> Answer {
 pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
     let id = parameter(&call, &request).to_ascii_lowercase();
     if id.len() != 32 || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return Err(Problem::bad_request("the id of an invitation has 32 hexadecimal digits"));
+        return Err(Problem::bad_request("an invitation id must have 32 hexadecimal digits"));
     }
-    if !invitation::use_up(&call.cluster.store(), &id).await? {
+    if !invitation::redeem(&call.cluster.store(), &id).await? {
         return Err(Problem::new(Code::Conflict, USED));
     }
     Ok(json(&Success::PLAIN))
 }
 
-/// Signs the key of a new node that has an invitation.
+/// Issues certificates for an invited node.
 ///
-/// `axon-server run --join-token` sends this request. It needs no token: the code of the invitation is enough, once.
+/// `axon-server run --join-token` sends this request. It needs no token: the single-use invitation authenticates it.
 #[utoipa::path(
     post, path = "/v1/join", tag = "cluster", request_body = JoinRequest,
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
@@ -74,7 +74,7 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
     let host = canonical_host(&host);
     let id = invitation::verify(&secret, &code.0, &host, call.address).map_err(refuse)?;
     let request = SigningRequest::new(&public_key.0, &host).map_err(Problem::bad_request)?;
-    if !invitation::use_up(&call.cluster.store(), &id).await? {
+    if !invitation::redeem(&call.cluster.store(), &id).await? {
         return Err(refuse(USED));
     }
     let certificate = call.cluster.issue_certificate(&secret, &public_key.0, &request.host).await?;
@@ -82,9 +82,9 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&request.sign(&secret, &certificate)))
 }
 
-/// Returns current certificates for an invited node that is still a member.
+/// Renews the certificates of an invited node that is still a member.
 ///
-/// Invited nodes send this request by themselves. It needs no token: certificates are useless without their key.
+/// Invited nodes send this request automatically. It needs no token: certificates are useless without their key.
 #[utoipa::path(
     post, path = "/v1/renew", tag = "cluster", request_body = RenewRequest,
     responses((status = 200, description = "The certificates.", body = NodeCertificates), JoinProblems),
@@ -93,7 +93,7 @@ pub(crate) async fn renew(call: Arc<Call>, request: Request) -> Answer {
     let RenewRequest { certificate } = receive(&call, request, r#"{"certificate":"..."}"#).await?;
     let secret = secret(&call)?;
     let old = Certificate::from_bytes(&certificate.0);
-    let old = old.ok_or_else(|| Problem::bad_request("the certificate is damaged"))?;
+    let old = old.ok_or_else(|| Problem::bad_request("the certificate is malformed"))?;
     let new = call.cluster.renew_certificate(&secret, &old).await?;
     let request =
         SigningRequest::new(new.public_key(), new.host()).map_err(Problem::bad_request)?;
@@ -114,6 +114,9 @@ async fn receive<T: DeserializeOwned>(
 fn secret(call: &Call) -> Result<Secret, Problem> {
     let secret = call.options.tls.as_ref().and_then(|tls| tls.secret());
     secret.ok_or_else(|| {
-        Problem::new(Code::Conflict, "this node has no --secret-file: use one that has")
+        Problem::new(
+            Code::Conflict,
+            "this node has no --secret-file: send the request to a node that has one",
+        )
     })
 }

@@ -31,19 +31,19 @@ problems! {
     AllProblems = [Code::Overloaded], REPLICA;
 }
 
-/// Reads a pair.
+/// Reads a key.
 ///
 /// Linearizable. A value that is not text is answered 406; `/v1/kv/{key}` returns its bytes.
 #[utoipa::path(
     get, path = "/kv/{*key}", tag = "simple",
     params(("key" = String, Path, min_length = 1, description = "Text; may contain slashes.")),
     responses(
-        (status = 200, description = "The pair.", body = wire::Pair<'_>,
+        (status = 200, description = "The key and its value.", body = wire::Pair<'_>,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store that was read."))),
         GetProblems,
     ),
 )]
-pub(crate) async fn get_pair(call: Arc<Call>, request: Request) -> Answer {
+pub(crate) async fn get_text(call: Arc<Call>, request: Request) -> Answer {
     path_key(&call, &request)?;
     let key = &*key::text(parameter(&call, &request))?;
     call.authorize_read(KeyRange::key(key)).await?;
@@ -77,7 +77,7 @@ fn encode(pair: &KeyValue) -> Response<Body> {
         PutProblems,
     ),
 )]
-pub(crate) async fn put_pair(call: Arc<Call>, request: Request) -> Answer {
+pub(crate) async fn put_text(call: Arc<Call>, request: Request) -> Answer {
     // Not borrowed from the path: it would keep the connection's read buffer alive.
     let key = Bytes::from(key::text(parameter(&call, &request))?.into_owned());
     require_json(request.headers())?;
@@ -101,12 +101,12 @@ pub(crate) async fn put_pair(call: Arc<Call>, request: Request) -> Answer {
     delete, path = "/kv/{*key}", tag = "simple",
     params(("key" = String, Path, min_length = 1, description = "Text; may contain slashes.")),
     responses(
-        (status = 200, description = "The key does not exist any more.", body = wire::Success,
+        (status = 200, description = "The key no longer exists.", body = wire::Success,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store after the delete."))),
         DeleteProblems,
     ),
 )]
-pub(crate) async fn delete_pair(call: Arc<Call>, request: Request) -> Answer {
+pub(crate) async fn delete_text(call: Arc<Call>, request: Request) -> Answer {
     let key = Bytes::from(key::text(parameter(&call, &request))?.into_owned());
     call.authorize_write(KeyRange::key(&key)).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
@@ -114,31 +114,31 @@ pub(crate) async fn delete_pair(call: Arc<Call>, request: Request) -> Answer {
     Ok(with_revision(deleted.revision, json(&wire::Success::PLAIN)))
 }
 
-/// Reads all pairs that are text from this node.
+/// Reads all text keys and values from this node.
 ///
 /// The response is one flat object, streamed in bounded memory. It shows what this node has applied,
 /// which may lag behind acknowledged writes.
 #[utoipa::path(
     get, path = "/kv", tag = "simple",
     responses(
-        (status = 200, description = "All pairs that are text.", body = BTreeMap<String, String>,
+        (status = 200, description = "All keys with their values, if both are text.", body = BTreeMap<String, String>,
             headers(
                 ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
                 ("X-Axon-Applied-Index" = u64, description = "The last log index that this node has applied."),
-                ("X-Axon-Skipped" = u64, description = "The number of omitted pairs, which are not text: \
+                ("X-Axon-Skipped" = u64, description = "The number of skipped keys, whose name or value is not text: \
                     a header of a short response, a trailer of a long one."),
             )),
         AllProblems,
     ),
 )]
-pub(crate) async fn all_pairs(call: Arc<Call>, _: Request) -> Answer {
+pub(crate) async fn list_text(call: Arc<Call>, _: Request) -> Answer {
     call.reserve_page().await?;
     let snapshot = call.local.snapshot().await?;
     let (applied_index, revision) = (snapshot.applied_index(), snapshot.revision());
     let object = FlatObject { empty: true, skipped: 0 };
     let (first, chunks) =
         Chunks::new(snapshot, KeyRange::all(), false, object).next(&call.store).await?;
-    // Of a response with several chunks, the number of omitted pairs is known only at the end. Then it is a
+    // Of a response with several chunks, the number of skipped keys is known only at the end. Then it is a
     // trailer, for clients that send `TE: trailers`.
     let (name, value) = if chunks.finished {
         (SKIPPED, HeaderValue::from(chunks.encoder.skipped))
@@ -153,7 +153,7 @@ pub(crate) async fn all_pairs(call: Arc<Call>, _: Request) -> Answer {
     Ok(with_revision(revision, response))
 }
 
-/// Encodes pairs as the members of one JSON object.
+/// Encodes key-values as the members of one JSON object.
 struct FlatObject {
     empty: bool,
     skipped: u64,

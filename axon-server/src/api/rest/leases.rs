@@ -34,12 +34,12 @@ problems! {
 
 /// Creates a lease.
 ///
-/// It ends, and its keys are deleted, when it was not kept alive for its time to live. It never ends earlier,
+/// The lease expires, and its keys are deleted, if it is not renewed within its TTL. It never expires early,
 /// whichever nodes fail.
 #[utoipa::path(
     post, path = "/v1/leases", tag = "coordination", operation_id = "grant_lease",
     params(
-        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 visible ASCII characters."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     request_body(content = lease::GrantRequest, example = json!({"ttl": 10})),
     responses((status = 201, description = "The lease is created.", body = lease::Granted), GrantProblems),
@@ -80,7 +80,7 @@ pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&lease::Leases { leases: leases.collect(), next }))
 }
 
-/// Returns a lease with its remaining time and its keys.
+/// Returns a lease with its remaining TTL and its keys.
 #[utoipa::path(
     get, path = "/v1/leases/{id}", tag = "coordination", operation_id = "get_lease",
     params(("id" = String, Path, description = "The id of a lease, in hexadecimal digits.")),
@@ -96,11 +96,11 @@ pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&lease::Lease::new(&status, &keys, KEYS_MAX)))
 }
 
-/// Keeps a lease alive for its time to live, counted from now.
+/// Renews a lease for its TTL.
 #[utoipa::path(
     post, path = "/v1/leases/{id}/keepalive", tag = "coordination", operation_id = "keep_lease_alive",
     params(("id" = String, Path, description = "The id of a lease, in hexadecimal digits.")),
-    responses((status = 200, description = "The lease has its full time again.", body = lease::KeptAlive), LeaseProblems),
+    responses((status = 200, description = "The lease is renewed.", body = lease::KeptAlive), LeaseProblems),
 )]
 pub(crate) async fn keep_alive(call: Arc<Call>, request: Request) -> Answer {
     let id = lease_id(&call, &request)?;
@@ -114,7 +114,7 @@ pub(crate) async fn keep_alive(call: Arc<Call>, request: Request) -> Answer {
     delete, path = "/v1/leases/{id}", tag = "coordination", operation_id = "revoke_lease",
     params(("id" = String, Path, description = "The id of a lease, in hexadecimal digits.")),
     responses(
-        (status = 200, description = "The lease and its keys do not exist any more.", body = kv::Delete,
+        (status = 200, description = "The lease and its keys are deleted.", body = kv::Delete,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store after the delete."))),
         RevokeProblems,
     ),
@@ -129,6 +129,6 @@ pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
 
 /// Returns the id of the lease in the path.
 fn lease_id(call: &Call, request: &Request) -> Result<LeaseId, Problem> {
-    let error = "the id of a lease has up to 16 hexadecimal digits, and is not 0";
+    let error = "a lease id must have 1 to 16 hexadecimal digits and must not be 0";
     parameter(call, request).parse().map_err(|_| Problem::bad_request(error))
 }

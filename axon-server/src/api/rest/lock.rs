@@ -20,7 +20,7 @@ problems! {
     ReleaseProblems = [Code::NotHeld], WRITE, QUORUM;
 }
 
-/// Returns the holder of a lock, and those who wait for it.
+/// Returns the holder of a lock, and its waiters.
 #[utoipa::path(
     get, path = "/v1/locks/{*name}", tag = "coordination", operation_id = "get_lock",
     params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
@@ -36,9 +36,9 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&lease::Lock { holder: places.next(), queue: places.collect() }))
 }
 
-/// Takes a lock, or waits for it in a fair queue.
+/// Acquires a lock, or waits for it in a fair queue.
 ///
-/// What the lock protects must check the `token`, which is higher for each next holder. Keep `lease` alive for as
+/// The protected resource must check the fencing `token`, which increases with each holder. Keep `lease` alive for as
 /// long as you need the lock.
 #[utoipa::path(
     post, path = "/v1/locks/{*name}", tag = "coordination", operation_id = "acquire_lock",
@@ -70,7 +70,7 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
         ("token" = u64, Query, minimum = 1, description = "The token of the holder."),
     ),
     responses(
-        (status = 200, description = "The next client has the lock.", body = crate::wire::Success),
+        (status = 200, description = "The lock is released.", body = crate::wire::Success),
         ReleaseProblems,
     ),
 )]
@@ -87,5 +87,5 @@ pub(super) fn token(request: &Request) -> Result<Revision, Problem> {
     let mut params = Params::parse(request.uri().query())?;
     let token = params.revision("token")?;
     params.finish()?;
-    token.ok_or_else(|| invalid("token", "is missing: it is in the response to the POST"))
+    token.ok_or_else(|| invalid("token", "is missing: use the token that the POST returned"))
 }

@@ -28,16 +28,16 @@ problems! {
 ///
 /// All pages show the revision of the first page. With `count_only` the response has only their number,
 /// with `delimiter` it groups them into folders. With `Accept: application/x-ndjson` it streams all
-/// pairs, one envelope per line.
+/// key-values, one envelope per line.
 #[utoipa::path(
     get, path = "/v1/kv", tag = "data", operation_id = "list",
     params(RangeParams, ListParams, Freshness),
     responses(
-        (status = 200, description = "A page, or a stream of all pairs.",
+        (status = 200, description = "A page, or a stream of all key-values.",
             content((kv::Page<'_> = "application/json"), (kv::Envelope<'_> = "application/x-ndjson")),
             headers(
                 ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
-                ("X-Axon-Applied-Index" = u64, description = "Of a local read: the last applied log index."),
+                ("X-Axon-Applied-Index" = u64, description = "For a local read: the last applied log index."),
             )),
         ListProblems,
     ),
@@ -203,7 +203,7 @@ impl ListParams {
 }
 
 fn cursor(text: &[u8]) -> Result<Cursor, Problem> {
-    let not_text = "the cursor is not text: start again without it";
+    let not_text = "the cursor is not valid UTF-8: restart the listing without a cursor";
     let text = std::str::from_utf8(text).map_err(|_| Problem::new(Code::BadCursor, not_text))?;
     Ok(text.parse()?)
 }
@@ -252,7 +252,7 @@ async fn count(call: &Call, params: ListParams) -> Answer {
     Ok(params.freshness.add_headers(revision, applied_index, json(&page)))
 }
 
-/// Streams all pairs, one envelope per line.
+/// Streams all key-values, one envelope per line.
 async fn ndjson(call: &Call, params: ListParams) -> Answer {
     let reason = "is not supported for NDJSON, which streams all items";
     params.reject_paging(reason)?;
@@ -268,7 +268,7 @@ async fn ndjson(call: &Call, params: ListParams) -> Answer {
     Ok(params.freshness.add_headers(revision, applied_index, response))
 }
 
-/// Encodes pairs as lines.
+/// Encodes key-values as lines.
 struct NdJson(kv::Values);
 
 impl Encoder for NdJson {
@@ -293,7 +293,7 @@ enum Confirm {
     params(
         RangeParams,
         ("confirm" = inline(Option<Confirm>), Query, description = "Must be `all` to delete every key."),
-        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 visible ASCII characters."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     responses(
         (status = 200, description = "The keys are deleted.", body = kv::Delete,

@@ -22,7 +22,7 @@ problems! {
 #[utoipa::path(
     post, path = "/v1/txn", tag = "data", operation_id = "transact",
     params(
-        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 visible ASCII characters."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     request_body(content = txn::TxnRequest, example = json!({
         "compare": [{"key": "t1", "target": "version", "op": "=", "version": 0}],

@@ -52,7 +52,7 @@ problems! {
             headers(
                 ("ETag" = String, description = "The revision of the key's last change, in quotes."),
                 ("X-Axon-Revision" = u64, description = "The revision of the store that was read."),
-                ("X-Axon-Applied-Index" = u64, description = "Of a local read: the last applied log index."),
+                ("X-Axon-Applied-Index" = u64, description = "For a local read: the last applied log index."),
             )),
         (status = 304, description = "The client already has this value.",
             headers(("ETag" = String, description = "The revision of the key's last change, in quotes."))),
@@ -120,10 +120,10 @@ fn raw(value: Bytes) -> Response<Body> {
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("ttl" = Option<u64>, Query, minimum = 1, maximum = 31_536_000, description = "Deletes the key after this many seconds, unless it is stored again before."),
-        ("lease" = Option<String>, Query, description = "Attaches the key to this lease, which deletes it when it ends."),
+        ("lease" = Option<String>, Query, description = "Attaches the key to this lease, which deletes it on expiry."),
         ("If-Match" = Option<String>, Header, description = "The entity tag that the key must have, or `*` if it must exist."),
         ("If-None-Match" = Option<String>, Header, description = "`*` if the key must not exist."),
-        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 visible ASCII characters."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     request_body(content(("application/octet-stream")), description = "The value; may be empty."),
     responses(
@@ -190,10 +190,10 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("If-Match" = Option<String>, Header, description = "The entity tag that the key must have, or `*` if it must exist."),
         ("If-None-Match" = Option<String>, Header, description = "`*` if the key must not exist."),
-        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 visible ASCII characters."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     responses(
-        (status = 200, description = "The key does not exist any more.", body = kv::Delete,
+        (status = 200, description = "The key no longer exists.", body = kv::Delete,
             headers(("X-Axon-Revision" = u64, description = "The revision of the store after the delete."))),
         DeleteProblems,
     ),

@@ -59,7 +59,7 @@ problems! {
 ///
 /// The range is a `prefix`, a `key`, the keys from `start` to before `end`, or everything. The stream starts
 /// with the changes of revision `from`, or with new changes by default. With `initial` it starts with the
-/// existing pairs, as `change` events without an id, up to the first `progress`.
+/// existing key-values, as `change` events without an id, up to the first `progress`.
 ///
 /// Events are `change` (one per revision), `progress`, `resync` (the changes from `from` to `to` were
 /// compacted before they could be sent) and `error` (a problem document; the last event). The `id` of an
@@ -142,10 +142,10 @@ pub(crate) struct WatchParams {
     /// The first revision to send. Default: the next one.
     #[param(value_type = Option<u64>, minimum = 1)]
     from: Option<Revision>,
-    /// Starts with the existing pairs.
+    /// Starts with the existing key-values.
     #[param(required = false)]
     initial: bool,
-    /// Adds the previous pair to each change.
+    /// Adds the previous key-value to each change.
     #[param(required = false)]
     previous: bool,
     /// Adds the user who made the changes, if known.

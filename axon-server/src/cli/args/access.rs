@@ -13,7 +13,7 @@ use std::path::Path;
 /// The variable that can contain the token.
 pub(crate) const TOKEN_VARIABLE: &str = "AXON_TOKEN";
 
-/// Reads the cluster's secret: one line, or two while it is replaced.
+/// Reads the cluster's secret: one line, or two during a rotation.
 ///
 /// # Errors
 /// One line without the content.
@@ -28,7 +28,7 @@ pub(super) fn given_secret(file: &Path) -> Result<Secret, ArgsError> {
 }
 
 /// Reads the token from `file` or from `variable`, whose name is `name`. Returns it with its text. A second line is
-/// valid as well, so that clients can change over.
+/// valid as well, during a rotation.
 ///
 /// # Errors
 /// One line, if both are given or the token is invalid.
@@ -55,7 +55,7 @@ pub fn token(
     match Token::new(first).zip(Token::new(second)) {
         Some((token, other)) => Ok(Some((token.or(&other), first.to_owned()))),
         None => usage(format!(
-            "{source}: a token must have {} to {} visible ASCII characters, without spaces: create one with \
+            "{source}: a token must have {} to {} printable ASCII characters, without spaces: generate one with \
              openssl rand -hex 32",
             Token::BYTES_MIN,
             Token::BYTES_MAX

@@ -7,11 +7,10 @@ use clap::{ArgMatches, Args, Command as Parser, FromArgMatches};
 use std::path::PathBuf;
 
 const HELP: &str = "\
-The copy has the keys and values of one revision. After it, the command copies
-every change until it is interrupted. To switch over, stop the programs that
-write to etcd, then press Ctrl-C: the command copies the last changes, reports
-what it did, and exits. A second Ctrl-C stops it at once. It can be repeated, and
-then writes only what differs.
+Copies the keys and values of one revision, then follows etcd's changes until
+interrupted. To switch over, stop all writers to etcd and press Ctrl-C: the
+command copies the last changes, prints a summary and exits. A second Ctrl-C
+aborts at once. The command is idempotent: a rerun writes only the differences.
 
   axon-server import-etcd --from 10.0.0.1:2379,10.0.0.2:2379
 
@@ -23,41 +22,41 @@ Exit codes:
 /// The options of `import-etcd`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct Import {
-    /// The members of the etcd cluster: HOST:PORT, or https://HOST:PORT with TLS
+    /// etcd endpoints: HOST:PORT, or https://HOST:PORT with TLS
     #[arg(long, value_name = "ENDPOINT,...", value_delimiter = ',', num_args = 1.., required = true)]
     pub from: Vec<String>,
 
-    /// The nodes of the Axon cluster
+    /// Axon endpoints
     #[arg(long, value_name = "ENDPOINT,...", value_delimiter = ',', num_args = 1..,
           default_value = "127.0.0.1:9000")]
     pub to: Vec<String>,
 
-    /// Exit after the copy, without the changes that follow it
+    /// Exit after the initial copy instead of following changes
     #[arg(long)]
     pub once: bool,
 
-    /// Remove keys that etcd does not have. Without it, they are an error
+    /// Delete keys that exist only in Axon. By default such keys are an error
     #[arg(long)]
     pub delete: bool,
 
-    /// Also copy keys with a lease, without the lease: they never expire. Without it, they are left out, because
-    /// they are locks, leaders and the like, which their owners create again
+    /// Also copy leased keys, as keys that never expire. By default they are skipped: they are usually locks or
+    /// leader keys, which their owners recreate
     #[arg(long)]
     pub leased: bool,
 
-    /// Trusted authorities for https://, in PEM
+    /// PEM CA bundle for https:// endpoints
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
 
-    /// The certificate to show, in PEM
+    /// PEM client certificate (mTLS)
     #[arg(long, value_name = "FILE", requires_all = ["key", "cacert"])]
     pub cert: Option<PathBuf>,
 
-    /// The private key of --cert, in PEM
+    /// PEM private key of --cert
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
 
-    /// The file with Axon's token
+    /// File with Axon's bearer token
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
 
@@ -81,7 +80,7 @@ impl Import {
         let variable = environment(TOKEN_VARIABLE).filter(|text| !text.is_empty());
         if let Some((_, text)) = token(args.token_file.as_deref(), TOKEN_VARIABLE, variable)? {
             let mut header = HeaderValue::try_from(format!("Bearer {text}"))
-                .expect("a token has visible ASCII characters");
+                .expect("a token has printable ASCII characters");
             header.set_sensitive(true);
             args.authorization = Some(header);
         }

@@ -10,10 +10,10 @@ use clap::{Arg, ArgMatches, Args, Command as Parser, FromArgMatches, value_parse
 use std::path::PathBuf;
 
 const RESTORE_HELP: &str = "\
-The directory must be empty or missing. It is changed only after the complete
-backup was read and all checksums, counts and hashes were verified. The new
-cluster has one member: start it with `run`, then join others with empty
-directories. Replicas of the original cluster cannot join it.
+The directory must be empty or missing. It is written only after the whole
+backup has been read and verified. The new cluster has one member: start it with
+`run`, then join others with empty directories. Replicas of the original cluster
+cannot join it.
 
   curl -fsS http://10.0.0.1:9000/v1/backup -o monday.axon
   axon-server restore --name node1 --data-dir ./data --from monday.axon
@@ -25,8 +25,8 @@ Exit codes:
 
 const RECOVER_HELP: &str = "\
 Stop every replica first, and make sure that the lost ones never start again.
-Give the directories of all surviving replicas. Without --yes nothing is
-changed: the command shows the state of each replica, which one is best, and
+Pass the directories of all surviving replicas. Without --yes this is a dry
+run: the command shows the state of each replica, which one is best, and
 what may be lost.
 
   axon-server recover --data-dir ./node1 --data-dir ./node3
@@ -54,11 +54,11 @@ pub struct Restore {
 /// The options of `recover`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct Recover {
-    /// The directory of a surviving replica. Repeat the option for each
+    /// Data directory of a surviving replica; repeat for each
     #[arg(long = "data-dir", value_name = "DIR")]
     pub data_dirs: Vec<PathBuf>,
 
-    /// Confirms the recovery: the id of the lost cluster
+    /// Confirm the recovery with the id of the lost cluster
     #[arg(long, value_name = "CLUSTER_ID")]
     pub yes: Option<ClusterId>,
 

@@ -76,7 +76,7 @@ fn listen_addresses(values: &Values) -> Result<(HostPort, HostPort), ArgsError> 
     let listen = values.listen.clone();
     let peer_listen = values.peer_listen.clone().or_else(|| listen.next_port());
     let peer_listen = peer_listen.ok_or_else(|| {
-        ArgsError::Usage("--listen has the highest port: set --peer-listen as well".into())
+        ArgsError::Usage("the peer port cannot be derived from --listen: set --peer-listen".into())
     })?;
     Ok((listen, peer_listen))
 }
@@ -269,7 +269,7 @@ impl Settings {
         if let Some(address) = [&api, &peer].into_iter().find(|it| it.is_wildcard() || it.port == 0)
         {
             return Err(ArgsError::Usage(format!(
-                "the new node cannot connect to {address}: use the options with which the member runs, or --advertise"
+                "the new node cannot connect to {address}: pass the member's own settings, or --advertise"
             )));
         }
         if valid_for > VALID_FOR_MAX {
@@ -283,10 +283,10 @@ impl Settings {
     /// Gets credentials with the invitation, if there is one.
     ///
     /// # Errors
-    /// One line. The invitation may be used up then.
+    /// One line. The invitation may have been redeemed.
     pub async fn accept_invitation(&mut self) -> Result<(), String> {
         let Some(invitation) = self.invitation.take() else { return Ok(()) };
-        // Before the invitation is used up.
+        // Before the invitation is redeemed.
         self.in_data_dir(Credentials::create_file)?;
         let host = self.advertise.as_ref().map_or(&self.listen.host, |advertise| &advertise.host);
         self.set_credentials(invitation.accept(host.clone()).await?)?;
@@ -312,7 +312,7 @@ impl Settings {
         self.config.secret = Some(secret);
     }
 
-    /// Uses the present certificates from the next connection on.
+    /// Uses the current certificates from the next connection on.
     ///
     /// # Errors
     /// One line, if a file cannot be used. Nothing changes then.
@@ -354,14 +354,14 @@ impl Settings {
         let unreachable = |(address, alone): &(&HostPort, bool)| *alone && address.is_wildcard();
         if let Some((wildcard, _)) = addresses.into_iter().find(unreachable) {
             return Err(format!(
-                "{wildcard} is a wildcard to which nobody can connect: set --advertise HOST, the name or \
+                "{wildcard} is a wildcard address: set --advertise HOST, the name or \
                  address at which others reach this node"
             ));
         }
         if !self.insecure && options.token.is_none() && !listen.is_loopback() {
             return Err(format!(
                 "anyone who can connect to {listen} could read and change all data: use --token-file FILE \
-                 (created with openssl rand -hex 32), listen on 127.0.0.1 (--listen), or allow it with \
+                 (generated with openssl rand -hex 32), listen on 127.0.0.1 (--listen), or allow it with \
                  --insecure"
             ));
         }
@@ -369,27 +369,27 @@ impl Settings {
             return Ok(());
         }
         if self.files.client_ca.is_some() && self.files.certificate.is_none() {
-            return Err("--tls-client-ca: clients show certificates with HTTPS only: use --secret-file or --tls-cert as \
+            return Err("--tls-client-ca: client certificates require TLS: use --secret-file or --tls-cert as \
                         well".into());
         }
         if !peer_listen.is_loopback() {
             return Err(format!(
                 "anyone who can connect to {peer_listen} could join the cluster: use --secret-file FILE \
-                 (created with openssl rand -hex 32, the same for every member), or listen on 127.0.0.1 \
+                 (generated with openssl rand -hex 32, the same for every member), or listen on 127.0.0.1 \
                  (--peer-listen)"
             ));
         }
         if !listen.is_loopback() && self.files.certificate.is_none() {
             return Err(format!(
-                "clients on other machines connect to {listen} with HTTPS: use --secret-file FILE (created with \
-                 openssl rand -hex 32, the same for every member), from which the node makes its certificate, or \
+                "clients on other machines connect to {listen} with HTTPS: use --secret-file FILE (generated with \
+                 openssl rand -hex 32, the same for every member), from which the node issues its certificate, or \
                  --tls-cert and --tls-key"
             ));
         }
         if options.token.is_some() {
             return Err(format!(
-                "the token alone protects nothing, because every program of this machine could join the cluster \
-                 at {peer_listen}: use --secret-file FILE as well (created with openssl rand -hex 32, the same \
+                "the token alone protects nothing, because any process on this machine could join the cluster \
+                 at {peer_listen}: use --secret-file FILE as well (generated with openssl rand -hex 32, the same \
                  for every member)"
             ));
         }

@@ -305,7 +305,7 @@ fn rejects_secret_files_that_are_accessible_to_others_or_have_a_wrong_length() {
         (long.to_owned(), 0o640, "chmod 600"),
         (long.to_owned(), 0o604, "chmod 600"),
         (long.to_owned(), 0o620, "mode 620"),
-        (String::new(), 0o600, "is empty: fill it with openssl"),
+        (String::new(), 0o600, "is empty: generate a value with openssl"),
         ("\n".into(), 0o600, "is empty"),
         ("0123456789abcde\n".into(), 0o600, "has 15 bytes, at least 16"),
         ("x".repeat(5000), 0o600, "more than "),

@@ -13,7 +13,6 @@ use prost::Message;
 use rustls::pki_types::ServerName;
 use std::error::Error;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -129,7 +128,7 @@ impl Client {
     /// Records that a member has answered.
     pub(super) fn succeeded(&mut self) {
         if self.failures >= self.members.len() {
-            eprintln!("{} answers again", self.name);
+            eprintln!("{} is reachable again", self.name);
         }
         self.was_reached = true;
         self.failures = 0;
@@ -157,7 +156,7 @@ impl Client {
                 return Err(Failure::Other(text));
             }
             if self.failures == self.members.len() {
-                eprintln!("{text}; trying again");
+                eprintln!("{text}; retrying");
             }
             sleep(PAUSE).await;
         }
@@ -176,7 +175,7 @@ fn cause(status: &Status) -> String {
 
 /// Prepares a connection, which is opened when it is needed.
 fn connect(endpoint: &str, tls: Option<&TlsConnector>) -> Result<Grpc<Channel>, String> {
-    let invalid = || format!("{endpoint:?} is no endpoint: use HOST:PORT or https://HOST:PORT");
+    let invalid = || format!("{endpoint:?} is not an endpoint: use HOST:PORT or https://HOST:PORT");
     let with_scheme =
         if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
     let uri: Uri = with_scheme.parse().map_err(|_| invalid())?;
@@ -205,9 +204,4 @@ fn connect(endpoint: &str, tls: Option<&TlsConnector>) -> Result<Grpc<Channel>, 
         _ => return Err(invalid()),
     };
     Ok(Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
-}
-
-/// Returns what encrypts connections with these settings.
-pub(super) fn encrypting(config: rustls::ClientConfig) -> TlsConnector {
-    TlsConnector::from(Arc::new(config))
 }

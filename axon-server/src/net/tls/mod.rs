@@ -114,7 +114,7 @@ impl Tls {
         self.current.read().unwrap_or_else(PoisonError::into_inner).secret.clone()
     }
 
-    /// Returns when the server's certificate expires, in seconds since 1970; `None` if it issues its own.
+    /// Returns when the server's certificate expires, in Unix seconds; `None` if it issues its own.
     pub(crate) fn expires(&self) -> Option<u64> {
         let given =
             self.current.read().unwrap_or_else(PoisonError::into_inner).chooser.given.clone()?;
@@ -211,7 +211,7 @@ impl Current {
                 let given =
                     CertifiedKey::from_der(vec![certificate.clone().into()], key, &provider);
                 let given = given
-                    .map_err(|error| format!("this node's certificate is damaged: {error}"))?;
+                    .map_err(|error| format!("this node's certificate is malformed: {error}"))?;
                 (None, Chooser { given: Some(Arc::new(given)), ..Chooser::default() })
             }
             Certificates::Files { certificate, key, secret } => {
@@ -255,7 +255,7 @@ fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String
         CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let certificates = certificates.map_err(|error| unusable(error.to_string()))?;
     if certificates.is_empty() {
-        return Err(unusable("it holds no certificate in PEM".into()));
+        return Err(unusable("no PEM certificate found".into()));
     }
     Ok(certificates)
 }

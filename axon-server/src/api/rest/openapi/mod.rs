@@ -36,7 +36,7 @@ use utoipa::{Modify, OpenApi};
     tags(
         (name = "simple", description = "Text keys and values, in JSON."),
         (name = "data", description = "Binary keys and values, their history and changes."),
-        (name = "coordination", description = "Leases, and locks and elections that are made of them. Times are in seconds."),
+        (name = "coordination", description = "Leases, and the locks and elections built on them. Times are in seconds."),
         (name = "cluster", description = "Status and administration of the cluster."),
         (name = "access", description = "Users, roles and tokens."),
         (name = "process", description = "Health, metrics and version."),
