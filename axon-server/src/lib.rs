@@ -13,6 +13,8 @@
 //! | `service` | the one path of every request, which applies the rules of its route |
 //! | `api` | the table of [`routes`], and the handlers of Axon's own API and of etcd's |
 //! | [`cli`] | the settings and the commands of the program |
+//!
+//! A setting is declared in `cli/args/table.rs`, a metric in `service/metrics.rs`, and a route in `api/table.rs`.
 
 #![deny(missing_docs)]
 
@@ -43,7 +45,7 @@ use tokio::time::timeout;
 pub mod exit_code {
     /// It failed to start, or to stop cleanly.
     pub const FAILED: u8 = 1;
-    /// The command line, the environment or the configuration file is invalid.
+    /// The command line, the environment or the settings file is invalid.
     pub const USAGE: u8 = 2;
     /// The replica halted after a fault.
     pub const HALTED: u8 = 3;
@@ -103,7 +105,7 @@ async fn serve_until(
         tracing::warn!(
             connections_max = connections.max(),
             configured = options.connections_max,
-            "the limit on open files allows fewer connections than configured: raise it (ulimit -n)"
+            "the file descriptor limit allows fewer connections than configured: raise ulimit -n"
         );
     }
     let serve = |stream, connection| serve_connection(service.clone(), stream, connection);
@@ -139,3 +141,6 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

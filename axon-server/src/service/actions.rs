@@ -21,35 +21,41 @@ impl Call {
     /// Checks that the caller may keep `lease` alive, and attach keys to it: as its owner, or because it may
     /// [revoke](Self::authorize_revoke) it. Its id is no secret.
     pub(crate) async fn authorize_lease(&self, lease: LeaseId) -> Result<(), Problem> {
+        // The local read spares the owner a round trip to the leader.
         if self.caller.name().is_none() || self.owns(&self.local, lease).await == Ok(true) {
             return Ok(());
         }
         Box::pin(async {
-            if self.owns(&self.store, lease).await? {
-                Ok(())
-            } else {
-                self.authorize_revoke(lease).await
+            if self.owns(&self.store, lease).await? || self.authorize_attached(lease).await? {
+                return Ok(());
             }
+            self.authorize_write(KeyRange::all()).await
         })
         .await
     }
 
-    /// Checks that the caller may change all keys of `lease`. If it has none, only its owner may revoke it, and who
-    /// may change all keys of the store.
+    /// Checks that the caller may write all keys of `lease`. A lease without keys can be revoked only by its owner, or
+    /// with write access to the whole store.
     pub(crate) async fn authorize_revoke(&self, lease: LeaseId) -> Result<(), Problem> {
-        if self.caller.name().is_none() {
+        if self.caller.name().is_none()
+            || self.authorize_attached(lease).await?
+            || self.owns(&self.store, lease).await?
+        {
             return Ok(());
         }
+        self.authorize_write(KeyRange::all()).await
+    }
+
+    /// Checks that the caller may write the keys attached to `lease`. Returns whether there are any.
+    async fn authorize_attached(&self, lease: LeaseId) -> Result<bool, Problem> {
         let leases = self.store.leases();
         let mut keys = leases.keys(lease, None, LEASE_LIMIT_MAX).await?;
-        if keys.is_empty() && !self.owns(&self.store, lease).await? {
-            return self.authorize_write(KeyRange::all()).await;
-        }
+        let has_keys = !keys.is_empty();
         while let Some(last) = keys.last().cloned() {
             self.authorize_keys(Permission::Write, &keys).await?;
             keys = leases.keys(lease, Some(&last), LEASE_LIMIT_MAX).await?;
         }
-        Ok(())
+        Ok(has_keys)
     }
 
     async fn owns(&self, store: &Store, lease: LeaseId) -> Result<bool, Error> {
@@ -71,7 +77,7 @@ impl Call {
     /// may return and `more_bytes`.
     pub(crate) async fn prepare_txn(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
         let mut leases = BTreeSet::new();
-        let values = survey(txn, &mut leases);
+        let values = collect_leases(txn, &mut leases);
         for lease in leases {
             self.authorize_lease(lease).await?;
         }
@@ -130,7 +136,7 @@ impl Call {
         // After its wait it is the oldest stranger, and would be the next one to lose its connection.
         self.connection.renew();
         let Some(hash) = turn.verify(password, known.flatten()).await else {
-            return Err(self.refuse_as(name, unauthorized("the user or the password is wrong")));
+            return Err(self.refuse_as(name, unauthorized("invalid user name or password")));
         };
         self.acts_on(&user);
         // If there are too many connections, the next request is told.
@@ -141,11 +147,11 @@ impl Call {
 }
 
 /// Adds the leases to which `txn` may attach keys to `leases`. Returns how many values it may return.
-fn survey(txn: &Txn, leases: &mut BTreeSet<LeaseId>) -> usize {
+fn collect_leases(txn: &Txn, leases: &mut BTreeSet<LeaseId>) -> usize {
     let values = [&txn.then, &txn.or_else].map(|ops| {
         let values = ops.iter().map(|op| match op {
             Op::Get { .. } => 1,
-            Op::Txn(inner) => survey(inner, leases),
+            Op::Txn(inner) => collect_leases(inner, leases),
             Op::PutLeased { lease: KeyLease::Attached(lease), .. } => {
                 leases.insert(*lease);
                 0

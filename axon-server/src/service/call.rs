@@ -8,16 +8,17 @@ use crate::net::receive::{self, Received, in_time};
 use crate::net::{Account, Budget, Client, Connection, Permit, RequestBody, drained};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
-use axon_core::Store;
 use axon_core::access::Permission;
 use axon_core::runtime::lock;
 use axon_core::store::{PAGE_BYTES_MAX, Reservation, WatchBudget};
 use axon_core::types::KeyRange;
+use axon_core::{Error, Store};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use std::net::IpAddr;
 use std::ops::{Bound, Deref};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -60,7 +61,7 @@ pub(super) struct Notes {
     /// The first segment of its first key.
     pub(super) prefix: Option<Box<[u8]>>,
     /// What it acts on, for the audit log.
-    pub(super) object: Option<String>,
+    pub(super) object: String,
     /// Whether it is in the audit log as refused.
     pub(super) is_refused: bool,
     pub(super) received_bytes: u64,
@@ -96,6 +97,38 @@ impl Call {
 
     pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {
         lock(&self.notes)
+    }
+
+    /// Brings the replica's users and permissions up to date, if they are too old for this request.
+    ///
+    /// A write fails if that is impossible. A read proceeds with the permissions that the replica knows.
+    pub(crate) async fn catch_up(&self) -> Result<(), Problem> {
+        if !self.must_catch_up() {
+            return Ok(());
+        }
+        let caught_up = Box::pin(self.store.snapshot()).await;
+        self.recheck()?;
+        match caught_up {
+            Err(error) if self.route.class != Class::Read => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// A partitioned replica serves local reads without trying to catch up, unless it has never been current since it
+    /// started.
+    fn must_catch_up(&self) -> bool {
+        let was_current = self.was_current.load(Ordering::Relaxed);
+        match (self.route.class, &self.caller) {
+            (Class::Admin, Caller::User(_)) => return true,
+            (_, Caller::Owner(..)) => return false,
+            (Class::Read, _) if was_current => return false,
+            _ => {}
+        }
+        let is_current = self.cluster.is_access_current();
+        if is_current && !was_current {
+            self.was_current.store(true, Ordering::Relaxed);
+        }
+        !is_current
     }
 
     /// Checks that the caller has the permissions `needed`.
@@ -147,16 +180,31 @@ impl Call {
 
     /// Names what the request acts on, for the audit log. By default, that is the parameters in its path.
     pub(crate) fn acts_on(&self, object: impl Into<String>) {
-        self.notes().object = Some(object.into());
+        self.notes().object = object.into();
     }
 
-    /// Returns `items`, which end with an error when the server stops or the caller loses its right to them.
+    /// Waits in the queue of a lock or an election, until the server stops or the caller loses its permission. Then it
+    /// drops `queued` or its result, which must leave the queue.
+    pub(crate) async fn wait<T>(
+        &self,
+        queued: impl IntoFuture<Output = Result<T, Error>>,
+    ) -> Result<T, Problem> {
+        let acquired = tokio::select! {
+            biased;
+            acquired = queued => acquired?,
+            problem = self.interrupted() => return Err(problem),
+        };
+        self.recheck().map(|()| acquired)
+    }
+
+    /// Returns `items`, which end with an error when the server stops or the caller loses its permission.
     pub(crate) fn guard<T, E: From<Problem>, S: Stream<Item = Result<T, E>>>(
         self: Arc<Self>,
         items: S,
     ) -> impl Stream<Item = Result<T, E>> + Unpin + use<T, E, S> {
         let mut items = Box::pin(items);
-        let mut interrupted = Some(self.clone().interrupted().boxed());
+        let call = self.clone();
+        let mut interrupted = Some(async move { call.interrupted().await }.boxed());
         stream::poll_fn(move |context| {
             let Some(waiting) = &mut interrupted else { return Poll::Ready(None) };
             let problem = match waiting.poll_unpin(context) {
@@ -172,14 +220,14 @@ impl Call {
         })
     }
 
-    /// Waits until a request that [waits](Class::Wait) must end.
-    pub(crate) async fn interrupted(self: Arc<Self>) -> Problem {
+    /// Waits until a request that [waits](Route::waits) must end.
+    async fn interrupted(&self) -> Problem {
         tokio::select! {
             biased;
             () = drained(self.draining.subscribe()) => shutting_down().into(),
             problem = self.caller.revoked(&self.cluster) => self.refuse(problem),
             () = sleep(STRANGER_STREAM_TIME), if self.caller.is_stranger() => {
-                let error = "without a token, a stream lasts 30 s";
+                let error = "unauthenticated streams are limited to 30 s";
                 Problem::new(Code::RequestTimeout, error).retryable()
             }
         }
@@ -206,17 +254,18 @@ impl Call {
     pub(super) fn admit(&self, bytes: usize) -> Result<(), Problem> {
         /// What a running request takes besides its head and its body.
         const REQUEST_BYTES: usize = 16 << 10;
-        let Route { access, class, .. } = *self.route;
+        let Route { access, class, waits, .. } = *self.route;
         // Operators must see a node that has too many connections.
-        let is_watched = matches!(access, Access::Public | Access::Monitor) && class == Class::Read;
+        let is_watched =
+            matches!(access, Access::Public | Access::Monitor) && class == Class::Read && !waits;
         if !self.caller.is_stranger()
             && let Err(problem) = self.connection.admit(&self.client)
             && !is_watched
         {
-            self.requests.connections_refused.inc();
+            self.metrics.connections_refused.inc();
             return Err(problem);
         }
-        let usual = if class == Class::Wait { &self.memory.streams } else { &self.memory.requests };
+        let usual = if waits { &self.memory.streams } else { &self.memory.requests };
         let mut head = self.permit(usual);
         let mut is_charged = head.try_resize(REQUEST_BYTES + bytes);
         if !is_charged && is_watched {

@@ -13,12 +13,10 @@ use axum::body::{Body, HttpBody};
 use axum::http::header::{CONNECTION, CONTENT_TYPE};
 use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 const SERVED_BY: HeaderName = HeaderName::from_static("x-axon-served-by");
@@ -71,12 +69,15 @@ impl Service {
         let caller = node.authenticator.identify(&request).unwrap_or(Caller::Stranger);
         let address = node.authenticator.address(headers, connection.address());
         let call = Call::new(node.clone(), route, caller, address, is_grpc, connection.clone());
+        if route.audit.is_some() {
+            call.acts_on(route.parameters(request.uri().path()).collect::<Vec<_>>().join("/"));
+        }
         let trace = chosen_id(headers);
         let id = match trace {
             Some(_) => headers.get(REQUEST_ID).cloned(),
             None => is_browser.then(|| self.ids.generate()),
         };
-        node.requests.running.inc();
+        node.metrics.running.inc();
         let exchange = Exchange {
             call: Arc::new(call),
             method: request.method().clone(),
@@ -148,26 +149,16 @@ impl Exchange {
 
     async fn serve(&mut self, request: Request<RequestBody>) -> Result<Response<Body>, Problem> {
         let route = self.call.route;
-        if route.audit.is_some() {
-            self.call.acts_on(route.parameters(request.uri().path()).collect::<Vec<_>>().join("/"));
-        }
         if route.access != Access::Public {
             if self.call.caller.is_stranger() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
-            } else if must_catch_up(&self.call) {
-                Box::pin(catch_up(&self.call)).await?;
+            } else {
+                self.call.catch_up().await?;
             }
             self.call.authorize(&route.access.needed()).await?;
         }
         let call = &self.call;
-        let handling = (route.handler)(call.clone(), request);
-        let response = match route.class {
-            Class::Wait => match select(handling, call.clone().interrupted().boxed()).await {
-                Either::Left((response, _)) => response,
-                Either::Right((problem, _)) => return Err(problem),
-            },
-            _ => handling.await,
-        };
+        let response = (route.handler)(call.clone(), request).await;
         let bytes = response.body().size_hint().lower() as usize;
         if route.class == Class::Read && route.access != Access::Public {
             // This replica may have learned of the end of a permission only together with the data.
@@ -204,8 +195,8 @@ impl Exchange {
         let charge = move |data: bytes::Bytes| {
             if is_stream {
                 // A download ends with its permission. Other streams say why: see `Call::guard`.
-                if call.route.class != Class::Wait && call.recheck().is_err() {
-                    return Err(axum::Error::new("the client has lost its permission"));
+                if !call.route.waits && call.recheck().is_err() {
+                    return Err(axum::Error::new("the client's permission was revoked"));
                 }
                 let load = Load { sent_bytes: data.len() as u64, ..Load::default() };
                 call.usage.add(&call, call.notes().prefix.as_deref(), load);
@@ -225,8 +216,8 @@ impl Drop for Exchange {
         let (call, elapsed) = (&self.call, self.begun.elapsed());
         let cancelled = || (StatusCode::from_u16(CANCELLED).expect("it has three digits"), 0);
         let (status, sent_bytes) = self.answered.unwrap_or_else(cancelled);
-        call.requests.running.dec();
-        call.requests.observe(call.route, &self.method, status, elapsed);
+        call.metrics.running.dec();
+        call.metrics.observe(call.route, &self.method, status, elapsed);
 
         let (mut notes, status) = (call.notes(), status.as_u16());
         notes.is_recorded = true;
@@ -237,12 +228,10 @@ impl Drop for Exchange {
 
         // What a stranger did not achieve is a refusal, or nothing.
         let counts = !notes.is_refused && (status < 400 || !call.caller.is_stranger());
-        if let Some((action, object)) =
-            call.route.audit.zip(notes.object.as_ref()).filter(|_| counts)
-        {
-            call.audit.record(call.entry(), action, object, status);
+        if let Some(action) = call.route.audit.filter(|_| counts) {
+            call.audit.record(call.entry(), action, &notes.object, status);
         }
-        let is_slow = elapsed >= call.options.slow_request && call.route.class != Class::Wait;
+        let is_slow = elapsed >= call.options.slow_request && !call.route.waits;
         let omitted = is_slow.then(|| call.slow.admit(call.caller.name().cloned())).flatten();
         macro_rules! log {
             ($level:ident, $target:literal, $($more:tt)*) => {
@@ -283,36 +272,9 @@ async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<A
     let caller = caller.map_err(|problem| call.refuse(problem))?;
     let Call { node, route, address, is_grpc, connection, .. } = call;
     let known = Call::new(node.clone(), route, caller, *address, *is_grpc, connection.clone());
-    known.notes().object = call.notes().object.take();
+    known.acts_on(std::mem::take(&mut call.notes().object));
     known.admit(head_bytes(request)?)?;
     Ok(Arc::new(known))
-}
-
-/// Reports whether the replica is too far behind to decide about `call`. A replica that is cut off still serves local
-/// reads with the permissions that it knew, unless it has just started and may simply not have heard the news yet.
-fn must_catch_up(call: &Call) -> bool {
-    let was_current = call.was_current.load(Ordering::Relaxed);
-    let is_exempt = was_current && matches!(call.route.class, Class::Read | Class::Wait);
-    if call.route.class == Class::Admin && call.caller.name().is_some() {
-        return true;
-    }
-    if is_exempt || matches!(call.caller, Caller::Owner(..)) {
-        return false;
-    }
-    let is_current = call.cluster.is_access_current();
-    if is_current && !was_current {
-        call.was_current.store(true, Ordering::Relaxed);
-    }
-    !is_current
-}
-
-async fn catch_up(call: &Call) -> Result<(), Problem> {
-    let caught_up = call.store.snapshot().await;
-    call.recheck()?;
-    match (caught_up, call.route.class) {
-        (Err(error), Class::Write | Class::Admin) => Err(error.into()),
-        _ => Ok(()),
-    }
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> &str {

@@ -28,7 +28,7 @@ use utoipa::{Modify, OpenApi};
     info(
         title = "Axon",
         description = "A strongly consistent replicated key-value store. Every node serves all requests. \
-            Every error is a problem document: `code` identifies the error, `retryable` tells whether the \
+            Every error, except for a malformed request head, is a problem document: `code` identifies the error, `retryable` tells whether the \
             same request may succeed later, and `outcome` whether a write may have happened. If there are users, \
             or a node has a token of its own, a request must carry one, unless its operation has an \
             empty `security`.",
@@ -36,7 +36,7 @@ use utoipa::{Modify, OpenApi};
     tags(
         (name = "simple", description = "Text keys and values, in JSON."),
         (name = "data", description = "Binary keys and values, their history and changes."),
-        (name = "coordination", description = "Leases, and locks and elections that are made of them. Times are in seconds."),
+        (name = "coordination", description = "Leases, and the locks and elections built on them. Times are in seconds."),
         (name = "cluster", description = "Status and administration of the cluster."),
         (name = "access", description = "Users, roles and tokens."),
         (name = "process", description = "Health, metrics and version."),
