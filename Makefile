@@ -33,8 +33,8 @@ EVERYTHING := --workspace --lib --bins --tests --examples
 EXAMPLES    = $(filter-out feature_flags, \
 	$(shell sed -n '/^\[\[example\]\]/,/^name/s/^name *= *"\(.*\)"/\1/p' examples/Cargo.toml))
 
-.PHONY: help run test test-deep check bench bench-etcd etcd-diff etcd-clients reliability sim fuzz screenshots deny clean \
-	quick load proof beside deep-sizes torture properties mutants fault-tools \
+.PHONY: help run test test-deep check bench bench-etcd etcd-diff etcd-clients faults sim fuzz screenshots deny clean \
+	quick load proof downstream deep-sizes torture properties mutants fault-tools \
 	tools fmt clippy advisories build tidy doc examples doctest tests etcd-tools ui ui-test ui-e2e ui-tools
 
 help: ## List the targets
@@ -68,13 +68,14 @@ test: tools fmt ## Run the tests and checks
 	@$(call both,doctest tests,ui-test,$(WHEN_IDLE))
 
 # The deep stories use release binaries, because they check times.
-test-deep: doc deep-sizes ui-e2e fuzz proof beside ## Run what takes long: all stories of the dashboard, the fuzzer, simulations, real faults
+test-deep: doc deep-sizes ui-e2e fuzz proof downstream ## Run what takes long: all stories of the dashboard, the fuzzer, simulations, real faults
 	$(CARGO) build --release -p axon-server -p axon-launcher
 	cd $(UI) && AXON_LAUNCHER_BIN=$(abspath $(TARGET))/release/axon-launcher npm run test:e2e:deep
 
 # The randomised tests of core with more cases, and the latency of a node under attack.
 deep-sizes: build
-	AXON_DEEP=1 $(CARGO) test --workspace --test integration -- golden:: history_checker:: exactly_once:: log_corruption::
+	AXON_DEEP=1 $(CARGO) test --workspace --test integration -- golden:: exactly_once:: log::corruption::
+	AXON_DEEP=1 $(CARGO) test --workspace --lib -- history::tests::
 	AXON_DEEP=1 $(CARGO) test --release -p axon-server --test integration -- all_attacks_at_once
 
 check: fmt clippy doc advisories tidy ## Run the quick checks: format, lints, documentation, advisories, layers
@@ -91,41 +92,41 @@ load:
 	$(CARGO) build --release -p axon-server -p axon-benches --bin axon-server --bin load
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
-ETCD_TOOLS = CARGO=$(CARGO) axon-launcher/tests/etcd_clients/build.sh $(TARGET)/etcd-clients
+ETCD_TOOLS = CARGO=$(CARGO) tests/etcd/clients/build.sh $(TARGET)/etcd-clients
 
 etcd-diff: ## Compare Axon's answers with those of a real etcd (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
 	$(ETCD_TOOLS) etcd
-	AXON_ETCD_SEQUENCES=$(or $(AXON_ETCD_SEQUENCES),10000) $(CARGO) test --workspace --test integration -- --nocapture answers_are_those_of_etcd
+	AXON_ETCD_SEQUENCES=$(or $(AXON_ETCD_SEQUENCES),10000) $(CARGO) test --workspace --test etcd -- --nocapture answers_are_those_of_etcd
 
 etcd-clients: build ## Use Axon with etcd's clients (etcdctl, Go, Rust, Node) while the leader is killed
 	$(ETCD_TOOLS) etcdctl node go rust
-	$(CARGO) test --workspace --test integration -- --nocapture without_the_first_leader
+	$(CARGO) test --workspace --test etcd -- --nocapture without_the_first_leader
 
 fuzz: build ## Test a running server against its /openapi.json (FUZZ_SEED=2 FUZZ_EXAMPLES=100)
 	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
 
-RELIABILITY = $(TARGET)/release/reliability
-RELIABILITY_BUILD = $(CARGO) build --release -p axon-server -p axon-launcher -p axon-benches \
-	--bin axon-server --bin axon-launcher --bin reliability
+FAULTS = $(TARGET)/release/faults
+FAULTS_BUILD = $(CARGO) build --release -p axon-server -p axon-launcher -p axon-tests \
+	--bin axon-server --bin axon-launcher --bin faults
 
-reliability: fault-tools ui ## Test Axon's promises on real processes (ARGS="processes --seconds 600"; ARGS=--help)
-	$(RELIABILITY_BUILD)
-	$(RELIABILITY) $(ARGS)
+faults: fault-tools ui ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
+	$(FAULTS_BUILD)
+	$(FAULTS) $(ARGS)
 
 # The promises of docs/reliability.md that the tests do not cover. Trials that mostly wait run in parallel.
 PROOF = trap 'kill $$(jobs -p) 2>/dev/null || true' EXIT;
 
 proof: build sim properties fault-tools ui
-	$(RELIABILITY_BUILD)
-	@$(PROOF) $(RELIABILITY) hostile & hostile=$$!; $(RELIABILITY) paused removed; wait $$hostile
-	@$(PROOF) $(RELIABILITY) processes & processes=$$!; $(RELIABILITY) network; wait $$processes
-	$(RELIABILITY) --seconds 20 leaders restarts failed-sync blocked-sync overload
+	$(FAULTS_BUILD)
+	@$(PROOF) $(FAULTS) hostile & hostile=$$!; $(FAULTS) paused removed; wait $$hostile
+	@$(PROOF) $(FAULTS) processes & processes=$$!; $(FAULTS) network; wait $$processes
+	$(FAULTS) --seconds 20 leaders restarts failed-sync blocked-sync overload
 
 # A service with versions of its own, and the systems for which Axon only has to compile. Nothing is linked for
 # them, so they need no C compiler: `true` replaces that of ring.
-beside:
+downstream:
 	@directory=$$(mktemp -d); trap 'rm -rf "$$directory"' EXIT; \
-	$(CARGO) run --manifest-path beside/Cargo.toml --target-dir $(TARGET)/beside -- "$$directory/data"
+	$(CARGO) run --manifest-path tests/downstream/Cargo.toml --target-dir $(TARGET)/downstream -- "$$directory/data"
 	@for system in x86_64-apple-darwin x86_64-pc-windows-gnu; do \
 		rustup target add $$system && TARGET_CC=true TARGET_AR=true $(CARGO) check -p axon-core --lib --features tcp --target $$system; \
 	done
@@ -133,14 +134,14 @@ beside:
 # Power cuts at every disk operation, and damage in every file (FLIP_STEP=1 CUT_SEEDS=60: all).
 torture: build
 	AXON_DEEP=1 AXON_FLIP_STEP=$(FLIP_STEP) AXON_POWER_CUT_SEEDS=$(CUT_SEEDS) $(CARGO) test $(PROFILE) --workspace \
-		--test integration -- --nocapture log_corruption:: log_power_cuts:: state::
+		--test integration -- --nocapture log::corruption:: log::power_cuts:: state::
 
 # Every parser on random input; the tests are called `any_...`.
 properties:
 	@echo "R17 properties: $(CASES) cases a target"
 	PROPTEST_CASES=$(CASES) $(CARGO) test $(PROFILE) --workspace --lib -- any_
 
-# `reliability` skips what needs missing tools.
+# `faults` skips what needs missing tools.
 fault-tools:
 	@if [ "$$(id -u)" = 0 ] && { ! command -v ip || ! command -v iptables || ! command -v strace || ! ls /usr/lib/*/faketime/libfaketimeMT.so.1; } >/dev/null 2>&1; then \
 		echo 'Installing iproute2, iptables, strace and libfaketime, to cut networks, fail disks and move clocks.'; \

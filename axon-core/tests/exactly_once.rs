@@ -141,7 +141,7 @@ async fn increment(store: &Store, key: &'static str) {
 
 #[test]
 fn two_clients_count_by_compare_and_swap() {
-    let each = crate::size(250, 1_000);
+    let each = axon_testkit::size(250, 1_000);
     simulate(1, async |world| {
         world.break_channels(300.0);
         let clients = [2, 3].map(|client| {
@@ -184,7 +184,7 @@ async fn increment_both(store: &Store) {
 
 #[test]
 fn two_keys_that_change_together_are_always_equal() {
-    let each = crate::size(250, 1_000);
+    let each = axon_testkit::size(250, 1_000);
     simulate(2, async |world| {
         world.break_channels(300.0);
         let clients = [2, 3].map(|client| {

@@ -3,7 +3,6 @@
 
 mod actions;
 mod cluster;
-mod etcd_clients;
 mod guard;
 mod live;
 mod quarantine;

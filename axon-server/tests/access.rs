@@ -1,10 +1,10 @@
 //! Tests tokens, secrets and the protection against pages of other sites.
 
-use crate::common::child::{Running, run_to_end, within};
-use crate::common::{Answer, Client, PATIENCE, Server};
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
+use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::server::{Answer, Client, PATIENCE, Server};
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};

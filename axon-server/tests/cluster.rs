@@ -1,7 +1,7 @@
 //! Tests clusters of three processes: formation, crashes, removal and replacement.
 
-use crate::common::PATIENCE;
-use crate::common::child::{Running, run_to_end, within};
+use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::server::PATIENCE;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;

@@ -5,8 +5,8 @@
 //! explains why.
 #![cfg(target_os = "linux")]
 
-use crate::common::PATIENCE;
-use crate::common::child::{Running, request, run_to_end, within};
+use axon_testkit::harness::running::{Running, request, run_to_end, within};
+use axon_testkit::server::PATIENCE;
 use serde_json::Value;
 use std::fs;
 use std::io::Write;

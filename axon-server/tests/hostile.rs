@@ -1,11 +1,11 @@
 //! Tests hostile and broken clients: each gets a complete 4xx problem document, slow ones are disconnected,
 //! and the server continues to serve others.
 
-use crate::common::{PATIENCE, Server};
 use axon_core::config::Secret;
 use axon_server::Options;
 use axon_server::net::Timeouts;
 use axon_server::net::tls::{Certificates, Tls};
+use axon_testkit::server::{PATIENCE, Server};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;

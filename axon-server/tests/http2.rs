@@ -1,10 +1,10 @@
 //! HTTP/2 connections, and clients that break off.
 
-use crate::common::{PATIENCE, Server};
 use axon_core::config::Secret;
 use axon_server::Options;
 use axon_server::net::Timeouts;
 use axon_server::net::tls::{Certificates, Tls, client_config};
+use axon_testkit::server::{PATIENCE, Server};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, SendStream};

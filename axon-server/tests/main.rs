@@ -4,7 +4,6 @@
 mod access;
 mod attacks;
 mod cluster;
-mod common;
 mod disk;
 mod etcd;
 mod hostile;

@@ -1,7 +1,7 @@
 //! Tests metrics, status and logs of running nodes.
 
-use crate::common::child::{Running, run_to_end, within};
-use crate::common::{PATIENCE, Server};
+use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::server::{PATIENCE, Server};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Compares `/openapi.json` with the server that it describes.
 
-use crate::common::Server;
+use axon_testkit::server::Server;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

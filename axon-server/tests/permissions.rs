@@ -1,7 +1,7 @@
 //! Users, roles and tokens. `attacks/table.rs` checks who may use which route.
 
-use crate::common::{Answer, Server};
 use axon_core::access::{Edit, NewToken, TokenDigest};
+use axon_testkit::server::{Answer, Server};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Tests the process: start, errors at the start, stop and restart.
 
-use crate::common::PATIENCE;
-use crate::common::child::{Running, program, run_to_end, wait};
+use axon_testkit::harness::running::{Running, program, run_to_end, wait};
+use axon_testkit::server::PATIENCE;
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

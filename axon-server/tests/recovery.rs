@@ -1,7 +1,7 @@
 //! Tests the recovery of a cluster from one of three nodes.
 
-use crate::common::PATIENCE;
-use crate::common::child::{Running, run_to_end, within};
+use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::server::PATIENCE;
 use serde_json::{Value, json};
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};

@@ -1,11 +1,11 @@
 //! Replaces tokens, certificates and the cluster's authority while clients write.
 
 use crate::access::{TOKEN, call, connect, private, start_first, trusting};
-use crate::common::child::{Running, within};
-use crate::common::{PATIENCE, Server};
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
+use axon_testkit::harness::running::{Running, within};
+use axon_testkit::server::{PATIENCE, Server};
 use futures_util::future::join_all;
 use rustls::ClientConfig;
 use std::cell::{Cell, RefCell};

@@ -1,8 +1,8 @@
 //! Tests the routes under `/kv`, of the cluster and of the process with a single replica.
 
-use crate::common::{PATIENCE, Server};
 use axon_core::types::Limits;
 use axon_server::Options;
+use axon_testkit::server::{PATIENCE, Server};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,11 @@
 //! Tests backups with `GET /v1/snapshot` and `axon-server restore`.
 
-use crate::common::child::{Running, run_to_end};
-use crate::common::{Answer, Client, PATIENCE, Server};
 use axon_core::Cluster;
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::{Config, Origin};
 use axon_server::{Options, serve};
+use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::server::{Answer, Client, PATIENCE, Server};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;

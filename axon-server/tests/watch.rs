@@ -1,11 +1,11 @@
 //! Tests `GET /v1/watch` with a single replica.
 
-use crate::common::{PATIENCE, Server};
 use axon_core::Op;
 use axon_core::config::History;
 use axon_core::types::Limits;
 use axon_server::Options;
 use axon_server::net::Timeouts;
+use axon_testkit::server::{PATIENCE, Server};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -14,7 +14,7 @@ const NDJSON: [(&str, &str); 1] = [("accept", "application/x-ndjson")];
 
 /// Reads changes up to `revision`; returns them with their ids.
 async fn changes_up_to(
-    stream: &mut crate::common::Stream,
+    stream: &mut axon_testkit::server::Stream,
     revision: u64,
 ) -> Vec<(Option<u64>, Value)> {
     let mut changes = Vec::new();

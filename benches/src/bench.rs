@@ -1,7 +1,7 @@
 //! What the criterion benchmarks share: which ones run, where their data lies, and the CPU time and log
 //! syncs that criterion does not measure.
 
-use crate::harness::proc;
+use axon_testkit::harness::proc;
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;

@@ -1,11 +1,9 @@
-//! Shared by benchmarks, `load` and `reliability`.
+//! Shared by the benchmarks and `load`.
 //!
 //! * [`Replicas`]: a cluster in this process, connected by TCP, with data on a real file system;
-//! * [`mod@bench`]: settings and totals of the criterion benchmarks;
-//! * [`harness`]: real processes.
+//! * [`mod@bench`]: settings and totals of the criterion benchmarks.
 
 pub mod bench;
-pub mod harness;
 
 use axon_core::cluster::Builder;
 use axon_core::config::Promotion;

@@ -6,7 +6,6 @@ pub mod bug;
 pub mod cluster;
 pub mod engine_suite;
 pub mod faulty_disk;
-pub mod history;
 pub mod log_suite;
 pub mod rng;
 pub mod state_suite;

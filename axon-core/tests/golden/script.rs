@@ -44,7 +44,7 @@ pub fn run(name: &str) {
     let seeds = std::env::var("SEEDS")
         .ok()
         .and_then(|seeds| seeds.parse().ok())
-        .unwrap_or(crate::size(1, 3));
+        .unwrap_or(axon_testkit::size(1, 3));
     let mut known = text.clone();
     for seed in 1..=seeds {
         let printed = execute(&known, seed);

@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod compaction;
+mod conformance;
 mod damage;
 mod full_disk;
 mod hashes;

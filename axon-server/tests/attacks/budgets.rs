@@ -1,8 +1,8 @@
 //! Strangers and a reader take all that they can get of a small node. Another user does not notice.
 
 use super::Site;
-use crate::common::{Client, PATIENCE};
 use crate::permissions::PASSWORD;
+use axon_testkit::server::{Client, PATIENCE};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};

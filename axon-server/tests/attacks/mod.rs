@@ -7,9 +7,9 @@ mod table;
 mod unsure;
 
 use crate::access::private;
-use crate::common::child::{Running, run_to_end, within};
-use crate::common::{Answer, Client, PATIENCE};
 use crate::permissions::PASSWORD;
+use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::server::{Answer, Client, PATIENCE};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

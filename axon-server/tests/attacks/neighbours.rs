@@ -1,8 +1,8 @@
 //! One user does not reach what belongs to another one.
 
 use super::Site;
-use crate::common::Client;
-use crate::common::child::run_to_end;
+use axon_testkit::harness::running::run_to_end;
+use axon_testkit::server::Client;
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

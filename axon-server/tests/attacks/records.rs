@@ -1,7 +1,7 @@
 //! What happens to a node shows in its logs and its metrics, whichever API was used.
 
 use super::Site;
-use crate::common::Client;
+use axon_testkit::server::Client;
 use serde_json::{Value, json};
 
 /// Waits for a line of the log that has all `parts`.

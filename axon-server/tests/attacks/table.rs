@@ -1,9 +1,9 @@
 //! Sends every route of the table as each kind of client, to a node in each state.
 
 use super::Site;
-use crate::common::child::within;
-use crate::common::{Client, PATIENCE};
 use axon_server::{Access, Class, Route, routes, routes_at};
+use axon_testkit::harness::running::within;
+use axon_testkit::server::{Client, PATIENCE};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::{StreamExt, stream};

@@ -1,9 +1,9 @@
 //! What cannot be decided is refused.
 
 use super::Site;
-use crate::common::child::{Running, run_to_end};
-use crate::common::{Client, PATIENCE};
 use crate::permissions::PASSWORD;
+use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::server::{Client, PATIENCE};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;

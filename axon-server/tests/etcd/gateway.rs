@@ -1,7 +1,7 @@
 //! The meaning of calls, over the JSON gateway.
 
 use super::{Gateway, encoded, keys};
-use crate::common::Stream;
+use axon_testkit::server::Stream;
 use serde_json::{Value, json};
 
 #[track_caller]

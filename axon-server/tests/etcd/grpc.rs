@@ -1,8 +1,8 @@
 //! The protocol of gRPC, with messages written byte by byte.
 
-use crate::common::{PATIENCE, Server};
 use axon_core::types::LeaseId;
 use axon_server::{Options, Token};
+use axon_testkit::server::{PATIENCE, Server};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame, Incoming};

@@ -1,10 +1,10 @@
 //! Clients that hold on to much, or read nothing.
 
 use super::grpc::{connect, framed, outcome, request};
-use crate::common::child::{Running, run_to_end};
-use crate::common::{PATIENCE, Server};
 use axon_server::Options;
 use axon_server::net::Timeouts;
+use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::server::{PATIENCE, Server};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};

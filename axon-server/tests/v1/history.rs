@@ -1,7 +1,7 @@
 //! Tests the history of a key.
 
 use super::{rejects_parameter, request};
-use crate::common::Server;
+use axon_testkit::server::Server;
 use serde_json::{Value, json};
 
 #[tokio::test]

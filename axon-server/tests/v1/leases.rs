@@ -1,7 +1,7 @@
 //! Tests leases over HTTP.
 
 use super::rejects_parameter;
-use crate::common::Server;
+use axon_testkit::server::Server;
 use serde_json::json;
 use std::time::Duration;
 

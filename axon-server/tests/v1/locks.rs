@@ -1,6 +1,6 @@
 //! Tests locks and elections over HTTP.
 
-use crate::common::Server;
+use axon_testkit::server::Server;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 

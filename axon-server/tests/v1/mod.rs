@@ -8,7 +8,7 @@ mod pair;
 mod range;
 mod txn;
 
-use crate::common::{Answer, Client};
+use axon_testkit::server::{Answer, Client};
 
 const JSON: (&str, &str) = ("accept", "application/json");
 const NDJSON: (&str, &str) = ("accept", "application/x-ndjson");

@@ -1,6 +1,6 @@
 //! Tests `Idempotency-Key`: repeated writes are applied once, on every route.
 
-use crate::common::Server;
+use axon_testkit::server::Server;
 use serde_json::json;
 
 fn key(key: &str) -> [(&str, &str); 1] {

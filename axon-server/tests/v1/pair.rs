@@ -1,9 +1,9 @@
 //! Tests single keys: raw bodies, entity tags, conditions and revisions.
 
 use super::{JSON, rejects_parameter, request};
-use crate::common::Server;
 use axon_core::types::Limits;
 use axon_server::Options;
+use axon_testkit::server::Server;
 use serde_json::{Value, json};
 
 #[tokio::test]

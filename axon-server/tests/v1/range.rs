@@ -1,10 +1,10 @@
 //! Tests ranges of keys: pages, counts, folders, NDJSON and deletes.
 
 use super::{NDJSON, rejects_parameter, request};
-use crate::common::{Client, PATIENCE, Server};
 use axon_core::Op;
 use axon_core::config::History;
 use axon_server::Options;
+use axon_testkit::server::{Client, PATIENCE, Server};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

@@ -1,6 +1,6 @@
 //! Tests transactions.
 
-use crate::common::{Answer, Server};
+use axon_testkit::server::{Answer, Server};
 use serde_json::{Value, json};
 
 async fn commit(server: &Server, body: &str) -> Answer {

@@ -10,7 +10,7 @@ use crate::system::{Api, System};
 use crate::work::{Op, Work, name};
 use crate::{Check, drive, seconds, watch};
 use axon_benches::Replicas;
-use axon_benches::harness::cluster::NODES;
+use axon_testkit::harness::cluster::NODES;
 use clap::ValueEnum;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -93,7 +93,7 @@ pub struct Args {
 }
 
 pub async fn run(args: &Args) -> Check {
-    axon_benches::harness::proc::raise_open_files();
+    axon_testkit::harness::proc::raise_open_files();
     if args.targets.contains(&Target::Etcd) && args.etcd_endpoints.is_empty() {
         let version = std::process::Command::new("etcd").arg("--version").output();
         let hint = "apt-get install -y etcd-server, or leave it out: --targets axon";

@@ -22,7 +22,7 @@ use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 use std::time::Duration;
 
-pub use axon_benches::harness::Check;
+pub use axon_testkit::harness::Check;
 
 /// Compares Axon and etcd under the same load. The commands measure Axon alone.
 #[derive(Debug, Parser)]

@@ -2,7 +2,7 @@
 
 use crate::Check;
 use crate::plot::{self, Chart};
-use axon_benches::harness::{interrupted, proc};
+use axon_testkit::harness::{interrupted, proc};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::create_dir_all;

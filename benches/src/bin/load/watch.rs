@@ -5,10 +5,10 @@ use crate::client::Client;
 use crate::grpc::Responses;
 use crate::report::Figures;
 use crate::system::System;
-use axon_benches::ensure;
-use axon_benches::harness::PATIENCE;
-use axon_benches::harness::load::Latencies;
 use axon_server::etcd::WatchResponse;
+use axon_testkit::ensure;
+use axon_testkit::harness::PATIENCE;
+use axon_testkit::harness::load::Latencies;
 use futures_util::future::try_join_all;
 use std::time::{Duration, Instant};
 

@@ -1,0 +1,68 @@
+//! etcd's clients keep working while the leader is killed: locks and elections are not lost, and watches miss nothing.
+//!
+//! `make etcd-clients` builds the clients from the folder `clients`. Each gets the addresses of the nodes, and asks
+//! for the leader's end with a line on its standard output. A line on its standard input reports it. Then it checks what
+//! the library promises, and exits with 0. A client that is not built is skipped.
+
+use axon_testkit::harness::cluster::{Cluster, Setup};
+use axon_testkit::harness::{binary, profile_directory};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::Command;
+use tokio::time::timeout;
+
+/// Longer than the clients wait.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+async fn works_without_the_first_leader(client: &str) {
+    let program = profile_directory().with_file_name("etcd-clients").join(client);
+    if !program.is_file() {
+        eprintln!("skipped: {} does not exist: `make etcd-clients`", program.display());
+        return;
+    }
+    let server = binary(None, "axon-server").unwrap();
+    let mut cluster =
+        Cluster::start(&server, &std::env::temp_dir(), &Setup::default()).await.unwrap();
+
+    let endpoints = cluster.addresses().into_iter().map(|address| address.to_string());
+    let mut command = Command::new(program);
+    command.args(endpoints).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut child = command.spawn().unwrap();
+    let mut output = BufReader::new(child.stdout.take().unwrap());
+    let mut line = String::new();
+    timeout(PATIENCE, output.read_line(&mut line)).await.expect("it begins in time").unwrap();
+    assert_eq!(line, "kill the leader\n");
+    let leader = cluster.until_leader().await.unwrap();
+    cluster.kill(leader).await.unwrap();
+    child.stdin.take().unwrap().write_all(b"killed\n").await.unwrap();
+
+    let mut result = String::new();
+    let ending = async {
+        output.read_to_string(&mut result).await.unwrap();
+        child.wait().await.unwrap()
+    };
+    let status = timeout(PATIENCE, ending).await.expect("it ends in time");
+    println!("{client}: {result}");
+    assert!(status.success(), "{client}: {status}");
+}
+
+#[tokio::test]
+async fn etcdctl_works_without_the_first_leader() {
+    works_without_the_first_leader("etcdctl.sh").await;
+}
+
+#[tokio::test]
+async fn the_go_client_works_without_the_first_leader() {
+    works_without_the_first_leader("go/client").await;
+}
+
+#[tokio::test]
+async fn the_node_client_works_without_the_first_leader() {
+    works_without_the_first_leader("node/client.js").await;
+}
+
+#[tokio::test]
+async fn the_rust_client_works_without_the_first_leader() {
+    works_without_the_first_leader("rust/client").await;
+}

@@ -1,0 +1,166 @@
+//! Moves the data of a running cluster with `import-etcd`: from Axon, which has the same API, and from a real etcd.
+
+use super::differential::Etcd;
+use super::{call, encoded, is_installed};
+use axon_server::cli::args::{Command, parse};
+use axon_server::cli::import;
+use axon_testkit::harness::running::{program, wait};
+use axon_testkit::server::{Client, PATIENCE, Server};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use std::io::Read;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// Runs the command in this process.
+async fn import(from: SocketAddr, to: SocketAddr, flags: &[&str]) -> Result<(), String> {
+    let (from, to) = (from.to_string(), to.to_string());
+    let line = ["axon-server", "import-etcd", "--from", &from, "--to", &to, "--once"];
+    let command = parse([&line, flags].concat(), &|_| None).unwrap();
+    let Command::Import(options) = command else { panic!("{command:?}") };
+    timeout(PATIENCE, import::run(&options)).await.expect("it ends in time")
+}
+
+/// Returns all keys with their values.
+async fn pairs(address: SocketAddr) -> Vec<Value> {
+    let all = json!({"key": "AA==", "range_end": "AA=="});
+    let mut answer = call(&mut Client::to(address).await, "kv/range", &all).await;
+    let pairs = answer["kvs"].as_array_mut().map(std::mem::take).unwrap_or_default();
+    pairs.into_iter().map(|pair| json!([pair["key"], pair["value"]])).collect()
+}
+
+async fn put(client: &mut Client, key: &str, value: &str, lease: i64) {
+    let request = json!({"key": encoded(key), "value": encoded(value), "lease": lease});
+    let answer = call(client, "kv/put", &request).await;
+    assert!(answer["header"]["revision"].is_string(), "{answer}");
+}
+
+/// Copies `from` twice, with changes in between.
+async fn copies(from: SocketAddr) {
+    let to = Server::start().await;
+    let mut client = Client::to(from).await;
+    for number in 0..1_200 {
+        put(&mut client, &format!("key{number}"), "value", 0).await;
+    }
+    for number in 0..3 {
+        put(&mut client, &format!("large{number}"), &"v".repeat(900_000), 0).await;
+    }
+    import(from, to.address, &[]).await.unwrap();
+    let copied = pairs(to.address).await;
+    assert_eq!(copied.len(), 1_203);
+    assert!(copied == pairs(from).await, "both have the same keys");
+    let revision = to.cluster.store().snapshot().await.unwrap().revision();
+    import(from, to.address, &[]).await.unwrap();
+    let again = to.cluster.store().snapshot().await.unwrap().revision();
+    assert_eq!(again, revision, "equal keys are not written again");
+
+    // Keys with a lease are left out, unless they are wanted.
+    call(&mut client, "lease/grant", &json!({"ID": 7, "TTL": 3_600})).await;
+    put(&mut client, "lock", "held", 7).await;
+    put(&mut client, "key5", "changed", 0).await;
+    call(&mut client, "kv/deleterange", &json!({"key": encoded("key6")})).await;
+    let error = import(from, to.address, &[]).await.unwrap_err();
+    assert!(error.contains("\"key6\"") && error.contains("--delete"), "{error}");
+    import(from, to.address, &["--delete"]).await.unwrap();
+    let mut expected = pairs(from).await;
+    expected.retain(|pair| pair[0] != encoded("lock"));
+    assert!(pairs(to.address).await == expected, "the copy has no lock");
+    import(from, to.address, &["--leased"]).await.unwrap();
+    assert!(pairs(to.address).await == pairs(from).await, "the copy has the lock");
+    let lock = to.cluster.store().get("lock").await.unwrap().unwrap();
+    assert_eq!(lock.lease, None);
+}
+
+#[tokio::test]
+async fn copies_the_keys_of_axon() {
+    copies(Server::start().await.address).await;
+}
+
+#[tokio::test]
+async fn copies_the_keys_of_etcd() {
+    if is_installed("etcd") {
+        let etcd = Etcd::start().await;
+        copies(etcd.address).await;
+    }
+}
+
+#[tokio::test]
+async fn an_unreachable_cluster_is_an_error() {
+    let to = Server::start().await;
+    let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let error = import(unused, to.address, &[]).await.unwrap_err();
+    assert!(error.starts_with("etcd: ") && error.contains("refused"), "{error}");
+}
+
+/// Forwards connections to `to` while `open` holds `true`.
+async fn forward(to: SocketAddr, open: watch::Receiver<bool>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut open = open.clone();
+            tokio::spawn(async move {
+                if *open.borrow_and_update() {
+                    let mut server = TcpStream::connect(to).await.unwrap();
+                    tokio::select! {
+                        _ = copy_bidirectional(&mut client, &mut server) => {}
+                        _ = open.changed() => {}
+                    }
+                }
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn follows_changes_until_it_is_interrupted() {
+    let (from, to) = (Server::start().await, Server::start().await);
+    let store = from.cluster.store();
+    let (open, is_open) = watch::channel(true);
+    let between = forward(from.address, is_open).await.to_string();
+    let destination = to.address.to_string();
+    store.put("first", "1").await.unwrap();
+    let line = ["import-etcd", "--from", &between, "--to", &destination];
+    let mut child = program(&line).spawn().unwrap();
+    let copied = async |what: &str| {
+        let equal = async {
+            while pairs(to.address).await != pairs(from.address).await {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(PATIENCE, equal).await.unwrap_or_else(|_| panic!("not copied: {what}"));
+    };
+    copied("the first key").await;
+    store.put("second", "2").await.unwrap();
+    store.delete("first").await.unwrap();
+    copied("changes").await;
+
+    // It continues after a lost connection.
+    open.send_replace(false);
+    store.put("third", "3").await.unwrap();
+    open.send_replace(true);
+    copied("a change while the connection was lost").await;
+
+    // Compares everything if changes are compacted that it has not read.
+    open.send_replace(false);
+    store.delete("second").await.unwrap();
+    let last = store.put("fourth", "4").await.unwrap();
+    store.compact(last.revision).await.unwrap();
+    open.send_replace(true);
+    copied("compacted changes").await;
+
+    store.put("last", "5").await.unwrap();
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    let (status, mut child) =
+        tokio::task::spawn_blocking(move || (wait(&mut child), child)).await.unwrap();
+    let mut printed = String::new();
+    child.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
+    assert!(status.success() && printed.contains("done: copied"), "{status}: {printed}");
+    assert!(printed.contains("has compacted"), "{printed}");
+    assert_eq!(pairs(to.address).await, pairs(from.address).await, "{printed}");
+}

@@ -1,0 +1,99 @@
+//! R4 and R5: clients read and write while a cluster suffers faults; then a checker decides whether their
+//! history is linearizable.
+
+use crate::Run;
+use crate::clients::Clients;
+use crate::faults::{CLOCK_FAULTS, Fault, Faults, NETWORK_FAULTS, PROCESS_FAULTS};
+use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
+use axon_testkit::harness::mount::Mount;
+use axon_testkit::harness::network::Network;
+use axon_testkit::harness::{Check, clocks};
+use axon_testkit::history::{CheckResult, Checker, History, Outcome};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::path::Path;
+use std::time::Instant;
+
+/// Processes are killed and paused, data is wiped, a disk is full.
+pub async fn processes(run: &Run) -> Check<String> {
+    let mounted = tempfile::tempdir()
+        .map_err(|error| error.to_string())
+        .and_then(|directory| Mount::over(directory.path(), 1).map(drop));
+    if let Err(error) = &mounted {
+        println!("processes SKIPPED: the full disk: {error}");
+    }
+    let small_disk = mounted.is_ok();
+    let mut kinds = PROCESS_FAULTS.to_vec();
+    kinds.retain(|fault| small_disk || *fault != Fault::DiskFull);
+    with_faults(run, kinds, Setup { small_disk, ..Setup::default() }).await
+}
+
+/// Links are cut or lossy, wall clocks jump, leaders are killed and paused.
+pub async fn network(run: &Run) -> Check<String> {
+    let mut kinds = vec![Fault::KillLeader, Fault::PauseLeader];
+    let number = rand::rng().random_range(1..250);
+    // Created once to find out whether it can be.
+    let network = match Network::open(NODES, number) {
+        Ok(_) => Some(number),
+        Err(error) => {
+            println!("network SKIPPED: cuts and losses: {error}");
+            None
+        }
+    };
+    if network.is_some() {
+        kinds.extend(NETWORK_FAULTS);
+    }
+    let clocks = clocks::library();
+    if clocks.is_some() {
+        kinds.extend(CLOCK_FAULTS);
+    } else {
+        println!("network SKIPPED: clocks that jump: libfaketime is not installed");
+    }
+    with_faults(run, kinds, Setup { network, clocks, ..Setup::default() }).await
+}
+
+async fn with_faults(run: &Run, kinds: Vec<Fault>, mut setup: Setup) -> Check<String> {
+    setup.args.extend(["--request-timeout", "2s"].map(str::to_owned));
+    run.on(setup, async |cluster| {
+        let clients = Clients::start(&cluster.http, cluster.addresses(), run.seed);
+        let mut faults = Faults::new(kinds, StdRng::seed_from_u64(run.seed));
+        let begun = Instant::now();
+        while begun.elapsed() < run.time() && !clients.have_failed() {
+            faults.next(cluster).await?;
+        }
+        finish(cluster, clients, &faults).await
+    })
+    .await
+}
+
+async fn finish(cluster: &mut Cluster, clients: Clients, faults: &Faults) -> Check<String> {
+    cluster.start_all()?;
+    cluster.until_ready().await?;
+    let history = clients.end().await?;
+    let hashes = cluster.until_equal().await?;
+    let result = check(cluster.root(), &history)?;
+    let open = history.operations.iter().filter(|one| one.outcome == Outcome::Unknown).count();
+    Ok(format!(
+        "{} operations ({open} open), {} faults {:?}: {result}; {hashes}",
+        history.operations.len(),
+        faults.count.values().sum::<usize>(),
+        faults.count,
+    ))
+}
+
+fn check(root: &Path, history: &History) -> Check<String> {
+    match Checker::new().check(history) {
+        CheckResult::Valid(stats) => Ok(format!(
+            "linearizable, no acknowledged write lost ({} of {} open ones were applied)",
+            stats.happened, stats.unknown
+        )),
+        CheckResult::Undecided(stats) => {
+            Err(format!("the checker could not decide, after {} states", stats.states))
+        }
+        CheckResult::Violation(violation) => {
+            let file = root.join("history.json");
+            let _ = std::fs::write(&file, &violation.json);
+            Err(format!("{violation}the whole history: {}", file.display()))
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! A client of etcd's JSON gateway, which Axon and etcd both serve.
+
+use crate::server::{Client, Server};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value, json};
+
+/// Encodes bytes as in JSON messages.
+pub fn encoded(bytes: impl AsRef<[u8]>) -> String {
+    STANDARD.encode(bytes)
+}
+
+/// Calls a method over the JSON gateway.
+pub async fn call(client: &mut Client, method: &str, request: &Value) -> Value {
+    let path = format!("/v3/{method}");
+    let answer = client.call("POST", &path, &request.to_string()).await;
+    let mut answer = answer.json();
+    // What a server says about itself.
+    if let Some(header) = answer.get_mut("header").and_then(Value::as_object_mut) {
+        header.retain(|name, _| name == "revision");
+    }
+    answer
+}
+
+/// A server with a client.
+pub struct Gateway {
+    pub server: Server,
+    pub client: Client,
+}
+
+impl Gateway {
+    pub async fn start() -> Self {
+        let server = Server::start().await;
+        let client = server.client().await;
+        Self { server, client }
+    }
+
+    pub async fn call(&mut self, method: &str, request: Value) -> Value {
+        call(&mut self.client, method, &request).await
+    }
+
+    pub async fn put(&mut self, key: &str, value: &str) {
+        let request = json!({"key": encoded(key), "value": encoded(value)});
+        let answer = self.call("kv/put", request).await;
+        assert!(answer["header"]["revision"].is_string(), "{answer}");
+    }
+
+    /// Reads keys; `options` are further fields of the request.
+    pub async fn range(&mut self, key: &str, end: &str, options: Value) -> Value {
+        let mut request = Map::from_iter([
+            ("key".to_owned(), encoded(key).into()),
+            ("range_end".to_owned(), encoded(end).into()),
+        ]);
+        request.extend(options.as_object().unwrap().clone());
+        self.call("kv/range", request.into()).await
+    }
+}
+
+/// Returns the keys of a response as text.
+pub fn keys(answer: &Value) -> Vec<String> {
+    let kvs = answer["kvs"].as_array().map_or(&[][..], Vec::as_slice);
+    let key = |kv: &Value| STANDARD.decode(kv["key"].as_str().unwrap()).unwrap();
+    kvs.iter().map(|kv| String::from_utf8(key(kv)).unwrap()).collect()
+}

@@ -1,0 +1,98 @@
+//! Starts real processes and talks to them: shared by the programs `reliability` and `load`.
+//!
+//! * [`cluster`]: a cluster of `axon-server` processes; [`process`]: any child process;
+//! * [`http`], [`v1`], [`events`]: clients of the API;
+//! * [`load`], [`stream`], [`ledger`]: writers, and the check that no acknowledged write is lost;
+//! * [`network`], [`mount`], [`clocks`]: what surrounds a node, so that it can fail.
+
+pub mod clocks;
+pub mod cluster;
+pub mod events;
+pub mod http;
+pub mod ledger;
+pub mod load;
+pub mod mount;
+pub mod network;
+pub mod node;
+pub mod ports;
+pub mod proc;
+pub mod process;
+pub mod running;
+pub mod stream;
+pub mod v1;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The result of a check: its value, or what went wrong in one sentence.
+pub type Check<T = ()> = Result<T, String>;
+
+/// How long a cluster may take to start, to catch up, to converge.
+pub const PATIENCE: Duration = Duration::from_mins(3);
+
+/// Returns an error unless a condition holds.
+#[macro_export]
+macro_rules! ensure {
+    ($holds:expr, $($sentence:tt)+) => {
+        // `match` rather than `!`: a comparison with NaN does not hold either.
+        match $holds {
+            true => {}
+            false => return Err(format!($($sentence)+)),
+        }
+    };
+}
+
+/// Calls `probe` every 20 ms until it returns `Some`. After `patience`, the error contains the last
+/// error of `probe`.
+pub async fn until<T>(
+    what: &str,
+    patience: Duration,
+    mut probe: impl AsyncFnMut() -> Check<Option<T>>,
+) -> Check<T> {
+    let begun = Instant::now();
+    let mut ticks = tokio::time::interval(Duration::from_millis(20));
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut reason = String::new();
+    while begun.elapsed() < patience {
+        ticks.tick().await;
+        match probe().await {
+            Ok(Some(value)) => return Ok(value),
+            Ok(None) => {}
+            Err(error) => reason = error,
+        }
+    }
+    Err(format!("not within {} s: {what}; {reason}", patience.as_secs()))
+}
+
+/// Waits for `SIGINT` or `SIGTERM`.
+pub async fn interrupted() -> Check {
+    let failed = |error: std::io::Error| format!("no signal handler: {error}");
+    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
+    tokio::select! {
+        _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
+        _ = terminate.recv() => Err("terminated".into()),
+    }
+}
+
+/// Runs a command to its end, which must be a success.
+pub fn command(program: &str, args: &[&str]) -> Check {
+    let output = std::process::Command::new(program).args(args).output();
+    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{program} {args:?}: {}", stderr.trim());
+    Ok(())
+}
+
+/// Returns Cargo's directory for the profile of the running program, such as `target/debug`.
+pub fn profile_directory() -> PathBuf {
+    let program = std::env::current_exe().expect("the running program has a path");
+    let mut directories = program.ancestors().skip(1);
+    directories.find(|path| !path.ends_with("deps")).expect("a file has a parent").to_owned()
+}
+
+/// Returns the path of a binary: `given`, or the one called `name` that was built with the running program.
+pub fn binary(given: Option<&Path>, name: &str) -> Check<PathBuf> {
+    let path = given.map_or_else(|| profile_directory().join(name), Path::to_owned);
+    path.canonicalize().map_err(|error| format!("{}: {error}; build {name} first", path.display()))
+}

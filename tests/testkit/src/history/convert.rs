@@ -1,0 +1,119 @@
+//! Converts results of [`Store`](axon_core::Store) and events of watches to the types of a history.
+
+use super::action::{Answer, Condition, Found, Known, Operand, Outcome};
+use super::record::{Change, WatchMessage};
+use axon_core::error::{Error, ErrorOutcome};
+use axon_core::store::{Deleted, OpResult, Swap, TxnResult, Written};
+use axon_core::txn::{Compare, Target};
+use axon_core::types::{KeyValue, Revision};
+use axon_core::watch::{WatchChange, WatchEvent};
+
+/// A present key of which at most the revision and the version are known.
+fn present(mod_revision: Option<Revision>, version: Option<u64>) -> Found {
+    Found::Present(Known { mod_revision, version, ..Known::default() })
+}
+
+impl From<Option<KeyValue>> for Answer {
+    fn from(found: Option<KeyValue>) -> Self {
+        Self::Got(found.into())
+    }
+}
+
+impl From<Written> for Answer {
+    fn from(written: Written) -> Self {
+        let before = match written.previous {
+            Some(previous) => present(Some(previous), None),
+            None => Found::Absent,
+        };
+        Self::Done { revision: Some(written.revision), before }
+    }
+}
+
+impl From<Deleted> for Answer {
+    fn from(deleted: Deleted) -> Self {
+        let before = if deleted.existed { present(None, None) } else { Found::Absent };
+        Self::Done { revision: Some(deleted.revision), before }
+    }
+}
+
+impl<T: Into<Answer>> From<Swap<T>> for Answer {
+    fn from(swap: Swap<T>) -> Self {
+        match swap {
+            Swap::Done(done) => done.into(),
+            Swap::Conflict(found) => Self::Conflict { revision: None, found: found.into() },
+        }
+    }
+}
+
+impl From<TxnResult> for Answer {
+    /// Results of operations that [`Action::Txn`](super::Action::Txn) does not support become unknown.
+    fn from(result: TxnResult) -> Self {
+        let found = |result| match result {
+            OpResult::Get(found) => found.into(),
+            OpResult::Put { version, previous } => match previous {
+                Some(previous) => present(Some(previous), version.checked_sub(1)),
+                None => Found::Absent,
+            },
+            OpResult::Delete { existed: true } => present(None, None),
+            OpResult::Delete { existed: false } => Found::Absent,
+            OpResult::DeleteRange { .. } | OpResult::Txn { .. } => Found::Unknown,
+        };
+        let TxnResult { succeeded, revision, results } = result;
+        let results = results.into_iter().map(found).collect();
+        Self::Txn { succeeded, revision: Some(revision), results }
+    }
+}
+
+impl From<&Error> for Outcome {
+    /// What is known about a write after `error`.
+    fn from(error: &Error) -> Self {
+        match error.outcome() {
+            ErrorOutcome::NotApplied => Self::Failed,
+            ErrorOutcome::Unknown => Self::Unknown,
+        }
+    }
+}
+
+impl From<Compare> for Condition {
+    /// Panics for the targets that [`Operand`] does not support.
+    fn from(compare: Compare) -> Self {
+        let operand = match compare.target {
+            Target::Version(version) => Operand::Version(version),
+            Target::CreateRevision(revision) => Operand::CreateRevision(revision),
+            Target::ModRevision(revision) => Operand::ModRevision(revision),
+            Target::Value(value) => Operand::Value(value),
+            other => panic!("histories cannot compare {other:?}"),
+        };
+        Self { key: compare.key, operand, relation: compare.relation }
+    }
+}
+
+impl From<WatchChange> for Change {
+    /// A missing previous value becomes unknown: the key may have been absent, or its value not retained.
+    fn from(change: WatchChange) -> Self {
+        let before = |previous: Option<KeyValue>| {
+            previous.map_or(Found::Unknown, |pair| Found::Present(pair.into()))
+        };
+        match change {
+            WatchChange::Put { pair, previous } => {
+                Self { key: pair.key.clone(), after: Some(pair.into()), before: before(previous) }
+            }
+            WatchChange::Delete { key, previous, .. } => {
+                Self { key, after: None, before: before(previous) }
+            }
+        }
+    }
+}
+
+impl From<WatchEvent> for WatchMessage {
+    fn from(event: WatchEvent) -> Self {
+        match event {
+            WatchEvent::Batch { revision, changes, .. } => {
+                let changes = changes.into_iter().map(Change::from).collect();
+                Self::Batch { revision, changes }
+            }
+            WatchEvent::Progress(revision) => Self::Progress(revision),
+            WatchEvent::Resync { from, to } => Self::Resync { from, to },
+        }
+    }
+}

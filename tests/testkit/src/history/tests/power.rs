@@ -1,0 +1,151 @@
+//! The checker and the brute-force search agree, on valid and on damaged histories.
+
+use super::brute;
+use super::generate::{Detail, Params, generate};
+use super::mutate::{self, Bug};
+use crate::history::{CheckResult, Checker, History};
+use axon_core::testing::rng::Rng;
+use std::collections::BTreeMap;
+
+fn small(detail: Detail, rng: &mut Rng) -> Params {
+    Params {
+        clients: 2 + rng.below(3),
+        operations: 3 + rng.below(5) as usize,
+        keys: 1 + rng.below(3),
+        values: rng.below(3),
+        lost_in: [0, 2, 3, 6][rng.below(4) as usize],
+        detail,
+        multi_key: rng.once_in(2),
+        retries: rng.once_in(3),
+    }
+}
+
+fn is_valid(history: &History, seed: u64) -> bool {
+    match Checker::new().check(history) {
+        CheckResult::Valid(_) => true,
+        CheckResult::Violation(_) => false,
+        CheckResult::Undecided(stats) => panic!("seed {seed}: undecided: {stats:?}"),
+    }
+}
+
+/// Compares both checkers on `seeds` histories, each unchanged and damaged. Returns how many were valid and
+/// invalid.
+fn compare(seeds: u64, detail: Detail) -> (u64, u64) {
+    let (mut valid, mut invalid) = (0, 0);
+    for seed in 0..seeds {
+        let mut rng = Rng::new(seed);
+        let params = small(detail, &mut rng);
+        let history = generate(params, &mut rng).history;
+        if let Some(violation) = Checker::new().check(&history).violation() {
+            panic!("seed {seed}: a valid history is rejected: {violation}\n{}", violation.json);
+        }
+        valid += 1;
+        for _ in 0..3 {
+            let mut damaged = history.clone();
+            if !mutate::random_change(&mut damaged, &mut rng) {
+                continue;
+            }
+            let (ours, slow) = (is_valid(&damaged, seed), brute::is_explained(&damaged));
+            let json = damaged.to_json().unwrap();
+            assert_eq!(
+                ours, slow,
+                "seed {seed}, {detail:?}: valid according to the checker and to the brute-force search\n{json}"
+            );
+            invalid += u64::from(!ours);
+            valid += u64::from(ours);
+        }
+    }
+    (valid, invalid)
+}
+
+#[test]
+fn agrees_with_brute_force_with_all_revisions() {
+    let (valid, invalid) = compare(4_000, Detail::Full);
+    println!("{valid} valid, {invalid} invalid, of seeds 0 to 3999");
+    assert!(invalid > 3_000, "the damage is too small: {invalid}");
+}
+
+#[test]
+fn agrees_with_brute_force_with_some_revisions() {
+    let (valid, invalid) = compare(4_000, Detail::Partial);
+    println!("{valid} valid, {invalid} invalid, of seeds 0 to 3999");
+    assert!(invalid > 2_000, "the damage is too small: {invalid}");
+}
+
+#[test]
+fn agrees_with_brute_force_without_revisions() {
+    let (valid, invalid) = compare(4_000, Detail::ValuesOnly);
+    println!("{valid} valid, {invalid} invalid, of seeds 0 to 3999");
+    assert!(invalid > 1_000, "the damage is too small: {invalid}");
+}
+
+fn long(rng: &mut Rng) -> Params {
+    Params {
+        clients: 2 + rng.below(8),
+        operations: 60 + rng.below(60) as usize,
+        keys: 1 + rng.below(8),
+        values: 0,
+        lost_in: 10,
+        detail: Detail::Full,
+        multi_key: true,
+        retries: rng.once_in(2),
+    }
+}
+
+#[test]
+fn finds_every_kind_of_bug() {
+    for bug in Bug::ALL {
+        let (mut applied, mut shown) = (0, 0);
+        let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
+        for seed in 0..300 {
+            if applied == crate::size(50, 300) {
+                break;
+            }
+            let mut rng = Rng::new(seed);
+            let params = long(&mut rng);
+            let mut generated = generate(params, &mut rng);
+            if !bug.apply(&mut generated, &mut rng) {
+                continue;
+            }
+            applied += 1;
+            let result = Checker::new().check(&generated.history);
+            let Some(violation) = result.violation() else {
+                panic!("{bug:?}, seed {seed}: not found\n{}", generated.history.to_json().unwrap());
+            };
+            shown += violation.operations.len();
+            *kinds.entry(format!("{:?}", violation.kind)).or_default() += 1;
+            let retries = History::from_json(&violation.json).unwrap();
+            assert_eq!(Checker::new().check(&retries), result, "{bug:?}, seed {seed}");
+        }
+        let mean = shown as f64 / f64::from(applied);
+        println!("{bug:?}: {applied} of {applied} found, {mean:.1} operations shown, {kinds:?}");
+        assert!(applied >= 50, "{bug:?} applied only {applied} times");
+    }
+}
+
+#[test]
+fn accepts_long_valid_histories() {
+    let mut undecided = 0;
+    for seed in 0..300 {
+        let mut rng = Rng::new(seed);
+        let params = Params {
+            clients: 2 + rng.below(8),
+            operations: 100 + rng.below(300) as usize,
+            keys: 1 + rng.below(10),
+            values: 0,
+            lost_in: [0, 3, 10, 30][rng.below(4) as usize],
+            detail: Detail::Full,
+            multi_key: rng.once_in(2),
+            retries: rng.once_in(3),
+        };
+        let generated = generate(params, &mut rng);
+        match Checker::new().budget(20_000).check(&generated.history) {
+            CheckResult::Valid(_) => {}
+            CheckResult::Undecided(_) => undecided += 1,
+            CheckResult::Violation(violation) => panic!("seed {seed}: {violation}"),
+        }
+    }
+    // If a third of the answers is lost, there may be too many orders to try.
+    println!("{undecided} of seeds 0 to 299 undecided");
+    assert!(undecided <= 6, "{undecided}");
+}

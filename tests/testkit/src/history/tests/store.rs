@@ -1,0 +1,210 @@
+//! A reference store: the specified behavior in its simplest form.
+
+use crate::history::{Action, Answer, Change, Condition, Found, Known, Operand, Pair, TxnStep};
+use axon_core::types::{KeyValue, Revision};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+type Pairs = BTreeMap<Bytes, KeyValue>;
+
+/// The store, optionally with its past states.
+#[derive(Debug, Clone)]
+pub struct Store {
+    revision: u64,
+    now: Pairs,
+    /// By revision.
+    past: Option<Vec<Pairs>>,
+    /// The changes of each revision, sorted by key; revision 0 is empty.
+    pub log: Vec<Vec<Change>>,
+    answered: BTreeMap<String, Answer>,
+}
+
+impl Store {
+    pub fn new() -> Self {
+        Self { past: Some(vec![Pairs::new()]), ..Self::without_past() }
+    }
+
+    pub fn without_past() -> Self {
+        let (now, answered) = (Pairs::new(), BTreeMap::new());
+        Self { revision: 0, now, past: None, log: vec![Vec::new()], answered }
+    }
+
+    pub fn revision(&self) -> Revision {
+        Revision(self.revision)
+    }
+
+    pub fn now(&self) -> &Pairs {
+        &self.now
+    }
+
+    fn at(&self, revision: Revision) -> Option<&Pairs> {
+        if revision.0 == self.revision {
+            return Some(&self.now);
+        }
+        self.past.as_ref()?.get(usize::try_from(revision.0).unwrap())
+    }
+
+    fn found(&self, key: &Bytes) -> Found {
+        self.now.get(key).cloned().into()
+    }
+
+    /// Executes `action`, once for each id. Returns `None` if it reads a revision that does not exist yet.
+    pub fn execute_once(&mut self, id: Option<&String>, action: &Action) -> Option<Answer> {
+        if let Some(answer) = id.and_then(|id| self.answered.get(id)) {
+            return Some(answer.clone());
+        }
+        let answer = self.execute(action)?;
+        if let Some(id) = id {
+            self.answered.insert(id.clone(), answer.clone());
+        }
+        Some(answer)
+    }
+
+    fn execute(&mut self, action: &Action) -> Option<Answer> {
+        Some(match action {
+            Action::Get { key } => Answer::Got(self.found(key)),
+            Action::Put { key, value } => self.write(&TxnStep::put(key.clone(), value.clone())),
+            Action::Delete { key } => self.write(&TxnStep::delete(key.clone())),
+            Action::PutIf { when, value } if self.holds(when) => {
+                self.write(&TxnStep::put(when.key.clone(), value.clone()))
+            }
+            Action::DeleteIf { when } if self.holds(when) => {
+                self.write(&TxnStep::delete(when.key.clone()))
+            }
+            Action::PutIf { when, .. } | Action::DeleteIf { when } => {
+                Answer::Conflict { revision: Some(self.revision()), found: self.found(&when.key) }
+            }
+            Action::Txn { when, then, or_else } => {
+                let succeeded = when.iter().all(|when| self.holds(when));
+                let results = self.steps(if succeeded { then } else { or_else });
+                Answer::Txn { succeeded, revision: Some(self.revision()), results }
+            }
+            Action::Range { span, at } => {
+                let revision = at.unwrap_or(self.revision());
+                let pairs = self.at(revision)?.values().cloned();
+                let pairs = pairs.filter(|pair| span.contains(&pair.key)).map(Pair::from).collect();
+                Answer::Range { revision: Some(revision), pairs }
+            }
+        })
+    }
+
+    fn write(&mut self, step: &TxnStep) -> Answer {
+        let before = self.steps(std::slice::from_ref(step)).remove(0);
+        Answer::Done { revision: Some(self.revision()), before }
+    }
+
+    fn steps(&mut self, steps: &[TxnStep]) -> Vec<Found> {
+        let revision = self.revision().next();
+        let mut pairs = self.now.clone();
+        let mut changes = Vec::new();
+        let mut results = Vec::new();
+        for step in steps {
+            let key = step.key();
+            let before: Found = pairs.get(key).cloned().into();
+            results.push(before.clone());
+            let change = |after| changes.push(Change { key: key.clone(), after, before });
+            match step {
+                TxnStep::Get { .. } => {}
+                TxnStep::Put { value, .. } => {
+                    let before = pairs.get(key);
+                    let pair = KeyValue {
+                        key: key.clone(),
+                        value: value.clone(),
+                        create_revision: before.map_or(revision, |before| before.create_revision),
+                        mod_revision: revision,
+                        version: before.map_or(0, |before| before.version) + 1,
+                        lease: None,
+                    };
+                    change(Some(pair.clone().into()));
+                    pairs.insert(key.clone(), pair);
+                }
+                TxnStep::Delete { .. } => {
+                    if pairs.remove(key).is_some() {
+                        change(None);
+                    }
+                }
+            }
+        }
+        if !changes.is_empty() {
+            changes.sort_by(|one, other| one.key.cmp(&other.key));
+            self.revision += 1;
+            self.log.push(changes);
+            if let Some(past) = &mut self.past {
+                past.push(pairs.clone());
+            }
+            self.now = pairs;
+        }
+        results
+    }
+
+    fn holds(&self, when: &Condition) -> bool {
+        let pair = self.now.get(&when.key);
+        let relation = when.relation;
+        match &when.operand {
+            Operand::Version(version) => {
+                relation.holds(&pair.map_or(0, |pair| pair.version), version)
+            }
+            Operand::CreateRevision(revision) => {
+                relation.holds(&pair.map_or(Revision(0), |pair| pair.create_revision), revision)
+            }
+            Operand::ModRevision(revision) => {
+                relation.holds(&pair.map_or(Revision(0), |pair| pair.mod_revision), revision)
+            }
+            Operand::Value(value) => pair.is_some_and(|pair| relation.holds(&pair.value, value)),
+        }
+    }
+}
+
+/// Reports whether `answer` equals `full`, or is `full` with details left out.
+pub fn is_consistent(answer: &Answer, full: &Answer) -> bool {
+    match (answer, full) {
+        (Answer::Got(answer), Answer::Got(full)) => found(answer, full),
+        (
+            Answer::Done { revision, before: answer },
+            Answer::Done { revision: is, before: full },
+        )
+        | (
+            Answer::Conflict { revision, found: answer },
+            Answer::Conflict { revision: is, found: full },
+        ) => same(revision.as_ref(), is.as_ref()) && found(answer, full),
+        (
+            Answer::Txn { succeeded, revision, results: answer },
+            Answer::Txn { succeeded: does, revision: is, results: full },
+        ) => {
+            succeeded == does
+                && same(revision.as_ref(), is.as_ref())
+                && (answer.is_empty() || answer.len() == full.len())
+                && answer.iter().zip(full).all(|(answer, full)| found(answer, full))
+        }
+        (
+            Answer::Range { revision, pairs: answer },
+            Answer::Range { revision: is, pairs: full },
+        ) => {
+            same(revision.as_ref(), is.as_ref())
+                && answer.len() == full.len()
+                && answer.iter().zip(full).all(|(answer, full)| {
+                    answer.key == full.key && known(&answer.known, &full.known)
+                })
+        }
+        _ => false,
+    }
+}
+
+fn same<T: PartialEq>(answer: Option<&T>, is: Option<&T>) -> bool {
+    answer.is_none() || answer == is
+}
+
+fn found(answer: &Found, full: &Found) -> bool {
+    match (answer, full) {
+        (Found::Unknown, _) | (Found::Absent, Found::Absent) => true,
+        (Found::Present(answer), Found::Present(full)) => known(answer, full),
+        _ => false,
+    }
+}
+
+fn known(answer: &Known, full: &Known) -> bool {
+    same(answer.value.as_ref(), full.value.as_ref())
+        && same(answer.mod_revision.as_ref(), full.mod_revision.as_ref())
+        && same(answer.create_revision.as_ref(), full.create_revision.as_ref())
+        && same(answer.version.as_ref(), full.version.as_ref())
+}
