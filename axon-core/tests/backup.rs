@@ -5,6 +5,7 @@ use axon_core::config::{History, Origin};
 use axon_core::store::{Expect, Swap};
 use axon_core::types::{ClusterId, NodeId, Revision};
 use axon_core::{Cluster, Config, Error, Op};
+use axon_testkit::until;
 use bytes::Bytes;
 use std::fs;
 use std::path::Path;
@@ -135,7 +136,7 @@ async fn new_nodes_join_a_restored_cluster_with_new_ids_and_become_equal() {
     let (_, file) = take_backup(&cluster).await;
     backup::restore(&file[..], &options(&dir.path().join("new"))).unwrap();
     let new = open(&dir.path().join("new")).await;
-    let address = || {
+    let address = async || {
         let members = new.members().unwrap();
         Some(members[0].member.peer_address.clone()).filter(|address| !address.is_empty())
     };
@@ -150,24 +151,13 @@ async fn new_nodes_join_a_restored_cluster_with_new_ids_and_become_equal() {
     let joiner = joiner.await.unwrap();
     joiner.wait_ready(DEADLINE).await.unwrap();
     assert_eq!(joiner.status().unwrap().node_id, NodeId(3));
-    until("both are equal", || {
+    until("both are equal", async || {
         let (one, two) = (new.status().ok()?, joiner.status().ok()?);
         let settled = one.voters.len() == 2 && one.applied_index == two.applied_index;
         (settled && one.state_hash == two.state_hash).then_some(())
     })
     .await;
     assert!(joiner.store().get("k99").await.unwrap().is_some());
-}
-
-async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + DEADLINE;
-    loop {
-        if let Some(value) = condition() {
-            return value;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,8 @@ use axon_core::status::EventKind;
 use axon_core::status::Status;
 use axon_core::types::{ClusterId, NodeId, Revision};
 use axon_core::{Cluster, Config, Error};
+use axon_testkit::replicas::{self, config, converge, restart};
+use axon_testkit::until;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,58 +16,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(20);
-
-async fn until<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + DEADLINE;
-    loop {
-        if let Some(value) = condition().await {
-            return value;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-fn config(root: &Path, name: &str, origin: Origin) -> Config {
-    Config {
-        name: name.into(),
-        data_dir: Some(root.join(name)),
-        listen: Some("127.0.0.1:0".into()),
-        origin,
-        ..Config::default()
-    }
-}
-
-/// Restarts a crashed replica, once its lock and address are released.
-async fn restart(config: Config) -> Cluster {
-    until("the crashed replica releases its lock", async || {
-        match Cluster::start(config.clone()).await {
-            Ok(replica) => Some(replica),
-            Err(
-                Error::Storage(StorageError::Locked { .. })
-                | Error::Transport(TransportError::CannotListen { .. }),
-            ) => None,
-            Err(error) => panic!("{error}"),
-        }
-    })
-    .await
-}
-
-/// Waits until all replicas have applied the same entries, and checks that their states are equal.
-async fn converge(cluster: &[Cluster]) -> Status {
-    let statuses = until("all replicas have applied everything", async || {
-        let statuses: Vec<Status> =
-            cluster.iter().map(Cluster::status).collect::<Result<_, _>>().ok()?;
-        let applied: BTreeSet<_> = statuses.iter().map(|status| status.applied_index).collect();
-        (applied.len() == 1).then_some(statuses)
-    })
-    .await;
-    for status in &statuses {
-        assert_eq!(status.state_hash, statuses[0].state_hash, "{statuses:?}");
-        assert_eq!(status.revision, statuses[0].revision);
-    }
-    statuses[0].clone()
-}
 
 fn log() {
     let _ = tracing_subscriber::fmt()
@@ -78,28 +28,7 @@ fn log() {
 /// Starts three replicas; the first one creates the cluster.
 async fn start_three(root: &Path) -> Vec<Cluster> {
     log();
-    Cluster::init(config(root, "node1", Origin::Resume)).await.unwrap();
-    let first = Cluster::start(config(root, "node1", Origin::Resume)).await.unwrap();
-    first.wait_ready(DEADLINE).await.unwrap();
-    let address = first.members().unwrap()[0].member.peer_address.clone();
-    let mut cluster = vec![first];
-    for name in ["node2", "node3"] {
-        let joining = config(root, name, Origin::Join(vec![address.clone()]));
-        cluster.push(Cluster::start(joining).await.unwrap());
-    }
-    for replica in &cluster {
-        replica.wait_ready(DEADLINE).await.unwrap();
-    }
-    until("three voters", async || {
-        let everywhere = cluster.iter().all(|replica| {
-            replica
-                .status()
-                .is_ok_and(|status| status.voters.len() == 3 && status.learners.is_empty())
-        });
-        everywhere.then_some(())
-    })
-    .await;
-    cluster
+    replicas::start(3, |number| replicas::on_disk(root, number)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

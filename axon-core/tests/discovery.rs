@@ -5,6 +5,8 @@ use axon_core::error::{StorageError, TransportError};
 use axon_core::status::SeenNode;
 use axon_core::types::NodeId;
 use axon_core::{Cluster, Config, Error};
+use axon_testkit::replicas::{self, restart};
+use axon_testkit::until;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::Path;
@@ -13,46 +15,16 @@ use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(40);
 
-async fn until<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + DEADLINE;
-    loop {
-        if let Some(value) = condition().await {
-            return value;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 fn config(root: &Path, name: &str, origin: Origin) -> Config {
     Config {
-        name: name.into(),
-        data_dir: Some(root.join(name)),
-        listen: Some("127.0.0.1:0".into()),
         api_address: format!("{name}:9000"),
         gossip_interval: Duration::from_millis(100),
-        origin,
-        ..Config::default()
+        ..replicas::config(root, name, origin)
     }
 }
 
 fn join<const N: usize>(addresses: [&str; N]) -> Origin {
     Origin::Join(addresses.into_iter().map(str::to_owned).collect())
-}
-
-/// Restarts a stopped replica, once its lock and address are released.
-async fn restart(config: Config) -> Cluster {
-    until("the stopped replica releases its lock", async || {
-        match Cluster::start(config.clone()).await {
-            Ok(replica) => Some(replica),
-            Err(
-                Error::Storage(StorageError::Locked { .. })
-                | Error::Transport(TransportError::CannotListen { .. }),
-            ) => None,
-            Err(error) => panic!("{error}"),
-        }
-    })
-    .await
 }
 
 /// Returns the address that a replica reports.
@@ -80,20 +52,8 @@ async fn start_three(root: &Path) -> Vec<Cluster> {
         .with_ansi(false)
         .with_test_writer()
         .try_init();
-    Cluster::init(config(root, "node1", Origin::Resume)).await.unwrap();
-    let first = Cluster::start(config(root, "node1", Origin::Resume)).await.unwrap();
-    first.wait_ready(DEADLINE).await.unwrap();
-    let contact = address(&first).await;
-    let mut cluster = vec![first];
-    for name in ["node2", "node3"] {
-        cluster.push(Cluster::start(config(root, name, join([&contact]))).await.unwrap());
-    }
-    for replica in &cluster {
-        replica.wait_ready(DEADLINE).await.unwrap();
-        until("three voters", async || (replica.status().unwrap().voters.len() == 3).then_some(()))
-            .await;
-    }
-    cluster
+    let config = |number| config(root, &format!("node{number}"), Origin::Resume);
+    replicas::start(3, |number| Cluster::builder().config(config(number))).await
 }
 
 async fn wait_until_member(joining: &Cluster) {

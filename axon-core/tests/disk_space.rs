@@ -10,6 +10,7 @@ use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
 use axon_core::transport::memory::MemNetwork;
 use axon_core::types::LogIndex;
 use axon_core::{Cluster, Config, Error};
+use axon_testkit::{replicas, until};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,17 +26,6 @@ const AMPLE: u64 = 1 << 30;
 /// Much longer than an in-memory disk takes, even on a busy machine.
 const SYNC_P99_MAX: Duration = Duration::from_millis(150);
 
-async fn until<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + DEADLINE;
-    loop {
-        if let Some(value) = condition().await {
-            return value;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 /// A replica and its disk.
 struct Node {
     cluster: Cluster,
@@ -43,32 +33,23 @@ struct Node {
 }
 
 impl Node {
-    async fn start(root: &Path, network: &MemNetwork, number: usize) -> Self {
-        let disk = FaultyDisk::new();
-        let name = format!("node{number}");
-        let origin = match number {
-            1 => Origin::Resume,
-            _ => Origin::Join(vec!["node1".into()]),
+    /// Starts a cluster of `count` replicas.
+    async fn start(root: &Path, count: u64) -> Vec<Self> {
+        let network = MemNetwork::new();
+        let disks: Vec<FaultyDisk> = (0..count).map(|_| FaultyDisk::new()).collect();
+        let describe = |number| {
+            let disk = Arc::new(disks[number as usize - 1].clone());
+            replicas::in_memory(&network, number)
+                .data_dir(root.join(format!("node{number}")))
+                .storage(Arc::new(DiskEngine::on(disk, 1 << 20)))
+                .settings(|config| {
+                    config.disk_low_bytes = LOW_BYTES;
+                    config.disk_reserve_bytes = RESERVE_BYTES;
+                    config.sync_p99_max = SYNC_P99_MAX;
+                })
         };
-        let config = Config {
-            data_dir: Some(root.join(&name)),
-            origin,
-            disk_low_bytes: LOW_BYTES,
-            disk_reserve_bytes: RESERVE_BYTES,
-            sync_p99_max: SYNC_P99_MAX,
-            name: name.clone(),
-            ..Config::default()
-        };
-        let builder = Cluster::builder()
-            .config(config)
-            .transport(Arc::new(network.transport(&name)))
-            .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)));
-        if number == 1 {
-            builder.clone().create_cluster().await.unwrap();
-        }
-        let cluster = builder.start().await.unwrap();
-        cluster.wait_ready(DEADLINE).await.unwrap();
-        Self { cluster, disk }
+        let started = replicas::start(count, describe).await;
+        started.into_iter().zip(disks).map(|(cluster, disk)| Self { cluster, disk }).collect()
     }
 
     fn status(&self) -> Status {
@@ -111,17 +92,7 @@ async fn start_three(root: &Path) -> Vec<Node> {
         .with_ansi(false)
         .with_test_writer()
         .try_init();
-    let network = MemNetwork::new();
-    let mut nodes = Vec::new();
-    for number in 1..=3 {
-        nodes.push(Node::start(root, &network, number).await);
-    }
-    until("three voters", async || {
-        let settled = |status: Status| status.voters.len() == 3 && !status.joint;
-        nodes.iter().all(|node| settled(node.status())).then_some(())
-    })
-    .await;
-    nodes
+    Node::start(root, 3).await
 }
 
 fn leader(nodes: &[Node]) -> Option<usize> {
@@ -130,14 +101,7 @@ fn leader(nodes: &[Node]) -> Option<usize> {
 
 /// Waits until all replicas have applied the same entries, and checks that their states are equal.
 async fn converge(nodes: &[Node]) {
-    until("all replicas have applied everything", async || {
-        let applied: BTreeSet<LogIndex> =
-            nodes.iter().map(|node| node.status().applied_index).collect();
-        (applied.len() == 1).then_some(())
-    })
-    .await;
-    let hashes: BTreeSet<u128> = nodes.iter().map(|node| node.status().state_hash).collect();
-    assert_eq!(hashes.len(), 1, "the replicas are equal");
+    replicas::converge(nodes.iter().map(|node| &node.cluster)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -243,8 +207,7 @@ async fn a_paused_replica_catches_up_when_it_is_needed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_keeps_running_on_a_completely_full_disk() {
     let root = tempfile::tempdir().unwrap();
-    let network = MemNetwork::new();
-    let node = Node::start(root.path(), &network, 1).await;
+    let node = Node::start(root.path(), 1).await.remove(0);
     node.put("k").await.unwrap();
     let reserve = root.path().join("node1").join("reserve");
     let has_reserve = || node.disk.paths().contains(&reserve);
@@ -337,7 +300,7 @@ async fn a_leader_on_a_slow_disk_transfers_leadership_and_reports_the_reason() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_replica_halts_when_its_log_fails() {
     let root = tempfile::tempdir().unwrap();
-    let node = Node::start(root.path(), &MemNetwork::new(), 1).await;
+    let node = Node::start(root.path(), 1).await.remove(0);
     // Opens the session, so that the next put is a single entry.
     node.put("k").await.unwrap();
     until("the disk is idle", async || {

@@ -10,6 +10,7 @@ use axon_core::transport::memory::MemNetwork;
 use axon_core::txn::Op;
 use axon_core::types::{KeyRange, NodeId};
 use axon_core::{Cluster, Error};
+use axon_testkit::until;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use std::future::poll_fn;
@@ -344,9 +345,7 @@ async fn an_absent_replica_and_a_clean_stop_are_not_logged_again_and_again() {
         replica
     };
     let (one, two, three) = (start("one").await, start("two").await, start("three").await);
-    while one.status().unwrap().voters.len() < 3 {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("three voters", async || (one.status().unwrap().voters.len() == 3).then_some(())).await;
     // Calls that meet a stopped replica return an error, and log none.
     for replica in [&one, &two, &three] {
         let store = replica.store();

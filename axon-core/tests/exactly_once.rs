@@ -9,6 +9,7 @@ use axon_core::transport::memory::{Faults, MemNetwork};
 use axon_core::txn::{Compare, Op, Relation};
 use axon_core::types::{KeyRange, Revision};
 use axon_core::{Cluster, Error};
+use axon_testkit::replicas;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use std::sync::Arc;
@@ -23,61 +24,23 @@ struct World {
     cluster: Vec<Cluster>,
 }
 
-/// Runs `story` with one seed, or with `SEEDS` of them.
-fn simulate<F: Future<Output = ()>>(first: u64, story: impl Fn(World) -> F) {
+/// Runs `test` with one seed, or with `SEEDS` of them.
+fn simulate<F: Future<Output = ()>>(first: u64, test: impl Fn(World) -> F) {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(1);
     for seed in first..first + seeds {
         println!("seed {seed}");
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        runtime.unwrap().block_on(async {
-            simulation::begin(seed);
-            let world = World::make().await;
-            story(world).await;
-            simulation::end();
-        });
-    }
-}
-
-async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = runtime::now() + DEADLINE;
-    loop {
-        if let Some(value) = condition() {
-            return value;
-        }
-        assert!(runtime::now() < deadline, "timeout: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        axon_testkit::simulate(seed, async { test(World::make().await).await });
     }
 }
 
 impl World {
     async fn make() -> Self {
         let network = MemNetwork::new();
-        let mut cluster = Vec::new();
-        for number in 1..=3_u64 {
-            let address = format!("n{number}");
-            let join = Origin::Join(vec!["n1".into()]);
-            let config = Config {
-                name: format!("node{number}"),
-                listen: Some(address.clone()),
-                origin: if number == 1 { Origin::Init(None) } else { join },
-                request_timeout: DEADLINE,
-                ..Config::default()
-            };
-            let transport = Arc::new(network.transport(&address));
-            let starting = Cluster::builder().config(config).transport(transport).start();
-            let replica = simulation::on_node(number, starting).await.unwrap();
-            replica.wait_ready(DEADLINE).await.unwrap();
-            cluster.push(replica);
-        }
-        let world = Self { network, cluster };
-        until("three voters", || {
-            let mut statuses = world.cluster.iter().map(Cluster::status);
-            let all = statuses.all(|status| status.is_ok_and(|status| status.voters.len() == 3));
-            all.then_some(())
-        })
-        .await;
-        world
+        let describe = |number| {
+            replicas::in_memory(&network, number)
+                .settings(|config| config.request_timeout = DEADLINE)
+        };
+        Self { cluster: replicas::start(3, describe).await, network }
     }
 
     /// Lets about one frame in `frames` break its channel, with all requests in flight.
@@ -100,18 +63,7 @@ impl World {
     /// are equal.
     async fn converge(&self) -> Status {
         self.network.heal();
-        let statuses = until("all have applied the same", || {
-            let statuses: Result<Vec<Status>, Error> =
-                self.cluster.iter().map(Cluster::status).collect();
-            let statuses = statuses.ok()?;
-            let equal = statuses.windows(2).all(|two| two[0].applied_index == two[1].applied_index);
-            equal.then_some(statuses)
-        })
-        .await;
-        for status in &statuses {
-            assert_eq!(status.state_hash, statuses[0].state_hash, "{statuses:?}");
-        }
-        statuses[0].clone()
+        replicas::converge(&self.cluster).await
     }
 
     /// Counts the applied entries: more than the writes, if some were retried.

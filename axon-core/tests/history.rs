@@ -6,6 +6,7 @@ use axon_core::runtime::{self, simulation};
 use axon_core::status::{Metrics, Status};
 use axon_core::transport::memory::MemNetwork;
 use axon_core::{Cluster, Config, Error, Op};
+use axon_testkit::{replicas, simulate, until};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -15,64 +16,20 @@ const DEADLINE: Duration = Duration::from_mins(1);
 const BUDGET: u64 = 1 << 20;
 const SMALL: History = History::Keep { bytes: BUDGET, age: Duration::from_hours(1) };
 
-async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = runtime::now() + DEADLINE;
-    loop {
-        if let Some(value) = condition() {
-            return value;
-        }
-        assert!(runtime::now() < deadline, "not within {DEADLINE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-/// Runs `test` on one thread with a paused clock, from `seed`.
-fn simulate<F: Future>(seed: u64, test: F) -> F::Output {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(seed);
-        let output = test.await;
-        simulation::end();
-        output
-    })
-}
-
 /// Replicas in memory, by number.
 struct Replicas(BTreeMap<u64, Cluster>);
 
 impl Replicas {
     async fn three(history: History) -> Self {
         let network = MemNetwork::default();
-        let mut replicas = Self(BTreeMap::new());
-        for number in 1..=3 {
-            let origin = match number {
-                1 => Origin::Init(None),
-                _ => Origin::Join(vec!["n1".into()]),
-            };
-            let config = Config {
-                name: format!("node{number}"),
-                listen: Some(format!("n{number}")),
-                origin,
-                history,
-                ..Config::default()
-            };
-            let transport = Arc::new(network.transport(&format!("n{number}")));
-            let starting = Cluster::builder().config(config).transport(transport).start();
-            let replica = simulation::on_node(number, starting).await.unwrap();
-            replicas.0.insert(number, replica);
-            until("it votes", || {
-                let statuses = replicas.statuses()?;
-                let voting = statuses.iter().all(|status| status.voters.len() as u64 == number);
-                voting.then_some(())
-            })
-            .await;
-        }
-        replicas
+        let describe = |number| {
+            replicas::in_memory(&network, number).settings(|config| config.history = history)
+        };
+        Self((1..).zip(replicas::start(3, describe).await).collect())
     }
 
     fn statuses(&self) -> Option<Vec<Status>> {
-        self.0.values().map(|replica| replica.status().ok()).collect()
+        replicas::statuses(self.0.values())
     }
 
     fn metrics(&self) -> Vec<Metrics> {
@@ -81,7 +38,7 @@ impl Replicas {
 
     /// Returns the number of the leader.
     async fn leader(&self) -> u64 {
-        until("there is a leader", || {
+        until("there is a leader", async || {
             let mut all = self.0.iter();
             let leader_of = |replica: &Cluster| {
                 let status = replica.status().ok()?;
@@ -103,16 +60,7 @@ impl Replicas {
 
     /// Waits until all replicas have applied the same entries, and checks that their states are equal.
     async fn converge(&self) -> Metrics {
-        until("all have applied the same", || {
-            let statuses = self.statuses()?;
-            statuses.windows(2).all(|two| two[0].applied_index == two[1].applied_index).then(|| {
-                for status in &statuses {
-                    assert_eq!(status.state_hash, statuses[0].state_hash, "{statuses:?}");
-                    assert_eq!(status.compacted_revision, statuses[0].compacted_revision);
-                }
-            })
-        })
-        .await;
+        replicas::converge(self.0.values()).await;
         let metrics = self.metrics();
         for one in &metrics {
             let past = |metrics: &Metrics| (metrics.history_bytes, metrics.swept_revision);
@@ -145,7 +93,7 @@ fn the_history_stays_within_its_bytes_during_writes_and_changes_of_leader() {
             }
             assert!(most > BUDGET, "more was written than the budget holds");
             assert!(most < BUDGET * 3 / 2, "seed {seed}: {most} bytes");
-            until("all is swept", || {
+            until("all is swept", async || {
                 let done = |one: &Metrics| {
                     one.history_bytes <= BUDGET && one.swept_revision == one.compacted_revision
                 };
@@ -170,7 +118,7 @@ fn latest_only_keeps_no_history() {
             most = most.max(bytes.max().unwrap());
         }
         assert!(most < 400 << 10, "{most} bytes of 800 KiB");
-        until("nothing of the past is left", || {
+        until("nothing of the past is left", async || {
             replicas.metrics().iter().all(|metrics| metrics.history_bytes == 0).then_some(())
         })
         .await;
@@ -189,7 +137,7 @@ fn history_ages_without_writes() {
         replicas.overwrite(2).await;
         let written = runtime::now();
         let mut gone = begun;
-        until("it is gone", || {
+        until("it is gone", async || {
             let metrics = replicas.metrics();
             assert!(metrics.iter().all(|one| one.compacted_revision.0 <= 40));
             if metrics.iter().any(|one| one.compacted_revision.0 == 40) && gone == begun {
@@ -229,7 +177,7 @@ async fn a_restart_keeps_the_size_and_the_limits_of_the_history() {
             let puts = (0..50).map(|key| store.put(format!("key {key}"), vec![life; 1 << 10]));
             futures_util::future::try_join_all(puts).await.unwrap();
         }
-        let metrics = until("the history is within its budget", || {
+        let metrics = until("the history is within its budget", async || {
             let metrics = cluster.metrics();
             let swept = metrics.swept_revision == metrics.compacted_revision;
             (metrics.history_bytes <= BUDGET && swept).then_some(metrics)
@@ -251,7 +199,7 @@ fn a_repeated_transaction_with_compacted_reads_fails_but_was_applied() {
         let once = store.with_idempotency_key("a request").unwrap();
         let swap = || once.txn().then([Op::get("k"), Op::put("k", "2")]).commit();
         let done = swap().await.unwrap();
-        until("its past is forgotten", || {
+        until("its past is forgotten", async || {
             let statuses = replicas.statuses()?;
             let forgotten =
                 statuses.iter().all(|status| status.compacted_revision >= done.revision);
@@ -283,9 +231,9 @@ async fn data_that_is_deleted_and_forgotten_gives_its_disk_space_back() {
         store.put(format!("large/{number}"), vec![7; 1_000_000]).await.unwrap();
     }
     let file_bytes = || cluster.metrics().state_disk_bytes;
-    until("all is in the file", || (file_bytes() > 90_000_000).then_some(())).await;
+    until("all is in the file", async || (file_bytes() > 90_000_000).then_some(())).await;
     store.prefix("large/").delete().await.unwrap();
-    until("the file is small", || (file_bytes() < 8 << 20).then_some(())).await;
+    until("the file is small", async || (file_bytes() < 8 << 20).then_some(())).await;
     assert!(cluster.metrics().state_row_bytes < 1 << 20);
     assert_eq!(store.get("kept").await.unwrap().unwrap().value, "v");
 }

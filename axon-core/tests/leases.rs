@@ -6,6 +6,7 @@ use axon_core::store::{Lease, Store};
 use axon_core::transport::memory::{Cut, MemNetwork};
 use axon_core::txn::Op;
 use axon_core::{Cluster, Error};
+use axon_testkit::replicas;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -20,40 +21,15 @@ struct World {
     replicas: Vec<Cluster>,
 }
 
-fn simulate<F: Future<Output = ()>>(story: impl Fn(World) -> F) {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(1);
-        story(World::make().await).await;
-        simulation::end();
-    });
+fn simulate<F: Future<Output = ()>>(test: impl Fn(World) -> F) {
+    axon_testkit::simulate(1, async { test(World::make().await).await });
 }
 
 impl World {
     async fn make() -> Self {
         let network = MemNetwork::new();
-        let mut replicas = Vec::new();
-        for number in 1..=3_u64 {
-            let address = format!("n{number}");
-            let join = Origin::Join(vec!["n1".into()]);
-            let config = Config {
-                name: format!("node{number}"),
-                listen: Some(address.clone()),
-                origin: if number == 1 { Origin::Init(None) } else { join },
-                ..Config::default()
-            };
-            let transport = Arc::new(network.transport(&address));
-            let starting = Cluster::builder().config(config).transport(transport).start();
-            let replica = simulation::on_node(number, starting).await.unwrap();
-            replica.wait_ready(DEADLINE).await.unwrap();
-            replicas.push(replica);
-        }
-        let world = Self { network, replicas };
-        while world.replicas[0].status().unwrap().voters.len() < 3 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        world
+        let replicas = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+        Self { network, replicas }
     }
 
     fn store(&self, number: usize) -> Store {
@@ -156,10 +132,7 @@ fn a_leader_without_a_quorum_keeps_no_lease_alive() {
 /// The log gets the remaining time of a lease that was not kept alive for minutes.
 #[test]
 fn a_long_lease_keeps_its_remaining_time_in_a_new_term() {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(1);
+    axon_testkit::simulate(1, async {
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster::open(directory.path()).await.unwrap();
         let leases = cluster.store().leases();
@@ -179,7 +152,6 @@ fn a_long_lease_keeps_its_remaining_time_in_a_new_term() {
         );
         let left = leases.get(used).await.unwrap().remaining;
         assert!(left.abs_diff(ttl) < Duration::from_secs(5), "{left:?}");
-        simulation::end();
     });
 }
 

@@ -4,6 +4,8 @@ use axon_core::cluster::Builder;
 use axon_core::error::StorageError;
 use axon_core::types::ClusterId;
 use axon_core::{Cluster, Error};
+use axon_testkit::replicas::{self, until_all_vote};
+use axon_testkit::until;
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
@@ -28,41 +30,16 @@ async fn ready(builder: Builder) -> Cluster {
     replica
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let looking = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(DEADLINE, looking).await.unwrap_or_else(|_| panic!("timeout: {what}"));
-}
-
-async fn wait_all_voters(replicas: &[Cluster]) {
-    let all = || {
-        let statuses = replicas.iter().map(Cluster::status).collect::<Result<Vec<_>, _>>();
-        let Ok(statuses) = statuses else { return false };
-        let ids: BTreeSet<_> = statuses.iter().map(|status| status.node_id).collect();
-        statuses.iter().all(|status| ids.iter().eq(&status.voters))
-    };
-    until("all are voters", all).await;
-}
-
 fn cluster_id(replica: &Cluster) -> ClusterId {
     replica.status().unwrap().cluster_id
 }
 
 /// Starts three replicas with data. The first one created the cluster, the others joined it.
-async fn start_three(root: &Path, [a, b, c]: &[String; 3]) -> [Cluster; 3] {
-    let first = replica(root, "n1", a);
-    first.clone().create_cluster().await.unwrap();
-    let replicas = [
-        ready(first).await,
-        ready(replica(root, "n2", b).join([a])).await,
-        ready(replica(root, "n3", c).join([a])).await,
-    ];
-    wait_all_voters(&replicas).await;
+async fn start_three(root: &Path, addresses: &[String; 3]) -> [Cluster; 3] {
+    let describe = |number| replica(root, &format!("n{number}"), &addresses[number as usize - 1]);
+    let replicas = replicas::start(3, describe).await;
     replicas[0].store().put("color", "green").await.unwrap();
-    replicas
+    replicas.try_into().unwrap()
 }
 
 async fn lose_disk(root: &Path, name: &str, replica: &Cluster) {
@@ -143,20 +120,23 @@ async fn one_list_of_members_works_for_every_start_even_with_an_empty_disk() {
         let reason = one.readiness().unwrap_err().to_string();
         reason.contains(&format!("waiting for {} ", addresses[2]))
     };
-    until("they report the missing member", || waits(&first) && waits(&second)).await;
+    until("they report the missing member", async || {
+        (waits(&first) && waits(&second)).then_some(())
+    })
+    .await;
 
     let mut replicas = [first, second, start(2).await];
     for replica in &replicas {
         replica.wait_ready(DEADLINE).await.unwrap();
     }
-    wait_all_voters(&replicas).await;
+    until_all_vote(&replicas).await;
     let id = cluster_id(&replicas[0]);
     replicas[0].store().put("color", "green").await.unwrap();
     for number in 0..3 {
         lose_disk(dir.path(), &format!("n{}", number + 1), &replicas[number]).await;
         replicas[number] = start(number).await;
         replicas[number].wait_ready(DEADLINE).await.unwrap();
-        wait_all_voters(&replicas).await;
+        until_all_vote(&replicas).await;
         assert_eq!(cluster_id(&replicas[number]), id);
         let found = replicas[number].store().get("color").await.unwrap();
         assert_eq!(found.unwrap().value, "green");

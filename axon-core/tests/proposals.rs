@@ -4,6 +4,7 @@ use axon_core::Cluster;
 use axon_core::config::{Config, Origin};
 use axon_core::runtime::{self, simulation};
 use axon_core::transport::memory::MemNetwork;
+use axon_testkit::replicas;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,18 +17,10 @@ const THREE_SYNCS: Duration = Duration::from_millis(12);
 
 #[test]
 fn a_write_waits_only_for_the_batches_before_it() {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(1);
+    axon_testkit::simulate(1, async {
         let network = MemNetwork::new();
-        let config =
-            Config { listen: Some("n1".into()), origin: Origin::Init(None), ..Config::default() };
-        let starting =
-            Cluster::builder().config(config).transport(Arc::new(network.transport("n1"))).start();
-        let replica = simulation::on_node(1, starting).await.unwrap();
-        replica.wait_ready(Duration::from_mins(1)).await.unwrap();
-
+        let replica =
+            replicas::start(1, |number| replicas::in_memory(&network, number)).await.remove(0);
         let store = replica.store();
         let client = |client: u64| {
             let store = store.clone();
@@ -50,6 +43,5 @@ fn a_write_waits_only_for_the_batches_before_it() {
         assert!(longest <= THREE_SYNCS, "p50 {:?}, {longest:?} at most", waited[waited.len() / 2]);
         let entries = replica.metrics().log.appended_entries;
         assert!(entries < CLIENTS * PUTS / 4, "{entries} entries: a batch is one");
-        simulation::end();
     });
 }

@@ -7,6 +7,7 @@ use axon_core::store::{Child, Cursor, Listing, PAGE_BYTES_MAX, Query, ReadConsis
 use axon_core::transport::memory::{Cut, MemNetwork};
 use axon_core::types::{KeyRange, KeyValue, Revision};
 use axon_core::{Cluster, Config, Store};
+use axon_testkit::replicas;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -340,33 +341,10 @@ async fn past_revisions_are_readable_and_future_ones_are_rejected() {
     cluster.shutdown().await.unwrap();
 }
 
-/// Three replicas in memory, on a network of their own.
-async fn three(network: &MemNetwork) -> Vec<Cluster> {
-    let mut cluster = Vec::new();
-    for number in 1..=3 {
-        let address = format!("n{number}");
-        let config = Config {
-            name: format!("node{number}"),
-            data_dir: None,
-            listen: Some(address.clone()),
-            origin: match number {
-                1 => Origin::Init(None),
-                _ => Origin::Join(vec!["n1".into()]),
-            },
-            ..Config::default()
-        };
-        let transport = Arc::new(network.transport(&address));
-        let replica = Cluster::builder().config(config).transport(transport).start().await.unwrap();
-        replica.wait_ready(DEADLINE).await.unwrap();
-        cluster.push(replica);
-    }
-    cluster
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_behind_waits_for_a_cursors_revision() {
     let network = MemNetwork::new();
-    let cluster = three(&network).await;
+    let cluster = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
     let local = |replica: usize| {
         let store = cluster[replica].store();
         store.with_consistency(ReadConsistency::Local).with_timeout(DEADLINE)
@@ -412,14 +390,7 @@ async fn a_replica_that_is_behind_waits_for_a_cursors_revision() {
 
 /// Runs `test` on one thread with a paused clock.
 fn simulate<F: Future>(test: F) -> F::Output {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(7);
-        let output = test.await;
-        simulation::end();
-        output
-    })
+    axon_testkit::simulate(7, test)
 }
 
 #[test]

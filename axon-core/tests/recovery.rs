@@ -7,65 +7,30 @@ use axon_core::error::StorageError;
 use axon_core::recovery::{self, Recovered, Survey};
 use axon_core::types::{ClusterId, NodeId};
 use axon_core::{Cluster, Config, Error};
+use axon_testkit::replicas::{self, leader};
+use axon_testkit::until;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-async fn until<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + DEADLINE;
-    loop {
-        if let Some(value) = condition().await {
-            return value;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 fn config(root: &Path, name: &str, origin: Origin) -> Config {
     Config {
-        name: name.into(),
-        data_dir: Some(root.join(name)),
-        listen: Some("127.0.0.1:0".into()),
-        origin,
         // Everything after the last checkpoint is only in the log.
         checkpoint_interval: Duration::from_hours(1),
-        ..Config::default()
+        ..replicas::config(root, name, origin)
     }
 }
 
 /// Starts three voters; returns them and the cluster's id.
 async fn start_three(root: &Path) -> (Vec<Cluster>, ClusterId) {
-    Cluster::init(config(root, "node1", Origin::Resume)).await.unwrap();
-    let first = Cluster::start(config(root, "node1", Origin::Resume)).await.unwrap();
-    first.wait_ready(DEADLINE).await.unwrap();
-    let address = first.members().unwrap()[0].member.peer_address.clone();
-    let mut cluster = vec![first];
-    for name in ["node2", "node3"] {
-        let joining = config(root, name, Origin::Join(vec![address.clone()]));
-        cluster.push(Cluster::start(joining).await.unwrap());
-    }
-    until("three voters", async || {
-        let voters = |replica: &Cluster| replica.status().map_or(0, |status| status.voters.len());
-        cluster.iter().all(|replica| voters(replica) == 3).then_some(())
-    })
-    .await;
+    let config = |number| config(root, &format!("node{number}"), Origin::Resume);
+    let cluster = replicas::start(3, |number| Cluster::builder().config(config(number))).await;
     // Returns once no membership change is in progress: during one, the previous voters still count.
     cluster[0].promote(NodeId(3)).await.unwrap();
     let id = cluster[0].status().unwrap().cluster_id;
     (cluster, id)
-}
-
-/// Returns the index of the leader.
-async fn leader(cluster: &[Cluster]) -> usize {
-    until("a leader", async || {
-        let is_leader =
-            |replica: &Cluster| replica.status().is_ok_and(|status| status.raft_state.is_leader());
-        cluster.iter().position(is_leader)
-    })
-    .await
 }
 
 /// Surveys directories of replicas that have just crashed, once their locks are released.

@@ -5,6 +5,7 @@
 use crate::support::{Launcher, Site};
 use axon_launcher::probe::NodeClient;
 use axon_launcher::secret::AccessToken;
+use axon_testkit::until;
 use hyper::Method;
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpStream};
@@ -118,13 +119,12 @@ async fn a_rolling_restart_under_load_takes_one_node_down_at_a_time_and_loses_no
 
     let place = format!("operations/{}", begun["id"]);
     let mut most_down = 0;
-    let ended = site
-        .until("the rolling restart ends", async || {
-            most_down = most_down.max(ports.iter().filter(|port| !listens(**port)).count());
-            let operation = launcher.api(Method::GET, &place, "").await.1;
-            (operation["state"] != "running").then_some(operation)
-        })
-        .await;
+    let ended = until("the rolling restart ends", async || {
+        most_down = most_down.max(ports.iter().filter(|port| !listens(**port)).count());
+        let operation = launcher.api(Method::GET, &place, "").await.1;
+        (operation["state"] != "running").then_some(operation)
+    })
+    .await;
     let written = writer.end().await;
     assert_eq!(ended["state"], "done", "{ended}");
     assert_eq!(most_down, 1, "one node is down at a time");
@@ -229,7 +229,7 @@ async fn a_first_node_that_lost_its_directory_joins_again_with_a_new_id() {
     launcher
         .until_node("node1", |node| node["membership"] == "voter" && node["node_id"] != lost)
         .await;
-    site.until("the lost id has left", async || {
+    until("the lost id has left", async || {
         let status = site.status(site.base_port + 10).await;
         let members = [&status["voters"], &status["learners"]];
         let gone = members.iter().all(|ids| !ids.as_array().is_some_and(|ids| ids.contains(&lost)));
@@ -283,12 +283,11 @@ async fn a_node_that_keeps_halting_stays_down_with_its_reason_until_it_is_starte
     assert_eq!(launcher.control("stop/node3", "").await.0, 200);
     std::fs::write(&broken, "").unwrap();
     assert_eq!(launcher.control("start/node3", "").await.0, 500);
-    let down = site
-        .until("node3 stays down", async || {
-            let (_, node) = launcher.api(Method::GET, "nodes/node3", "").await;
-            (node["state"] == "crashed" && node["next_start"].is_null()).then_some(node)
-        })
-        .await;
+    let down = until("node3 stays down", async || {
+        let (_, node) = launcher.api(Method::GET, "nodes/node3", "").await;
+        (node["state"] == "crashed" && node["next_start"].is_null()).then_some(node)
+    })
+    .await;
     assert_eq!((&down["failures"], &down["exit"]["code"]), (&json!(5), &json!(3)), "{down}");
     let trouble = down["trouble"].as_str().unwrap();
     assert!(
@@ -311,20 +310,17 @@ async fn a_rolling_restart_ends_with_its_launcher_or_when_it_is_cancelled_and_al
         let (status, begun) = launcher.api(Method::POST, "actions/rolling_restart", "").await;
         assert_eq!(status, 202, "{begun}");
         let down = (0..3).map(|n| site.base_port + 10 * n).collect::<Vec<u16>>();
-        site.until("a node is down", async || {
-            down.iter().any(|port| !listens(*port)).then_some(())
-        })
-        .await;
+        until("a node is down", async || down.iter().any(|port| !listens(*port)).then_some(()))
+            .await;
         format!("operations/{}", begun["id"])
     };
     let place = roll(&launcher).await;
     assert_eq!(launcher.api(Method::POST, &format!("{place}/cancel"), "").await.0, 200);
-    let ended = site
-        .until("it is cancelled", async || {
-            let operation = launcher.api(Method::GET, &place, "").await.1;
-            (operation["state"] != "running").then_some(operation)
-        })
-        .await;
+    let ended = until("it is cancelled", async || {
+        let operation = launcher.api(Method::GET, &place, "").await.1;
+        (operation["state"] != "running").then_some(operation)
+    })
+    .await;
     assert_eq!(
         (&ended["state"], &ended["steps"][2]["state"]),
         (&json!("cancelled"), &json!("cancelled"))

@@ -4,6 +4,7 @@
 //! `AXON_SERVER_BIN`.
 
 use crate::support::{Launcher, Site};
+use axon_testkit::until;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
@@ -69,7 +70,7 @@ async fn an_added_node_becomes_a_voter_and_a_deleted_one_leaves_nothing_behind()
     assert!(launcher.nodes().await.get("node4").is_none());
     assert!(!site.data().join("nodes/node4").exists());
     assert!(!site.data().join("trash/node4").exists());
-    site.until("node4 is no member", async || {
+    until("node4 is no member", async || {
         (site.members(site.base_port).await == ["node1", "node2", "node3"]).then_some(())
     })
     .await;
@@ -115,7 +116,7 @@ async fn without_a_quorum_writes_are_rejected_until_a_node_is_started() {
     }
     let nodes = launcher.nodes().await;
     assert!(is(&nodes["node2"], "status", "offline") && is(&nodes["node1"], "status", "online"));
-    site.until("a write is rejected", async || {
+    until("a write is rejected", async || {
         (site.put(site.base_port, "k", "2").await == 503).then_some(())
     })
     .await;
@@ -124,7 +125,7 @@ async fn without_a_quorum_writes_are_rejected_until_a_node_is_started() {
     for _ in 0..2 {
         assert_eq!(launcher.control("start/node2", "").await.0, 200);
     }
-    site.until("a write succeeds", async || {
+    until("a write succeeds", async || {
         (site.put(site.base_port, "k", "3").await == 200).then_some(())
     })
     .await;
@@ -197,7 +198,7 @@ async fn a_node_that_lost_its_directory_joins_again_with_a_new_id() {
             .until_node("node2", |node| online_voter(node) && node["node_id"] != lost)
             .await;
         lost = back["node_id"].clone();
-        site.until("the lost id has left", async || {
+        until("the lost id has left", async || {
             let members = site.members(site.base_port).await;
             (members == ["node1", "node2", "node3", "node4"]).then_some(())
         })
@@ -262,7 +263,7 @@ async fn a_first_start_killed_at_any_point_ends_in_one_cluster() {
     let mut cluster = Value::Null;
     for (what, reached) in points {
         let launcher = site.begin();
-        site.until(what, async || reached().then_some(())).await;
+        until(what, async || reached().then_some(())).await;
         launcher.kill();
         let found = site.manifest()["cluster_id"].clone();
         assert!(cluster.is_null() || cluster == found, "{what}: {found} after {cluster}");
@@ -286,7 +287,7 @@ async fn a_first_start_killed_at_random_moments_ends_in_one_cluster() {
         let moment = Duration::from_millis(random.random_range(0..40_u64).pow(2));
         let launcher = site.begin();
         let begun = Instant::now();
-        site.until("the moment comes", async || (begun.elapsed() >= moment).then_some(())).await;
+        until("the moment comes", async || (begun.elapsed() >= moment).then_some(())).await;
         launcher.kill();
         let found = site.manifest()["cluster_id"].clone();
         let launcher = site.launch().await;
@@ -307,12 +308,11 @@ async fn one_cluster_of_three(site: &Site, launcher: &Launcher<'_>) -> Value {
     assert_eq!(ids.len(), 3);
     for port in [0, 10, 20].map(|offset| site.base_port + offset) {
         let what = format!("the node at {port} knows three voters");
-        let status = site
-            .until(&what, async || {
-                let status = site.status(port).await;
-                (status["voters"].as_array()?.len() == 3).then_some(status)
-            })
-            .await;
+        let status = until(&what, async || {
+            let status = site.status(port).await;
+            (status["voters"].as_array()?.len() == 3).then_some(status)
+        })
+        .await;
         assert_eq!(status["cluster_id"], cluster);
         assert_eq!(site.members(port).await, ["node1", "node2", "node3"], "no ghosts");
     }
@@ -349,7 +349,7 @@ async fn an_interrupted_deletion_is_finished_by_the_next_launcher() {
         let launcher = site.launch().await;
         launcher.until_node("node4", Value::is_null).await;
         assert!(!site.data().join("nodes/node4").exists(), "{mark}");
-        site.until("node4 is no member", async || {
+        until("node4 is no member", async || {
             (site.members(site.base_port).await == ["node1", "node2", "node3"]).then_some(())
         })
         .await;

@@ -2,6 +2,7 @@
 
 use crate::support::Site;
 use axon_launcher::process::Process;
+use axon_testkit::until;
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
@@ -207,7 +208,7 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
     put("/api/v1/roles/root", &[json], permissions);
     put("/api/v1/roles/reader", &[json], r#"{"permissions":[{"allow":"read","prefix":"a/"}]}"#);
     put("/api/v1/users/ada", &[json], r#"{"password":"correct horse","roles":["root"]}"#);
-    site.until("the launcher requires a user", async || {
+    until("the launcher requires a user", async || {
         (status(port, "GET /api/control/nodes", &[]) == 401).then_some(())
     })
     .await;
@@ -267,7 +268,7 @@ async fn a_client_that_no_node_vouches_for_is_no_operator() {
     assert!([&b"401"[..], b"503"].contains(&&head[9..]), "{}", head.escape_ascii());
 
     let marker = site.data().join("users");
-    site.until("the launcher knows of the user", async || marker.exists().then_some(())).await;
+    until("the launcher knows of the user", async || marker.exists().then_some(())).await;
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 

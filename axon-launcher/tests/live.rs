@@ -2,6 +2,7 @@
 
 use crate::support::feed::{Feed, Message, ask, get};
 use crate::support::{Launcher, Site};
+use axon_testkit::until;
 use axum::body::Body;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -114,7 +115,7 @@ async fn events_survive_the_launcher_and_a_stream_starts_again() {
         let (_, page) = get(launcher.port, "/api/v1/events?kind=leader_elected").await;
         page["events"].as_array().filter(|events| !events.is_empty()).cloned()
     };
-    let elections = site.until("an election is recorded", recorded).await;
+    let elections = until("an election is recorded", recorded).await;
     let mut terms: Vec<u64> = elections.iter().map(|e| e["term"].as_u64().unwrap()).collect();
     let count = terms.len();
     terms.dedup();
@@ -184,7 +185,7 @@ async fn a_log_is_followed_across_its_rotation() {
     let gap = feed.until("a gap", |m| m.event == "gap").await;
     assert!(gap[gap.len() - 1].data["dropped"].as_u64().unwrap() > 1_000);
     let aside = path.with_extension("log.1");
-    site.until("the log is rotated", async || {
+    until("the log is rotated", async || {
         (aside.exists() && path.metadata().unwrap().len() < 1 << 20).then_some(())
     })
     .await;
@@ -276,7 +277,7 @@ async fn a_request_for_an_unknown_or_silent_node_is_rejected() {
     let problem: Value = serde_json::from_slice(&problem).unwrap();
     assert_eq!((status, &problem["code"]), (503, &json!("not_ready")));
     assert_eq!(problem["retryable"], true);
-    site.until("the lost quorum is recorded", async || {
+    until("the lost quorum is recorded", async || {
         let (_, page) = get(port, "/api/v1/events?kind=quorum_lost").await;
         let found = page["events"].as_array().unwrap().len();
         assert!(found <= 1, "once: {page}");

@@ -8,6 +8,7 @@ use axon_core::storage::Space;
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::redb::RedbState;
 use axon_core::testing::tamper::tamper;
+use axon_testkit::until;
 use hyper::Method;
 use serde_json::Value;
 use std::sync::Arc;
@@ -59,13 +60,11 @@ async fn a_node_whose_state_differs_halts_and_joins_again_as_a_new_one() {
     assert!(kept.join("identity").exists() && kept.join("state.redb").exists());
     assert!(!directory.join("quarantine").exists());
     let hash = async |port| site.status(port).await["state_hash"].clone();
-    site.until("the states are equal", async || {
-        (hash(first).await == hash(third).await).then_some(())
-    })
-    .await;
+    until("the states are equal", async || (hash(first).await == hash(third).await).then_some(()))
+        .await;
 
     let back = format!("node3 was quarantined as id {id}, and is back as id");
-    site.until("its return is recorded", async || {
+    until("its return is recorded", async || {
         let found = events(&launcher, "quarantined").await;
         found.iter().any(|event| event["text"].as_str().unwrap().starts_with(&back)).then_some(())
     })

@@ -3,8 +3,9 @@
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
-use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::{Answer, Client, PATIENCE, Server};
+use axon_testkit::within;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};

@@ -1,7 +1,10 @@
 //! Tests clusters of three processes: formation, crashes, removal and replacement.
 
-use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::harness::cluster::write_secret;
+use axon_testkit::harness::ports;
+use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::PATIENCE;
+use axon_testkit::within;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
@@ -17,21 +20,66 @@ struct Cluster {
     _root: tempfile::TempDir,
 }
 
-struct Node {
-    name: String,
-    directory: PathBuf,
+/// A node that keeps its ports and its directory across restarts.
+pub struct Node {
+    pub name: String,
+    pub directory: PathBuf,
     flags: Vec<String>,
-    process: Option<Running>,
+    pub process: Option<Running>,
 }
 
 impl Node {
-    fn start(&mut self) {
-        let flags: Vec<&str> = self.flags.iter().map(String::as_str).collect();
-        self.process = Some(Running::start(&flags));
+    /// Describes three nodes with directories under `root`, each of which joins the others. Starts nothing.
+    pub fn three(root: &Path) -> Vec<Self> {
+        let base = ports::find(3).unwrap();
+        let address = |at: u16, offset| format!("127.0.0.1:{}", base + at * ports::STEP + offset);
+        let node = |at: u16| {
+            let name = format!("node{}", at + 1);
+            let (api, peer) = (address(at, 0), address(at, 1));
+            let others = [1, 2].map(|other| address((at + other) % 3, 1)).join(",");
+            let flags = [
+                "run",
+                "--name",
+                &name,
+                "--listen",
+                &api,
+                "--peer-listen",
+                &peer,
+                "--join",
+                &others,
+            ];
+            let flags = flags.map(String::from).to_vec();
+            Self { directory: root.join(&name), name, flags, process: None }
+        };
+        (0..3).map(node).collect()
+    }
+
+    /// Creates a cluster of this node alone, and returns its id.
+    #[track_caller]
+    pub fn init(&self) -> String {
+        let directory = self.directory.to_str().unwrap();
+        let (code, out, err) = run_to_end(&["init", "--name", &self.name, "--data-dir", directory]);
+        assert_eq!(code, 0, "{err}");
+        out.trim().to_owned()
+    }
+
+    /// Returns the arguments that run the node with the data in `directory`.
+    pub fn arguments<'a>(&'a self, directory: &'a Path) -> Vec<&'a str> {
+        let flags = self.flags.iter().map(String::as_str);
+        flags.chain(["--data-dir", directory.to_str().unwrap()]).collect()
+    }
+
+    /// Starts a process that the caller owns.
+    pub fn run(&self) -> Running {
+        Running::start(&self.arguments(&self.directory))
+    }
+
+    pub fn start(&mut self) {
+        self.process = Some(self.run());
     }
 
     #[track_caller]
-    fn running(&self) -> &Running {
+    pub fn running(&self) -> &Running {
         self.process.as_ref().expect("the node runs")
     }
 
@@ -39,7 +87,7 @@ impl Node {
         self.process.take().expect("the node runs").kill();
     }
 
-    fn status(&self) -> Option<Value> {
+    pub fn status(&self) -> Option<Value> {
         self.running().get_json("/v1/status")
     }
 
@@ -76,55 +124,18 @@ impl Node {
     }
 }
 
-/// Returns a loopback address that no other process uses, because a connection of another process could take
-/// a port during a restart.
-fn host() -> Ipv4Addr {
-    static NEXT: AtomicU8 = AtomicU8::new(1);
-    if !cfg!(target_os = "linux") {
-        return Ipv4Addr::LOCALHOST;
-    }
-    let [.., high, low] = std::process::id().to_be_bytes();
-    Ipv4Addr::new(127, 64 + NEXT.fetch_add(1, Ordering::Relaxed), high, low)
-}
-
-/// Creates the file with the secret of the cluster.
-fn secret_file(root: &Path) -> String {
-    let path = root.join("secret");
-    fs::write(&path, "86a3f7d0c1e95b24d1e0937ab5c2f846\n").unwrap();
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-    path.to_str().unwrap().to_owned()
-}
-
-fn free_ports(host: Ipv4Addr) -> [u16; 6] {
-    let listeners = [(); 6].map(|()| TcpListener::bind((host, 0)).unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port())
-}
-
 impl Cluster {
     /// Creates a cluster without starting its nodes.
     #[track_caller]
     fn init() -> Self {
         let root = tempfile::tempdir().unwrap();
-        let host = host();
-        let ports = free_ports(host);
-        let peers: Vec<String> = (0..3).map(|n| format!("{host}:{}", ports[2 * n + 1])).collect();
-        let secret = secret_file(root.path());
-        let node = |number: usize| {
-            let name = format!("node{}", number + 1);
-            let directory = root.path().join(&name);
-            let listen = format!("{host}:{}", ports[2 * number]);
-            let others = peers.iter().filter(|peer| **peer != peers[number]);
-            let others = others.cloned().collect::<Vec<_>>().join(",");
-            let path = directory.to_str().unwrap();
-            let flags = ["run", "--name", &name, "--data-dir", path, "--listen", &listen];
-            let mut flags = flags.map(String::from).to_vec();
-            flags.extend(["--peer-listen", &peers[number], "--join", &others].map(String::from));
-            flags.extend(["--secret-file".into(), secret.clone()]);
-            Node { name, directory, flags, process: None }
-        };
-        let nodes: Vec<Node> = (0..3).map(node).collect();
-        let first = nodes[0].directory.to_str().unwrap();
-        assert_eq!(run_to_end(&["init", "--name", "node1", "--data-dir", first]).0, 0);
+        let secret = root.path().join("secret");
+        write_secret(&secret).unwrap();
+        let mut nodes = Node::three(root.path());
+        for node in &mut nodes {
+            node.flags.extend(["--secret-file", secret.to_str().unwrap()].map(String::from));
+        }
+        nodes[0].init();
         Self { nodes, _root: root }
     }
 
@@ -357,7 +368,7 @@ fn a_removed_node_exits_and_cannot_return() {
     let term = |place: usize| cluster.nodes[place].status().unwrap()["term"].clone();
     let before = [term(leader), term(other)];
     // If it starts again, it exits again and does not disturb the others.
-    let flags: Vec<&str> = cluster.nodes[removed].flags.iter().map(String::as_str).collect();
+    let flags = cluster.nodes[removed].arguments(&cluster.nodes[removed].directory);
     let (code, _, err) = run_to_end(&flags);
     assert_eq!(code, 4, "{err}");
     let until = Instant::now() + Duration::from_secs(5);

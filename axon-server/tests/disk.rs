@@ -5,21 +5,24 @@
 //! explains why.
 #![cfg(target_os = "linux")]
 
-use axon_testkit::harness::running::{Running, request, run_to_end, within};
+use crate::cluster::Node;
+use axon_testkit::harness::mount::Mount;
+use axon_testkit::harness::running::{Running, request, run_to_end};
 use axon_testkit::server::PATIENCE;
+use axon_testkit::within;
 use serde_json::Value;
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// Enough for a few log segments and the state.
-const SIZE_MIB: u64 = 160;
+const SIZE_MIB: usize = 160;
 const INSIDE: &str = "AXON_TEST_NAMESPACE";
 
 /// Runs the test at the path `test` again in a namespace where it may mount. Returns `true` inside it.
@@ -34,55 +37,25 @@ fn may_mount(test: &str) -> bool {
     }
     let myself = std::env::current_exe().unwrap();
     command.arg(myself).args([test, "--exact", "--nocapture"]).env(INSIDE, "1");
-    let status = command.status().expect("this test needs the program `unshare`");
+    let output =
+        command.stderr(Stdio::inherit()).output().expect("this test needs the program `unshare`");
+    let printed = String::from_utf8_lossy(&output.stdout);
     assert!(
-        status.success(),
-        "the test failed or may not mount: run it as root, or where user namespaces are allowed"
+        printed.contains("ok. 1 passed"),
+        "the test failed or may not mount: run it as root, or where user namespaces are allowed\n{printed}"
     );
     false
 }
 
-struct Node {
-    name: String,
-    directory: PathBuf,
-    join: Option<String>,
-    process: Option<Running>,
+/// Mounts a small file system over the directory of `node`, and moves the node's data into a directory on it.
+fn mount(node: &mut Node) -> Mount {
+    fs::create_dir(&node.directory).unwrap();
+    let mount = Mount::over(&node.directory, SIZE_MIB).unwrap();
+    node.directory.push("data");
+    mount
 }
 
 impl Node {
-    fn new(root: &Path, number: usize, join: Option<String>) -> Self {
-        let name = format!("node{number}");
-        let directory = root.join(&name);
-        fs::create_dir(&directory).unwrap();
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", &format!("size={SIZE_MIB}m"), "tmpfs"]).arg(&directory);
-        assert!(mount.status().unwrap().success(), "the file system is mounted");
-        Self { name, directory, join, process: None }
-    }
-
-    fn data_dir(&self) -> String {
-        self.directory.join("data").to_str().unwrap().to_owned()
-    }
-
-    fn start(&mut self) {
-        let data_dir = self.data_dir();
-        let mut flags = vec!["run", "--name", &self.name, "--data-dir", &data_dir];
-        flags.extend(["--listen", "127.0.0.1:0"]);
-        if let Some(member) = &self.join {
-            flags.extend(["--join", member]);
-        }
-        self.process = Some(Running::start(&flags));
-    }
-
-    #[track_caller]
-    fn running(&self) -> &Running {
-        self.process.as_ref().expect("the node runs")
-    }
-
-    fn status(&self) -> Option<Value> {
-        self.running().get_json("/v1/status")
-    }
-
     fn is_low(&self) -> bool {
         self.status().is_some_and(|status| status["disk"]["low"] == true)
     }
@@ -96,7 +69,7 @@ impl Node {
 
     /// Fills the disk completely.
     fn fill(&self) {
-        let path = self.directory.join("filler");
+        let path = self.directory.with_file_name("filler");
         let mut file = fs::OpenOptions::new().append(true).create(true).open(path).unwrap();
         for size in [1 << 20, 4 << 10, 1] {
             let part = vec![1; size];
@@ -105,7 +78,7 @@ impl Node {
     }
 
     fn free(&self) {
-        fs::remove_file(self.directory.join("filler")).unwrap();
+        fs::remove_file(self.directory.with_file_name("filler")).unwrap();
     }
 }
 
@@ -146,25 +119,13 @@ impl Load {
     }
 }
 
-fn three(root: &Path) -> Vec<Node> {
-    let mut first = Node::new(root, 1, None);
-    assert_eq!(run_to_end(&["init", "--name", "node1", "--data-dir", &first.data_dir()]).0, 0);
-    first.start();
-    let member = within(PATIENCE, "the first node's peer address", || {
-        let members = first.running().get_json("/v1/members")?;
-        Some(members["members"][0]["peer_address"].as_str()?.to_owned())
-    });
-    let mut nodes = vec![first];
-    for number in 2..=3 {
-        let mut node = Node::new(root, number, Some(member.clone()));
-        node.start();
-        nodes.push(node);
-    }
+fn start(nodes: &mut [Node]) {
+    nodes[0].init();
+    nodes.iter_mut().for_each(Node::start);
     within(PATIENCE, "three voters", || {
         let voters = |node: &Node| Some(node.status()?["voters"].as_array()?.len());
         nodes.iter().all(|node| voters(node) == Some(3)).then_some(())
     });
-    nodes
 }
 
 /// Waits until each node has answered `method` with `status`; returns the last body.
@@ -186,7 +147,9 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
         return;
     }
     let root = tempfile::tempdir().unwrap();
-    let mut nodes = three(root.path());
+    let mut nodes = Node::three(root.path());
+    let _mounts: Vec<Mount> = nodes.iter_mut().map(mount).collect();
+    start(&mut nodes);
     all_answer(&nodes, "PUT", "before", 200);
     let load = Load::on(&nodes);
 

@@ -1,7 +1,8 @@
 //! Tests metrics, status and logs of running nodes.
 
-use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::within;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;

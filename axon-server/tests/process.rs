@@ -139,7 +139,7 @@ fn a_signal_stops_the_server_cleanly_without_losing_data() {
         assert!(server.call("GET", "/v1/status", "").contains(&id));
         server.call("PUT", &format!("/kv/life{life}"), r#"{"value":"v"}"#);
         server.signal(signal);
-        assert_eq!(wait(&mut server.child).code(), Some(0));
+        assert_eq!(server.exit_code(), Some(0));
     }
     let server = start(&data);
     for life in 0..2 {
@@ -184,7 +184,7 @@ fn a_killed_server_keeps_acknowledged_writes() {
             server.call("PUT", &format!("/kv/{life}-{key}"), r#"{"value":"v"}"#);
         }
         server.signal(Signal::KILL);
-        assert_eq!(wait(&mut server.child).code(), None);
+        assert_eq!(server.exit_code(), None);
     }
     let server = start(&data);
     for life in 0..3 {

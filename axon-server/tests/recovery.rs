@@ -1,49 +1,13 @@
 //! Tests the recovery of a cluster from one of three nodes.
 
-use axon_testkit::harness::running::{Running, run_to_end, within};
+use crate::cluster::Node;
+use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::PATIENCE;
+use axon_testkit::within;
 use serde_json::{Value, json};
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
-
-/// A node that keeps its ports across restarts.
-struct Node {
-    directory: PathBuf,
-    flags: Vec<String>,
-}
-
-impl Node {
-    fn start(&self) -> Running {
-        self.start_in(&self.directory)
-    }
-
-    /// Starts the node with the data in `directory`.
-    fn start_in(&self, directory: &Path) -> Running {
-        let mut flags: Vec<&str> = self.flags.iter().map(String::as_str).collect();
-        flags.extend(["--data-dir", directory.to_str().unwrap()]);
-        Running::start(&flags)
-    }
-}
-
-/// Prepares three nodes, on an address that no other process uses.
-fn nodes(root: &Path) -> Vec<Node> {
-    let [.., high, low] = std::process::id().to_be_bytes();
-    let linux = cfg!(target_os = "linux");
-    let host = if linux { Ipv4Addr::new(127, 97, high, low) } else { Ipv4Addr::LOCALHOST };
-    let listeners = [(); 6].map(|()| TcpListener::bind((host, 0)).unwrap());
-    let addresses = listeners.map(|listener| listener.local_addr().unwrap().to_string());
-    let node = |number: usize| {
-        let name = format!("node{}", number + 1);
-        let (listen, peers) = (&addresses[2 * number], &addresses[2 * number + 1]);
-        let others = [1, 2].map(|other| addresses[2 * ((number + other) % 3) + 1].clone());
-        let flags = ["run", "--name", &name, "--listen", listen, "--peer-listen", peers, "--join"];
-        let mut flags = flags.map(String::from).to_vec();
-        flags.push(others.join(","));
-        Node { directory: root.join(name), flags }
-    };
-    (0..3).map(node).collect()
-}
 
 /// Waits until `running` reports three voters and a leader; returns its status.
 #[track_caller]
@@ -90,7 +54,7 @@ fn check_old_member(
         let agreed = one["term"] == two["term"] && one["leader"]["id"] == two["leader"]["id"];
         (agreed && one["leader"]["id"] != json!(null)).then_some(one)
     });
-    let old = node.start_in(old_directory);
+    let old = Running::start(&node.arguments(old_directory));
     old.logged(&format!("rejects this replica: it belongs to cluster {lost}, this is {found}"));
     running[0]
         .logged(&format!("rejects this replica: it belongs to cluster {found}, this is {lost}"));
@@ -103,7 +67,7 @@ fn check_old_member(
     assert_eq!((&status["term"], &status["voters"]), (&settled["term"], &settled["voters"]));
     assert_eq!(old.get_json("/kv").unwrap().get("after"), None);
     drop(old);
-    running[1] = node.start();
+    running[1] = node.run();
     three_voters(&running[1]);
     assert!(running[1].call("GET", "/kv/after", "").contains('w'));
 }
@@ -111,12 +75,10 @@ fn check_old_member(
 #[test]
 fn one_of_three_nodes_restores_acknowledged_writes_and_old_members_are_rejected() {
     let root = tempfile::tempdir().unwrap();
-    let nodes = nodes(root.path());
-    let first = nodes[0].directory.to_str().unwrap();
-    let (code, out, _) = run_to_end(&["init", "--name", "node1", "--data-dir", first]);
-    assert_eq!(code, 0);
-    let lost = out.trim();
-    let mut running: Vec<Running> = nodes.iter().map(Node::start).collect();
+    let nodes = Node::three(root.path());
+    let lost = nodes[0].init();
+    let lost = lost.as_str();
+    let mut running: Vec<Running> = nodes.iter().map(Node::run).collect();
     three_voters(&running[0]);
     for number in 0..30 {
         let body = json!({ "value": format!("v{number}") }).to_string();
@@ -151,7 +113,7 @@ fn one_of_three_nodes_restores_acknowledged_writes_and_old_members_are_rejected(
     assert_eq!((made["id"].as_u64(), made["keys"].as_u64()), (Some(4), Some(30)));
     assert_ne!(found, lost);
 
-    let mut running: Vec<Running> = nodes.iter().map(Node::start).collect();
+    let mut running: Vec<Running> = nodes.iter().map(Node::run).collect();
     for server in &running {
         let status = three_voters(server);
         assert_eq!(status["cluster_id"], found);

@@ -4,8 +4,10 @@ use crate::access::{TOKEN, call, connect, private, start_first, trusting};
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
-use axon_testkit::harness::running::{Running, within};
+use axon_testkit::harness::running::Running;
 use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::until;
+use axon_testkit::within;
 use futures_util::future::join_all;
 use rustls::ClientConfig;
 use std::cell::{Cell, RefCell};
@@ -54,15 +56,6 @@ async fn under_load(
     println!("{} puts, none failed", puts.get());
 }
 
-async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !condition().await {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(PATIENCE, waiting).await.expect(what);
-}
-
 /// Replaces a file in one step.
 fn replace(file: &Path, content: &str) {
     std::fs::rename(private(&file.with_extension("new"), content), file).unwrap();
@@ -103,7 +96,7 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
             for node in [&second, &third] {
                 let changes =
                     || node.logged("serving").concat().matches("certificate has changed").count();
-                until("it follows", async || changes() > done).await;
+                until("it follows", async || (changes() > done).then_some(())).await;
             }
         }
         for node in nodes {
@@ -145,7 +138,7 @@ async fn certificates_and_tokens_are_replaced_under_load() {
             sleep_until(begun + Duration::from_secs(5) * (round - 1)).await;
             let (new, latest) = (format!("{TOKEN}-{round}"), install(round));
             replace(&tokens, &format!("{new}\n{}\n", token.borrow()));
-            until("both are in use", async || put(node.api, &latest, &new).await.is_ok()).await;
+            until("both are in use", async || put(node.api, &latest, &new).await.ok()).await;
             put(node.api, &latest, &token.replace(new)).await.expect("the previous token is valid");
         }
     })

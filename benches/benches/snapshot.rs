@@ -7,7 +7,7 @@
 //!
 //! Data is stored in the build directory or in `AXON_BENCH_DIR`.
 
-use axon_benches::{Replicas, bench, until};
+use axon_benches::{Replicas, bench};
 use axon_core::Config;
 use axon_core::commands::{Command, LoggedCommand, Put};
 use axon_core::state::transfer::{SnapshotSink, SnapshotSource};
@@ -17,6 +17,7 @@ use axon_core::storage::disk::RealDisk;
 use axon_core::storage::redb::RedbState;
 use axon_core::types::LogIndex;
 use axon_core::{Store, codec};
+use axon_testkit::until;
 use bytes::Bytes;
 use criterion::{
     BenchmarkGroup, BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group,
@@ -132,7 +133,7 @@ async fn short(keys: u64) -> Replicas {
         }
     };
     axon_benches::drive(&cluster.stores(), FILLERS, keys, put).await;
-    let is_short = || Ok(cluster.cluster(0).status()?.purged_index.0 > 0);
+    let is_short = async || (cluster.cluster(0).status().ok()?.purged_index.0 > 0).then_some(());
     until("the log is short", is_short).await;
     cluster
 }

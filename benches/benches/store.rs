@@ -6,10 +6,11 @@
 //!
 //! Data is stored in the build directory or in `AXON_BENCH_DIR`.
 
+use axon_benches::Replicas;
 use axon_benches::bench::{self, Totals};
-use axon_benches::{Replicas, until};
 use axon_core::store::ReadConsistency;
 use axon_core::{Compare, Op, Store};
+use axon_testkit::until;
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use std::time::Duration;
@@ -83,7 +84,7 @@ async fn start(replicas: usize, filled: u64) -> Replicas {
     axon_benches::drive(&stores, FILLERS, filled, fill).await;
     let all = stores[0].snapshot().await.expect("it is ready").revision();
     for at in 0..replicas {
-        let has_all = || Ok(cluster.cluster(at).status()?.revision >= all);
+        let has_all = async || (cluster.cluster(at).status().ok()?.revision >= all).then_some(());
         until("every replica has every key", has_all).await;
     }
     cluster

@@ -7,20 +7,15 @@ pub mod bench;
 
 use axon_core::cluster::Builder;
 use axon_core::config::Promotion;
-use axon_core::status::{Membership, RaftState};
-use axon_core::{Cluster, Error, Store};
+use axon_core::status::RaftState;
+use axon_core::{Cluster, Store};
+use axon_testkit::{DEADLINE, until};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
-
-/// Longer than a join, a catch-up and a promotion take on a busy machine.
-const DEADLINE: Duration = Duration::from_mins(1);
-
-/// The interval of polling.
-const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// A cluster of replicas in this process. Its methods panic on errors, because a benchmark cannot handle
 /// them.
@@ -58,15 +53,11 @@ impl Replicas {
     ) -> Self {
         let data = tempfile::tempdir_in(parent).expect("the benchmark's directory is writable");
         let mut replicas = Self { running: Vec::new(), started: 0, data: Some(data) };
-        for at in 0..count {
-            let builder = change(at, replicas.next());
-            if at == 0 {
-                let created = builder.clone().create_cluster().await;
-                created.expect("the directory is empty and writable");
-            }
-            replicas.add(builder).await;
-        }
-        until("every replica is a voter", || replicas.all_vote()).await;
+        let builders: Vec<Builder> = (0..count).map(|at| change(at, replicas.next())).collect();
+        let describe = |number| builders[number as usize - 1].clone();
+        let started = axon_testkit::replicas::start(count as u64, describe).await;
+        let running = started.into_iter().zip(builders);
+        replicas.running = running.map(|(cluster, builder)| Replica { cluster, builder }).collect();
         replicas
     }
 
@@ -96,7 +87,10 @@ impl Replicas {
     pub async fn remove_last(&mut self) {
         let Replica { cluster, .. } = self.running.pop().expect("one was added");
         // The counter is updated shortly after the snapshot is installed.
-        until("a snapshot is installed", || Ok(cluster.metrics().snapshots_installed > 0)).await;
+        until("a snapshot is installed", async || {
+            (cluster.metrics().snapshots_installed > 0).then_some(())
+        })
+        .await;
         let status = cluster.status().expect("it was running until now");
         self.running[0].cluster.remove(status.node_id).await.expect("it can be spared");
         // A removed replica stops by itself.
@@ -127,13 +121,15 @@ impl Replicas {
     pub async fn make_leader(&self, at: usize) {
         let cluster = &self.running[at].cluster;
         let id = cluster.status().expect("it is running").node_id;
-        let begun = Instant::now();
-        while self.leader() != Some(at) {
-            assert!(begun.elapsed() < DEADLINE, "replica {at} does not become the leader");
-            // Rejected if it is the leader already, or not possible yet.
+        until(&format!("replica {at} is the leader"), async || {
+            if self.leader() == Some(at) {
+                return Some(());
+            }
+            // Rejected while it is not possible yet.
             let _ = cluster.transfer_leadership(Some(id)).await;
-            tokio::time::sleep(POLL_EVERY).await;
-        }
+            None
+        })
+        .await;
     }
 
     /// Returns one of the replicas.
@@ -197,30 +193,12 @@ impl Replicas {
         let cluster = open(builder.clone()).await;
         self.running.push(Replica { cluster, builder });
     }
-
-    fn all_vote(&self) -> Result<bool, Error> {
-        let members = self.running[0].cluster.members()?;
-        let voters = members.iter().filter(|member| member.membership == Membership::Voter);
-        Ok(voters.count() == self.running.len())
-    }
 }
 
 async fn open(builder: Builder) -> Cluster {
     let cluster = builder.start().await.expect("the replica opens");
     cluster.wait_ready(DEADLINE).await.expect("the replica becomes ready");
     cluster
-}
-
-/// Waits until `holds` returns true.
-///
-/// # Panics
-/// When it does not within a minute, or returns an error.
-pub async fn until(what: &str, mut holds: impl FnMut() -> Result<bool, Error>) {
-    let begun = Instant::now();
-    while !holds().unwrap_or_else(|error| panic!("{what}: {error}")) {
-        assert!(begun.elapsed() < DEADLINE, "not within {} s: {what}", DEADLINE.as_secs());
-        tokio::time::sleep(POLL_EVERY).await;
-    }
 }
 
 /// Calls `ask` with a store and a number, `count` times from `tasks` concurrent tasks that are spread over

@@ -4,11 +4,14 @@
 //! first seed. A difference prints the seed that repeats it.
 
 use super::{Gateway, call, encoded, is_installed};
+use axon_testkit::harness::ports;
+use axon_testkit::harness::process::Process;
 use axon_testkit::server::{Client, PATIENCE};
+use axon_testkit::until;
 use serde_json::{Value, json};
 use std::env;
-use std::net::{SocketAddr, TcpListener};
-use std::process::{Child, Command, Stdio};
+use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -18,7 +21,7 @@ const REQUESTS: u64 = 12;
 
 /// A real etcd. It is killed when dropped.
 pub(super) struct Etcd {
-    child: Child,
+    _process: Process,
     pub(super) address: SocketAddr,
     _directory: tempfile::TempDir,
 }
@@ -26,30 +29,19 @@ pub(super) struct Etcd {
 impl Etcd {
     pub(super) async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let (address, peer) = (free(), format!("http://{}", free()));
+        let port = ports::find(1).unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        let peer = format!("http://127.0.0.1:{}", port + 1);
         let client = format!("http://{address}");
         let mut command = Command::new("etcd");
         command.arg("--data-dir").arg(directory.path().join("data"));
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(["--initial-cluster", &format!("default={peer}"), "--log-level", "error"]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let etcd = Self { child: command.spawn().unwrap(), address, _directory: directory };
-        let serving = async {
-            while TcpStream::connect(address).await.is_err() {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(PATIENCE, serving).await.expect("etcd starts");
-        etcd
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let process =
+            Process::spawn("etcd", &mut command, &directory.path().join("etcd.log")).unwrap();
+        until("etcd listens", async || TcpStream::connect(address).await.ok()).await;
+        Self { _process: process, address, _directory: directory }
     }
 }
 

@@ -6,6 +6,7 @@ use axon_server::cli::args::{Command, parse};
 use axon_server::cli::import;
 use axon_testkit::harness::running::{program, wait};
 use axon_testkit::server::{Client, PATIENCE, Server};
+use axon_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::Read;
@@ -128,12 +129,9 @@ async fn follows_changes_until_it_is_interrupted() {
     let line = ["import-etcd", "--from", &between, "--to", &destination];
     let mut child = program(&line).spawn().unwrap();
     let copied = async |what: &str| {
-        let equal = async {
-            while pairs(to.address).await != pairs(from.address).await {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(PATIENCE, equal).await.unwrap_or_else(|_| panic!("not copied: {what}"));
+        let is_equal =
+            async || (pairs(to.address).await == pairs(from.address).await).then_some(());
+        until(&format!("copied: {what}"), is_equal).await;
     };
     copied("the first key").await;
     store.put("second", "2").await.unwrap();

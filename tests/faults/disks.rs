@@ -9,12 +9,13 @@ use axon_testkit::harness::ledger::Ledger;
 use axon_testkit::harness::load::{Latencies, Load};
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::stream::Stream;
-use axon_testkit::harness::{Check, PATIENCE, until, v1};
+use axon_testkit::harness::{Check, PATIENCE, v1};
+use axon_testkit::try_until;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::process::Command;
 
 /// How long strace may take to attach.
 const ATTACH_MAX: Duration = Duration::from_millis(500);
@@ -49,7 +50,7 @@ async fn tamper(cluster: &mut Cluster, node: usize, action: &str, trace: &Path) 
     command.arg(trace).args(["-e", &format!("inject=fdatasync,fsync:{action}")]);
     let output = cluster.root().join("strace.log");
     let strace = Process::spawn("strace", &mut command, &output);
-    let mut strace = strace.map_err(|error| format!("{SKIPPED}{error}"))?;
+    let strace = strace.map_err(|error| format!("{SKIPPED}{error}"))?;
     tokio::time::sleep(ATTACH_MAX).await;
     // strace exits with the process it is attached to, which may be soon.
     let attached = strace.id().is_some() || cluster.nodes[node].pid().is_none();
@@ -88,7 +89,7 @@ async fn fail(
     stream.acknowledged_after(Instant::now()).await?;
     let trace = cluster.root().join(format!("syncs-of-node{}", node + 1));
     let strace = tamper(cluster, node, "error=EIO", &trace).await?;
-    let exited = until("the process has exited", PATIENCE, async || {
+    let exited = try_until("the process has exited", PATIENCE, async || {
         Ok(cluster.nodes[node].pid().is_none().then(SystemTime::now))
     })
     .await?;
@@ -152,7 +153,7 @@ async fn block(cluster: &mut Cluster, nodes: [usize; 2], name: &str) -> Check<us
         }
     }
     drop((first, second));
-    until("a put is acknowledged again", PATIENCE, async || {
+    try_until("a put is acknowledged again", PATIENCE, async || {
         let put = v1::put("blocked/after", "x");
         cluster.http.write(cluster.addresses()[0], &put).await.map(Some)
     })
@@ -171,7 +172,7 @@ pub async fn slow(run: &Run) -> Check<String> {
         let mut strace = tamper(cluster, leader, &delay, Path::new("/dev/null")).await?;
         let (mut during, moved) = measure(cluster, async |cluster| {
             let begun = Instant::now();
-            let moved = until("leadership has moved", MOVE_MAX, async || {
+            let moved = try_until("leadership has moved", MOVE_MAX, async || {
                 Ok(cluster.leader().await.filter(|now| *now != leader))
             });
             moved.await.map(|_| begun.elapsed())

@@ -6,7 +6,8 @@ use crate::faults::{Fault, Faults, PROCESS_FAULTS};
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::Setup;
 use axon_testkit::harness::http::{Answer, Call, Http};
-use axon_testkit::harness::{Check, until, v1};
+use axon_testkit::harness::{Check, v1};
+use axon_testkit::try_until;
 use hyper::{Method, StatusCode};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -46,7 +47,7 @@ pub async fn run(run: &Run) -> Check<String> {
         cluster.start_all()?;
         cluster.until_ready().await?;
         let held = lessees.end().await?;
-        until("all leases have ended", Duration::from_secs(TTL_SECONDS_MAX + 3), async || {
+        try_until("all leases have ended", Duration::from_secs(TTL_SECONDS_MAX + 3), async || {
             let listed = cluster.http.get_json(cluster.addresses()[0], "/v1/leases").await?;
             Ok((listed["leases"] == json!([])).then_some(()))
         })

@@ -4,7 +4,8 @@ use crate::Run;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
-use axon_testkit::harness::{Check, until, v1};
+use axon_testkit::harness::{Check, v1};
+use axon_testkit::try_until;
 use hyper::{Method, StatusCode};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
@@ -49,7 +50,7 @@ async fn pause(cluster: &mut Cluster, key: &str) -> Check<(usize, usize)> {
     cluster.nodes[leader].process()?.signal(Signal::STOP)?;
     let paused = Instant::now();
     let other = cluster.nodes[(leader + 1) % NODES].address();
-    let replaced = until("the others write", PAUSE, async || {
+    let replaced = try_until("the others write", PAUSE, async || {
         http.write(other, &v1::put(key, "after")).await.map(Some)
     })
     .await;
@@ -79,7 +80,7 @@ pub async fn removed(run: &Run) -> Check<String> {
     run.on(Setup::default(), async |cluster| {
         cluster.add_node().await?;
         // The fourth must not be the leader: its pause would start an election.
-        let leader = until("another node is the leader", PAUSE, async || {
+        let leader = try_until("another node is the leader", PAUSE, async || {
             Ok(cluster.leader().await.filter(|leader| *leader != NODES))
         })
         .await?;

@@ -7,7 +7,8 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Http;
 use axon_testkit::harness::load::Latencies;
 use axon_testkit::harness::proc::memory_mib;
-use axon_testkit::harness::{Check, until, v1};
+use axon_testkit::harness::{Check, v1};
+use axon_testkit::try_until;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -51,7 +52,7 @@ async fn overload(cluster: &mut Cluster, time: Duration) -> Check<String> {
     ensure!(memory <= MEMORY_MIB_MAX, "a node took {memory:.0} MiB of memory");
     let mut latencies = Latencies::default();
     let nodes = cluster.addresses();
-    until("a hundred puts in a row are acknowledged as before", RECOVERY_MAX, async || {
+    try_until("a hundred puts in a row are acknowledged as before", RECOVERY_MAX, async || {
         for number in 0..100 {
             let sent = Instant::now();
             let put = v1::put(&format!("after/{number}"), "x");

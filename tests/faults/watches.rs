@@ -6,7 +6,8 @@ use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup};
 use axon_testkit::harness::events::{Event, Events, OpenError};
 use axon_testkit::harness::http::{Call, Http};
-use axon_testkit::harness::{Check, PATIENCE, until, v1};
+use axon_testkit::harness::{Check, PATIENCE, v1};
+use axon_testkit::try_until;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
@@ -208,7 +209,7 @@ impl Writers {
     }
 
     async fn until_written(&self, changes: u64) -> Check {
-        until(&format!("{changes} changes are written"), PATIENCE, async || {
+        try_until(&format!("{changes} changes are written"), PATIENCE, async || {
             Ok((self.changes.load(Ordering::Relaxed) >= changes).then_some(()))
         })
         .await

@@ -62,10 +62,7 @@ pub fn run(name: &str) {
 
 /// Runs the commands of `text` with `seed`, and returns the script with the actual output.
 fn execute(text: &str, seed: u64) -> String {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(seed);
+    axon_testkit::simulate(seed, async {
         let mut world = World::default();
         let mut printed = String::new();
         for block in parse(text) {
@@ -84,7 +81,6 @@ fn execute(text: &str, seed: u64) -> String {
             let output = if output.is_empty() { "ok\n" } else { &output };
             write!(printed, "{}\n---\n{output}\n", block.input.join("\n")).unwrap();
         }
-        simulation::end();
         printed.truncate(printed.trim_end().len());
         printed + "\n"
     })

@@ -24,8 +24,6 @@ use tokio::task::JoinHandle;
 
 /// The time limit of a command, in simulated time.
 pub const DEADLINE: Duration = Duration::from_mins(1);
-/// The interval between checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Replicas and their network.
 #[derive(Default)]
@@ -206,12 +204,6 @@ impl World {
 
 /// Waits until `condition` holds.
 pub async fn until<T>(place: &str, mut condition: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = runtime::now() + DEADLINE;
-    loop {
-        match condition() {
-            Ok(value) => return value,
-            Err(state) => assert!(runtime::now() < deadline, "{place}: timeout: {state}"),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let found = axon_testkit::try_until(place, DEADLINE, async || condition().map(Some)).await;
+    found.unwrap_or_else(|error| panic!("{error}"))
 }

@@ -7,6 +7,7 @@ use axon_core::storage::{Completion, LogRecord, LogStore, PurgeMark};
 use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
 use axon_core::testing::log_suite::{LogUnderTest, check_log};
 use axon_core::types::LogIndex;
+use axon_testkit::{DEADLINE, within};
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
@@ -44,22 +45,16 @@ fn the_write_ahead_log_on_a_faulty_disk_conforms() {
             let mut test = wal(Arc::new(disk.clone()), Path::new("/data/log"), TINY);
             // Once the next segment is prepared, the next sync is one of the log itself.
             test.fail_next_sync = Some(Box::new(move || {
-                wait_until(|| {
-                    disk.paths().iter().any(|path| path.ends_with("0000000000000002.wal"))
+                within(DEADLINE, "the next segment exists", || {
+                    disk.paths()
+                        .iter()
+                        .any(|path| path.ends_with("0000000000000002.wal"))
+                        .then_some(())
                 });
                 disk.fail_sync(1, fault);
             }));
             test
         });
-    }
-}
-
-/// Waits for background work.
-fn wait_until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timeout");
-        std::thread::yield_now();
     }
 }
 
@@ -99,7 +94,9 @@ fn a_log_that_is_purged_stays_small() {
     let bytes = || -> u64 {
         disk.paths().iter().map(|path| disk.contents(path).unwrap().len() as u64).sum()
     };
-    wait_until(|| bytes() <= 5 * TINY.segment_bytes && log.metrics().disk_bytes == bytes());
+    within(DEADLINE, "the segments are deleted", || {
+        (bytes() <= 5 * TINY.segment_bytes && log.metrics().disk_bytes == bytes()).then_some(())
+    });
 }
 
 #[test]

@@ -13,6 +13,7 @@ use axon_core::storage::{Completion, LogRecord, LogState, LogStore, PurgeMark, R
 use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
 use axon_core::testing::rng::Rng;
 use axon_core::types::LogIndex;
+use axon_testkit::simulate;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,19 +35,6 @@ fn open(disk: &FaultyDisk) -> Result<Wal> {
 fn create(disk: &FaultyDisk) -> Result<()> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     Wal::create(&disk, directory(), LOG_ID, CONFIG)
-}
-
-/// Runs `future` as a simulation with `seed`.
-fn simulate<F: Future>(seed: u64, future: F) -> F::Output {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_time().start_paused(true).build().unwrap();
-    let output = runtime.block_on(async {
-        simulation::begin(seed);
-        future.await
-    });
-    drop(runtime);
-    simulation::end();
-    output
 }
 
 /// The expected contents of a log.

@@ -5,6 +5,7 @@ use axon_core::config::{Config, Origin};
 use axon_core::runtime::simulation;
 use axon_core::transport::memory::MemNetwork;
 use axon_core::types::LogIndex;
+use axon_testkit::replicas;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,24 +13,17 @@ const VALUE_BYTES: usize = 64 << 10;
 
 #[test]
 fn a_log_over_its_retention_is_purged_at_checkpoints_but_triggers_none() {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(1);
+    axon_testkit::simulate(1, async {
         let network = MemNetwork::new();
-        let config = Config {
-            listen: Some("n1".into()),
-            origin: Origin::Init(None),
-            log_retention_bytes: 1 << 20,
-            checkpoint_bytes: 1 << 30,
-            overlay_bytes_max: 2 << 30,
-            checkpoint_interval: Duration::from_hours(1),
-            ..Config::default()
+        let describe = |number| {
+            replicas::in_memory(&network, number).settings(|config| {
+                config.log_retention_bytes = 1 << 20;
+                config.checkpoint_bytes = 1 << 30;
+                config.overlay_bytes_max = 2 << 30;
+                config.checkpoint_interval = Duration::from_hours(1);
+            })
         };
-        let starting =
-            Cluster::builder().config(config).transport(Arc::new(network.transport("n1"))).start();
-        let replica = simulation::on_node(1, starting).await.unwrap();
-        replica.wait_ready(Duration::from_mins(1)).await.unwrap();
+        let replica = replicas::start(1, describe).await.remove(0);
         let store = replica.store();
         // About 16 MiB in ten seconds.
         let fill = async || {
@@ -48,6 +42,5 @@ fn a_log_over_its_retention_is_purged_at_checkpoints_but_triggers_none() {
         assert!(purged > LogIndex(200) && purged <= checkpoint, "purged up to {purged}");
         fill().await;
         assert_eq!(replica.metrics().checkpoints, 1, "only the requested checkpoint");
-        simulation::end();
     });
 }

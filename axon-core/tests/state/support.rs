@@ -24,14 +24,7 @@ pub const CLUSTER: ClusterId = ClusterId(0xa40);
 
 /// Runs `test` on one thread with a paused clock. Workers are tasks, which run while the test sleeps.
 pub fn simulate<F: Future>(test: F) -> F::Output {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(7);
-        let output = test.await;
-        simulation::end();
-        output
-    })
+    axon_testkit::simulate(7, test)
 }
 
 /// Lets all other tasks run until they wait.

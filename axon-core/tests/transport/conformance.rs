@@ -303,12 +303,8 @@ async fn a_restarted_replica_takes_over_its_address() {
 
 #[test]
 fn a_simulation_replays_from_its_seed() {
-    use axon_core::runtime::simulation;
     let run = |seed: u64| {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        runtime.unwrap().block_on(async {
-            simulation::begin(seed);
+        axon_testkit::simulate(seed, async {
             let Connected { network, a: _a, b: _b, mut dialed, mut accepted } = connected().await;
             let delay_max = Duration::from_millis(50);
             let faults = Faults { delay_max, break_probability: 0.02, ..Faults::default() };
@@ -324,7 +320,6 @@ fn a_simulation_replays_from_its_seed() {
                 }
                 trace.push(begun.elapsed());
             }
-            simulation::end();
             trace
         })
     };

@@ -9,6 +9,8 @@ use axon_core::transport::rpc::{self, Client, Hello};
 use axon_core::transport::tcp::TcpTransport;
 use axon_core::types::NodeId;
 use axon_core::{Cluster, codec};
+use axon_testkit::replicas::{self, config};
+use axon_testkit::until;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,38 +34,15 @@ fn secret() -> Secret {
     Secret::new("86a3f7d0c1e95b24d1e0937ab5c2f846").unwrap()
 }
 
-async fn start(root: &Path, name: &str, origin: Origin, secret: Option<Secret>) -> Cluster {
-    let config = Config {
-        name: name.into(),
-        data_dir: Some(root.join(name)),
-        listen: Some("127.0.0.1:0".into()),
-        origin,
-        secret,
-        ..Config::default()
-    };
-    if config.origin == Origin::Init(None) {
-        Cluster::init(config.clone()).await.unwrap();
-    }
-    Cluster::start(config).await.unwrap()
-}
-
 /// Starts two members with a shared secret; returns them and the peer address of the first one.
 async fn start_two(root: &Path) -> ([Cluster; 2], String) {
-    let first = start(root, "very-secret-name", Origin::Init(None), Some(secret())).await;
-    first.wait_ready(DEADLINE).await.unwrap();
-    let address = first.members().unwrap()[0].member.peer_address.clone();
-    let second = start(root, "second", Origin::Join(vec![address.clone()]), Some(secret())).await;
-    second.wait_ready(DEADLINE).await.unwrap();
-    until("two voters", || first.status().is_ok_and(|status| status.voters.len() == 2)).await;
-    ([first, second], address)
-}
-
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let describe = |number| {
+        let name = if number == 1 { "very-secret-name" } else { "second" };
+        Cluster::builder().config(config(root, name, Origin::Resume)).secret(secret())
+    };
+    let members = replicas::start(2, describe).await;
+    let address = members[0].members().unwrap()[0].member.peer_address.clone();
+    (members.try_into().unwrap(), address)
 }
 
 fn framed(frame: &[u8]) -> Vec<u8> {
@@ -135,10 +114,11 @@ async fn an_unauthenticated_client_learns_and_changes_nothing() {
 async fn a_replica_without_the_secret_cannot_join_and_reports_why() {
     let root = tempfile::tempdir().unwrap();
     let ([first, _second], address) = start_two(root.path()).await;
-    let joining = start(root.path(), "third", Origin::Join(vec![address]), None).await;
-    until("it reports the reason", || match joining.readiness() {
-        Err(Error::NotReady { reason }) => reason.contains("the secrets differ"),
-        _ => false,
+    let joining =
+        Cluster::start(config(root.path(), "third", Origin::Join(vec![address]))).await.unwrap();
+    until("it reports the reason", async || match joining.readiness() {
+        Err(Error::NotReady { reason }) => reason.contains("the secrets differ").then_some(()),
+        _ => None,
     })
     .await;
     assert_eq!(first.members().unwrap().len(), 2);

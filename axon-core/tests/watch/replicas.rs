@@ -4,52 +4,15 @@ use axon_core::config::Origin;
 use axon_core::store::{Store, WatchChange, WatchEvent, Watcher};
 use axon_core::types::{KeyRange, Revision};
 use axon_core::{Cluster, Config, Error};
+use axon_testkit::{replicas, until};
 use futures_util::StreamExt;
 use std::path::Path;
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-async fn until<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + DEADLINE;
-    loop {
-        if let Some(value) = condition().await {
-            return value;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-async fn start(root: &Path, name: &str, origin: Origin) -> Cluster {
-    let config = Config {
-        name: name.into(),
-        data_dir: Some(root.join(name)),
-        listen: Some("127.0.0.1:0".into()),
-        origin,
-        ..Config::default()
-    };
-    if config.origin == Origin::Init(None) {
-        Cluster::init(config.clone()).await.unwrap();
-    }
-    let cluster = Cluster::start(config).await.unwrap();
-    cluster.wait_ready(DEADLINE).await.unwrap();
-    cluster
-}
-
 async fn three(root: &Path) -> Vec<Cluster> {
-    let first = start(root, "node1", Origin::Init(None)).await;
-    let address = first.members().unwrap()[0].member.peer_address.clone();
-    let mut cluster = vec![first];
-    for name in ["node2", "node3"] {
-        cluster.push(start(root, name, Origin::Join(vec![address.clone()])).await);
-    }
-    until("three voters", async || {
-        let voters = |replica: &Cluster| replica.status().unwrap().voters.len();
-        cluster.iter().all(|replica| voters(replica) == 3).then_some(())
-    })
-    .await;
-    cluster
+    replicas::start(3, |number| replicas::on_disk(root, number)).await
 }
 
 async fn next(watcher: &mut Watcher) -> Result<WatchEvent, Error> {
@@ -78,11 +41,7 @@ async fn a_watcher_of_a_follower_sees_everything_once_while_leaders_die() {
     const PUTS: u64 = 300;
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = three(dir.path()).await;
-    let leader = until("a leader", async || {
-        let is_leader = |replica: &Cluster| replica.status().unwrap().raft_state.is_leader();
-        cluster.iter().position(is_leader)
-    })
-    .await;
+    let leader = replicas::leader(&cluster).await;
     let leader = cluster.remove(leader);
     let store = cluster[0].store();
     let mut from_start = store.prefix("n/").watch().from(1).start().await.unwrap();

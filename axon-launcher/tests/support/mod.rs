@@ -3,30 +3,27 @@
 pub mod feed;
 
 use axon_launcher::probe::{Answer, NodeClient};
-use axon_launcher::process::Process;
 use axon_launcher::secret::AccessToken;
 use axon_server::Token;
 use axon_server::wire::Members;
+use axon_testkit::harness::process::Process;
+use axon_testkit::harness::{binary, ports};
+use axon_testkit::until;
 use hyper::Method;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
-use std::fs::{self, File};
-use std::net::TcpListener;
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 use tempfile::TempDir;
-
-/// The longest wait for an event.
-const SOON: Duration = Duration::from_secs(30);
 
 /// The longest wait for an answer; longer than the launcher's own deadlines.
 const ANSWER: Duration = Duration::from_secs(45);
 
-/// The ports for clusters, below the ephemeral ports of the system.
-const FIRST_PORT: u16 = 20_000;
-const PORTS_EACH: u16 = 100;
+/// A site has ports for this many nodes.
+const NODES_MAX: usize = 9;
 
 /// The directory and ports of a cluster, for one launcher after the other.
 pub struct Site {
@@ -40,30 +37,20 @@ pub struct Site {
     pub environment: Vec<(&'static str, &'static str)>,
     directory: TempDir,
     client: NodeClient,
-    // Locked, so that tests in other processes use other ports.
-    _ports: File,
 }
 
 /// A running launcher.
 pub struct Launcher<'a> {
     site: &'a Site,
-    child: Child,
-    out: PathBuf,
+    process: Process,
     /// The port of the dashboard, once the launcher is ready.
     pub port: u16,
 }
 
 /// Returns the server program: the one beside the launcher, or that in `AXON_SERVER_BIN`.
 pub fn server() -> PathBuf {
-    let launcher = Path::new(env!("CARGO_BIN_EXE_axon-launcher"));
-    let server = std::env::var_os("AXON_SERVER_BIN")
-        .map_or_else(|| launcher.with_file_name("axon-server"), PathBuf::from);
-    assert!(
-        server.is_file(),
-        "{} does not exist: `cargo build -p axon-server` first, or set AXON_SERVER_BIN",
-        server.display()
-    );
-    server
+    let given = std::env::var_os("AXON_SERVER_BIN").map(PathBuf::from);
+    binary(given.as_deref(), "axon-server").unwrap()
 }
 
 impl Site {
@@ -74,22 +61,12 @@ impl Site {
 
     /// For `nodes` nodes.
     pub fn of(nodes: u8) -> Self {
-        let (ports, base_port) = (0..100)
-            .find_map(|slot| {
-                let path = std::env::temp_dir().join(format!("axon-test-ports-{slot}"));
-                let file = File::create(path).ok()?;
-                file.try_lock().ok()?;
-                let base = FIRST_PORT + slot * PORTS_EACH;
-                let free = (base..base + PORTS_EACH)
-                    .all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
-                free.then_some((file, base))
-            })
-            .expect("a free range of ports");
+        let base_port = ports::find(NODES_MAX).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let (flags, environment, client) =
             (Vec::new(), Vec::new(), NodeClient::new(AccessToken::random()));
         let server = server();
-        Self { base_port, server, nodes, flags, environment, directory, client, _ports: ports }
+        Self { base_port, server, nodes, flags, environment, directory, client }
     }
 
     /// For launchers that listen on all addresses and require `token`.
@@ -135,14 +112,10 @@ impl Site {
 
     /// Starts a launcher and does not wait.
     pub fn begin(&self) -> Launcher<'_> {
-        let out = self.directory.path().join("launcher.out");
-        let child = self
-            .command(&self.flags.iter().map(String::as_str).collect::<Vec<_>>())
-            .stdout(File::create(&out).unwrap())
-            .stderr(File::create(self.directory.path().join("launcher.err")).unwrap())
-            .spawn()
-            .unwrap();
-        Launcher { site: self, child, out, port: 0 }
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let mut command = self.command(&self.flags.iter().map(String::as_str).collect::<Vec<_>>());
+        let process = Process::spawn("axon-launcher", &mut command, output.path()).unwrap();
+        Launcher { site: self, process, port: 0 }
     }
 
     /// Starts a launcher and waits until its cluster has a leader.
@@ -206,7 +179,9 @@ impl Drop for Site {
     fn drop(&mut self) {
         let nodes = fs::read_dir(self.data().join("nodes")).into_iter().flatten().flatten();
         for node in nodes {
-            if let Some(left) = Process::adopt("--data-dir", &node.path().join("data")) {
+            if let Some(left) =
+                axon_launcher::process::Process::adopt("--data-dir", &node.path().join("data"))
+            {
                 left.kill();
             }
         }
@@ -220,34 +195,28 @@ impl Launcher<'_> {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.process.signal(signal).unwrap();
     }
 
     /// Kills the launcher, but not its nodes.
-    pub fn kill(mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+    pub fn kill(self) {
+        self.process.kill();
     }
 
     /// Stops the launcher and all nodes.
-    pub async fn stop(mut self) -> ExitStatus {
+    pub async fn stop(self) -> ExitStatus {
         self.signal(Signal::TERM);
-        self.site.until("the launcher ends", async || self.child.try_wait().unwrap()).await
+        until("the launcher ends", async || self.process.exit_status()).await
     }
 
     pub async fn until_ready(&mut self) {
-        let site = self.site;
-        let port = site
-            .until("the launcher has a leader", async || {
-                let out = fs::read_to_string(&self.out).unwrap();
-                if let Some(status) = self.child.try_wait().unwrap() {
-                    let err = fs::read_to_string(self.out.with_extension("err")).unwrap();
-                    panic!("the launcher ended with {status}\n{err}");
-                }
-                let line = out.lines().find(|line| line.trim().starts_with("dashboard"))?;
-                out.contains("ready in").then(|| line.rsplit(':').next().unwrap().parse().unwrap())
-            })
-            .await;
+        let port = until("the launcher has a leader", async || {
+            self.process.check_running().unwrap();
+            let out = self.process.output();
+            let line = out.lines().find(|line| line.trim().starts_with("dashboard"))?;
+            out.contains("ready in").then(|| line.rsplit(':').next().unwrap().parse().unwrap())
+        })
+        .await;
         self.port = port;
     }
 
@@ -274,50 +243,21 @@ impl Launcher<'_> {
     /// Waits until a node is as `wanted`, and returns it.
     pub async fn until_node(&self, name: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let what = format!("{name} is as wanted");
-        self.site
-            .until(&what, async || {
-                let node = self.nodes().await[name].take();
-                wanted(&node).then_some(node)
-            })
-            .await
+        until(&what, async || {
+            let node = self.nodes().await[name].take();
+            wanted(&node).then_some(node)
+        })
+        .await
     }
 
     /// Waits until there is exactly one leader, and returns its name.
     pub async fn until_leader(&self) -> String {
-        self.site
-            .until("there is one leader", async || {
-                let nodes = self.nodes().await;
-                let nodes = nodes.as_object().unwrap().values();
-                let leaders: Vec<_> = nodes.filter(|node| node["is_leader"] == true).collect();
-                (leaders.len() == 1).then(|| leaders[0]["id"].as_str().unwrap().to_owned())
-            })
-            .await
-    }
-}
-
-impl Drop for Launcher<'_> {
-    fn drop(&mut self) {
-        if let Ok(None) = self.child.try_wait() {
-            // The site kills the servers.
-            self.child.kill().ok();
-            self.child.wait().ok();
-        }
-    }
-}
-
-impl Site {
-    /// Repeats `ask` until it returns a value; fails the test if it does not in time.
-    pub async fn until<T>(&self, what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-        let deadline = Instant::now() + SOON;
-        loop {
-            if let Some(answer) = ask().await {
-                return answer;
-            }
-            if Instant::now() > deadline {
-                let err = fs::read_to_string(self.directory.path().join("launcher.err"));
-                panic!("not within {SOON:?}: {what}\n{}", err.unwrap_or_default());
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        until("there is one leader", async || {
+            let nodes = self.nodes().await;
+            let nodes = nodes.as_object().unwrap().values();
+            let leaders: Vec<_> = nodes.filter(|node| node["is_leader"] == true).collect();
+            (leaders.len() == 1).then(|| leaders[0]["id"].as_str().unwrap().to_owned())
+        })
+        .await
     }
 }

@@ -227,7 +227,7 @@ async fn site() -> Site {
 
 /// Returns a number in the status of the node's process.
 fn status(site: &Site, name: &str) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", site.node.child.id())).unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", site.node.pid())).unwrap();
     let line =
         status.lines().find_map(|line| line.strip_prefix(name)).expect("the node is running");
     line.split_whitespace().next().unwrap().parse().unwrap()

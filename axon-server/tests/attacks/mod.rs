@@ -8,8 +8,9 @@ mod unsure;
 
 use crate::access::private;
 use crate::permissions::PASSWORD;
-use axon_testkit::harness::running::{Running, run_to_end, within};
+use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::{Answer, Client, PATIENCE};
+use axon_testkit::within;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 
 use super::Site;
 use axon_server::{Access, Class, Route, routes, routes_at};
-use axon_testkit::harness::running::within;
 use axon_testkit::server::{Client, PATIENCE};
+use axon_testkit::within;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::{StreamExt, stream};

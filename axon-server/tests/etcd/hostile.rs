@@ -23,7 +23,7 @@ const WATCHES_AT_ONCE: usize = 100;
 const WATCH_BYTES_MAX: usize = 50 << 10;
 
 fn memory_bytes(process: &Running) -> usize {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.child.id())).unwrap();
+    let status = fs::read_to_string(format!("/proc/{}/status", process.pid())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() << 10
 }

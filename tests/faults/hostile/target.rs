@@ -9,14 +9,15 @@ use axon_testkit::harness::cluster::NODES;
 use axon_testkit::harness::http::{Call, Http};
 use axon_testkit::harness::proc::memory_mib;
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{Check, binary, ports, until, v1};
+use axon_testkit::harness::{Check, binary, ports, v1};
+use axon_testkit::try_until;
 use hyper::Method;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
-use tokio::process::Command;
 
 /// How long a launcher may take to start its cluster.
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -52,7 +53,7 @@ impl Target {
         process.terminate_on_drop();
         let (http, pids, kept) = (Http::default(), BTreeMap::new(), BTreeMap::new());
         let mut target = Self { http, process, port, directory, pids, kept };
-        until("all nodes are voters", PATIENCE, async || {
+        try_until("all nodes are voters", PATIENCE, async || {
             let voters = target.json("/api/v1/status").await?["voters"].as_array().map(Vec::len);
             Ok((voters == Some(NODES)).then_some(()))
         })

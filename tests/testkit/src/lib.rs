@@ -1,4 +1,14 @@
 //! What Axon's own tests and benchmarks share.
+//!
+//! * [`until`]: waits for a condition;
+//! * `simulate` (feature `simulation`): runs a test in simulated time, from a seed;
+//! * [`replicas`]: a cluster in this process;
+//! * [`history`]: the linearizability checker.
+//!
+//! With the feature `server`:
+//!
+//! * `server`: a server in this process; `gateway`: a client of etcd's API;
+//! * `harness`: real processes.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 #[cfg(feature = "server")]
@@ -6,8 +16,29 @@ pub mod gateway;
 #[cfg(feature = "server")]
 pub mod harness;
 pub mod history;
+pub mod replicas;
 #[cfg(feature = "server")]
 pub mod server;
+mod wait;
+
+pub use wait::{DEADLINE, try_until, until, within};
+
+/// Runs `test` on one thread with a paused clock. The same seed gives the same run.
+#[cfg(feature = "simulation")]
+pub fn simulate<F: Future>(seed: u64, test: F) -> F::Output {
+    use axon_core::runtime::simulation;
+
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build().unwrap();
+    let output = runtime.block_on(async {
+        simulation::begin(seed);
+        test.await
+    });
+    // Tasks that are dropped with the runtime are still part of the simulation.
+    drop(runtime);
+    simulation::end();
+    output
+}
 
 /// Returns the size of a randomised test: `quick`, or `deep` if `AXON_DEEP` is set, as in `make test-deep`.
 pub fn size<T>(quick: T, deep: T) -> T {

@@ -11,6 +11,7 @@ use axon_core::transport::rpc::{self, BODY_BYTES_MAX, Client, Handler, Hello, PR
 use axon_core::transport::tcp::TcpTransport;
 use axon_core::transport::{Lane, Transport};
 use axon_core::types::{ClusterId, NodeId};
+use axon_testkit::until;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, SinkExt, StreamExt};
@@ -133,15 +134,6 @@ fn body(text: impl Into<String>) -> Bytes {
     Bytes::from(text.into())
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(DEADLINE, waiting).await.unwrap_or_else(|_| panic!("timeout: {what}"));
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_requests_share_one_connection_over_tcp() {
     let (a, b) = (tcp().await, tcp().await);
@@ -203,7 +195,10 @@ async fn the_server_limits_concurrent_requests() {
     let handler = &server.handler;
     let opening = async {
         for _ in 0..100 {
-            until("a request runs", || handler.running.load(Ordering::SeqCst) > 0).await;
+            until("a request runs", async || {
+                (handler.running.load(Ordering::SeqCst) > 0).then_some(())
+            })
+            .await;
             handler.gate.notify_waiters();
             tokio::task::yield_now().await;
             handler.gate.notify_one();
@@ -255,7 +250,10 @@ async fn a_broken_connection_fails_waiting_requests_and_the_next_one_reconnects(
     for request in &mut waiting {
         assert!(request.as_mut().now_or_never().is_none());
     }
-    until("all are sent", || server.handler.running.load(Ordering::SeqCst) == 10).await;
+    until("all are sent", async || {
+        (server.handler.running.load(Ordering::SeqCst) == 10).then_some(())
+    })
+    .await;
     let broken_at = Instant::now();
     network.cut("a", "b", Some(Cut::Break));
     for failed in join_all(waiting).await {
@@ -358,11 +356,17 @@ async fn dropping_a_client_closes_its_connection_and_ends_its_requests() {
     let Connected { client, server, .. } = connect_in_memory(64);
     let mut waiting = Box::pin(client.request(body("g"), DEADLINE));
     assert!(waiting.as_mut().now_or_never().is_none());
-    until("the request runs", || server.handler.running.load(Ordering::SeqCst) == 1).await;
+    until("the request runs", async || {
+        (server.handler.running.load(Ordering::SeqCst) == 1).then_some(())
+    })
+    .await;
     drop(waiting);
     let handlers = Arc::strong_count(&server.handler);
     drop(client);
-    until("the connection is closed", || Arc::strong_count(&server.handler) < handlers).await;
+    until("the connection is closed", async || {
+        (Arc::strong_count(&server.handler) < handlers).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -438,9 +442,7 @@ async fn on_lossy_links_every_request_ends_and_gets_its_own_answer() {
 #[test]
 fn a_simulation_of_clients_and_servers_replays_exactly() {
     let run = |seed: u64| {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_time().start_paused(true).build().unwrap().block_on(async {
-            simulation::begin(seed);
+        axon_testkit::simulate(seed, async {
             let Connected { network, client, server: _server, .. } = connect_in_memory(16);
             let delay_max = Duration::from_millis(20);
             let faults = Faults { delay_max, break_probability: 0.01, ..Faults::default() };
@@ -452,7 +454,6 @@ fn a_simulation_of_clients_and_servers_replays_exactly() {
                 trace.lock().unwrap().push((begun.elapsed(), number, answer));
             };
             join_all((0..300).map(ask)).await;
-            simulation::end();
             trace.into_inner().unwrap()
         })
     };

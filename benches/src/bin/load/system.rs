@@ -13,13 +13,14 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_secret};
 use axon_testkit::harness::http::{self, Answer, Call};
 use axon_testkit::harness::node::{Node, clear_settings};
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{PATIENCE, binary, ports, proc, until};
+use axon_testkit::harness::{PATIENCE, binary, ports, proc};
+use axon_testkit::try_until;
 use hyper::{Method, StatusCode};
 use std::any::Any;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
-use tokio::process::Command;
 use tokio_rustls::TlsConnector;
 
 /// How clients reach the nodes.
@@ -111,7 +112,7 @@ impl System {
         let nodes: Vec<SocketAddr> = (0..NODES).map(|at| address(at, 0)).collect();
         let pids = processes.iter_mut().filter_map(Process::id).collect();
         let system = Self::new(Api::Etcd { nodes: nodes.clone(), connections });
-        until("every etcd is healthy", PATIENCE, async || {
+        try_until("every etcd is healthy", PATIENCE, async || {
             for node in &nodes {
                 let health = system.http.get_json(*node, "/health").await?;
                 ensure!(health["health"] == "true", "health is {health}");

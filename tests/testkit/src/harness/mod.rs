@@ -1,6 +1,7 @@
-//! Starts real processes and talks to them: shared by the programs `reliability` and `load`.
+//! Starts real processes and talks to them.
 //!
-//! * [`cluster`]: a cluster of `axon-server` processes; [`process`]: any child process;
+//! * [`process`]: any child process, on which the rest builds; [`ports`]: free ports for it;
+//! * [`running`]: one `axon-server` with the arguments of a test; [`cluster`]: a cluster of them;
 //! * [`http`], [`v1`], [`events`]: clients of the API;
 //! * [`load`], [`stream`], [`ledger`]: writers, and the check that no acknowledged write is lost;
 //! * [`network`], [`mount`], [`clocks`]: what surrounds a node, so that it can fail.
@@ -22,7 +23,7 @@ pub mod stream;
 pub mod v1;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The result of a check: its value, or what went wrong in one sentence.
@@ -41,28 +42,6 @@ macro_rules! ensure {
             false => return Err(format!($($sentence)+)),
         }
     };
-}
-
-/// Calls `probe` every 20 ms until it returns `Some`. After `patience`, the error contains the last
-/// error of `probe`.
-pub async fn until<T>(
-    what: &str,
-    patience: Duration,
-    mut probe: impl AsyncFnMut() -> Check<Option<T>>,
-) -> Check<T> {
-    let begun = Instant::now();
-    let mut ticks = tokio::time::interval(Duration::from_millis(20));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut reason = String::new();
-    while begun.elapsed() < patience {
-        ticks.tick().await;
-        match probe().await {
-            Ok(Some(value)) => return Ok(value),
-            Ok(None) => {}
-            Err(error) => reason = error,
-        }
-    }
-    Err(format!("not within {} s: {what}; {reason}", patience.as_secs()))
 }
 
 /// Waits for `SIGINT` or `SIGTERM`.

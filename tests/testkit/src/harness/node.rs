@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use tokio::process::Command;
+use std::process::Command;
 
 /// A node. Dropping it kills its process.
 pub struct Node {
@@ -54,7 +54,7 @@ impl Node {
     /// Creates a cluster of this node alone.
     pub async fn init(&self) -> Check {
         let name = format!("{} init", self.name);
-        let mut init = Process::spawn(&name, &mut self.command("init"), &self.output)?;
+        let init = Process::spawn(&name, &mut self.command("init"), &self.output)?;
         let status = init.wait(super::PATIENCE).await?;
         ensure!(status.success(), "{name} exited with {status}");
         Ok(())
@@ -84,13 +84,13 @@ impl Node {
     }
 
     /// Returns the process id while the process runs.
-    pub fn pid(&mut self) -> Option<u32> {
-        self.process.as_mut()?.id()
+    pub fn pid(&self) -> Option<u32> {
+        self.process.as_ref()?.id()
     }
 
     /// Returns its process.
-    pub fn process(&mut self) -> Check<&mut Process> {
-        self.process.as_mut().ok_or_else(|| format!("{} does not run", self.name))
+    pub fn process(&self) -> Check<&Process> {
+        self.process.as_ref().ok_or_else(|| format!("{} does not run", self.name))
     }
 
     /// Ends its process with `signal`.

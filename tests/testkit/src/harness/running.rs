@@ -1,32 +1,18 @@
 //! Runs the `axon-server` binary as a child process, with a blocking HTTP client.
 
+use super::node::clear_settings;
+use super::process::{Process, wait_blocking};
 use crate::server::PATIENCE;
-use rustix::process::{Pid, Signal, kill_process};
+use crate::within;
+use rustix::process::Signal;
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Polls `condition` until it returns a value. Fails the test after `limit`.
-#[track_caller]
-pub fn within<T>(limit: Duration, what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + limit;
-    loop {
-        let found = condition();
-        // A value that comes too late does not count.
-        assert!(Instant::now() < deadline, "not within {limit:?}: {what}");
-        if let Some(value) = found {
-            return value;
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
-fn server() -> std::path::PathBuf {
+fn server() -> PathBuf {
     super::binary(None, "axon-server").unwrap()
 }
 
@@ -34,6 +20,7 @@ fn server() -> std::path::PathBuf {
 pub fn program(arguments: &[&str]) -> Command {
     let mut command = Command::new(server());
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    clear_settings(&mut command);
     command
 }
 
@@ -50,17 +37,11 @@ pub fn run_to_end(arguments: &[&str]) -> (i32, String, String) {
 /// Waits for a child to exit. Kills it and fails the test if it does not.
 #[track_caller]
 pub fn wait(child: &mut Child) -> ExitStatus {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(status) = child.try_wait().unwrap() {
-            return status;
-        }
-        if Instant::now() > deadline {
-            child.kill().unwrap();
-            panic!("the process did not exit in time");
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    let Some(status) = wait_blocking(child, PATIENCE) else {
+        child.kill().unwrap();
+        panic!("the process did not exit in time");
+    };
+    status
 }
 
 /// Sends one request and returns status and body. `None` without a complete response within `limit`.
@@ -107,9 +88,8 @@ fn request_with(
 
 /// A running server. It is killed when dropped; a failing test prints its log.
 pub struct Running {
-    pub child: Child,
+    process: Process,
     pub api: SocketAddr,
-    log: Arc<Mutex<Vec<String>>>,
 }
 
 impl Running {
@@ -125,59 +105,55 @@ impl Running {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]);
         shell.arg(server()).args(arguments);
-        shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        clear_settings(&mut shell);
         Self::launch(shell)
     }
 
     #[track_caller]
     fn launch(mut command: Command) -> Self {
-        let mut child = command.spawn().unwrap();
-        let stderr = BufReader::new(child.stderr.take().unwrap());
-        let (found, api) = mpsc::channel();
-        let log = Arc::new(Mutex::new(Vec::new()));
-        let lines = log.clone();
-        // Reads to the end, so that the server never blocks on its log.
-        std::thread::spawn(move || {
-            for line in stderr.lines().map_while(Result::ok) {
-                let word = line.split_whitespace().find_map(|word| word.strip_prefix("api="));
-                let json =
-                    line.split_once(r#""api":""#).and_then(|(_, rest)| rest.split('"').next());
-                if let Some(address) = word.or(json).and_then(|word| word.parse().ok()) {
-                    let _ = found.send(address);
-                }
-                lines.lock().unwrap().push(line);
-            }
-        });
-        let Ok(api) = api.recv_timeout(PATIENCE) else {
-            let _ = child.kill();
-            panic!("the server does not log its address: {:#?}", log.lock().unwrap());
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let process = Process::spawn("axon-server", &mut command, output.path()).unwrap();
+        let address = |line: &String| {
+            let word = line.split_whitespace().find_map(|word| word.strip_prefix("api="));
+            let json = line.split_once(r#""api":""#).and_then(|(_, rest)| rest.split('"').next());
+            word.or(json)?.parse().ok()
         };
-        Self { child, api, log }
+        let api = within(PATIENCE, "the server logs its address", || {
+            log(&process).iter().find_map(address)
+        });
+        Self { process, api }
     }
 
+    /// Returns the process id.
+    #[track_caller]
+    pub fn pid(&self) -> u32 {
+        self.process.id().expect("the server runs")
+    }
+
+    /// Sends a signal.
+    #[track_caller]
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.process.signal(signal).unwrap();
     }
 
     /// Waits until the log has a line with `part`; returns all lines.
     #[track_caller]
     pub fn logged(&self, part: &str) -> Vec<String> {
         within(PATIENCE, &format!("a log line with {part:?}"), || {
-            let log = self.log.lock().unwrap();
-            log.iter().any(|line| line.contains(part)).then(|| log.clone())
+            let log = log(&self.process);
+            log.iter().any(|line| line.contains(part)).then_some(log)
         })
     }
 
     /// Kills the process and waits until it has exited.
     pub fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.process.kill();
     }
 
     /// Waits until the process exits; returns its exit code.
     #[track_caller]
     pub fn exit_code(&mut self) -> Option<i32> {
-        wait(&mut self.child).code()
+        within(PATIENCE, "the server exits", || self.process.exit_status()).code()
     }
 
     /// Sends one request to this server, like [`request`].
@@ -219,13 +195,9 @@ impl Running {
     }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("--- the log of the server at {}:", self.api);
-            self.log.lock().unwrap().iter().for_each(|line| eprintln!("{line}"));
-        }
-    }
+/// Returns the complete lines that `process` has printed.
+fn log(process: &Process) -> Vec<String> {
+    let output = process.output();
+    let lines = output.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+    lines.map(str::to_owned).collect()
 }

@@ -14,7 +14,7 @@ use axon_benches::Replicas;
 use axon_core::Cluster;
 use axon_core::config::History;
 use axon_testkit::harness::proc::{disk_mib, memory_mib};
-use axon_testkit::harness::process::kill_and_wait;
+use axon_testkit::{DEADLINE, within};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -77,7 +77,9 @@ struct Killed(Child);
 
 impl Drop for Killed {
     fn drop(&mut self) {
-        kill_and_wait(&mut self.0);
+        // An error means that the process has exited already.
+        let _ = self.0.start_kill();
+        within(DEADLINE, "the worker exits", || self.0.try_wait().ok()?);
     }
 }
 

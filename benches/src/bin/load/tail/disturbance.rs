@@ -5,11 +5,12 @@ use crate::Check;
 use crate::client::{Client, Embedded};
 use crate::drive::Load;
 use crate::work::Work;
-use axon_benches::{Replicas, until};
+use axon_benches::Replicas;
 use axon_core::cluster::Builder;
 use axon_core::config::History;
 use axon_core::storage::builtin::DiskEngine;
 use axon_core::{Config, Store};
+use axon_testkit::until;
 use clap::ValueEnum;
 use futures_util::future::try_join_all;
 use std::path::Path;
@@ -95,7 +96,8 @@ impl TestCluster {
         };
         axon_benches::drive(&replicas.stores(), FILLERS, work.keys, fill).await;
         for at in [LEADER, COMPACTING, FOLLOWER] {
-            let is_short = || replicas.cluster(at).status().map(|status| status.purged_index.0 > 0);
+            let is_short =
+                async || (replicas.cluster(at).status().ok()?.purged_index.0 > 0).then_some(());
             until("the log is short", is_short).await;
         }
         for at in [LEADER, COMPACTING, FOLLOWER] {
