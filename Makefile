@@ -96,11 +96,11 @@ ETCD_TOOLS = CARGO=$(CARGO) tests/etcd/clients/build.sh $(TARGET)/etcd-clients
 
 etcd-diff: ## Compare Axon's answers with those of a real etcd (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
 	$(ETCD_TOOLS) etcd
-	AXON_ETCD_SEQUENCES=$(or $(AXON_ETCD_SEQUENCES),10000) $(CARGO) test --workspace --test etcd -- --nocapture answers_are_those_of_etcd
+	AXON_ETCD_SEQUENCES=$(or $(AXON_ETCD_SEQUENCES),10000) $(CARGO) test --workspace --test etcd -- --ignored --nocapture answers_are_those_of_etcd
 
 etcd-clients: build ## Use Axon with etcd's clients (etcdctl, Go, Rust, Node) while the leader is killed
 	$(ETCD_TOOLS) etcdctl node go rust
-	$(CARGO) test --workspace --test etcd -- --nocapture without_the_first_leader
+	$(CARGO) test --workspace --test etcd -- --ignored --nocapture without_the_first_leader
 
 fuzz: build ## Test a running server against its /openapi.json (FUZZ_SEED=2 FUZZ_EXAMPLES=100)
 	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
@@ -113,7 +113,7 @@ faults: fault-tools ui ## Run the fault tests on real processes (ARGS="processes
 	$(FAULTS_BUILD)
 	$(FAULTS) $(ARGS)
 
-# The promises of docs/reliability.md that the tests do not cover. Trials that mostly wait run in parallel.
+# The promises of docs/reliability.md that the tests do not cover. Fault tests that mostly wait run in parallel.
 PROOF = trap 'kill $$(jobs -p) 2>/dev/null || true' EXIT;
 
 proof: build sim properties fault-tools ui
@@ -138,10 +138,9 @@ torture: build
 
 # Every parser on random input; the tests are called `any_...`.
 properties:
-	@echo "R17 properties: $(CASES) cases a target"
 	PROPTEST_CASES=$(CASES) $(CARGO) test $(PROFILE) --workspace --lib -- any_
 
-# `faults` skips what needs missing tools.
+# Without them, `faults` skips some tests, or fails where CI is set.
 fault-tools:
 	@if [ "$$(id -u)" = 0 ] && { ! command -v ip || ! command -v iptables || ! command -v strace || ! ls /usr/lib/*/faketime/libfaketimeMT.so.1; } >/dev/null 2>&1; then \
 		echo 'Installing iproute2, iptables, strace and libfaketime, to cut networks, fail disks and move clocks.'; \
@@ -214,13 +213,12 @@ ui-e2e: build ui ui-tools
 
 # Chromium, and what one test cuts a node off with; that one is left out where it is not allowed.
 ui-tools:
-	@sudo=; [ "$$(id -u)" = 0 ] || sudo='sudo -n'; \
-	missing=(); \
+	@missing=(); \
 	[ -x "$$CHROMIUM" ] || missing+=(chromium); \
 	command -v iptables >/dev/null || [ "$$(id -u)" != 0 ] || missing+=(iptables); \
 	if [ "$${#missing[@]}" != 0 ]; then \
 		echo "Installing $${missing[*]}: the dashboard is tried with it."; \
-		{ $$sudo apt-get update -qq && $$sudo apt-get install -y -qq --no-install-recommends "$${missing[@]}"; } || { \
+		{ apt-get update -qq && apt-get install -y -qq --no-install-recommends "$${missing[@]}"; } || { \
 			echo 'The dashboard is tried in Chromium, and it cannot be installed here: install it, or say where it is with CHROMIUM=...' >&2; \
 			exit 1; \
 		}; \
@@ -230,11 +228,12 @@ tools:
 	@$(CARGO) fmt --version >/dev/null 2>&1 || rustup component add rustfmt
 	@$(CARGO) clippy --version >/dev/null 2>&1 || rustup component add clippy
 
-# Without one of these programs, its tests are skipped.
+# The tests that need these programs are `#[ignore]`d; `tests` runs them if this target has left its mark.
+ETCD_READY = $(TARGET)/etcd-clients/ready
 etcd-tools:
-	@for program in etcd etcdctl node go rust; do \
-		$(ETCD_TOOLS) $$program || echo "skipped: the tests of etcd's API with $$program, which cannot be installed here" >&2; \
-	done
+	@rm -f $(ETCD_READY); \
+	if $(ETCD_TOOLS) etcd etcdctl node go rust; then touch $(ETCD_READY); \
+	else [ -z "$${CI-}" ]; echo "skipped: the tests that need etcd or its clients" >&2; fi
 
 fmt:
 	$(CARGO) fmt --all --check
@@ -267,7 +266,7 @@ doctest:
 # `make sim` checks that seeds replay exactly: that takes long, and tests only the simulation.
 tests: build
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
-		$(CARGO) nextest run --workspace -- --skip a_seed_replays_exactly; \
+		$(CARGO) nextest run --workspace -- --skip a_seed_replays_exactly $(if $(wildcard $(ETCD_READY)),--include-ignored); \
 	else \
-		$(CARGO) test --workspace --tests -- --skip a_seed_replays_exactly; \
+		$(CARGO) test --workspace --tests -- --skip a_seed_replays_exactly $(if $(wildcard $(ETCD_READY)),--include-ignored); \
 	fi

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 /// Reports whether each benchmark runs only once, to show that it works. Decided as criterion does.
 #[must_use]
-pub fn is_trial() -> bool {
+pub fn is_smoke_test() -> bool {
     let given = |flag: &str| std::env::args().any(|argument| argument == flag);
     given("--test") || !given("--bench")
 }
@@ -26,7 +26,7 @@ pub fn is_chosen(name: &str) -> bool {
 /// Returns `full`, or `small` if each benchmark runs only once.
 #[must_use]
 pub fn size(full: u64, small: u64) -> u64 {
-    if is_trial() { small } else { full }
+    if is_smoke_test() { small } else { full }
 }
 
 /// Returns the directory for data: `AXON_BENCH_DIR`, or `default`.
@@ -69,7 +69,7 @@ impl Totals {
 
     /// Prints the totals of the benchmark `id`, unless it did not run or ran only once.
     pub fn print(&self, id: &str) {
-        if self.operations == 0 || is_trial() {
+        if self.operations == 0 || is_smoke_test() {
             return;
         }
         let operations = self.operations as f64;

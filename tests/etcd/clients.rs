@@ -1,8 +1,8 @@
 //! etcd's clients keep working while the leader is killed: locks and elections are not lost, and watches miss nothing.
 //!
-//! `make etcd-clients` builds the clients from the folder `clients`. Each gets the addresses of the nodes, and asks
+//! `clients/build.sh` builds the clients. Each gets the addresses of the nodes, and asks
 //! for the leader's end with a line on its standard output. A line on its standard input reports it. Then it checks what
-//! the library promises, and exits with 0. A client that is not built is skipped.
+//! the library promises, and exits with 0.
 
 use axon_testkit::harness::cluster::{Cluster, Setup};
 use axon_testkit::harness::{binary, profile_directory};
@@ -17,10 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(90);
 
 async fn works_without_the_first_leader(client: &str) {
     let program = profile_directory().with_file_name("etcd-clients").join(client);
-    if !program.is_file() {
-        eprintln!("skipped: {} does not exist: `make etcd-clients`", program.display());
-        return;
-    }
+    assert!(program.is_file(), "{} does not exist: run `clients/build.sh`", program.display());
     let server = binary(None, "axon-server").unwrap();
     let mut cluster =
         Cluster::start(&server, &std::env::temp_dir(), &Setup::default()).await.unwrap();
@@ -48,21 +45,25 @@ async fn works_without_the_first_leader(client: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs etcdctl"]
 async fn etcdctl_works_without_the_first_leader() {
     works_without_the_first_leader("etcdctl.sh").await;
 }
 
 #[tokio::test]
+#[ignore = "needs the Go client"]
 async fn the_go_client_works_without_the_first_leader() {
     works_without_the_first_leader("go/client").await;
 }
 
 #[tokio::test]
+#[ignore = "needs the Node client"]
 async fn the_node_client_works_without_the_first_leader() {
     works_without_the_first_leader("node/client.js").await;
 }
 
 #[tokio::test]
+#[ignore = "needs the Rust client"]
 async fn the_rust_client_works_without_the_first_leader() {
     works_without_the_first_leader("rust/client").await;
 }

@@ -3,7 +3,7 @@
 //! `make etcd-diff` does it at length: `AXON_ETCD_SEQUENCES` sets how many sequences of requests, `AXON_ETCD_SEED` the
 //! first seed. A difference prints the seed that repeats it.
 
-use super::{Gateway, call, encoded, is_installed};
+use super::{Gateway, call, encoded};
 use axon_testkit::harness::ports;
 use axon_testkit::harness::process::Process;
 use axon_testkit::server::{Client, PATIENCE};
@@ -208,10 +208,8 @@ async fn events(address: SocketAddr, from: u64, now: u64) -> Vec<Value> {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn answers_are_those_of_etcd() {
-    if !is_installed("etcd") {
-        return;
-    }
     let number = |name: &str| env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
     let sequences = number("AXON_ETCD_SEQUENCES").unwrap_or(SEQUENCES);
     let first = number("AXON_ETCD_SEED").unwrap_or(1);

@@ -1,6 +1,5 @@
-//! Works with `etcdctl`, where it is installed.
+//! Works with `etcdctl`.
 
-use super::is_installed;
 use axon_core::Cluster;
 use axon_core::backup::{RestoreOptions, restore};
 use axon_server::net::tls::{Certificates, Tls};
@@ -25,7 +24,7 @@ fn etcdctl(address: SocketAddr, arguments: &[&str]) -> Command {
 
 /// Runs a command with `input`; returns whether it succeeded, and what it printed.
 async fn run_with(address: SocketAddr, arguments: &[&str], input: &str) -> (bool, String) {
-    let mut child = etcdctl(address, arguments).spawn().unwrap();
+    let mut child = etcdctl(address, arguments).spawn().expect("etcdctl is installed");
     child.stdin.take().unwrap().write_all(input.as_bytes()).await.unwrap();
     let output =
         timeout(PATIENCE, child.wait_with_output()).await.expect("it ends in time").unwrap();
@@ -39,10 +38,8 @@ fn assert_contains(printed: &str, part: &str, arguments: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "needs etcdctl"]
 async fn etcdctl_works() {
-    if !is_installed("etcdctl") {
-        return;
-    }
     let server = Server::start().await;
     for (arguments, expected) in [
         (&["put", "color", "red"][..], "OK"),
@@ -138,10 +135,8 @@ const AUTH_COMMANDS: &str = "
     user list";
 
 #[tokio::test]
+#[ignore = "needs etcdctl and etcd"]
 async fn etcdctl_manages_users_and_roles_as_with_etcd() {
-    if !is_installed("etcdctl") || !is_installed("etcd") {
-        return;
-    }
     let (server, etcd) = (Server::start().await, super::differential::Etcd::start().await);
     for line in AUTH_COMMANDS.trim().lines() {
         let line = line.replace("ROOT", "--user root:root-password");
@@ -158,10 +153,8 @@ async fn etcdctl_manages_users_and_roles_as_with_etcd() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcdctl"]
 async fn etcdctl_watches_and_saves_snapshots() {
-    if !is_installed("etcdctl") {
-        return;
-    }
     let server = Server::start().await;
     let store = server.cluster.store();
     store.put("w/1", "before").await.unwrap();
@@ -190,10 +183,8 @@ async fn etcdctl_watches_and_saves_snapshots() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcdctl"]
 async fn etcdctl_can_show_a_certificate_instead_of_a_token() {
-    if !is_installed("etcdctl") {
-        return;
-    }
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     let key = KeyPair::generate().unwrap();

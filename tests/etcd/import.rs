@@ -1,7 +1,7 @@
 //! Moves the data of a running cluster with `import-etcd`: from Axon, which has the same API, and from a real etcd.
 
 use super::differential::Etcd;
-use super::{call, encoded, is_installed};
+use super::{call, encoded};
 use axon_server::cli::args::{Command, parse};
 use axon_server::cli::import;
 use axon_testkit::harness::running::{program, wait};
@@ -82,11 +82,10 @@ async fn copies_the_keys_of_axon() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn copies_the_keys_of_etcd() {
-    if is_installed("etcd") {
-        let etcd = Etcd::start().await;
-        copies(etcd.address).await;
-    }
+    let etcd = Etcd::start().await;
+    copies(etcd.address).await;
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
-//! R4 and R5: clients read and write while a cluster suffers faults; then a checker decides whether their
+//! Clients read and write while a cluster suffers faults; then a checker decides whether their
 //! history is linearizable.
 
-use crate::Run;
 use crate::clients::Clients;
 use crate::faults::{CLOCK_FAULTS, Fault, Faults, NETWORK_FAULTS, PROCESS_FAULTS};
+use crate::{Run, skip};
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::mount::Mount;
 use axon_testkit::harness::network::Network;
@@ -20,7 +20,7 @@ pub async fn processes(run: &Run) -> Check<String> {
         .map_err(|error| error.to_string())
         .and_then(|directory| Mount::over(directory.path(), 1).map(drop));
     if let Err(error) = &mounted {
-        println!("processes SKIPPED: the full disk: {error}");
+        skip("processes with a full disk", error)?;
     }
     let small_disk = mounted.is_ok();
     let mut kinds = PROCESS_FAULTS.to_vec();
@@ -36,7 +36,7 @@ pub async fn network(run: &Run) -> Check<String> {
     let network = match Network::open(NODES, number) {
         Ok(_) => Some(number),
         Err(error) => {
-            println!("network SKIPPED: cuts and losses: {error}");
+            skip("network with cuts and losses", &error)?;
             None
         }
     };
@@ -47,7 +47,7 @@ pub async fn network(run: &Run) -> Check<String> {
     if clocks.is_some() {
         kinds.extend(CLOCK_FAULTS);
     } else {
-        println!("network SKIPPED: clocks that jump: libfaketime is not installed");
+        skip("network with clock jumps", "libfaketime is not installed")?;
     }
     with_faults(run, kinds, Setup { network, clocks, ..Setup::default() }).await
 }

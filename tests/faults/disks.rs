@@ -1,4 +1,4 @@
-//! R11 and R20: disks that fail, block or are slow. strace changes the result or the duration of a node's
+//! Disks that fail, block or are slow. strace changes the result or the duration of a node's
 //! syncs.
 
 use crate::{Run, SKIPPED};
@@ -24,7 +24,7 @@ const EXIT_MAX: Duration = Duration::from_secs(1);
 /// How long the other nodes run without the failed one.
 const WITHOUT: Duration = Duration::from_secs(3);
 
-/// Delays a sync, in microseconds, for longer than the trial.
+/// Delays a sync, in microseconds, for longer than the test.
 const BLOCK: &str = "delay_enter=600000000";
 /// How long puts are tried while syncs are blocked; and until requests in flight have ended.
 const BLOCKED: Duration = Duration::from_secs(8);

@@ -1,4 +1,4 @@
-//! R6 and R8: how soon a cluster works again after processes were killed, and that no acknowledged write is
+//! How soon a cluster works again after processes were killed, and that no acknowledged write is
 //! lost.
 
 use crate::Run;

@@ -1,9 +1,9 @@
-//! Tests Axon's promises on real processes; `docs/reliability.md` lists them as R1 to R20.
+//! Fault tests: Axon's promises, checked on real processes.
 //!
-//! Each trial starts its own cluster of `axon-server` processes, breaks or loads it, and checks that it
+//! Each test starts its own cluster of `axon-server` processes, breaks or loads it, and checks that it
 //! behaves as documented. It prints one line of figures. The first error ends the run with status 1 and keeps
-//! the cluster's directory. What needs missing privileges or tools is skipped, with a line that begins with
-//! `SKIPPED`. The seed fixes the order of faults and requests, not their timing.
+//! the cluster's directory. What lacks a privilege or a program is reported with `SKIPPED`, and fails where `CI`
+//! is set. The seed fixes the order of faults and requests, not their timing.
 
 mod clients;
 mod clocks;
@@ -24,6 +24,7 @@ mod transactions;
 mod upgrade;
 mod watches;
 
+use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup};
 use axon_testkit::harness::{Check, binary, interrupted};
 use clap::{Parser, ValueEnum};
@@ -31,19 +32,19 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// What the error of a trial begins with that cannot run here.
+/// The prefix of the error of a test that cannot run here.
 const SKIPPED: &str = "SKIPPED: ";
 
 /// Tests Axon's promises on real processes.
 #[derive(Parser)]
 struct Args {
-    /// The trials to run, in this order; all by default
+    /// The tests to run, in this order; by default all but `upgrade`
     #[arg(value_enum)]
-    trials: Vec<Trial>,
+    tests: Vec<Test>,
     /// How long `processes`, `network`, `leases`, `overload` and `steady` take, each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// How much a trial does: leaders killed, bits flipped, keys, pairs, passes of `hostile`
+    /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`
     #[arg(long)]
     count: Option<usize>,
     /// Run only the requests of `hostile` whose names contain this
@@ -70,32 +71,32 @@ struct Args {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Trial {
-    /// R4: clients read and write while processes are killed and paused, data is wiped, a disk is full
+enum Test {
+    /// Clients read and write while processes are killed and paused, data is wiped, a disk is full
     Processes,
-    /// R5: the same while links are cut or lossy and wall clocks jump
+    /// The same while links are cut or lossy and wall clocks jump
     Network,
     /// Leases and locks keep their promises while processes are killed and paused
     Leases,
-    /// R6: time from a leader's death to the next acknowledged write
+    /// Time from a leader's death to the next acknowledged write
     Leaders,
-    /// R7: a paused leader that resumes serves no stale read
+    /// A paused leader that resumes serves no stale read
     Paused,
-    /// R8: time until killed nodes with many keys serve again
+    /// Time until killed nodes with many keys serve again
     Restarts,
-    /// R11: a node whose sync fails exits and loses nothing
+    /// A node whose sync fails exits and loses nothing
     FailedSync,
     /// No write is acknowledged while two of three disks do not sync
     BlockedSync,
-    /// R15: ten times more requests than a cluster can serve
+    /// Ten times more requests than a cluster can serve
     Overload,
-    /// R16: malformed and hostile requests, to a server, a launcher and their peer ports
+    /// Malformed and hostile requests, to a server, a launcher and their peer ports
     Hostile,
-    /// R18: under steady load, with compaction and snapshots, memory and files stay bounded
+    /// Under steady load, with compaction and snapshots, memory and files stay bounded
     Steady,
-    /// R19: a removed node that keeps running does not disturb the cluster
+    /// A removed node that keeps running does not disturb the cluster
     Removed,
-    /// R20: leadership moves away from a slow disk
+    /// Leadership moves away from a slow disk
     SlowDisk,
     /// Values written through one node are read through another, byte for byte
     Pairs,
@@ -115,7 +116,7 @@ enum Trial {
     Upgrade,
 }
 
-/// What the trials of a run share.
+/// What the tests of a run share.
 struct Run {
     args: Args,
     server: PathBuf,
@@ -123,14 +124,14 @@ struct Run {
 }
 
 impl Run {
-    /// Starts a cluster, runs `trial` on it and stops it. Keeps the data after an error.
+    /// Starts a cluster, runs `test` on it and stops it. Keeps the data after an error.
     async fn on<T>(
         &self,
         setup: Setup,
-        trial: impl AsyncFnOnce(&mut Cluster) -> Check<T>,
+        test: impl AsyncFnOnce(&mut Cluster) -> Check<T>,
     ) -> Check<T> {
         let mut cluster = Cluster::start(&self.server, &self.directory(), &setup).await?;
-        let outcome = trial(&mut cluster).await;
+        let outcome = test(&mut cluster).await;
         let failed = outcome.as_ref().is_err_and(|error| !error.starts_with(SKIPPED));
         if failed || self.args.keep {
             cluster.keep();
@@ -152,31 +153,38 @@ impl Run {
         Duration::from_secs(self.args.seconds)
     }
 
-    async fn try_one(&self, trial: Trial) -> Check<String> {
-        match trial {
-            Trial::Processes => consistency::processes(self).await,
-            Trial::Network => consistency::network(self).await,
-            Trial::Leases => lessees::run(self).await,
-            Trial::Leaders => kills::leaders(self).await,
-            Trial::Paused => members::paused(self).await,
-            Trial::Restarts => kills::restarts(self).await,
-            Trial::FailedSync => disks::failed(self).await,
-            Trial::BlockedSync => disks::blocked(self).await,
-            Trial::Overload => overload::run(self).await,
-            Trial::Hostile => Box::pin(hostile::run(self)).await,
-            Trial::Steady => steady::run(self).await,
-            Trial::Removed => members::removed(self).await,
-            Trial::SlowDisk => disks::slow(self).await,
-            Trial::Pairs => pairs::run(self).await,
-            Trial::Resources => resources::run(self).await,
-            Trial::Flips => flips::run(self).await,
-            Trial::Transactions => transactions::run(self).await,
-            Trial::Watches => watches::run(self).await,
-            Trial::Pages => pages::run(self).await,
-            Trial::Upgrade => upgrade::run(self).await,
-            Trial::Clocks => clocks::run(self).await,
+    async fn run_one(&self, test: Test) -> Check<String> {
+        match test {
+            Test::Processes => consistency::processes(self).await,
+            Test::Network => consistency::network(self).await,
+            Test::Leases => lessees::run(self).await,
+            Test::Leaders => kills::leaders(self).await,
+            Test::Paused => members::paused(self).await,
+            Test::Restarts => kills::restarts(self).await,
+            Test::FailedSync => disks::failed(self).await,
+            Test::BlockedSync => disks::blocked(self).await,
+            Test::Overload => overload::run(self).await,
+            Test::Hostile => Box::pin(hostile::run(self)).await,
+            Test::Steady => steady::run(self).await,
+            Test::Removed => members::removed(self).await,
+            Test::SlowDisk => disks::slow(self).await,
+            Test::Pairs => pairs::run(self).await,
+            Test::Resources => resources::run(self).await,
+            Test::Flips => flips::run(self).await,
+            Test::Transactions => transactions::run(self).await,
+            Test::Watches => watches::run(self).await,
+            Test::Pages => pages::run(self).await,
+            Test::Upgrade => upgrade::run(self).await,
+            Test::Clocks => clocks::run(self).await,
         }
     }
+}
+
+/// Reports that `what` cannot run here. That is an error where `CI` is set.
+fn skip(what: &str, reason: &str) -> Check {
+    ensure!(std::env::var_os("CI").is_none(), "{what} cannot run: {reason}");
+    println!("{what} {SKIPPED}{reason}");
+    Ok(())
 }
 
 #[tokio::main]
@@ -184,7 +192,7 @@ async fn main() -> ExitCode {
     let args = Args::parse();
     let outcome = tokio::select! {
         outcome = run(args) => outcome,
-        // Dropping the trial ends its processes and removes its data.
+        // Dropping the test ends its processes and removes its data.
         outcome = interrupted() => outcome,
     };
     match outcome {
@@ -198,20 +206,23 @@ async fn main() -> ExitCode {
 
 async fn run(args: Args) -> Check {
     let seed = args.seed.unwrap_or_else(rand::random);
-    println!("reliability --seed {seed}");
+    println!("faults --seed {seed}");
     let server = binary(args.server.as_deref(), "axon-server")?;
     let run = Run { args, server, seed };
-    let all = Trial::value_variants();
-    let trials = if run.args.trials.is_empty() { all } else { &run.args.trials };
-    for trial in trials {
-        let value = trial.to_possible_value().ok_or("a trial without a name")?;
+    let mut all = Test::value_variants().to_vec();
+    all.retain(|test| *test != Test::Upgrade);
+    let tests = if run.args.tests.is_empty() { &all } else { &run.args.tests };
+    for test in tests {
+        let value = test.to_possible_value().ok_or("a test without a name")?;
         let (name, begun) = (value.get_name(), Instant::now());
-        match run.try_one(*trial).await {
+        match run.run_one(*test).await {
             Ok(figures) => {
                 println!("{name} ok in {:.0} s: {figures}", begun.elapsed().as_secs_f64());
             }
-            Err(error) if error.starts_with(SKIPPED) => println!("{name} {error}"),
-            Err(error) => return Err(format!("{name}: {error}")),
+            Err(error) => match error.strip_prefix(SKIPPED) {
+                Some(reason) => skip(name, reason)?,
+                None => return Err(format!("{name}: {error}")),
+            },
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! R7 and R19: a leader that resumes after a pause, and a removed node that keeps running.
+//! A leader that resumes after a pause, and a removed node that keeps running.
 
 use crate::Run;
 use axon_testkit::ensure;

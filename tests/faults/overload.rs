@@ -1,4 +1,4 @@
-//! R15: ten times more clients than the cluster can serve. Its memory stays bounded, it answers only 2xx, 429
+//! Ten times more clients than the cluster can serve. Its memory stays bounded, it answers only 2xx, 429
 //! or 503, and it serves as before within seconds after the overload.
 
 use crate::Run;

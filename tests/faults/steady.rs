@@ -1,4 +1,4 @@
-//! R18: a steady load with checkpoints, compaction, and a follower that is repeatedly away for so long that
+//! A steady load with checkpoints, compaction, and a follower that is repeatedly away for so long that
 //! it needs a snapshot. Memory, open files, log and state stay bounded, and the history is compacted.
 
 use crate::Run;

@@ -1,6 +1,6 @@
 //! A cluster of an older version is upgraded one node at a time, while clients overwrite a few keys.
 
-use crate::{Run, SKIPPED};
+use crate::Run;
 use axon_core::runtime::lock;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
@@ -15,7 +15,7 @@ const KEYS: u64 = 50;
 const STAGE: Duration = Duration::from_secs(4);
 
 pub async fn run(run: &Run) -> Check<String> {
-    let previous = run.args.previous.as_ref().ok_or(format!("{SKIPPED}it needs --previous"))?;
+    let previous = run.args.previous.as_ref().ok_or("this test needs --previous")?;
     let mut cluster = Cluster::start(previous, &run.directory(), &Setup::default()).await?;
     let key = |number: u64| format!("upgrade{}", number % KEYS);
     let written = Arc::<Mutex<Vec<_>>>::default();

@@ -1,5 +1,5 @@
-//! For the tests of services ([`cluster::TestCluster`]) and of plug-ins (conformance suites), and the building
-//! blocks of Axon's own tests. Feature `testing`.
+//! For the tests of services ([`cluster::TestCluster`]) and of plug-ins (conformance suites, and a disk that
+//! fails). Feature `testing`.
 
 #[cfg(planted_bugs)]
 pub mod bug;
@@ -7,7 +7,9 @@ pub mod cluster;
 pub mod engine_suite;
 pub mod faulty_disk;
 pub mod log_suite;
+#[doc(hidden)]
 pub mod rng;
 pub mod state_suite;
+#[doc(hidden)]
 pub mod tamper;
 pub mod transport_suite;

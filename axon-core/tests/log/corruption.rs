@@ -166,7 +166,7 @@ fn a_flipped_bit_is_rejected_or_harmless() {
             }
         }
     }
-    println!("R9: log: {detected} flips rejected, {harmless} harmless, 0 served");
+    println!("log: {detected} flips rejected, {harmless} harmless, 0 served");
     // Most of the bytes are records; the rest is padding, free space and the next segment.
     assert!(
         detected > 10_000 * bits / 3,
@@ -184,7 +184,7 @@ fn a_truncated_file_is_rejected_or_harmless() {
             detected += usize::from(is_detected(disk, &what, |disk| disk.truncate(&path, len)));
         }
     }
-    println!("R9: log: {detected} short files rejected, 0 served");
+    println!("log: {detected} short files rejected, 0 served");
     assert!(detected >= 20, "{detected} short files detected");
 }
 
@@ -199,7 +199,7 @@ fn a_zeroed_sector_is_rejected_or_harmless() {
             detected += usize::from(is_detected(disk, &what, |disk| disk.zero(&path, begin..end)));
         }
     }
-    println!("R9: log: {detected} zeroed sectors rejected, 0 served");
+    println!("log: {detected} zeroed sectors rejected, 0 served");
     assert!(detected >= 10, "{detected} zeroed sectors detected");
 }
 

@@ -388,7 +388,7 @@ fn a_power_cut_at_any_operation_loses_no_acknowledged_record() {
         }
     }
     println!(
-        "R10: log: {cuts} power cuts in the first session, three more after each; 0 acknowledged entries lost"
+        "log: {cuts} power cuts in the first session, three more after each; 0 acknowledged entries lost"
     );
     assert!(cuts >= 500 || seeds < 6, "the workloads are too small: {cuts} cuts");
 }

@@ -124,7 +124,7 @@ fn nothing_is_lost_despite_faults() {
         reports.iter().filter(|one| one.failure.is_some()).map(|one| one.seed).collect();
     let simulated: f64 = reports.iter().map(|one| one.simulated.as_secs_f64()).sum();
     println!(
-        "R1: {} seeds, {} faults (at least {} each), {} operations ({} acknowledged, {} unknown), {} \
+        "{} seeds, {} faults (at least {} each), {} operations ({} acknowledged, {} unknown), {} \
          watch events, {} snapshots installed, {} undecided, {} violations; {simulated:.0} s simulated in {:.1} s",
         reports.len(),
         sum(|one| one.faults),
@@ -165,7 +165,7 @@ fn there_is_never_a_second_cluster() {
     let violations: Vec<u64> =
         reports.iter().filter(|one| one.failure.is_some()).map(|one| one.seed).collect();
     println!(
-        "R3: {} seeds, {} disks lost, {} second clusters; in {:.1} s",
+        "{} seeds, {} disks lost, {} second clusters; in {:.1} s",
         reports.len(),
         reports.iter().map(|one| one.faults).sum::<usize>(),
         violations.len(),
@@ -181,7 +181,7 @@ fn a_seed_replays_exactly() {
     let seeds: Vec<u64> = (1..=number("SIM_TWICE").unwrap_or(1)).collect();
     let (first, again) = (run_all(&seeds, run::run), run_all(&seeds, run::run));
     let equal = first.iter().zip(&again).filter(|(one, other)| one.hash == other.hash).count();
-    println!("R2: {equal} of {} seeds have an equal trace when they run again", seeds.len());
+    println!("{equal} of {} seeds have an equal trace when they run again", seeds.len());
     for (one, other) in first.iter().zip(&again).filter(|(one, other)| one.hash != other.hash) {
         let difference = one.text.lines().zip(other.text.lines()).find(|(one, other)| one != other);
         println!("seed {}: the traces differ at {difference:?}", one.seed);

@@ -125,7 +125,7 @@ fn a_flipped_bit_is_detected_or_harmless() {
                 }
             }
             println!(
-                "R9: state: {flips} flips in {} bytes: {detected} detected, 0 served",
+                "state: {flips} flips in {} bytes: {detected} detected, 0 served",
                 bytes.len()
             );
             if detected * 20 > flips { Ok(()) } else { Err("hardly any flip was detected".into()) }
@@ -169,7 +169,7 @@ fn a_truncated_or_zeroed_file_is_detected_or_harmless() {
                     }
                 }
             }
-            println!("R9: state: {damages} files cut, or with a zeroed sector: 0 served");
+            println!("state: {damages} files cut, or with a zeroed sector: 0 served");
             Ok(())
         })
     });
@@ -219,7 +219,7 @@ fn a_power_cut_leaves_the_last_checkpoint_or_the_current_one() {
             let possible = &moments[completed..(completed + 2).min(moments.len())];
             assert!(possible.contains(&found), "cut after {cut}: it is at {:?}", found.0);
         }
-        println!("R10: state: {operations} power cuts, 0 checkpoints lost");
+        println!("state: {operations} power cuts, 0 checkpoints lost");
     });
 }
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the clients in this folder, and installs the Debian packages that they need. `etcd` is the real server, with
-# whose answers those of Axon are compared.
+# Builds the clients in this folder, and checks for the Debian packages that they need: root installs missing ones,
+# anybody else gets their names and status 1. `etcd` is the real server, whose answers are compared with Axon's.
 #
 #   usage: build.sh DIRECTORY PROGRAM...     (etcd, etcdctl, node, go, rust)
 set -euo pipefail
@@ -11,11 +11,13 @@ shift
 cd "$(dirname "$(realpath "$0")")"
 
 install() {
+    if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+        echo "The tests of etcd's API need these Debian packages, or their equivalents: $*" >&2
+        exit 1
+    fi
     echo "Installing $*: etcd's API is tested with it."
-    local sudo=
-    [ "$(id -u)" = 0 ] || sudo='sudo -n'
-    $sudo apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive $sudo apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
 for program in "$@"; do

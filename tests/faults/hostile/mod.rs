@@ -1,4 +1,4 @@
-//! R16: malformed and hostile requests, to a launcher with three nodes, to the first node, and to its peer
+//! Malformed and hostile requests, to a launcher with three nodes, to the first node, and to its peer
 //! port.
 //!
 //! The requests are data ([`http`], [`requests`]), each on a connection of its own. Those that must be
