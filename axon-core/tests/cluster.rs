@@ -1,7 +1,7 @@
 //! Clusters of real replicas, with real disks and sockets, in one process.
 
 use axon_core::config::Origin;
-use axon_core::error::{StorageError, TransportError};
+use axon_core::error::StorageError;
 use axon_core::status::EventKind;
 use axon_core::status::Status;
 use axon_core::types::{ClusterId, NodeId, Revision};

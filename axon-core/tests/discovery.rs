@@ -1,7 +1,6 @@
 //! Gossip: which nodes are alive, and at which addresses. With real disks and sockets, in one process.
 
 use axon_core::config::{Origin, Promotion};
-use axon_core::error::{StorageError, TransportError};
 use axon_core::status::SeenNode;
 use axon_core::types::NodeId;
 use axon_core::{Cluster, Config, Error};

@@ -1,7 +1,6 @@
 //! Full, slow, hanging and failing disks: replicas in one process, on simulated disks with adjustable free
 //! space.
 
-use axon_core::config::Origin;
 use axon_core::error::ErrorOutcome;
 use axon_core::status::EventKind;
 use axon_core::status::Status;
@@ -9,14 +8,12 @@ use axon_core::storage::builtin::DiskEngine;
 use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
 use axon_core::transport::memory::MemNetwork;
 use axon_core::types::LogIndex;
-use axon_core::{Cluster, Config, Error};
+use axon_core::{Cluster, Error};
 use axon_testkit::{replicas, until};
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-const DEADLINE: Duration = Duration::from_secs(30);
 const TOTAL: u64 = 10 << 30;
 const LOW_BYTES: u64 = 40 << 20;
 const RESERVE_BYTES: u64 = 8 << 20;

@@ -1,8 +1,6 @@
 //! Writes are applied once although responses get lost: three replicas in memory, on a network whose
 //! channels keep breaking, in simulated time.
 
-use axon_core::config::{Config, Origin};
-use axon_core::runtime::{self, simulation};
 use axon_core::status::Status;
 use axon_core::store::{Expect, OpResult, Store, Swap, Transaction, TxnResult};
 use axon_core::transport::memory::{Faults, MemNetwork};
@@ -12,7 +10,6 @@ use axon_core::{Cluster, Error};
 use axon_testkit::replicas;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

@@ -8,8 +8,6 @@ use axon_core::transport::memory::MemNetwork;
 use axon_core::{Cluster, Config, Error, Op};
 use axon_testkit::{replicas, simulate, until};
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_mins(1);

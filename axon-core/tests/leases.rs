@@ -1,6 +1,5 @@
 //! Leases, locks and elections on three replicas, in simulated time.
 
-use axon_core::config::{Config, Origin};
 use axon_core::runtime::{self, simulation};
 use axon_core::store::{Lease, Store};
 use axon_core::transport::memory::{Cut, MemNetwork};
@@ -12,7 +11,6 @@ use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 
-const DEADLINE: Duration = Duration::from_mins(1);
 const TTL: Duration = Duration::from_secs(5);
 
 /// Three replicas. Each runs on the simulated node with its number.

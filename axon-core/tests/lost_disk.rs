@@ -6,7 +6,6 @@ use axon_core::types::ClusterId;
 use axon_core::{Cluster, Error};
 use axon_testkit::replicas::{self, until_all_vote};
 use axon_testkit::until;
-use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;

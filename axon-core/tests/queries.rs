@@ -2,7 +2,6 @@
 
 use axon_core::config::{History, Origin};
 use axon_core::error::Error;
-use axon_core::runtime::simulation;
 use axon_core::store::{Child, Cursor, Listing, PAGE_BYTES_MAX, Query, ReadConsistency};
 use axon_core::transport::memory::{Cut, MemNetwork};
 use axon_core::types::{KeyRange, KeyValue, Revision};

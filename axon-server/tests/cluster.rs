@@ -7,11 +7,8 @@ use axon_testkit::server::PATIENCE;
 use axon_testkit::within;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Three nodes that keep their ports and directories across restarts.

@@ -7,14 +7,13 @@
 
 use crate::cluster::Node;
 use axon_testkit::harness::mount::Mount;
-use axon_testkit::harness::running::{Running, request, run_to_end};
+use axon_testkit::harness::running::request;
 use axon_testkit::server::PATIENCE;
 use axon_testkit::within;
 use serde_json::Value;
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -6,8 +6,7 @@ use axon_testkit::server::PATIENCE;
 use axon_testkit::within;
 use serde_json::{Value, json};
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Waits until `running` reports three voters and a leader; returns its status.
 #[track_caller]

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 const OLD: &str = "86a3f7d0c1e95b24d1e0937ab5c2f846";
 const NEW: &str = "d1e0937ab5c2f84686a3f7d0c1e95b24";

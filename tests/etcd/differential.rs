@@ -6,15 +6,13 @@
 use super::{Gateway, call, encoded};
 use axon_testkit::harness::ports;
 use axon_testkit::harness::process::Process;
-use axon_testkit::server::{Client, PATIENCE};
+use axon_testkit::server::Client;
 use axon_testkit::until;
 use serde_json::{Value, json};
 use std::env;
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
 
 const SEQUENCES: u64 = 50;
 const REQUESTS: u64 = 12;

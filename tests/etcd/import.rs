@@ -11,11 +11,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::Read;
 use std::net::SocketAddr;
-use std::time::Duration;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// Runs the command in this process.
 async fn import(from: SocketAddr, to: SocketAddr, flags: &[&str]) -> Result<(), String> {

@@ -43,7 +43,7 @@ const P99_MS_MAX: f64 = 2_000.0;
 
 /// Changes each sync of a node as `action` says in strace's syntax (`delay_exit=`, `error=`), until the
 /// returned process is dropped. The syncs are listed in the file `trace`.
-async fn tamper(cluster: &mut Cluster, node: usize, action: &str, trace: &Path) -> Check<Process> {
+async fn tamper(cluster: &Cluster, node: usize, action: &str, trace: &Path) -> Check<Process> {
     let pid = cluster.nodes[node].pid().ok_or("the node does not run")?.to_string();
     let mut command = Command::new("strace");
     command.args(["-f", "-ttt", "-qq", "-e", "trace=fdatasync,fsync", "-p", &pid, "-o"]);
@@ -169,7 +169,7 @@ pub async fn slow(run: &Run) -> Check<String> {
         let mut before = measure(cluster, wait).await?.0;
         let leader = cluster.until_leader().await?;
         let delay = format!("delay_exit={}", SLOW_MS * 1_000);
-        let mut strace = tamper(cluster, leader, &delay, Path::new("/dev/null")).await?;
+        let strace = tamper(cluster, leader, &delay, Path::new("/dev/null")).await?;
         let (mut during, moved) = measure(cluster, async |cluster| {
             let begun = Instant::now();
             let moved = try_until("leadership has moved", MOVE_MAX, async || {

@@ -46,12 +46,12 @@ pub async fn run(run: &Run) -> Check<String> {
     .await
 }
 
-fn pids(cluster: &mut Cluster) -> Check<Vec<u32>> {
-    let pids = cluster.nodes.iter_mut().map(Node::pid);
+fn pids(cluster: &Cluster) -> Check<Vec<u32>> {
+    let pids = cluster.nodes.iter().map(Node::pid);
     pids.collect::<Option<_>>().ok_or_else(|| "a node has exited".to_owned())
 }
 
-fn cpu_time(cluster: &mut Cluster) -> Check<Duration> {
+fn cpu_time(cluster: &Cluster) -> Check<Duration> {
     pids(cluster)?.into_iter().map(cpu).sum()
 }
 

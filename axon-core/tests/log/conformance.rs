@@ -10,7 +10,7 @@ use axon_core::types::LogIndex;
 use axon_testkit::{DEADLINE, within};
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const TINY: WalConfig =
     WalConfig { segment_bytes: 8 << 10, first_segment_bytes: 2 << 10, spare_segments: 2 };

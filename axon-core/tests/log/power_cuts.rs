@@ -6,7 +6,6 @@
 //! sets the number of workloads (default 6).
 
 use axon_core::error::StorageError;
-use axon_core::runtime::simulation;
 use axon_core::storage::disk::Disk;
 use axon_core::storage::wal::{Wal, WalConfig};
 use axon_core::storage::{Completion, LogRecord, LogState, LogStore, PurgeMark, Result};

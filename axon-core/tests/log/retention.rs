@@ -1,12 +1,8 @@
 //! Retention of the log: one replica in memory, in simulated time.
 
-use axon_core::Cluster;
-use axon_core::config::{Config, Origin};
-use axon_core::runtime::simulation;
 use axon_core::transport::memory::MemNetwork;
 use axon_core::types::LogIndex;
 use axon_testkit::replicas;
-use std::sync::Arc;
 use std::time::Duration;
 
 const VALUE_BYTES: usize = 64 << 10;

@@ -7,7 +7,6 @@ use axon_core::commands::{
     AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put,
 };
 use axon_core::error::StorageError;
-use axon_core::runtime::simulation;
 use axon_core::state::{Position, State, StateEntry, StateReader, View};
 use axon_core::storage::memory::MemState;
 use axon_core::storage::{Replacement, Result, RowChange, Space, StateStore, StateView};

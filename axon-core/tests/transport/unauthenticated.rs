@@ -1,8 +1,8 @@
 //! Unauthenticated connections to the peer port of real replicas: they learn nothing and change nothing.
 
 use axon_core::commands::{Command, LoggedCommand, Put};
+use axon_core::config::Origin;
 use axon_core::config::Secret;
-use axon_core::config::{Config, Origin};
 use axon_core::error::{Error, RefusalCode, TransportError};
 use axon_core::transport::Lane;
 use axon_core::transport::rpc::{self, Client, Hello};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The bytes that both ends send before the first frame.

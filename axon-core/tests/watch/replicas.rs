@@ -1,9 +1,8 @@
 //! Watches of real replicas: real disks, real sockets, in one process.
 
-use axon_core::config::Origin;
 use axon_core::store::{Store, WatchChange, WatchEvent, Watcher};
 use axon_core::types::{KeyRange, Revision};
-use axon_core::{Cluster, Config, Error};
+use axon_core::{Cluster, Error};
 use axon_testkit::{replicas, until};
 use futures_util::StreamExt;
 use std::path::Path;

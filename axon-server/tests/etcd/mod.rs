@@ -7,4 +7,4 @@ mod gateway;
 mod grpc;
 mod hostile;
 
-use axon_testkit::gateway::{Gateway, encoded, keys};
+use axon_testkit::gateway::{Gateway, call, encoded, keys};

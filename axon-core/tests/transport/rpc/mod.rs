@@ -5,7 +5,6 @@ mod hostile;
 
 use async_trait::async_trait;
 use axon_core::error::{RefusalCode, TransportError};
-use axon_core::runtime::simulation;
 use axon_core::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::transport::rpc::{self, BODY_BYTES_MAX, Client, Handler, Hello, PROTOCOL, Refusal};
 use axon_core::transport::tcp::TcpTransport;

@@ -63,8 +63,8 @@ impl System {
     /// Starts three `axon-server` processes with their data under `parent`.
     pub async fn axon(server: Option<&Path>, parent: &Path, args: &[String]) -> Check<Self> {
         let setup = Setup { args: args.to_vec(), ..Setup::default() };
-        let mut cluster = Cluster::start(&binary(server, "axon-server")?, parent, &setup).await?;
-        let pids = cluster.nodes.iter_mut().filter_map(Node::pid).collect();
+        let cluster = Cluster::start(&binary(server, "axon-server")?, parent, &setup).await?;
+        let pids = cluster.nodes.iter().filter_map(Node::pid).collect();
         let api = Api::Axon { nodes: cluster.addresses(), authorization: None };
         Ok(Self { pids, _processes: Some(Box::new(cluster)), ..Self::new(api) })
     }
@@ -110,7 +110,7 @@ impl System {
             processes.push(Process::spawn(&name, run.args(args), &output)?);
         }
         let nodes: Vec<SocketAddr> = (0..NODES).map(|at| address(at, 0)).collect();
-        let pids = processes.iter_mut().filter_map(Process::id).collect();
+        let pids = processes.iter().filter_map(Process::id).collect();
         let system = Self::new(Api::Etcd { nodes: nodes.clone(), connections });
         try_until("every etcd is healthy", PATIENCE, async || {
             for node in &nodes {
