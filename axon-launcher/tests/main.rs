@@ -4,7 +4,6 @@
 mod actions;
 mod cluster;
 mod documents;
-mod etcd_clients;
 mod guard;
 mod live;
 mod quarantine;

@@ -1,11 +1,13 @@
 //! Replaces tokens, certificates and the cluster's authority while clients write.
 
 use crate::access::{TOKEN, call, connect, private, start_first, trusting};
-use crate::common::child::{Running, within};
-use crate::common::{PATIENCE, Server};
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
+use axon_testkit::harness::running::Running;
+use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::until;
+use axon_testkit::within;
 use futures_util::future::join_all;
 use rustls::ClientConfig;
 use std::cell::{Cell, RefCell};
@@ -14,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 const OLD: &str = "86a3f7d0c1e95b24d1e0937ab5c2f846";
 const NEW: &str = "d1e0937ab5c2f84686a3f7d0c1e95b24";
@@ -52,15 +54,6 @@ async fn under_load(
         done.set(true);
     });
     println!("{} puts, none failed", puts.get());
-}
-
-async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !condition().await {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(PATIENCE, waiting).await.expect(what);
 }
 
 /// Replaces a file in one step.
@@ -107,7 +100,7 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
                         .matches("reloaded this node's certificate")
                         .count()
                 };
-                until("it follows", async || changes() > done).await;
+                until("it follows", async || (changes() > done).then_some(())).await;
             }
         }
         for node in nodes {
@@ -149,7 +142,7 @@ async fn certificates_and_tokens_are_replaced_under_load() {
             sleep_until(begun + Duration::from_secs(5) * (round - 1)).await;
             let (new, latest) = (format!("{TOKEN}-{round}"), install(round));
             replace(&tokens, &format!("{new}\n{}\n", token.borrow()));
-            until("both are in use", async || put(node.api, &latest, &new).await.is_ok()).await;
+            until("both are in use", async || put(node.api, &latest, &new).await.ok()).await;
             put(node.api, &latest, &token.replace(new)).await.expect("the previous token is valid");
         }
     })

@@ -2,7 +2,6 @@
 
 use super::commands;
 use super::world::World;
-use axon_core::runtime::simulation;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
@@ -44,7 +43,7 @@ pub fn run(name: &str) {
     let seeds = std::env::var("SEEDS")
         .ok()
         .and_then(|seeds| seeds.parse().ok())
-        .unwrap_or(crate::size(1, 3));
+        .unwrap_or(axon_testkit::size(1, 3));
     let mut known = text.clone();
     for seed in 1..=seeds {
         let printed = execute(&known, seed);
@@ -62,10 +61,7 @@ pub fn run(name: &str) {
 
 /// Runs the commands of `text` with `seed`, and returns the script with the actual output.
 fn execute(text: &str, seed: u64) -> String {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(seed);
+    axon_testkit::simulate(seed, async {
         let mut world = World::default();
         let mut printed = String::new();
         for block in parse(text) {
@@ -84,7 +80,6 @@ fn execute(text: &str, seed: u64) -> String {
             let output = if output.is_empty() { "ok\n" } else { &output };
             write!(printed, "{}\n---\n{output}\n", block.input.join("\n")).unwrap();
         }
-        simulation::end();
         printed.truncate(printed.trim_end().len());
         printed + "\n"
     })

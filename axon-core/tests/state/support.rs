@@ -6,8 +6,8 @@ use axon_core::machine::commands::packed;
 use axon_core::machine::commands::{
     AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put,
 };
-use axon_core::mvcc::{Position, State, StateEntry, StateReader, View};
-use axon_core::runtime::simulation;
+use axon_core::error::StorageError;
+use axon_core::state::{Position, State, StateEntry, StateReader, View};
 use axon_core::storage::memory::MemState;
 use axon_core::storage::{Replacement, Result, RowChange, Space, StateStore, StateView};
 use axon_core::types::{ClusterId, LogIndex, NodeId, RequestId, SessionId};
@@ -23,14 +23,7 @@ pub const CLUSTER: ClusterId = ClusterId(0xa40);
 
 /// Runs `test` on one thread with a paused clock. Workers are tasks, which run while the test sleeps.
 pub fn simulate<F: Future>(test: F) -> F::Output {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async {
-        simulation::begin(7);
-        let output = test.await;
-        simulation::end();
-        output
-    })
+    axon_testkit::simulate(7, test)
 }
 
 /// Lets all other tasks run until they wait.

@@ -88,7 +88,7 @@ mod tests {
         // Read to the end: whatever is refused here closes the connection.
         stream.read_to_string(&mut response).await.unwrap();
         serving.abort();
-        answer
+        response
     }
 
     #[tokio::test(start_paused = true)]

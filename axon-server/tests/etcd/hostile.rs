@@ -1,10 +1,10 @@
 //! Clients that hold on to much, or read nothing.
 
 use super::grpc::{connect, framed, outcome, request};
-use crate::common::child::{Running, run_to_end};
-use crate::common::{PATIENCE, Server};
 use axon_server::Options;
 use axon_server::net::Timeouts;
+use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::server::{PATIENCE, Server};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -23,7 +23,7 @@ const WATCHES_AT_ONCE: usize = 100;
 const WATCH_BYTES_MAX: usize = 50 << 10;
 
 fn memory_bytes(process: &Running) -> usize {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.child.id())).unwrap();
+    let status = fs::read_to_string(format!("/proc/{}/status", process.pid())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() << 10
 }

@@ -5,20 +5,22 @@ use crate::client::{Client, Embedded};
 use crate::etcd::Etcd;
 use crate::grpc::Channel;
 use crate::http::Http;
-use axon_benches::harness::cluster::{Cluster, NODES, Setup, write_secret};
-use axon_benches::harness::http::{self, Answer, Call};
-use axon_benches::harness::node::{Node, clear_settings};
-use axon_benches::harness::process::Process;
-use axon_benches::harness::{PATIENCE, binary, ports, proc, until};
-use axon_benches::{Replicas, ensure};
+use axon_benches::Replicas;
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
+use axon_testkit::ensure;
+use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_secret};
+use axon_testkit::harness::http::{self, Answer, Call};
+use axon_testkit::harness::node::{Node, clear_settings};
+use axon_testkit::harness::process::Process;
+use axon_testkit::harness::{PATIENCE, binary, ports, proc};
+use axon_testkit::try_until;
 use hyper::{Method, StatusCode};
 use std::any::Any;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
-use tokio::process::Command;
 use tokio_rustls::TlsConnector;
 
 /// How clients reach the nodes.
@@ -61,8 +63,8 @@ impl System {
     /// Starts three `axon-server` processes with their data under `parent`.
     pub async fn axon(server: Option<&Path>, parent: &Path, args: &[String]) -> Check<Self> {
         let setup = Setup { args: args.to_vec(), ..Setup::default() };
-        let mut cluster = Cluster::start(&binary(server, "axon-server")?, parent, &setup).await?;
-        let pids = cluster.nodes.iter_mut().filter_map(Node::pid).collect();
+        let cluster = Cluster::start(&binary(server, "axon-server")?, parent, &setup).await?;
+        let pids = cluster.nodes.iter().filter_map(Node::pid).collect();
         let api = Api::Axon { nodes: cluster.addresses(), authorization: None };
         Ok(Self { pids, _processes: Some(Box::new(cluster)), ..Self::new(api) })
     }
@@ -108,9 +110,9 @@ impl System {
             processes.push(Process::spawn(&name, run.args(args), &output)?);
         }
         let nodes: Vec<SocketAddr> = (0..NODES).map(|at| address(at, 0)).collect();
-        let pids = processes.iter_mut().filter_map(Process::id).collect();
+        let pids = processes.iter().filter_map(Process::id).collect();
         let system = Self::new(Api::Etcd { nodes: nodes.clone(), connections });
-        until("every etcd is healthy", PATIENCE, async || {
+        try_until("every etcd is healthy", PATIENCE, async || {
             for node in &nodes {
                 let health = system.http.get_json(*node, "/health").await?;
                 ensure!(health["health"] == "true", "health is {health}");

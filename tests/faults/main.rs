@@ -1,0 +1,222 @@
+//! Fault tests: Axon's promises, checked on real processes.
+//!
+//! Each test starts its own cluster of `axon-server` processes, breaks or loads it, and checks that it
+//! behaves as documented. It prints one line of figures. The first error ends the run with status 1 and keeps
+//! the cluster's directory. What lacks a privilege or a program is reported with `SKIPPED`, and fails where `CI`
+//! is set. The seed fixes the order of faults and requests, not their timing.
+
+mod clients;
+mod clocks;
+mod consistency;
+mod disks;
+mod faults;
+mod flips;
+mod hostile;
+mod kills;
+mod lessees;
+mod members;
+mod overload;
+mod pages;
+mod pairs;
+mod resources;
+mod steady;
+mod transactions;
+mod watches;
+
+use axon_testkit::ensure;
+use axon_testkit::harness::cluster::{Cluster, Setup};
+use axon_testkit::harness::{Check, binary, interrupted};
+use clap::{Parser, ValueEnum};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// The prefix of the error of a test that cannot run here.
+const SKIPPED: &str = "SKIPPED: ";
+
+/// Tests Axon's promises on real processes.
+#[derive(Parser)]
+struct Args {
+    /// The tests to run, in this order; by default all but `upgrade`
+    #[arg(value_enum)]
+    tests: Vec<Test>,
+    /// How long `processes`, `network`, `leases`, `overload` and `steady` take, each
+    #[arg(long, default_value_t = 60)]
+    seconds: u64,
+    /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`
+    #[arg(long)]
+    count: Option<usize>,
+    /// Run only the requests of `hostile` whose names contain this
+    #[arg(long)]
+    only: Option<String>,
+    /// The seed of faults and requests; printed with every run
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The axon-server to test; by default the one beside this program
+    #[arg(long)]
+    server: Option<PathBuf>,
+    /// The axon-launcher that `hostile` tests; by default the one beside this program
+    #[arg(long)]
+    launcher: Option<PathBuf>,
+    /// Where data is stored; by default in the system's temporary directory
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// Keep the data after a success, too
+    #[arg(long)]
+    keep: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Test {
+    /// Clients read and write while processes are killed and paused, data is wiped, a disk is full
+    Processes,
+    /// The same while links are cut or lossy and wall clocks jump
+    Network,
+    /// Leases and locks keep their promises while processes are killed and paused
+    Leases,
+    /// Time from a leader's death to the next acknowledged write
+    Leaders,
+    /// A paused leader that resumes serves no stale read
+    Paused,
+    /// Time until killed nodes with many keys serve again
+    Restarts,
+    /// A node whose sync fails exits and loses nothing
+    FailedSync,
+    /// No write is acknowledged while two of three disks do not sync
+    BlockedSync,
+    /// Ten times more requests than a cluster can serve
+    Overload,
+    /// Malformed and hostile requests, to a server, a launcher and their peer ports
+    Hostile,
+    /// Under steady load, with compaction and snapshots, memory and files stay bounded
+    Steady,
+    /// A removed node that keeps running does not disturb the cluster
+    Removed,
+    /// Leadership moves away from a slow disk
+    SlowDisk,
+    /// Values written through one node are read through another, byte for byte
+    Pairs,
+    /// Writers share syncs, and an idle node is small
+    Resources,
+    /// A flipped bit in a stopped node's files is detected or harmless, never served
+    Flips,
+    /// Concurrent transactions lose no increment, and no snapshot shows half of one
+    Transactions,
+    /// A watcher that reconnects receives every change once and in order
+    Watches,
+    /// Pages of a million keys show one revision while others write
+    Pages,
+    /// Wall clocks that jump expire neither history nor idempotency keys
+    Clocks,
+}
+
+/// What the tests of a run share.
+struct Run {
+    args: Args,
+    server: PathBuf,
+    seed: u64,
+}
+
+impl Run {
+    /// Starts a cluster, runs `test` on it and stops it. Keeps the data after an error.
+    async fn on<T>(
+        &self,
+        setup: Setup,
+        test: impl AsyncFnOnce(&mut Cluster) -> Check<T>,
+    ) -> Check<T> {
+        let mut cluster = Cluster::start(&self.server, &self.directory(), &setup).await?;
+        let outcome = test(&mut cluster).await;
+        let failed = outcome.as_ref().is_err_and(|error| !error.starts_with(SKIPPED));
+        if failed || self.args.keep {
+            cluster.keep();
+        }
+        let outcome = outcome?;
+        cluster.stop().await?;
+        Ok(outcome)
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.args.dir.clone().unwrap_or_else(std::env::temp_dir)
+    }
+
+    fn count(&self, default: usize) -> usize {
+        self.args.count.unwrap_or(default)
+    }
+
+    fn time(&self) -> Duration {
+        Duration::from_secs(self.args.seconds)
+    }
+
+    async fn run_one(&self, test: Test) -> Check<String> {
+        match test {
+            Test::Processes => consistency::processes(self).await,
+            Test::Network => consistency::network(self).await,
+            Test::Leases => lessees::run(self).await,
+            Test::Leaders => kills::leaders(self).await,
+            Test::Paused => members::paused(self).await,
+            Test::Restarts => kills::restarts(self).await,
+            Test::FailedSync => disks::failed(self).await,
+            Test::BlockedSync => disks::blocked(self).await,
+            Test::Overload => overload::run(self).await,
+            Test::Hostile => Box::pin(hostile::run(self)).await,
+            Test::Steady => steady::run(self).await,
+            Test::Removed => members::removed(self).await,
+            Test::SlowDisk => disks::slow(self).await,
+            Test::Pairs => pairs::run(self).await,
+            Test::Resources => resources::run(self).await,
+            Test::Flips => flips::run(self).await,
+            Test::Transactions => transactions::run(self).await,
+            Test::Watches => watches::run(self).await,
+            Test::Pages => pages::run(self).await,
+            Test::Clocks => clocks::run(self).await,
+        }
+    }
+}
+
+/// Reports that `what` cannot run here. That is an error where `CI` is set.
+fn skip(what: &str, reason: &str) -> Check {
+    ensure!(std::env::var_os("CI").is_none(), "{what} cannot run: {reason}");
+    println!("{what} {SKIPPED}{reason}");
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let args = Args::parse();
+    let outcome = tokio::select! {
+        outcome = run(args) => outcome,
+        // Dropping the test ends its processes and removes its data.
+        outcome = interrupted() => outcome,
+    };
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("FAILED: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(args: Args) -> Check {
+    let seed = args.seed.unwrap_or_else(rand::random);
+    println!("faults --seed {seed}");
+    let server = binary(args.server.as_deref(), "axon-server")?;
+    let run = Run { args, server, seed };
+    let mut all = Test::value_variants().to_vec();
+    all.retain(|test| *test != Test::Upgrade);
+    let tests = if run.args.tests.is_empty() { &all } else { &run.args.tests };
+    for test in tests {
+        let value = test.to_possible_value().ok_or("a test without a name")?;
+        let (name, begun) = (value.get_name(), Instant::now());
+        match run.run_one(*test).await {
+            Ok(figures) => {
+                println!("{name} ok in {:.0} s: {figures}", begun.elapsed().as_secs_f64());
+            }
+            Err(error) => match error.strip_prefix(SKIPPED) {
+                Some(reason) => skip(name, reason)?,
+                None => return Err(format!("{name}: {error}")),
+            },
+        }
+    }
+    Ok(())
+}
