@@ -15,7 +15,7 @@ impl Cluster {
     /// [`Error::NotReady`] while the replica is joining: an empty state does not mean that there are no users.
     pub fn access(&self) -> Result<Arc<Access>, Error> {
         match self.inner.running() {
-            Ok(running) if running.replica.has_joined() => Ok(running.replica.reader.access()),
+            Ok(running) if running.replica.has_joined() => Ok(running.replica.reader().access()),
             // A cluster without a secret has no users.
             Ok(_) | Err(Error::NotReady { .. }) if self.inner.config.admits_any_peer() => {
                 Ok(Arc::default())
@@ -32,10 +32,7 @@ impl Cluster {
     #[must_use]
     pub fn is_access_current(&self) -> bool {
         self.inner.config.admits_any_peer()
-            || self
-                .inner
-                .running()
-                .is_ok_and(|running| running.replica.leader_client.lag.is_current())
+            || self.inner.running().is_ok_and(|running| running.replica.is_current())
     }
 
     /// Waits until the users, roles and tokens are others than `known`, and returns them. Cancel safe.
@@ -43,7 +40,7 @@ impl Cluster {
         &self,
         known: &Arc<Access>,
     ) -> impl Future<Output = Result<Arc<Access>, Error>> + use<> {
-        let updates = self.inner.running().map(|running| running.replica.reader.access_updates());
+        let updates = self.inner.running().map(|running| running.replica.reader().access_updates());
         // Whoever waits for long does not keep an old version in memory.
         let known = Arc::downgrade(known);
         async move {

@@ -118,11 +118,11 @@ impl Cluster {
     /// ```
     pub async fn checkpoint(&self) -> Result<LogIndex, Error> {
         let replica = self.inner.replica()?;
-        if !replica.checkpointer.has_disk_space() {
+        if !replica.checkpointer().has_disk_space() {
             return Err(Error::DiskFull);
         }
         let position =
-            self.inner.run(async move { replica.checkpointer.checkpoint_now().await }).await?;
+            self.inner.run(async move { replica.checkpointer().checkpoint_now().await }).await?;
         Ok(position.index)
     }
 
@@ -158,7 +158,7 @@ impl Cluster {
     async fn check_member(&self, id: NodeId) -> Result<(), Error> {
         let replica = self.inner.replica()?;
         let checking = async move {
-            let known = || replica.member(id).is_some() || replica.reader.is_joining(id);
+            let known = || replica.member(id).is_some() || replica.reader().is_joining(id);
             if known() || (catch_up(&replica).await && known()) {
                 return Ok(());
             }
@@ -183,9 +183,8 @@ impl Cluster {
                     Reply::Refused { reason } => return Err(Error::Conflict { reason }),
                     Reply::Unavailable(reason) if late => return Err(Error::Conflict { reason }),
                     Reply::Unavailable(_) | Reply::NotLeader(_) => {
-                        if late || replica.peers.quorum().lost {
-                            let client = &replica.leader_client;
-                            return Err(client.unavailable(begun, ErrorOutcome::NotApplied));
+                        if late || replica.peers().quorum().lost {
+                            return Err(replica.unavailable(begun, ErrorOutcome::NotApplied));
                         }
                         tokio::time::sleep(RETRY_INTERVAL).await;
                     }

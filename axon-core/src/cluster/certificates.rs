@@ -50,7 +50,7 @@ impl Cluster {
         let (replica, timeout) = (self.inner.replica()?, self.inner.config.request_timeout);
         let (public_key, host) = (public_key.to_vec(), host.to_owned());
         let allocating = async move {
-            let (cluster_id, nonce) = (replica.peers.myself().cluster_id, runtime::random_u128());
+            let (cluster_id, nonce) = (replica.peers().myself().cluster_id, runtime::random_u128());
             let command =
                 LoggedCommand::repeatable(AllocateNode { nonce, member: Member::default() });
             let begun = runtime::now();
@@ -83,7 +83,7 @@ impl Cluster {
         let (replica, timeout) = (self.inner.replica()?, self.inner.config.request_timeout);
         let (id, authorities) = (old.node_id(), secret.authorities());
         let signer = signer(old).filter(|signer| authorities.contains(signer));
-        if signer.is_none() || !old.is_for(replica.peers.myself().cluster_id, id) {
+        if signer.is_none() || !old.is_for(replica.peers().myself().cluster_id, id) {
             return Err(conflict(
                 "the certificate is not of this cluster, or its secret was replaced",
             ));
@@ -97,7 +97,7 @@ impl Cluster {
                 return Ok(());
             }
             // The old secret may have leaked, and a certificate that was forged with it must not outlive it.
-            let channel = replica.peers.dial(id, &member.peer_address, Lane::Control).await;
+            let channel = replica.peers().dial(id, &member.peer_address, Lane::Control).await;
             match channel.ok().and_then(|channel| channel.certificate) {
                 Some(shown) if shown.subject == subject => Ok(()),
                 _ => Err(conflict("the member does not answer with this key at its address")),

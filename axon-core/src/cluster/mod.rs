@@ -214,7 +214,7 @@ impl Cluster {
     /// Lets the replica's clock of cluster time jump ahead. The cluster follows if it is the leader.
     pub(crate) fn advance_cluster_time(&self, time: Duration) {
         if let Ok(running) = self.inner.running() {
-            let clock = &running.replica.leader_client.clock;
+            let clock = running.replica.cluster_clock();
             clock.advance(clock.now_millis() + time.as_millis() as u64);
         }
     }

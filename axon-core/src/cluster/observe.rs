@@ -107,7 +107,7 @@ impl Cluster {
     /// ```
     pub fn events(&self, after: u64) -> Result<(Vec<Event>, u64), Error> {
         let running = self.inner.running()?;
-        let events = &running.replica.events;
+        let events = running.replica.events();
         Ok((events.after(after), events.boot()))
     }
 
@@ -169,7 +169,7 @@ impl Cluster {
     pub fn readiness(&self) -> Result<(), Error> {
         let running = self.inner.running()?;
         let replica = &running.replica;
-        if let Some(fault) = replica.fault().or_else(|| replica.state_health.corrupt_error()) {
+        if let Some(fault) = replica.fault().or_else(|| replica.state_health().corrupt_error()) {
             return Err(fault);
         }
         if let Some(paused) = replica.paused() {
@@ -177,10 +177,8 @@ impl Cluster {
         }
         let status = self.status()?;
         // A leader without a quorum, and a follower of it, still know a leader.
-        if status.leader.is_none() || replica.peers.quorum().lost {
-            return Err(replica
-                .leader_client
-                .unavailable(runtime::now(), ErrorOutcome::NotApplied));
+        if status.leader.is_none() || replica.peers().quorum().lost {
+            return Err(replica.unavailable(runtime::now(), ErrorOutcome::NotApplied));
         }
         if status.membership == Membership::None {
             return Err(Error::NotReady { reason: "it is not a member yet".into() });

@@ -20,7 +20,7 @@ pub(super) fn seen_nodes(replica: &Replica, from_gossip: Vec<SeenNode>) -> Vec<S
     }
     let myself = nodes.entry(replica.id()).or_insert_with(|| SeenNode {
         id: Some(replica.id()),
-        name: replica.peers.myself().name.clone(),
+        name: replica.peers().myself().name.clone(),
         ..SeenNode::default()
     });
     myself.raft_state = Some(replica.raft_state().as_str().into());
@@ -37,7 +37,7 @@ pub(super) fn seen_nodes(replica: &Replica, from_gossip: Vec<SeenNode>) -> Vec<S
         let is = |node: &SeenNode| node.peer_address == request.member.peer_address && node.alive;
         nodes.values().any(is)
     };
-    let requests = replica.join_requests.recent();
+    let requests = replica.join_requests().recent();
     let joining: Vec<SeenNode> =
         requests.iter().filter(|request| !known(request)).map(join_request).collect();
     nodes.into_values().chain(joining).collect()

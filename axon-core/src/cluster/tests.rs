@@ -256,7 +256,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
     let member = replica.member(id).map(|(member, _)| member).unwrap_or_default();
     let (vote, nobody) = (Vote::new(0, id.0), NodeId(99));
     let join = JoinRequest { nonce: 7, member: Member::default() };
-    let cluster_id = replica.peers.myself().cluster_id;
+    let cluster_id = replica.peers().myself().cluster_id;
     vec![
         Request::Vote(VoteRequest::new(vote, None)),
         Request::PreVote(VoteRequest::new(vote, None)),

@@ -80,10 +80,10 @@ impl Backup {
         runtime: TaskRuntime,
     ) -> Result<Self, Error> {
         replica.linearize(timeout).await?;
-        replica.checkpointer.checkpoint_now().await?;
-        let store = replica.state_store.clone();
+        replica.checkpointer().checkpoint_now().await?;
+        let store = replica.state_store().clone();
         let source = runtime::blocking(move || SnapshotSource::open(&*store)).await?;
-        let cluster_id = replica.peers.myself().cluster_id;
+        let cluster_id = replica.peers().myself().cluster_id;
         let revision = source.revision();
         Ok(Self { cluster_id, revision, stage: BackupStage::Head(source), runtime })
     }

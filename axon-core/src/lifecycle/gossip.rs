@@ -45,7 +45,7 @@ pub(crate) fn start(
     member: &Member,
     join: Vec<String>,
 ) -> GossipHandle {
-    let myself = replica.peers.myself();
+    let myself = replica.peers().myself();
     let (discovery, queue) = Discovery::new(LocalNode {
         cluster_id: myself.cluster_id,
         id: myself.id,
@@ -61,7 +61,7 @@ pub(crate) fn start(
         return GossipHandle(discovery);
     }
     let inbox = discovery.inbox();
-    replica.join_requests.set_gossip_listener(Box::new(move |from, message| {
+    replica.join_requests().set_gossip_listener(Box::new(move |from, message| {
         // Checked here as well, so that the queue is bounded in bytes.
         if message.len() <= MESSAGE_BYTES_MAX {
             let _ = inbox.try_send(Gossip { from, message });
@@ -87,7 +87,7 @@ struct ReplicaHost {
 impl Host for ReplicaHost {
     fn send(&self, address: &str, message: Bytes) {
         let Ok(permit) = self.in_flight.clone().try_acquire_owned() else { return };
-        let client = self.replica.peers.client_at(address);
+        let client = self.replica.peers().client_at(address);
         let request = Request::Gossip { from: self.from.clone(), message };
         runtime::spawn(async move {
             // The response is empty; waiting for it limits the messages in flight.
@@ -99,24 +99,24 @@ impl Host for ReplicaHost {
     fn state(&self) -> LocalState {
         LocalState {
             raft_state: self.replica.raft_state().as_str(),
-            applied_index: LogIndex(self.replica.reader.applied().borrow().0),
+            applied_index: LogIndex(self.replica.reader().applied().borrow().0),
         }
     }
 
     fn addresses(&self) -> Vec<String> {
         let members = self.replica.members().into_iter();
-        let members = members.map(|(id, member, _)| self.replica.peers.address_of(id, &member));
+        let members = members.map(|(id, member, _)| self.replica.peers().address_of(id, &member));
         self.join.iter().cloned().chain(members).collect()
     }
 
     fn update(&self, nodes: &[NodeInfo]) {
         for info in nodes.iter().filter(|info| info.alive) {
             let NodeInfo { id, generation, peer_address, .. } = info;
-            self.replica.peers.update_address(*id, *generation, peer_address);
+            self.replica.peers().update_address(*id, *generation, peer_address);
         }
         let living = nodes.iter().filter(|info| info.alive);
         let living = living.map(|info| (info.id, info.peer_address.clone()));
-        self.replica.join_requests.set_alive_members(living.collect());
+        self.replica.join_requests().set_alive_members(living.collect());
     }
 }
 

@@ -109,7 +109,7 @@ impl Handle {
     /// Returns the running replica, or why there is none or its state is suspected corrupt.
     pub(crate) fn replica(&self) -> Result<Arc<Replica>, Error> {
         let replica = self.running()?.replica.clone();
-        replica.state_health.corrupt_error().map_or(Ok(replica), Err)
+        replica.state_health().corrupt_error().map_or(Ok(replica), Err)
     }
 
     /// Returns the running replica, and how long the call waited for it: at most `patience`, while the

@@ -273,7 +273,7 @@ impl Life {
         let gossip = gossip::start(&replica, &config, &member, addresses.clone());
         let (nonce, announced) = (identity.nonce(), member.clone());
         let announced = membership::announce(replica.clone(), nonce, announced, promote, addresses);
-        let hub = Hub::new(replica.reader.clone());
+        let hub = Hub::new(replica.reader().clone());
         replica.spawn(hub.clone().run());
         let (watched, quarantined) = (replica.clone(), directory.clone());
         let ended = Box::pin(async move {
@@ -313,7 +313,7 @@ async fn requested(stop: &mut watch::Receiver<Option<StopMode>>) -> StopMode {
 
 /// Waits until a replica without a secret learns of users, and returns why it must not run.
 async fn users_without_secret(replica: &Replica) -> Error {
-    let mut updates = replica.reader.access_updates();
+    let mut updates = replica.reader().access_updates();
     // The replica has the sender.
     let _ = updates.wait_for(|access| !access.users.is_empty()).await;
     let reason = format!("is required, because the cluster has users: {WITHOUT_SECRET}");

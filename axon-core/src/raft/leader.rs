@@ -79,6 +79,10 @@ impl LeaderClient {
         Some(Leader::At(NodeId(leader), member.peer_address.clone()))
     }
 
+    pub(crate) fn is_leader(&self) -> bool {
+        self.leader() == Some(Leader::Here)
+    }
+
     /// Returns the current term.
     pub(crate) fn term(&self) -> u64 {
         self.raft.metrics().borrow_watched().current_term

@@ -194,7 +194,7 @@ impl Leases {
             let (replica, left) = self.store.replica(self.store.timeout).await?;
             let calls = ids.chunks(CALL_QUERIES_MAX).map(|ids| {
                 let queries = ids.iter().map(|&lease| LeaseQuery { lease, renew });
-                replica.lease_client.ask(queries.collect(), left)
+                replica.lease_client().ask(queries.collect(), left)
             });
             try_join_all(calls).await
         };

@@ -381,7 +381,7 @@ impl Store {
         if let Some(fault) = replica.fault() {
             return Err(fault);
         }
-        Ok(Snapshot::new(replica.reader.view(), replica.id()))
+        Ok(Snapshot::new(replica.reader().view(), replica.id()))
     }
 
     /// Returns a snapshot of the store at `revision`. Waits for the revision on a replica that is
@@ -466,7 +466,7 @@ impl Store {
         revision: Revision,
         timeout: Duration,
     ) -> Result<View, Error> {
-        if replica.reader.view().revision() < revision {
+        if replica.reader().view().revision() < revision {
             tokio::select! {
                 reached = self.await_revision(replica, revision, timeout) => reached?,
                 linearized = replica.linearize(timeout) => linearized.map(drop)?,
@@ -474,7 +474,7 @@ impl Store {
         }
         match replica.fault() {
             Some(fault) => Err(fault),
-            None => Ok(replica.reader.view()),
+            None => Ok(replica.reader().view()),
         }
     }
 
@@ -484,9 +484,9 @@ impl Store {
         revision: Revision,
         timeout: Duration,
     ) -> Result<(), Error> {
-        let mut applied = replica.reader.applied();
+        let mut applied = replica.reader().applied();
         let reached = async {
-            while replica.reader.view().revision() < revision {
+            while replica.reader().view().revision() < revision {
                 if applied.changed().await.is_err() {
                     return Err(Error::ShutDown);
                 }

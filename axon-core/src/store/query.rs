@@ -465,7 +465,7 @@ impl Query {
     async fn start(&self, delimiter: &[u8]) -> Result<StartedQuery, Error> {
         let Self { store, range, reverse, keys_only, at, cursor, .. } = self;
         let (replica, left) = store.replica(store.join_timeout()).await?;
-        let cluster = replica.peers.myself().cluster_id;
+        let cluster = replica.peers().myself().cluster_id;
         let store = store.with_timeout(left);
         let query = fingerprint(range, *reverse, *keys_only, delimiter);
         let (at, rest) = match cursor {

@@ -358,7 +358,7 @@ impl Store {
     ) -> Result<Vec<OpResult>, Error> {
         let replica = self.inner.replica()?;
         self.await_revision(&replica, latest, self.timeout).await?;
-        let view = replica.reader.view();
+        let view = replica.reader().view();
         let read = move |key: &Bytes, at| read_at(&view, key, at, revision);
         self.scan(move || match_up(&ops, results, &read)).await
     }

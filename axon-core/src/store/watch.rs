@@ -247,7 +247,7 @@ impl Watch {
         };
         let hub = store.inner.hub()?;
         if initial_state {
-            return Feed::with_initial_state(&hub, interest, replica.reader.view());
+            return Feed::with_initial_state(&hub, interest, replica.reader().view());
         }
         Feed::from(&hub, interest, next)
     }

@@ -69,7 +69,7 @@ async fn round(replica: &Replica, history: History, draining: &mut bool) -> Resu
     }
     let due = due(replica, history);
     while replica.is_leader() {
-        let extent = HistoryExtent::of(&replica.reader.view());
+        let extent = HistoryExtent::of(&replica.reader().view());
         let Some(command) = extent.next(due, history, draining) else { break };
         replica.propose(&LoggedCommand::repeatable(command), STEP_DEADLINE).await?;
     }
@@ -79,10 +79,10 @@ async fn round(replica: &Replica, history: History, draining: &mut bool) -> Resu
 /// Returns the newest revision that is old enough to be compacted.
 fn due(replica: &Replica, history: History) -> Revision {
     match history {
-        History::LatestOnly => replica.reader.view().revision(),
+        History::LatestOnly => replica.reader().view().revision(),
         History::Keep { age, .. } => {
-            let now = ClusterTime::at(replica.leader_client.clock.now_millis());
-            replica.reader.registers().older_than(age, now).unwrap_or_default()
+            let now = ClusterTime::at(replica.cluster_clock().now_millis());
+            replica.reader().registers().older_than(age, now).unwrap_or_default()
         }
     }
 }

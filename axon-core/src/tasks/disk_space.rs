@@ -116,10 +116,10 @@ fn check_disk(
 /// Checks the disk of `reserve`, if there is one, and the disks of the other voters, until the replica stops.
 pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, config: Arc<Config>) {
     loop {
-        let before = replica.leader_client.admission.policy();
+        let before = replica.admission().policy();
         let mut allowed = before;
         if let Some(reserve) = reserve.clone() {
-            let (settings, postponed) = (config.clone(), replica.checkpointer.is_postponed());
+            let (settings, postponed) = (config.clone(), replica.checkpointer().is_postponed());
             let changed = runtime::blocking(move || {
                 check_disk(&reserve, &settings, before.is_low(), postponed)
             })
@@ -133,11 +133,11 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
                 };
                 allowed = WritePolicy { space: Some(space), level, ..before };
                 if before.is_low() != low {
-                    record_change(&replica.events, marks, space, low, postponed);
+                    record_change(replica.events(), marks, space, low, postponed);
                 }
             }
         }
-        replica.leader_client.admission.set_policy(among_voters(&replica, allowed));
+        replica.admission().set_policy(among_voters(&replica, allowed));
         tokio::time::sleep(INTERVAL).await;
     }
 }
@@ -166,7 +166,7 @@ fn among_voters(replica: &Replica, allowed: WritePolicy) -> WritePolicy {
     WritePolicy {
         pauses_replication: low && !replica.is_leader() && is_majority(&configs, other_has_space),
         // Without a reachable majority, writes fail for another reason, with another error.
-        rejects_writes: is_majority(&configs, |id| replica.peers.is_alive(id))
+        rejects_writes: is_majority(&configs, |id| replica.peers().is_alive(id))
             && !is_majority(&configs, spacious),
         ..allowed
     }
@@ -174,7 +174,7 @@ fn among_voters(replica: &Replica, allowed: WritePolicy) -> WritePolicy {
 
 /// Reports whether another replica answers and has disk space.
 fn has_space(replica: &Replica, id: NodeId) -> bool {
-    replica.peers.report(id).is_some_and(|report| report.is_alive() && !report.pong.disk_low)
+    replica.peers().report(id).is_some_and(|report| report.is_alive() && !report.pong.disk_low)
 }
 
 /// Reports whether the voters for which `holds` is true are a majority; during a membership change, of both
@@ -204,12 +204,12 @@ pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Durati
                 p99.as_millis(),
                 sync_p99_max.as_millis()
             );
-            replica.events.record(EventKind::DiskSlow, text);
+            replica.events().record(EventKind::DiskSlow, text);
         }
         if !replica.is_leader() {
             continue;
         }
-        let allowed = replica.leader_client.admission.policy();
+        let allowed = replica.admission().policy();
         if (hung_now || allowed.is_low() && !allowed.rejects_writes)
             && runtime::now() >= unfit_retry_at
         {
@@ -238,15 +238,15 @@ pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Durati
 /// Reports whether the disk is hung, and records when that starts and ends.
 fn check_hang(replica: &Replica, pending: Duration, sync_p99_max: Duration) -> bool {
     let hung_now = pending > HUNG_AFTER.max(sync_p99_max);
-    let hung = replica.leader_client.admission.set_hangs(hung_now);
+    let hung = replica.admission().set_hangs(hung_now);
     if hung_now && !hung {
         let text = format!(
             "its disk does not answer: a write to its log has taken {} ms so far",
             pending.as_millis()
         );
-        replica.events.record(EventKind::DiskSlow, text);
+        replica.events().record(EventKind::DiskSlow, text);
     } else if hung && !hung_now {
-        replica.events.record(EventKind::DiskBack, "its disk answers again");
+        replica.events().record(EventKind::DiskBack, "its disk answers again");
     }
     hung_now
 }
@@ -261,7 +261,7 @@ async fn hand_over(replica: &Replica, target: NodeId, reason: &str) {
 fn candidates(replica: &Replica) -> impl Iterator<Item = NodeId> {
     let voters = replica.members().into_iter().filter(|(_, _, voter)| *voter);
     let answers = |id: NodeId| {
-        let sync = replica.peers.report(id).map(|report| report.pong.sync_p99_micros);
+        let sync = replica.peers().report(id).map(|report| report.pong.sync_p99_micros);
         sync.is_some_and(|micros| Duration::from_micros(micros) < HUNG_AFTER)
     };
     let fit = move |id: &NodeId| *id != replica.id() && has_space(replica, *id) && answers(*id);
@@ -276,7 +276,7 @@ fn most_complete(replica: &Replica) -> Option<NodeId> {
 /// are ignored.
 fn fastest(replica: &Replica, below: Duration) -> Option<(NodeId, Duration)> {
     let timed = candidates(replica).filter_map(|id| {
-        let micros = replica.peers.report(id)?.pong.sync_p99_micros;
+        let micros = replica.peers().report(id)?.pong.sync_p99_micros;
         Some((id, Duration::from_micros(micros)))
     });
     timed.filter(|(_, p99)| !p99.is_zero() && *p99 < below).min_by_key(|(_, p99)| *p99)

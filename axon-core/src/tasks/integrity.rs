@@ -78,8 +78,8 @@ pub(crate) fn start(
     replica.spawn(compare(replica.clone(), config.compare_revisions));
     replica.spawn(scrub(replica.clone(), config.clone()));
     if let (Some(former), Some(directory)) = (former, directory) {
-        let name = &replica.peers.myself().name;
-        replica.events.record(EventKind::Quarantined, former.rejoined_text(name, replica.id()));
+        let name = &replica.peers().myself().name;
+        replica.events().record(EventKind::Quarantined, former.rejoined_text(name, replica.id()));
         replica.spawn(end_quarantine(replica.clone(), directory.clone()));
     }
 }
@@ -150,15 +150,15 @@ async fn compare(replica: Arc<Replica>, revisions: u64) {
         if !replica.is_leader() || replica.configs().len() > 1 || replica.members().len() < 2 {
             continue;
         }
-        let note = replica.reader.last_note();
+        let note = replica.reader().last_note();
         let due = || {
             let since = note.map_or(0, |note| note.revision.0);
-            let written = replica.reader.view().revision().0.saturating_sub(since);
+            let written = replica.reader().view().revision().0.saturating_sub(since);
             (revisions > 0 && written >= revisions)
                 || again.is_some_and(|again| runtime::now() >= again)
         };
         // The new leader does not repeat a comparison that its predecessor finished.
-        let decided = replica.reader.compared().borrow().as_ref().map(|decided| decided.index);
+        let decided = replica.reader().compared().borrow().as_ref().map(|decided| decided.index);
         compared = compared.max(decided.unwrap_or_default());
         // A damaged replica proposes such an entry, too.
         if let Some(note) = note.filter(|note| note.index > compared) {
@@ -190,18 +190,18 @@ async fn round(replica: &Replica, note: Note, first: bool) -> bool {
         }
     });
     let comparison = Comparison { index: note.index, reports: join_all(asked).await };
-    replica.state_health.comparisons.fetch_add(1, Ordering::Relaxed);
+    replica.state_health().comparisons.fetch_add(1, Ordering::Relaxed);
     let finding = evaluate(&comparison.reports);
     if finding == ComparisonResult::Equal {
         return false;
     }
-    replica.state_health.differences.fetch_add(1, Ordering::Relaxed);
+    replica.state_health().differences.fetch_add(1, Ordering::Relaxed);
     if finding == ComparisonResult::Open {
         let index = note.index;
         let text =
             format!("states differ as of entry {index}, and it is not known yet which is correct");
         if first {
-            replica.events.record(EventKind::StateDiffers, text);
+            replica.events().record(EventKind::StateDiffers, text);
         }
         return true;
     }
@@ -213,10 +213,10 @@ async fn noted_by(replica: &Replica, id: NodeId, member: &Member, index: LogInde
         return replica.state_hash_at(index).await;
     }
     let deadline = runtime::now() + ANSWER_DEADLINE;
-    let address = replica.peers.address_of(id, member);
-    while replica.peers.is_alive(id) && runtime::now() < deadline {
+    let address = replica.peers().address_of(id, member);
+    while replica.peers().is_alive(id) && runtime::now() < deadline {
         let request = Request::NotedHash(index);
-        match replica.peers.ask(id, &address, &request, ASK_DEADLINE).await {
+        match replica.peers().ask(id, &address, &request, ASK_DEADLINE).await {
             Ok(Reply::Noted(noted)) if noted != Noted::Nothing => return noted,
             _ => tokio::time::sleep(ASK_INTERVAL).await,
         }
@@ -234,7 +234,7 @@ pub(crate) struct HaltOrder {
 /// Returns when a comparison requires this replica to halt. Records the differences that every comparison
 /// found.
 pub(crate) async fn must_halt(replica: &Replica) -> HaltOrder {
-    let mut compared = replica.reader.compared();
+    let mut compared = replica.reader().compared();
     // Comparisons in the log at the start were recorded before, but still apply.
     let recorded_up_to = replica.last_log_index();
     loop {
@@ -258,7 +258,7 @@ fn check_comparison(
     let Comparison { index, reports } = comparison;
     let record = |text: String| {
         if *index > recorded_up_to {
-            replica.events.record(EventKind::StateDiffers, text);
+            replica.events().record(EventKind::StateDiffers, text);
         }
     };
     let members = replica.members();
@@ -278,7 +278,7 @@ fn check_comparison(
                 record(format!("{} {what}: it halts, and rejoins as a new node", named(*id)));
             }
             let others = members.iter().filter(|(id, ..)| *id != myself && !differ.contains(id));
-            let addresses = others.map(|(id, member, _)| replica.peers.address_of(*id, member));
+            let addresses = others.map(|(id, member, _)| replica.peers().address_of(*id, member));
             let addresses = addresses.filter(|address| !address.is_empty()).collect();
             differ.contains(&myself).then(|| HaltOrder {
                 reason: format!(
@@ -312,9 +312,9 @@ pub(crate) async fn quarantine(
     halt_order: HaltOrder,
 ) -> Error {
     let HaltOrder { reason, resolution } = halt_order;
-    replica.state_health.mark_corrupt(&reason);
-    replica.events.record(EventKind::Quarantined, format!("this replica halts: {reason}"));
-    let (cluster_id, node_id) = (replica.peers.myself().cluster_id, replica.id());
+    replica.state_health().mark_corrupt(&reason);
+    replica.events().record(EventKind::Quarantined, format!("this replica halts: {reason}"));
+    let (cluster_id, node_id) = (replica.peers().myself().cluster_id, replica.id());
     let rejoins = matches!(resolution, Resolution::Rejoin { .. });
     let quarantine = Quarantine { cluster_id, node_id, reason: reason.clone(), resolution };
     if let Some(directory) = directory {
@@ -334,7 +334,7 @@ pub(crate) async fn quarantine(
 
 /// Scrubs the base repeatedly, until the replica stops or the base is damaged.
 async fn scrub(replica: Arc<Replica>, config: Arc<Config>) {
-    let at_open = replica.reader.was_scrubbed_at_open();
+    let at_open = replica.reader().was_scrubbed_at_open();
     let mut pause = if at_open { config.scrub_interval } else { FIRST_SCRUB_AFTER };
     loop {
         tokio::time::sleep(pause).await;
@@ -348,11 +348,10 @@ async fn scrub(replica: Arc<Replica>, config: Arc<Config>) {
 
 /// Scrubs the base once. Returns `false` if it was cancelled because the pages that it holds are needed.
 async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, StorageError> {
-    let Some(mut scrub) = Scrub::begin(&replica.reader) else { return Ok(true) };
+    let Some(mut scrub) = Scrub::begin(replica.reader()) else { return Ok(true) };
     let begun = runtime::now();
     loop {
-        if replica.leader_client.admission.policy().is_low() || replica.checkpointer.is_postponed()
-        {
+        if replica.admission().policy().is_low() || replica.checkpointer().is_postponed() {
             return Ok(false);
         }
         let before = scrub.read().1;
@@ -363,17 +362,17 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, St
         let all;
         (scrub, all) = stepped.await?;
         let (rows, bytes) = scrub.read();
-        replica.state_health.scrubbed_bytes.fetch_add(bytes - before, Ordering::Relaxed);
+        replica.state_health().scrubbed_bytes.fetch_add(bytes - before, Ordering::Relaxed);
         if all {
             let index = scrub.position().index;
-            replica.state_health.scrubbed(index);
+            replica.state_health().scrubbed(index);
             let seconds = begun.elapsed().as_secs();
             let text = format!(
                 "the state as of entry {index} was read and verified: {rows} rows, \
                  {} MiB, in {seconds} s",
                 bytes >> 20
             );
-            replica.events.record(EventKind::Scrubbed, text);
+            replica.events().record(EventKind::Scrubbed, text);
             return Ok(true);
         }
         let due = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
@@ -383,11 +382,11 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, St
 
 /// Handles damage of this replica's state: it stops serving requests, and asks for a comparison.
 async fn handle_damage(replica: &Replica, error: &StorageError) {
-    replica.state_health.mark_corrupt(format!(
+    replica.state_health().mark_corrupt(format!(
         "its state is damaged, and it compares it with the others': {error}"
     ));
     replica
-        .events
+        .events()
         .record(EventKind::StateDiffers, format!("this replica's state is damaged: {error}"));
     if replica.members().len() > 1 {
         replica.hand_over("its state differs from a majority's").await;
@@ -399,7 +398,7 @@ async fn handle_damage(replica: &Replica, error: &StorageError) {
             tokio::time::sleep(RETRY_AFTER).await;
         }
     }
-    replica.reader.halt(error);
+    replica.reader().halt(error);
 }
 
 #[cfg(test)]

@@ -161,7 +161,7 @@ impl MembershipRepair {
         if self.repaired_term == Some(metrics.current_term) && self.next_repair(replica).is_none() {
             return Ok(());
         }
-        let quorum = replica.peers.quorum();
+        let quorum = replica.peers().quorum();
         if quorum.lost {
             let (alive, needed, voters) = (quorum.alive, quorum.needed, quorum.voters);
             let outcome = ErrorOutcome::NotApplied;
@@ -178,8 +178,8 @@ impl MembershipRepair {
     async fn repair_membership(&self, replica: &Replica) -> Result<(), Error> {
         // From here on, this replica has applied everything that its predecessors have done.
         replica.linearize(REPAIR_DEADLINE).await?;
-        if replica.reader.registers().cluster_id.is_none() {
-            let myself = replica.peers.myself();
+        if replica.reader().registers().cluster_id.is_none() {
+            let myself = replica.peers().myself();
             let bootstrap = Bootstrap { cluster_id: myself.cluster_id, last_node_id: myself.id };
             replica.propose(&LoggedCommand::repeatable(bootstrap), REPAIR_DEADLINE).await?;
         }
@@ -230,14 +230,14 @@ async fn admit(
     }
     let members = replica.members();
     let namesakes = members.iter().filter(|(id, known, _)| {
-        known.name == member.name && !replica.reader.joined_with(*id, nonce)
+        known.name == member.name && !replica.reader().joined_with(*id, nonce)
     });
     let ids: Vec<NodeId> = namesakes.clone().map(|(id, ..)| *id).collect();
     if let Some(id) = alive_of(replica, &ids, 1).await.first() {
         return Err(rejected(format!(
             "{} (id {id}) is a member and answers at {}: choose another name, or stop it first",
             member.name,
-            replica.peers.address(*id).unwrap_or_default()
+            replica.peers().address(*id).unwrap_or_default()
         )));
     }
     repair.recent_joins.retain(|_, (_, at)| at.elapsed() < NAME_RESERVED);
@@ -259,7 +259,7 @@ async fn admit(
     let command = LoggedCommand::repeatable(AllocateNode { nonce, member });
     match replica.propose(&command, CHANGE_DEADLINE).await.map_err(unavailable)? {
         Outcome::NodeAllocated(id) => {
-            Ok(Reply::Joined { cluster_id: replica.peers.myself().cluster_id, id })
+            Ok(Reply::Joined { cluster_id: replica.peers().myself().cluster_id, id })
         }
         Outcome::Refused(reason) => Err(Reply::Unavailable(reason)),
         other => Err(unavailable(format!("an unexpected outcome: {other:?}"))),
@@ -278,7 +278,7 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
             return Err(Reply::Duplicate(known.peer_address));
         }
         Some(_) => ChangeMembers::SetNodes(BTreeMap::from([(id.0, member)])),
-        None if replica.reader.joined_with(id, nonce) => {
+        None if replica.reader().joined_with(id, nonce) => {
             let members = replica.members().into_iter();
             let namesakes = members.filter(|(_, known, voter)| !voter && known.name == member.name);
             let namesakes: Vec<NodeId> = namesakes.map(|(id, ..)| id).collect();
@@ -301,7 +301,7 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
         None => {
             let index = replica.linearize(CHANGE_DEADLINE).await.map_err(unavailable)?;
             replica.wait_until_applied(index).await;
-            let gone = replica.member(id).is_none() && !replica.reader.joined_with(id, nonce);
+            let gone = replica.member(id).is_none() && !replica.reader().joined_with(id, nonce);
             return if gone { Err(Reply::Removed) } else { Err(unavailable("ask again")) };
         }
     };
@@ -349,7 +349,7 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
 /// Rejects the promotion of a learner that must not vote, or is not ready yet.
 fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<(), Reply> {
     let name = &member.name;
-    let Some(report) = replica.peers.report(id) else {
+    let Some(report) = replica.peers().report(id) else {
         return Err(unavailable(format!("{name} has not answered yet")));
     };
     if report.pong.promotion == Promotion::Never {
@@ -371,7 +371,7 @@ fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<()
 
 /// Deletes a joining node's nonce, if there is one: from now on its id belongs to a member or to nobody.
 async fn delete_nonce(replica: &Replica, id: NodeId) -> Result<(), Reply> {
-    if !replica.reader.is_joining(id) {
+    if !replica.reader().is_joining(id) {
         return Ok(());
     }
     let command = LoggedCommand::repeatable(SettleNode { id });
@@ -434,7 +434,7 @@ async fn check_quorum_without(
 /// answered: they have just joined or moved, or this replica has just started.
 async fn alive_of(replica: &Replica, ids: &[NodeId], enough: usize) -> Vec<NodeId> {
     let began = runtime::now();
-    let peers = &replica.peers;
+    let peers = replica.peers();
     let answers = |id: &NodeId| *id == replica.id() || peers.has_answered_since(*id, began);
     loop {
         let silent = ids.iter().copied().filter(|id| !answers(id));
@@ -470,7 +470,7 @@ async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Decided {
         Some(to) => rejected(format!("{to} is not a reachable voter")),
         None if voters.len() < 2 => rejected("there is no other voter"),
         None => {
-            let alive = voters.iter().filter(|id| replica.peers.is_alive(NodeId(**id))).count();
+            let alive = voters.iter().filter(|id| replica.peers().is_alive(NodeId(**id))).count();
             let (voters, needed) = (voters.len(), voters.len() / 2 + 1);
             rejected(format!(
                 "no other voter answers: {alive} of {voters} voters are reachable, \
@@ -506,7 +506,7 @@ pub(crate) async fn announce(
             Some((known, _)) if known != announcement.member => {
                 Request::Announce(announcement.clone())
             }
-            Some(_) if replica.is_leader() && !replica.peers.quorum().lost => continue,
+            Some(_) if replica.is_leader() && !replica.peers().quorum().lost => continue,
             // A removed replica gets no votes and no message, so it asks now and then whether it still is a
             // member.
             Some((_, voter))
@@ -520,7 +520,7 @@ pub(crate) async fn announce(
             _ => Request::Announce(announcement.clone()),
         };
         // A leader without a quorum may have been replaced and removed. Then nobody tells it of the new term.
-        let reply = if replica.peers.quorum().lost {
+        let reply = if replica.peers().quorum().lost {
             ask_peers(&replica, &request, &join_addresses).await
         } else {
             ask_leader(&replica, &request, &join_addresses).await
@@ -551,7 +551,7 @@ pub(crate) async fn ask_leader(
 async fn ask_peers(replica: &Replica, request: &Request, join_addresses: &[String]) -> Reply {
     let leader = replica.leader().map(|(id, member)| (id, member.peer_address));
     let members = replica.members().into_iter().map(|(id, member, _)| (id, member.peer_address));
-    let named = leader.into_iter().chain(members).chain(replica.join_requests.alive_members());
+    let named = leader.into_iter().chain(members).chain(replica.join_requests().alive_members());
     let named = named.map(|(id, address)| (Some(id), address));
     let mut targets: Vec<(Option<NodeId>, String)> =
         named.chain(join_addresses.iter().map(|address| (None, address.clone()))).collect();

@@ -15,9 +15,9 @@ use super::deadlines::{LeaseClock, LeaseDeadlines};
 use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
 use crate::machine::leases::{self, Lease};
-use crate::mvcc::View;
+use crate::mvcc::{StateReader, View};
+use crate::raft::leader::LeaderClient;
 use crate::raft::peers::message::LeaseQuery;
-use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::runtime::bug::{self, Bug};
 use crate::storage::{self, Space};
@@ -52,13 +52,17 @@ const CHECKPOINTED_PER_COMMAND: usize = 1_000;
 struct TermEnded;
 
 /// Runs the lessor whenever this replica is the leader, until the replica stops.
-pub(crate) async fn run(replica: Arc<Replica>, mut calls: mpsc::Receiver<LeaseCall>) {
+pub(crate) async fn run(
+    leader_client: Arc<LeaderClient>,
+    reader: StateReader,
+    mut calls: mpsc::Receiver<LeaseCall>,
+) {
     loop {
-        if replica.is_leader()
-            && let Ok(Some(mut lessor)) = Lessor::start(&replica).await
+        if leader_client.is_leader()
+            && let Ok(Some(mut lessor)) = Lessor::start(&leader_client, &reader).await
         {
             while lessor.step(&mut calls).await.is_ok() {}
-            replica.reader.unfollow_leases();
+            reader.unfollow_leases();
         }
         // Dropping a call tells its sender to ask again.
         while calls.try_recv().is_ok() {}
@@ -68,7 +72,8 @@ pub(crate) async fn run(replica: Arc<Replica>, mut calls: mpsc::Receiver<LeaseCa
 
 /// The lessor of one term.
 struct Lessor<'a> {
-    replica: &'a Replica,
+    leader_client: &'a LeaderClient,
+    reader: &'a StateReader,
     term: u64,
     clock: LeaseClock,
     deadlines: LeaseDeadlines,
@@ -81,27 +86,38 @@ struct Lessor<'a> {
 impl<'a> Lessor<'a> {
     /// Reads all leases, once this replica has applied everything from earlier terms. Returns `None` if it is
     /// not the leader.
-    async fn start(replica: &'a Replica) -> Result<Option<Self>, Error> {
-        let confirming = replica.leader_client.confirm();
+    async fn start(
+        leader_client: &'a LeaderClient,
+        reader: &'a StateReader,
+    ) -> Result<Option<Self>, Error> {
+        let confirming = leader_client.confirm();
         let Ok(confirmed) = tokio::time::timeout(CONFIRM_DEADLINE, confirming).await else {
             return Ok(None);
         };
         let Some((term, index)) = confirmed? else { return Ok(None) };
-        let mut applied = replica.reader.applied();
+        let mut applied = reader.applied();
         let catching_up = applied.wait_for(|applied| *applied >= index);
         if !matches!(tokio::time::timeout(CATCH_UP_DEADLINE, catching_up).await, Ok(Ok(_))) {
             return Ok(None);
         }
-        let view = replica.reader.follow_leases();
+        let view = reader.follow_leases();
         let deadlines = runtime::blocking(move || read_leases(&view)).await?;
         let clock = LeaseClock::start();
         let checkpoint_at = CHECKPOINT_INTERVAL_MILLIS;
-        Ok(Some(Self { replica, term, clock, deadlines, checkpoint_at, answer_at: runtime::now() }))
+        Ok(Some(Self {
+            leader_client,
+            reader,
+            term,
+            clock,
+            deadlines,
+            checkpoint_at,
+            answer_at: runtime::now(),
+        }))
     }
 
     /// Answers the calls that wait, and ends leases that have expired.
     async fn step(&mut self, calls: &mut mpsc::Receiver<LeaseCall>) -> Result<(), TermEnded> {
-        let rejects_writes = self.replica.leader_client.admission.policy().rejects_writes;
+        let rejects_writes = self.leader_client.admission.policy().rejects_writes;
         // With more to do, the next calls are only answered in between.
         let has_expired = !rejects_writes && self.deadlines.has_expired(self.clock.now());
         let idle = if has_expired { Duration::ZERO } else { INTERVAL };
@@ -116,7 +132,7 @@ impl<'a> Lessor<'a> {
             self.answer_at = runtime::now() + PAUSE_MAX.min(PAUSE_PER_QUERY * queries as u32);
             self.answer(batch).await?;
         }
-        if !self.replica.is_leader() {
+        if !self.leader_client.is_leader() {
             return Err(TermEnded);
         }
         self.update()?;
@@ -139,7 +155,7 @@ impl<'a> Lessor<'a> {
     async fn answer(&mut self, calls: Vec<LeaseCall>) -> Result<(), TermEnded> {
         // A lease that is kept alive lasts from here: the next leader cannot have begun earlier.
         let received = self.clock.now();
-        let confirming = self.replica.leader_client.confirm();
+        let confirming = self.leader_client.confirm();
         match tokio::time::timeout(CONFIRM_DEADLINE, confirming).await {
             Ok(Ok(Some((term, _)))) if term == self.term => {}
             Ok(Ok(Some(_)) | Err(_)) => return Err(TermEnded),
@@ -190,7 +206,7 @@ impl<'a> Lessor<'a> {
     /// must not begin before: it could keep a lease alive that this decision ends.
     async fn write(&mut self, command: impl Into<Command>) -> Result<(), TermEnded> {
         let command = LoggedCommand::repeatable(command);
-        let leader_client = &self.replica.leader_client;
+        let leader_client = self.leader_client;
         let mut writing = std::pin::pin!(leader_client.write_in_term(self.term, &command));
         loop {
             match tokio::time::timeout(INTERVAL, &mut writing).await {
@@ -204,7 +220,7 @@ impl<'a> Lessor<'a> {
 
     /// Adopts leases that were granted or have ended.
     fn update(&mut self) -> Result<(), TermEnded> {
-        let changes = self.replica.reader.take_lease_changes().ok_or(TermEnded)?;
+        let changes = self.reader.take_lease_changes().ok_or(TermEnded)?;
         let now = self.clock.now();
         for (lease, row) in changes {
             let row = row.as_ref().map(Lease::decode).transpose().map_err(|_| TermEnded)?;

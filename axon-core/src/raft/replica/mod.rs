@@ -15,14 +15,16 @@ mod status;
 pub(crate) use start::{Parts, start};
 
 use super::engine::apply::Raft;
+use super::engine::clock::ClusterClock;
 use super::engine::log::Log;
 use super::engine::plausible::Known;
 use super::engine::position::decode_position;
 use super::engine::snapshot::SnapshotCounters;
 use super::engine::snapshot::incoming::IncomingSnapshots;
 use super::engine::types::TypeConfig;
+use super::health::admission::WriteAdmission;
 use super::health::state_health::StateHealth;
-use super::leader::{Leader, LeaderClient, SLOW_AFTER, halted};
+use super::leader::{LeaderClient, SLOW_AFTER, halted};
 use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::claims::{self, Claims};
@@ -31,7 +33,7 @@ use super::peers::message::{Reply, Request};
 use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use crate::config::Config;
-use crate::error::Error;
+use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{Command, LoggedCommand, Outcome, Put, PutOutcome};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime::bug::{self, Bug};
@@ -55,6 +57,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// How long the Raft core may take to stop. It takes longer only if its log waits for space.
 const CORE_STOP_DEADLINE: Duration = Duration::from_secs(3);
@@ -80,34 +83,87 @@ pub(crate) struct MembershipChange {
 
 /// A running replica.
 pub(crate) struct Replica {
-    pub(crate) raft: Raft,
-    pub(crate) transport: Arc<dyn Transport>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) leader_client: Arc<LeaderClient>,
-    pub(crate) read_index: ReadIndex,
-    pub(crate) lease_client: LeaseClient,
-    pub(crate) reader: StateReader,
-    pub(crate) checkpointer: Checkpointer,
-    pub(crate) state_store: Arc<dyn StateStore>,
-    pub(crate) snapshots: Arc<SnapshotCounters>,
-    pub(crate) incoming_snapshots: IncomingSnapshots,
-    pub(crate) join_requests: JoinRequests,
+    raft: Raft,
+    transport: Arc<dyn Transport>,
+    peers: Arc<Peers>,
+    leader_client: Arc<LeaderClient>,
+    read_index: ReadIndex,
+    lease_client: LeaseClient,
+    reader: StateReader,
+    checkpointer: Checkpointer,
+    state_store: Arc<dyn StateStore>,
+    snapshots: Arc<SnapshotCounters>,
+    incoming_snapshots: IncomingSnapshots,
+    join_requests: JoinRequests,
     /// Claims of other clusters that this replica is their member.
-    pub(super) claims: Claims,
-    pub(crate) events: Arc<Events>,
-    pub(crate) state_health: StateHealth,
-    pub(super) proposer: Proposer,
-    pub(super) log: Log,
-    pub(super) log_store: Arc<dyn LogStore>,
-    pub(super) config: Arc<Config>,
-    pub(super) changes: mpsc::Sender<MembershipChange>,
-    pub(super) tasks: Mutex<Vec<JoinHandle<()>>>,
+    claims: Claims,
+    events: Arc<Events>,
+    state_health: StateHealth,
+    proposer: Proposer,
+    log: Log,
+    log_store: Arc<dyn LogStore>,
+    config: Arc<Config>,
+    changes: mpsc::Sender<MembershipChange>,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
     /// Elections that this replica has started.
-    pub(crate) elections: AtomicU64,
+    elections: AtomicU64,
     /// Changes of the leader that this replica has seen.
-    pub(crate) leader_changes: AtomicU64,
+    leader_changes: AtomicU64,
     /// Caches [`has_joined`](Self::has_joined).
-    pub(super) joined: AtomicBool,
+    joined: AtomicBool,
+}
+
+/// The parts that the layers above use. openraft, the log and the proposer are not among them.
+impl Replica {
+    pub(crate) fn reader(&self) -> &StateReader {
+        &self.reader
+    }
+
+    pub(crate) fn checkpointer(&self) -> &Checkpointer {
+        &self.checkpointer
+    }
+
+    pub(crate) fn peers(&self) -> &Arc<Peers> {
+        &self.peers
+    }
+
+    pub(crate) fn join_requests(&self) -> &JoinRequests {
+        &self.join_requests
+    }
+
+    pub(crate) fn events(&self) -> &Events {
+        &self.events
+    }
+
+    pub(crate) fn state_health(&self) -> &StateHealth {
+        &self.state_health
+    }
+
+    pub(crate) fn admission(&self) -> &WriteAdmission {
+        &self.leader_client.admission
+    }
+
+    pub(crate) fn cluster_clock(&self) -> &ClusterClock {
+        &self.leader_client.clock
+    }
+
+    pub(crate) fn lease_client(&self) -> &LeaseClient {
+        &self.lease_client
+    }
+
+    pub(crate) fn state_store(&self) -> &Arc<dyn StateStore> {
+        &self.state_store
+    }
+
+    /// Reports whether this replica follows a leader closely, or leads.
+    pub(crate) fn is_current(&self) -> bool {
+        self.leader_client.lag.is_current()
+    }
+
+    /// Returns the reason why no leader has answered a call that began at `begun`.
+    pub(crate) fn unavailable(&self, begun: Instant, outcome: ErrorOutcome) -> Error {
+        self.leader_client.unavailable(begun, outcome)
+    }
 }
 
 impl Replica {
@@ -259,7 +315,7 @@ impl Replica {
     }
 
     pub(crate) fn is_leader(&self) -> bool {
-        matches!(self.leader_client.leader(), Some(Leader::Here))
+        self.leader_client.is_leader()
     }
 
     /// Returns the leader, if known, with its entry in the membership.
@@ -315,7 +371,7 @@ impl Replica {
     }
 
     /// Rejects the sender of a message if it was removed.
-    pub(super) fn check_not_removed(&self, sender: Option<NodeId>) -> Result<(), String> {
+    fn check_not_removed(&self, sender: Option<NodeId>) -> Result<(), String> {
         match sender.filter(|id| self.is_removed(*id)) {
             Some(id) => Err(format!("id {id} was removed from this cluster")),
             None => Ok(()),
@@ -323,7 +379,7 @@ impl Replica {
     }
 
     /// Returns what implausible messages are recognized by.
-    pub(super) fn known(&self) -> Known {
+    fn known(&self) -> Known {
         let term = self.raft.metrics().borrow_watched().current_term;
         Known { term, last_index: self.log.last_index() }
     }

@@ -118,7 +118,11 @@ pub(crate) async fn start(
     let members = replica.clone();
     replica.spawn(replica.peers.clone().monitor(move || (members.members(), members.configs())));
     replica.spawn(purge_log(replica.clone()));
-    replica.spawn(lessor::run(replica.clone(), waiting_lease_calls));
+    replica.spawn(lessor::run(
+        replica.leader_client.clone(),
+        replica.reader.clone(),
+        waiting_lease_calls,
+    ));
     replica.spawn(event_detector::run(replica.clone()));
     Ok((replica, queue))
 }
