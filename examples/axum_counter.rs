@@ -6,8 +6,7 @@
 //! retries if another request was faster. The example starts the service, calls it with twenty concurrent
 //! clients, and ends. Run it with `cargo run --example axum_counter [directory]`.
 
-use axon_core::store::{Expect, Swap};
-use axon_core::{Cluster, Error, Store};
+use axon_core::{Cluster, Error, Expect, Store, Swap};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::{Method, Request, StatusCode};

@@ -6,9 +6,7 @@
 //! that far does it read everything again. Run it with `cargo run --example config_watch [directory]`.
 
 use axon_core::config::History;
-use axon_core::store::{WatchChange, WatchEvent, Watcher};
-use axon_core::types::Revision;
-use axon_core::{Cluster, Error, Store};
+use axon_core::{Cluster, Error, Revision, Store, WatchChange, WatchEvent, Watcher};
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

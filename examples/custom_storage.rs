@@ -9,17 +9,13 @@
 //! fit into memory, and a commit copies all of them while a view is open; and a corrupt frame in the middle
 //! of a journal looks like the torn end after a crash, so everything after it is silently lost.
 
-use axon_core::error::StorageError;
-use axon_core::runtime::{self, WorkerQueue};
 use axon_core::storage::{
     Completion, LogMetrics, LogRecord, LogState, LogStore, PurgeMark, Replacement, Result,
-    RowChange, Rows, Space, StateStore, StateView, Storage, StorageEngine, is_inverted,
+    RowChange, Rows, Space, StateStore, StateView, Storage, StorageEngine, StorageError,
+    is_inverted,
 };
-use axon_core::testing::engine_suite::check_engine;
-use axon_core::testing::log_suite::{LogUnderTest, check_log};
-use axon_core::testing::state_suite::check_state;
-use axon_core::types::LogIndex;
-use axon_core::{Cluster, Error};
+use axon_core::testing::{LogUnderTest, check_engine, check_log, check_state};
+use axon_core::{Cluster, Error, LogIndex};
 use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -223,7 +219,7 @@ type Request = (Vec<Call>, Completion);
 struct JournalLog {
     opened: LogState,
     shared: Arc<Mutex<Records>>,
-    queue: WorkerQueue<Request>,
+    queue: mpsc::Sender<Request>,
 }
 
 impl JournalLog {
@@ -238,14 +234,18 @@ impl JournalLog {
         let opened = LogState { last, ..records.state.clone() };
         let shared = Arc::new(Mutex::new(records));
         let (mut journal, worked) = (journal, shared.clone());
-        let queue = runtime::worker("journal", move |requests| {
-            write_group(&mut journal, &worked, requests);
+        let (queue, waiting) = mpsc::channel();
+        std::thread::spawn(move || {
+            while let Ok(first) = waiting.recv() {
+                let requests = std::iter::once(first).chain(waiting.try_iter()).collect();
+                write_group(&mut journal, &worked, requests);
+            }
         });
         Ok(Self { opened, shared, queue })
     }
 
     fn call(&self, calls: Vec<Call>, done: Completion) {
-        if let Err((_, done)) = self.queue.push((calls, done)) {
+        if let Err(mpsc::SendError((_, done))) = self.queue.send((calls, done)) {
             done(Err(lock(&self.shared).fail("the worker has ended".into())));
         }
     }

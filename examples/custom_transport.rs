@@ -5,9 +5,8 @@
 //! it with `cargo run --example custom_transport [directory]`.
 
 use async_trait::async_trait;
-use axon_core::error::TransportError;
-use axon_core::testing::transport_suite::check_transport;
-use axon_core::transport::{Channel, FRAME_BYTES_MAX, Lane, Transport};
+use axon_core::testing::check_transport;
+use axon_core::transport::{Channel, FRAME_BYTES_MAX, Lane, Transport, TransportError};
 use axon_core::{Cluster, Error};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{SinkExt, TryStreamExt};

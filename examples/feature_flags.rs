@@ -4,8 +4,7 @@
 //! Run `cargo run --example feature_flags 0 ./data0 127.0.0.1:8000 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002`
 //! and the same with 1 and 2: the number, the data directory, the HTTP address, and the peers of all replicas.
 
-use axon_core::store::{Live, Typed};
-use axon_core::{Cluster, Error};
+use axon_core::{Cluster, Error, Live, Typed};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::get;
@@ -75,7 +74,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use axon_core::testing::cluster::TestCluster;
+    use axon_core::testing::TestCluster;
 
     #[tokio::test]
     async fn flags_can_be_changed_without_the_first_replica() -> Result<(), Error> {

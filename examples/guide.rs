@@ -1,10 +1,10 @@
 //! All Rust snippets of `docs/guide.md`, run in the same order. A test checks that the guide quotes this file
 //! exactly. Run it with `cargo run --example guide [directory]`.
 
-use axon_core::error::ErrorOutcome;
-use axon_core::store::{Expect, ReadConsistency, Swap, WatchChange, WatchEvent};
-use axon_core::txn::{Compare, Op, Relation};
-use axon_core::{Cluster, Error, Store};
+use axon_core::{
+    Cluster, Compare, Error, ErrorOutcome, Expect, Op, ReadConsistency, Relation, Store, Swap,
+    WatchChange, WatchEvent,
+};
 use futures_util::StreamExt;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

@@ -3,8 +3,7 @@
 //! Each instance registers its name with a lease, which it keeps alive for as long as it runs. Everybody else
 //! watches the names. Run it with `cargo run --example service_discovery [directory]`.
 
-use axon_core::store::{WatchChange, WatchEvent};
-use axon_core::{Cluster, Error};
+use axon_core::{Cluster, Error, WatchChange, WatchEvent};
 use axon_examples::{replica, start_processes};
 use futures_util::StreamExt;
 use std::collections::BTreeSet;

@@ -1,11 +1,12 @@
 //! The settings of a replica, with defaults and units, and their validation.
 
+pub use crate::error::ConfigError;
 pub use crate::transport::certificate::Certificate;
 #[cfg(feature = "tcp")]
 pub use crate::transport::secret::Secret;
+pub use crate::types::Limits;
 
-use crate::error::ConfigError;
-use crate::types::{ClusterId, Limits};
+use crate::types::ClusterId;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 /// Decides when a learner becomes a voter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
 pub enum Promotion {
     /// As soon as it has caught up.
     #[default]
@@ -25,6 +27,7 @@ pub enum Promotion {
 
 /// How a replica gets into a cluster if its data directory is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Origin {
     /// It does not: it resumes the replica in its directory, and fails to start on an empty one.
     #[default]
@@ -40,7 +43,7 @@ pub enum Origin {
     Join(Vec<String>),
     /// It creates a cluster if there is nothing to resume: for replicas that no other can reach, and for
     /// in-memory ones. With a network, a replica fails to start on an empty directory. For
-    /// [`Cluster::init`](crate::Cluster::init), this may set the id of the new cluster.
+    /// [`Builder::create_cluster`](crate::Builder::create_cluster), this may set the id of the new cluster.
     Init(Option<ClusterId>),
 }
 
@@ -58,6 +61,7 @@ impl Origin {
 ///
 /// The leader's setting applies. Age is measured in cluster time, which stops without a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum History {
     /// History up to these limits. Beyond either, the oldest revisions are compacted, soon and in small
     /// steps.
@@ -104,6 +108,7 @@ impl Default for History {
 
 /// The runtime of a replica's own tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum RuntimeChoice {
     /// A small runtime of its own, so that a host that blocks its runtime does not lose leadership.
     #[default]
@@ -114,6 +119,7 @@ pub enum RuntimeChoice {
 
 /// The settings of a replica.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct Config {
     /// Its name. Default `node1`.
     pub name: String,
@@ -266,6 +272,9 @@ impl Config {
     pub const GOSSIP_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
     /// Validates the settings and their combinations.
+    ///
+    /// # Errors
+    /// Names the first invalid setting, with the reason.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let check = |holds: bool, setting: &'static str, reason: &str| {
             if holds { Ok(()) } else { Err(ConfigError { setting, reason: reason.into() }) }
@@ -376,6 +385,9 @@ impl Config {
 }
 
 /// Validates a replica's name: `[a-z0-9][a-z0-9-]{0,31}`.
+///
+/// # Errors
+/// If the name does not match.
 pub fn validate_name(name: &str) -> Result<(), ConfigError> {
     let letters = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let valid = name.len() <= 32

@@ -1,7 +1,7 @@
 //! Errors, one type for each boundary.
 //!
-//! * [`Error`] is returned by `Store` and `Cluster`. Its [`outcome`](Error::outcome) says whether a failed
-//!   write may have been applied.
+//! * [`Error`] is returned by `Store` and `Cluster`. Its [`kind`](Error::kind) says what to do, and its
+//!   [`outcome`](Error::outcome) whether a failed write may have been applied.
 //! * [`StorageError`] and [`TransportError`] are returned by plug-ins.
 //! * [`ConfigError`] names the invalid setting.
 
@@ -20,6 +20,25 @@ pub enum ErrorOutcome {
     NotApplied,
     /// It may have been applied, or may still be.
     Unknown,
+}
+
+/// The kind of an [`Error`], by what the caller can do about it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The cluster cannot serve the call now. Retry later or on another replica; for a write, check
+    /// [`Error::outcome`] first.
+    Unavailable,
+    /// An argument, a stored value or a setting is invalid. The same call fails again.
+    InvalidInput,
+    /// The lease, key or member does not exist.
+    NotFound,
+    /// The current state does not allow the call, for example because somebody else holds the lock.
+    Conflict,
+    /// The history or the session that the call needs is gone. Read the current state.
+    Expired,
+    /// This replica has stopped or cannot start. Use another one.
+    Stopped,
 }
 
 /// Why a call on [`Store`](crate::Store) or [`Cluster`](crate::Cluster) failed.
@@ -251,6 +270,47 @@ impl Error {
         StorageError::mismatch(path, reason).into()
     }
 
+    /// Returns the kind of the error.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::NoLeader { .. }
+            | Self::NoQuorum { .. }
+            | Self::Timeout { .. }
+            | Self::Overloaded { .. }
+            | Self::DiskFull
+            | Self::NotReady { .. }
+            | Self::UpgradeNeeded { .. } => ErrorKind::Unavailable,
+            Self::TooLarge { .. }
+            | Self::TooMany { .. }
+            | Self::FutureRevision { .. }
+            | Self::BadCursor { .. }
+            | Self::DuplicateKey { .. }
+            | Self::InvalidTtl
+            | Self::EmptyKey
+            | Self::Value { .. }
+            | Self::Config(_) => ErrorKind::InvalidInput,
+            Self::LeaseNotFound { .. } | Self::KeyNotFound | Self::UnknownMember { .. } => {
+                ErrorKind::NotFound
+            }
+            Self::IdempotencyMismatch
+            | Self::LeaseExists { .. }
+            | Self::Held { .. }
+            | Self::NotHeld { .. }
+            | Self::Refused { .. }
+            | Self::WouldLoseQuorum { .. }
+            | Self::Conflict { .. } => ErrorKind::Conflict,
+            Self::Compacted { .. } | Self::ReadsCompacted { .. } | Self::RequestExpired => {
+                ErrorKind::Expired
+            }
+            Self::Halted { .. }
+            | Self::Removed { .. }
+            | Self::ShutDown
+            | Self::Storage(_)
+            | Self::Transport(_) => ErrorKind::Stopped,
+        }
+    }
+
     /// Returns whether a failed write may have been applied.
     #[must_use]
     pub fn outcome(&self) -> ErrorOutcome {
@@ -271,18 +331,8 @@ impl Error {
     /// A write whose [`outcome`](Self::outcome) is `Unknown` may already have been applied.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(
-            self,
-            Self::NoLeader { .. }
-                | Self::NoQuorum { .. }
-                | Self::Timeout { .. }
-                | Self::Overloaded { .. }
-                | Self::DiskFull
-                | Self::NotReady { .. }
-                | Self::Conflict { .. }
-                | Self::Held { .. }
-                | Self::UpgradeNeeded { .. }
-        )
+        self.kind() == ErrorKind::Unavailable
+            || matches!(self, Self::Conflict { .. } | Self::Held { .. })
     }
 }
 

@@ -20,26 +20,26 @@
 //! # Guarantees
 //!
 //! * **Linearizable**: a read sees every write that was acknowledged before it began, on any replica.
-//!   [`store::ReadConsistency`] trades that for speed.
+//!   [`ReadConsistency`] trades that for speed.
 //! * **Durable**: an acknowledged write is synced on a majority. No crash, power cut or `kill -9` of any
 //!   number of replicas loses it, as long as their disks survive.
 //! * **Exactly once**: a write is applied once, however often it is sent on its way to the log.
 //! * **One cluster**: a replica that lost its disk rejoins the others and does not create a second cluster
-//!   ([`cluster::Builder::members`]). Ids are never reused.
+//!   ([`Builder::members`]). Ids are never reused.
 //! * **Fail-stop**: a failed sync, a checksum mismatch or an unreadable state halts the replica, and
 //!   [`Cluster::stopped`] returns the cause.
 //! * **Checked**: members compare the hashes of their states and reread them from disk. One that differs from
 //!   a majority halts, and rejoins as a new node with the others' state ([`Config::compare_revisions`],
 //!   [`Config::scrub_interval`]).
 //! * **Bounded**: every queue, buffer and wait has a limit. Beyond it, the error says what to do
-//!   ([`Error::is_retryable`], [`Error::outcome`]).
+//!   ([`Error::kind`], [`Error::is_retryable`], [`Error::outcome`]).
 //!
 //! # Limits
 //!
 //! * Keys have 1 B to 4 KiB, values up to 1 MiB by default, commands at most 16 MiB.
 //! * History is retained for 1 h and up to 1 GiB by default ([`config::History`]). Older revisions cannot be
 //!   read or watched ([`Error::Compacted`]).
-//! * Replicas authenticate each other and encrypt their traffic with a shared secret ([`cluster::Builder::secret`]).
+//! * Replicas authenticate each other and encrypt their traffic with a shared secret ([`Builder::secret`]).
 //!   Whoever has it is trusted.
 //! * An old copy of a data directory that replaces the current one of a running cluster cannot be detected.
 //!
@@ -53,11 +53,10 @@
 //!
 //! # Modules
 //!
-//! Services use [`cluster`] and [`store`], with [`config`], [`status`], [`types`], [`txn`] and [`error`].
-//! [`access`] has the users and roles, which servers of a replica enforce.
-//! [`backup`] and [`recovery`] work on data directories offline. Plug-ins implement the traits of [`storage`]
-//! and [`transport`], on [`runtime`]. Everything else is private; `ARCHITECTURE.md` follows a write and a
-//! read through it.
+//! What a service names is here at the root. [`config`] has the settings, [`status`] what a replica reports, and
+//! [`limits`] the bounds of calls. [`access`] has the users and roles, which servers of a replica enforce. [`backup`]
+//! and [`recovery`] work on data directories offline. Plug-ins implement the traits of [`storage`] and [`transport`].
+//! `ARCHITECTURE.md` follows a write and a read through the rest.
 
 #![deny(missing_docs, missing_debug_implementations)]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
@@ -74,39 +73,59 @@ macro_rules! opaque_debug {
 }
 
 pub mod access;
-pub mod cluster;
 pub mod config;
-#[cfg(feature = "discovery")]
-mod discovery;
-pub mod error;
-mod lifecycle;
-mod raft;
-#[allow(clippy::disallowed_methods, reason = "the one place that calls them")]
-pub mod runtime;
 pub mod status;
 pub mod storage;
-pub mod store;
-mod tasks;
 #[cfg(feature = "testing")]
 #[allow(clippy::disallowed_methods, reason = "for tests, which run on real time")]
 pub mod testing;
 pub mod transport;
-pub mod txn;
-pub mod types;
 
-// Not part of the API, may change without notice: used by Axon's own tests and benchmarks.
-#[doc(hidden)]
-#[allow(missing_debug_implementations, reason = "not part of the API")]
-pub mod machine;
-#[doc(hidden)]
-#[allow(missing_debug_implementations, reason = "not part of the API")]
-pub mod mvcc;
+mod cluster;
+#[cfg(feature = "discovery")]
+mod discovery;
+mod error;
+mod lifecycle;
+#[allow(missing_debug_implementations, reason = "public only through `internals`")]
+mod machine;
+#[allow(missing_debug_implementations, reason = "public only through `internals`")]
+mod mvcc;
+mod raft;
+#[allow(clippy::disallowed_methods, reason = "the one place that calls them")]
+mod runtime;
+mod store;
+mod tasks;
+mod txn;
+mod types;
 
-pub use cluster::Cluster;
+pub use bytes::Bytes;
+pub use cluster::{Builder, Cluster};
 pub use config::Config;
-pub use error::Error;
+pub use error::{Error, ErrorKind, ErrorOutcome};
 pub use lifecycle::{backup, recovery};
 pub use machine::commands::VOCABULARY;
+pub use runtime::block_on;
 pub use runtime::trace::Trace;
-pub use store::Store;
-pub use txn::{Compare, Op};
+pub use store::{
+    Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Expect, Json, KeyValueStream,
+    KeyVersion, Leadership, Lease, LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest,
+    OpResult, Page, ProgressRequester, PutRequest, Query, ReadConsistency, Reservation, Snapshot,
+    Store, Swap, TxnRequest, TxnResult, Typed, Watch, WatchBudget, WatchChange, WatchEvent,
+    Watcher, Written,
+};
+pub use txn::{Compare, KeyLease, Op, Relation, Target, Txn};
+pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
+
+/// The fixed limits of calls. Those of keys and values are settings: [`config::Limits`].
+pub mod limits {
+    pub use crate::store::{
+        IDEMPOTENCY_KEY_BYTES_MAX, LEASE_LIMIT_MAX, LIMIT_DEFAULT, LIMIT_MAX, PAGE_BYTES_MAX,
+    };
+    pub use crate::txn::{
+        ANSWER_BYTES_MAX, COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX, RANGE_BYTES_MAX, RANGE_KEYS_MAX,
+    };
+}
+
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub use testing::internals;

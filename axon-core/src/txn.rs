@@ -11,6 +11,7 @@
 //! * no key is stored twice, or stored and removed, whichever branches are chosen: a revision has one change a
 //!   key.
 
+use crate::error::Error;
 use crate::types::{KeyRange, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -234,27 +235,15 @@ pub struct Txn {
     pub or_else: Vec<Op>,
 }
 
-/// Why a transaction is invalid.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TxnFault {
-    /// This key may be changed twice.
-    DuplicateKey(Bytes),
-    /// A limit is exceeded.
-    TooMany {
-        /// `operations in a transaction`, `compares in a transaction` or `transactions inside each
-        /// other`.
-        what: &'static str,
-        /// The limit.
-        limit: u64,
-    },
-}
-
 impl Txn {
     /// Checks the limits, and that no key is stored twice, or stored and removed.
     ///
     /// It considers every combination of branches, whatever the compares are. A delete counts even if the key
     /// is absent.
-    pub fn check(&self) -> Result<(), TxnFault> {
+    ///
+    /// # Errors
+    /// [`Error::TooMany`] or [`Error::DuplicateKey`].
+    pub fn check(&self) -> Result<(), Error> {
         let (mut operations, mut compares) = (0, 0);
         self.count(1, &mut operations, &mut compares)?;
         at_most("operations in a transaction", operations, OPERATIONS_MAX)?;
@@ -263,7 +252,7 @@ impl Txn {
         changed_by(&self.or_else).map(drop)
     }
 
-    fn count(&self, depth: usize, ops: &mut usize, compares: &mut usize) -> Result<(), TxnFault> {
+    fn count(&self, depth: usize, ops: &mut usize, compares: &mut usize) -> Result<(), Error> {
         at_most("transactions inside each other", depth, DEPTH_MAX)?;
         *ops += self.then.len() + self.or_else.len();
         *compares += self.when.len();
@@ -274,8 +263,8 @@ impl Txn {
     }
 }
 
-fn at_most(what: &'static str, got: usize, limit: usize) -> Result<(), TxnFault> {
-    if got > limit { Err(TxnFault::TooMany { what, limit: limit as u64 }) } else { Ok(()) }
+fn at_most(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
+    if got > limit { Err(Error::TooMany { what, limit: limit as u64 }) } else { Ok(()) }
 }
 
 /// The keys that a list of operations may change.
@@ -287,7 +276,7 @@ struct ChangedKeys<'a> {
 }
 
 /// Returns the keys that `ops` may change. Each is either stored by one operation, or removed by any number.
-fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, TxnFault> {
+fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
     let mut all = ChangedKeys::default();
     for op in ops {
         match op {
@@ -321,8 +310,8 @@ fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, TxnFault> {
     Ok(all)
 }
 
-fn duplicate(key: &[u8]) -> TxnFault {
-    TxnFault::DuplicateKey(Bytes::copy_from_slice(key))
+fn duplicate(key: &[u8]) -> Error {
+    Error::DuplicateKey { key: Bytes::copy_from_slice(key) }
 }
 
 impl<'a> ChangedKeys<'a> {

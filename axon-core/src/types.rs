@@ -109,6 +109,7 @@ impl std::str::FromStr for ClusterId {
 
 /// A replica listed in the membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Member {
     /// Its name, such as `node3`.
     pub name: String,

@@ -2,9 +2,7 @@
 
 use axon_core::backup::{self, RestoreOptions, Restored};
 use axon_core::config::{History, Origin};
-use axon_core::store::{Expect, Swap};
-use axon_core::types::{ClusterId, NodeId, Revision};
-use axon_core::{Cluster, Config, Error, Op};
+use axon_core::{Cluster, ClusterId, Config, Error, Expect, NodeId, Op, Revision, Swap};
 use bytes::Bytes;
 use std::fs;
 use std::path::Path;
@@ -22,9 +20,9 @@ async fn open(path: &Path) -> Cluster {
         ..Config::default()
     };
     if !path.exists() {
-        Cluster::init(config.clone()).await.unwrap();
+        Cluster::builder().config(config.clone()).create_cluster().await.unwrap();
     }
-    let cluster = Cluster::start(config).await.unwrap();
+    let cluster = Cluster::builder().config(config).start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     cluster
 }
@@ -140,13 +138,15 @@ async fn new_nodes_join_a_restored_cluster_with_new_ids_and_become_equal() {
         Some(members[0].member.peer_address.clone()).filter(|address| !address.is_empty())
     };
     let address = until("its address is known", address).await;
-    let joiner = Cluster::start(Config {
-        name: "node2".into(),
-        data_dir: Some(dir.path().join("joiner")),
-        listen: Some("127.0.0.1:0".into()),
-        origin: Origin::Join(vec![address]),
-        ..Config::default()
-    });
+    let joiner = Cluster::builder()
+        .config(Config {
+            name: "node2".into(),
+            data_dir: Some(dir.path().join("joiner")),
+            listen: Some("127.0.0.1:0".into()),
+            origin: Origin::Join(vec![address]),
+            ..Config::default()
+        })
+        .start();
     let joiner = joiner.await.unwrap();
     joiner.wait_ready(DEADLINE).await.unwrap();
     assert_eq!(joiner.status().unwrap().node_id, NodeId(3));
@@ -201,7 +201,7 @@ async fn a_backup_during_writes_shows_one_revision() {
         let new = open(&path).await;
         let store = new.store();
         let (left, right) = (store.get("left").await.unwrap(), store.get("right").await.unwrap());
-        let value = |pair: &Option<axon_core::types::KeyValue>| {
+        let value = |pair: &Option<axon_core::KeyValue>| {
             pair.as_ref().map(|pair| (pair.value.clone(), pair.mod_revision))
         };
         assert_eq!(value(&left), value(&right));

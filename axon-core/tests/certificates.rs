@@ -1,12 +1,10 @@
 //! Nodes with a key of their own instead of the cluster's secret, over TCP.
 
-use axon_core::config::{Certificate, Config, Origin, Promotion, Secret};
-use axon_core::error::{RefusalCode, TransportError};
-use axon_core::transport::Lane;
-use axon_core::transport::rpc::{self, Hello};
-use axon_core::transport::tcp::TcpTransport;
-use axon_core::types::NodeId;
-use axon_core::{Cluster, Error};
+use axon_core::config::{Certificate, Origin, Promotion, Secret};
+use axon_core::internals::transport::rpc::{self, Hello};
+use axon_core::internals::transport::tcp::TcpTransport;
+use axon_core::transport::{Lane, RefusalCode, TransportError};
+use axon_core::{Cluster, Config, Error, NodeId};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use std::time::Duration;
 
@@ -19,7 +17,7 @@ async fn start(name: &str, origin: Origin, secret: Secret) -> Cluster {
     let promotion = if name == "first" { Promotion::Auto } else { Promotion::Manual };
     let config =
         Config { name: name.into(), listen, origin, secret, promotion, ..Config::default() };
-    Cluster::start(config).await.unwrap()
+    Cluster::builder().config(config).start().await.unwrap()
 }
 
 async fn create(origin: Origin) -> Cluster {

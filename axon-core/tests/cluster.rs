@@ -1,11 +1,10 @@
 //! Clusters of real replicas, with real disks and sockets, in one process.
 
 use axon_core::config::Origin;
-use axon_core::error::{StorageError, TransportError};
-use axon_core::status::EventKind;
-use axon_core::status::Status;
-use axon_core::types::{ClusterId, NodeId, Revision};
-use axon_core::{Cluster, Config, Error};
+use axon_core::status::{EventKind, Status};
+use axon_core::storage::StorageError;
+use axon_core::transport::TransportError;
+use axon_core::{Cluster, ClusterId, Config, Error, NodeId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +38,7 @@ fn config(root: &Path, name: &str, origin: Origin) -> Config {
 /// Restarts a crashed replica, once its lock and address are released.
 async fn restart(config: Config) -> Cluster {
     until("the crashed replica releases its lock", async || {
-        match Cluster::start(config.clone()).await {
+        match Cluster::builder().config(config.clone()).start().await {
             Ok(replica) => Some(replica),
             Err(
                 Error::Storage(StorageError::Locked { .. })
@@ -78,14 +77,19 @@ fn log() {
 /// Starts three replicas; the first one creates the cluster.
 async fn start_three(root: &Path) -> Vec<Cluster> {
     log();
-    Cluster::init(config(root, "node1", Origin::Resume)).await.unwrap();
-    let first = Cluster::start(config(root, "node1", Origin::Resume)).await.unwrap();
+    Cluster::builder()
+        .config(config(root, "node1", Origin::Resume))
+        .create_cluster()
+        .await
+        .unwrap();
+    let first =
+        Cluster::builder().config(config(root, "node1", Origin::Resume)).start().await.unwrap();
     first.wait_ready(DEADLINE).await.unwrap();
     let address = first.members().unwrap()[0].member.peer_address.clone();
     let mut cluster = vec![first];
     for name in ["node2", "node3"] {
         let joining = config(root, name, Origin::Join(vec![address.clone()]));
-        cluster.push(Cluster::start(joining).await.unwrap());
+        cluster.push(Cluster::builder().config(joining).start().await.unwrap());
     }
     for replica in &cluster {
         replica.wait_ready(DEADLINE).await.unwrap();
@@ -142,7 +146,7 @@ async fn a_replica_can_restart_at_its_address_immediately_after_shutdown() {
         cluster[2].shutdown().await.unwrap();
         let same = config(dir.path(), "node3", Origin::Resume);
         let same = Config { listen: Some(address.clone()), ..same };
-        cluster[2] = Cluster::start(same).await.unwrap();
+        cluster[2] = Cluster::builder().config(same).start().await.unwrap();
     }
     for writer in writers {
         writer.abort();
@@ -215,8 +219,8 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
         checkpoint_interval: Duration::from_millis(200),
         ..config(dir.path(), name, origin)
     };
-    Cluster::init(small("node1", Origin::Resume)).await.unwrap();
-    let first = Cluster::start(small("node1", Origin::Resume)).await.unwrap();
+    Cluster::builder().config(small("node1", Origin::Resume)).create_cluster().await.unwrap();
+    let first = Cluster::builder().config(small("node1", Origin::Resume)).start().await.unwrap();
     first.wait_ready(DEADLINE).await.unwrap();
 
     // Writing 10 MiB to a log that retains 4 MiB deletes its first segments.
@@ -249,7 +253,11 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
     });
     let writers: Vec<_> = writers.collect();
     let address = first.members().unwrap()[0].member.peer_address.clone();
-    let second = Cluster::start(small("node2", Origin::Join(vec![address]))).await.unwrap();
+    let second = Cluster::builder()
+        .config(small("node2", Origin::Join(vec![address])))
+        .start()
+        .await
+        .unwrap();
     until("the joining node is a voter", async || {
         let status = first.status().unwrap();
         (status.voters.len() == 2).then_some(())
@@ -299,7 +307,7 @@ async fn a_single_replica_can_be_extended_to_a_cluster() {
     let mut cluster = vec![first];
     for name in ["node2", "node3"] {
         let joining = config(dir.path(), name, Origin::Join(vec![address.clone()]));
-        let joined = Cluster::start(joining).await.unwrap();
+        let joined = Cluster::builder().config(joining).start().await.unwrap();
         joined.wait_ready(DEADLINE).await.unwrap();
         let members = joined.members().unwrap();
         let known = members.iter().map(|member| member.member.peer_address.as_str());
@@ -341,11 +349,11 @@ async fn a_mismatched_directory_is_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node1");
     let fitting = || config(dir.path(), "node1", Origin::Resume);
-    Cluster::init(fitting()).await.unwrap();
-    let replica = Cluster::start(fitting()).await.unwrap();
+    Cluster::builder().config(fitting()).create_cluster().await.unwrap();
+    let replica = Cluster::builder().config(fitting()).start().await.unwrap();
     replica.wait_ready(DEADLINE).await.unwrap();
     replica.store().put("k", "v").await.unwrap();
-    let start_error = async |config: Config| match Cluster::start(config).await {
+    let start_error = async |config: Config| match Cluster::builder().config(config).start().await {
         Ok(_) => panic!("it was not rejected"),
         Err(Error::Storage(error)) => error,
         Err(error) => panic!("rejected for another reason: {error}"),
@@ -376,7 +384,7 @@ async fn a_mismatched_directory_is_rejected_and_left_unchanged() {
     assert_eq!(contents(&path), without_log);
 
     fs::rename(&aside, &log).unwrap();
-    let replica = Cluster::start(fitting()).await.unwrap();
+    let replica = Cluster::builder().config(fitting()).start().await.unwrap();
     replica.wait_ready(DEADLINE).await.unwrap();
     assert_eq!(replica.store().get("k").await.unwrap().unwrap().value.as_ref(), b"v");
 }
@@ -473,11 +481,19 @@ async fn a_put_is_applied_once_while_leadership_moves() {
 async fn users_and_authors_are_known_on_every_replica_and_after_a_restart() {
     use axon_core::access::{Edit, Permission};
     let root = tempfile::tempdir().unwrap();
-    Cluster::init(config(root.path(), "one", Origin::Init(None))).await.unwrap();
-    let one = Cluster::start(config(root.path(), "one", Origin::Resume)).await.unwrap();
+    Cluster::builder()
+        .config(config(root.path(), "one", Origin::Init(None)))
+        .create_cluster()
+        .await
+        .unwrap();
+    let one = Cluster::builder()
+        .config(config(root.path(), "one", Origin::Resume))
+        .start()
+        .await
+        .unwrap();
     one.wait_ready(DEADLINE).await.unwrap();
     let join = Origin::Join(vec![one.members().unwrap()[0].member.peer_address.clone()]);
-    let two = Cluster::start(config(root.path(), "two", join)).await.unwrap();
+    let two = Cluster::builder().config(config(root.path(), "two", join)).start().await.unwrap();
     two.wait_ready(DEADLINE).await.unwrap();
     let known = one.access().unwrap();
     let permissions = vec![Permission::Operator];
@@ -489,9 +505,13 @@ async fn users_and_authors_are_known_on_every_replica_and_after_a_restart() {
     two.shutdown().await.unwrap();
     one.shutdown().await.unwrap();
 
-    let one = Cluster::start(config(root.path(), "one", Origin::Resume)).await.unwrap();
+    let one = Cluster::builder()
+        .config(config(root.path(), "one", Origin::Resume))
+        .start()
+        .await
+        .unwrap();
     assert_eq!(one.access().unwrap(), changed);
-    let local = one.store().with_consistency(axon_core::store::ReadConsistency::Local);
+    let local = one.store().with_consistency(axon_core::ReadConsistency::Local);
     let versions = local.snapshot().await.unwrap().history(b"k", None, 1).unwrap();
     assert_eq!(versions[0].user.as_deref(), Some("ada"));
 }

@@ -1,10 +1,10 @@
 //! Gossip: which nodes are alive, and at which addresses. With real disks and sockets, in one process.
 
 use axon_core::config::{Origin, Promotion};
-use axon_core::error::{StorageError, TransportError};
 use axon_core::status::SeenNode;
-use axon_core::types::NodeId;
-use axon_core::{Cluster, Config, Error};
+use axon_core::storage::StorageError;
+use axon_core::transport::TransportError;
+use axon_core::{Cluster, Config, Error, NodeId};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::Path;
@@ -43,7 +43,7 @@ fn join<const N: usize>(addresses: [&str; N]) -> Origin {
 /// Restarts a stopped replica, once its lock and address are released.
 async fn restart(config: Config) -> Cluster {
     until("the stopped replica releases its lock", async || {
-        match Cluster::start(config.clone()).await {
+        match Cluster::builder().config(config.clone()).start().await {
             Ok(replica) => Some(replica),
             Err(
                 Error::Storage(StorageError::Locked { .. })
@@ -80,13 +80,20 @@ async fn start_three(root: &Path) -> Vec<Cluster> {
         .with_ansi(false)
         .with_test_writer()
         .try_init();
-    Cluster::init(config(root, "node1", Origin::Resume)).await.unwrap();
-    let first = Cluster::start(config(root, "node1", Origin::Resume)).await.unwrap();
+    Cluster::builder()
+        .config(config(root, "node1", Origin::Resume))
+        .create_cluster()
+        .await
+        .unwrap();
+    let first =
+        Cluster::builder().config(config(root, "node1", Origin::Resume)).start().await.unwrap();
     first.wait_ready(DEADLINE).await.unwrap();
     let contact = address(&first).await;
     let mut cluster = vec![first];
     for name in ["node2", "node3"] {
-        cluster.push(Cluster::start(config(root, name, join([&contact]))).await.unwrap());
+        cluster.push(
+            Cluster::builder().config(config(root, name, join([&contact]))).start().await.unwrap(),
+        );
     }
     for replica in &cluster {
         replica.wait_ready(DEADLINE).await.unwrap();
@@ -145,17 +152,18 @@ async fn a_node_can_join_through_any_member() {
         promotion: Promotion::Manual,
         ..config(root, "node4", join([&address(follower).await]))
     };
-    let learner = Cluster::start(manual).await.unwrap();
+    let learner = Cluster::builder().config(manual).start().await.unwrap();
     wait_until_member(&learner).await;
     let through_learner = config(root, "node5", join([&address(&learner).await]));
-    let fifth = Cluster::start(through_learner).await.unwrap();
+    let fifth = Cluster::builder().config(through_learner).start().await.unwrap();
     wait_until_member(&fifth).await;
 
     // A removed member that is still running knows the addresses of others.
     let former = address(&learner).await;
     cluster[0].remove(id(&learner)).await.unwrap();
     assert_eq!(learner.stopped().await, Error::Removed { id: NodeId(4) });
-    let sixth = Cluster::start(config(root, "node6", join([&former]))).await.unwrap();
+    let sixth =
+        Cluster::builder().config(config(root, "node6", join([&former]))).start().await.unwrap();
     wait_until_member(&sixth).await;
     until("all members see it", async || {
         let seen_alive = |by: &Cluster| seen(by, id(&sixth)).is_some_and(|seen| seen.alive);
@@ -176,8 +184,11 @@ async fn a_joining_node_tries_the_members_that_it_learned_about() {
         member.status().unwrap().leader.is_none().then_some(())
     })
     .await;
-    let joining =
-        Cluster::start(config(root, "node4", join([&address(&member).await]))).await.unwrap();
+    let joining = Cluster::builder()
+        .config(config(root, "node4", join([&address(&member).await])))
+        .start()
+        .await
+        .unwrap();
     let joining_node = until("the member lists the joining node", async || {
         member.seen().unwrap().into_iter().find(|seen| seen.id.is_none())
     })

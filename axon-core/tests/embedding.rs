@@ -4,12 +4,11 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use axon_core::config::Promotion;
-use axon_core::runtime::block_on;
-use axon_core::store::{Expect, OpResult, ReadConsistency, Swap, WatchEvent};
-use axon_core::transport::memory::MemNetwork;
-use axon_core::txn::Op;
-use axon_core::types::{KeyRange, NodeId};
-use axon_core::{Cluster, Error};
+use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::{
+    Cluster, Error, Expect, KeyRange, NodeId, Op, OpResult, ReadConsistency, Swap, WatchEvent,
+    block_on,
+};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use std::future::poll_fn;
@@ -292,8 +291,8 @@ fn every_call_works_on_a_thread_without_a_runtime() {
     block_on(cluster.shutdown()).unwrap();
     assert_eq!(block_on(cluster.stopped()), Error::ShutDown);
     let config = axon_core::Config { data_dir: Some(dir.path().join("new")), ..Default::default() };
-    let id = block_on(Cluster::init(config.clone())).unwrap();
-    let cluster = block_on(Cluster::start(config)).unwrap();
+    let id = block_on(Cluster::builder().config(config.clone()).create_cluster()).unwrap();
+    let cluster = block_on(Cluster::builder().config(config).start()).unwrap();
     assert_eq!(cluster.status().unwrap().cluster_id, id);
     assert_no_panic();
 }
@@ -368,7 +367,7 @@ async fn an_absent_replica_and_a_clean_stop_are_not_logged_again_and_again() {
 #[tokio::test]
 async fn settings_that_cannot_work_are_rejected_by_name() {
     let dir = tempfile::tempdir().unwrap();
-    let rejected = async |builder: axon_core::cluster::Builder| match builder.start().await {
+    let rejected = async |builder: axon_core::Builder| match builder.start().await {
         Err(Error::Config(error)) => error.to_string(),
         other => panic!("{other:?}"),
     };

@@ -1,14 +1,14 @@
 //! Writes are applied once although responses get lost: three replicas in memory, on a network whose
 //! channels keep breaking, in simulated time.
 
-use axon_core::config::{Config, Origin};
-use axon_core::runtime::{self, simulation};
+use axon_core::config::Origin;
+use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::transport::memory::{Faults, MemNetwork};
 use axon_core::status::Status;
-use axon_core::store::{Expect, OpResult, Store, Swap, Transaction, TxnResult};
-use axon_core::transport::memory::{Faults, MemNetwork};
-use axon_core::txn::{Compare, Op, Relation};
-use axon_core::types::{KeyRange, Revision};
-use axon_core::{Cluster, Error};
+use axon_core::{
+    Cluster, Compare, Config, Error, Expect, KeyRange, Op, OpResult, Relation, Revision, Store,
+    Swap, TxnRequest, TxnResult,
+};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use std::sync::Arc;
@@ -285,7 +285,7 @@ fn a_write_is_retried_internally_and_applied_once() {
 }
 
 /// A read of each of six values of 1 MiB, then a write of a seventh and a read of it.
-fn read_seven(store: &Store, number: u8) -> Transaction {
+fn read_seven(store: &Store, number: u8) -> TxnRequest {
     let reads = (0..6_u8).map(|number| Op::get(vec![number]));
     let written = [Op::put("own", megabyte(number)), Op::get("own")];
     store.txn().then(reads.chain(written))

@@ -1,11 +1,10 @@
 //! Replicas keep their history within its limits during writes, changes of leader and restarts.
 
 use axon_core::config::{History, Origin};
-use axon_core::error::ErrorOutcome;
-use axon_core::runtime::{self, simulation};
+use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::{Metrics, Status};
-use axon_core::transport::memory::MemNetwork;
-use axon_core::{Cluster, Config, Error, Op};
+use axon_core::{Cluster, Config, Error, ErrorOutcome, Op};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -219,7 +218,7 @@ async fn a_restart_keeps_the_size_and_the_limits_of_the_history() {
     };
     let mut before = None;
     for life in 0..3 {
-        let cluster = Cluster::start(config.clone()).await.unwrap();
+        let cluster = Cluster::builder().config(config.clone()).start().await.unwrap();
         cluster.wait_ready(DEADLINE).await.unwrap();
         let metrics = cluster.metrics();
         let found = (metrics.history_bytes, metrics.swept_revision);
@@ -276,7 +275,7 @@ async fn data_that_is_deleted_and_forgotten_gives_its_disk_space_back() {
         checkpoint_interval: Duration::from_millis(200),
         ..Config::default()
     };
-    let cluster = Cluster::start(config).await.unwrap();
+    let cluster = Cluster::builder().config(config).start().await.unwrap();
     let store = cluster.store();
     store.put("kept", "v").await.unwrap();
     for number in 0..90 {

@@ -1,12 +1,11 @@
 //! Runs the conformance suite on every log of this crate.
 
+use axon_core::LogIndex;
+use axon_core::internals::storage::memory::MemLog;
+use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::{Disk, RealDisk};
-use axon_core::storage::memory::MemLog;
-use axon_core::storage::wal::{Wal, WalConfig};
 use axon_core::storage::{Completion, LogRecord, LogStore, PurgeMark};
-use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
-use axon_core::testing::log_suite::{LogUnderTest, check_log};
-use axon_core::types::LogIndex;
+use axon_core::testing::{Fault, FaultyDisk, LogUnderTest, check_log};
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};

@@ -1,11 +1,12 @@
 //! Damages every byte of a small closed log in turn: opening it must fail, or return the original contents.
 
-use axon_core::error::StorageError;
+use axon_core::LogIndex;
+use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::Disk;
-use axon_core::storage::wal::{Wal, WalConfig};
-use axon_core::storage::{Completion, LogRecord, LogState, LogStore, PurgeMark, Result};
-use axon_core::testing::faulty_disk::FaultyDisk;
-use axon_core::types::LogIndex;
+use axon_core::storage::{
+    Completion, LogRecord, LogState, LogStore, PurgeMark, Result, StorageError,
+};
+use axon_core::testing::FaultyDisk;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};

@@ -1,12 +1,11 @@
 //! The write-ahead log on a full disk: it uses smaller segments, then waits for space, and fails only if a
 //! write may be incomplete. It also waits for file descriptors.
 
-use axon_core::error::StorageError;
+use axon_core::LogIndex;
+use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::Disk;
-use axon_core::storage::wal::{Wal, WalConfig};
-use axon_core::storage::{LogRecord, LogStore, Result};
-use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
-use axon_core::types::LogIndex;
+use axon_core::storage::{LogRecord, LogStore, Result, StorageError};
+use axon_core::testing::{Fault, FaultyDisk};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;

@@ -5,14 +5,15 @@
 //! the calls can have left, and the workload continues on it, with further power cuts. `AXON_POWER_CUT_SEEDS`
 //! sets the number of workloads (default 6).
 
-use axon_core::error::StorageError;
-use axon_core::runtime::simulation;
+use axon_core::LogIndex;
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::Disk;
-use axon_core::storage::wal::{Wal, WalConfig};
-use axon_core::storage::{Completion, LogRecord, LogState, LogStore, PurgeMark, Result};
-use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
+use axon_core::storage::{
+    Completion, LogRecord, LogState, LogStore, PurgeMark, Result, StorageError,
+};
 use axon_core::testing::rng::Rng;
-use axon_core::types::LogIndex;
+use axon_core::testing::{Fault, FaultyDisk};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;

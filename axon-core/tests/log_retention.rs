@@ -1,10 +1,9 @@
 //! Retention of the log: one replica in memory, in simulated time.
 
-use axon_core::Cluster;
-use axon_core::config::{Config, Origin};
-use axon_core::runtime::simulation;
-use axon_core::transport::memory::MemNetwork;
-use axon_core::types::LogIndex;
+use axon_core::config::Origin;
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::{Cluster, Config, LogIndex};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,15 +1,12 @@
 //! Storage engines and transports that an application plugs in follow the same rules as the built-in ones.
 
-use axon_core::config::Config;
-use axon_core::error::StorageError;
-use axon_core::storage::builtin::{DiskEngine, MemoryEngine};
+use axon_core::internals::storage::builtin::{DiskEngine, MemoryEngine};
+use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::storage::disk::Disk;
-use axon_core::storage::{self, Storage, StorageEngine};
-use axon_core::testing::engine_suite::check_engine;
-use axon_core::testing::faulty_disk::FaultyDisk;
+use axon_core::storage::{self, Storage, StorageEngine, StorageError};
+use axon_core::testing::{FaultyDisk, check_engine};
 use axon_core::transport::Transport;
-use axon_core::transport::memory::MemNetwork;
-use axon_core::{Cluster, Error};
+use axon_core::{Cluster, Config, Error};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -211,9 +208,11 @@ async fn the_builder_and_a_config_have_the_same_effect() {
         .data_dir(other.path())
         .listen("127.0.0.1:0")
         .advertise("node7.example:7001");
-    Cluster::init(config.clone()).await.unwrap();
+    Cluster::builder().config(config.clone()).create_cluster().await.unwrap();
     built.clone().create_cluster().await.unwrap();
-    for replica in [Cluster::start(config).await.unwrap(), built.start().await.unwrap()] {
+    for replica in
+        [Cluster::builder().config(config).start().await.unwrap(), built.start().await.unwrap()]
+    {
         replica.wait_ready(DEADLINE).await.unwrap();
         let member = replica.members().unwrap().swap_remove(0).member;
         assert_eq!(member.name, "node7");

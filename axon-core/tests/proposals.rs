@@ -1,9 +1,9 @@
 //! The latency of writes in the log: one replica in memory, in simulated time.
 
-use axon_core::Cluster;
-use axon_core::config::{Config, Origin};
-use axon_core::runtime::{self, simulation};
-use axon_core::transport::memory::MemNetwork;
+use axon_core::config::Origin;
+use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::{Cluster, Config};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,13 @@
 //! Ranges, listings, streams and snapshots through the public API of a running replica.
 
 use axon_core::config::{History, Origin};
-use axon_core::error::Error;
-use axon_core::runtime::simulation;
-use axon_core::store::{Child, Cursor, Listing, PAGE_BYTES_MAX, Query, ReadConsistency};
-use axon_core::transport::memory::{Cut, MemNetwork};
-use axon_core::types::{KeyRange, KeyValue, Revision};
-use axon_core::{Cluster, Config, Store};
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::transport::memory::{Cut, MemNetwork};
+use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::{
+    Child, Cluster, Config, Cursor, Error, KeyRange, KeyValue, Listing, Query, ReadConsistency,
+    Revision, Store,
+};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -21,7 +22,7 @@ const IN_FLIGHT: usize = 1_000;
 /// A single replica in memory.
 async fn alone() -> (Cluster, Store) {
     let config = Config { data_dir: None, origin: Origin::Init(None), ..Config::default() };
-    let cluster = Cluster::start(config).await.unwrap();
+    let cluster = Cluster::builder().config(config).start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     let store = cluster.store().with_timeout(DEADLINE);
     (cluster, store)
@@ -430,7 +431,7 @@ fn a_compacted_listing_fails_and_open_streams_continue() {
             history: History::LatestOnly,
             ..Config::default()
         };
-        let cluster = Cluster::start(config).await.unwrap();
+        let cluster = Cluster::builder().config(config).start().await.unwrap();
         cluster.wait_ready(DEADLINE).await.unwrap();
         let store = cluster.store();
         // More than a stream reads in advance.

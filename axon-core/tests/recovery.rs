@@ -3,10 +3,9 @@
 
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
-use axon_core::error::StorageError;
 use axon_core::recovery::{self, Recovered, Survey};
-use axon_core::types::{ClusterId, NodeId};
-use axon_core::{Cluster, Config, Error};
+use axon_core::storage::StorageError;
+use axon_core::{Cluster, ClusterId, Config, Error, NodeId};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,14 +37,19 @@ fn config(root: &Path, name: &str, origin: Origin) -> Config {
 
 /// Starts three voters; returns them and the cluster's id.
 async fn start_three(root: &Path) -> (Vec<Cluster>, ClusterId) {
-    Cluster::init(config(root, "node1", Origin::Resume)).await.unwrap();
-    let first = Cluster::start(config(root, "node1", Origin::Resume)).await.unwrap();
+    Cluster::builder()
+        .config(config(root, "node1", Origin::Resume))
+        .create_cluster()
+        .await
+        .unwrap();
+    let first =
+        Cluster::builder().config(config(root, "node1", Origin::Resume)).start().await.unwrap();
     first.wait_ready(DEADLINE).await.unwrap();
     let address = first.members().unwrap()[0].member.peer_address.clone();
     let mut cluster = vec![first];
     for name in ["node2", "node3"] {
         let joining = config(root, name, Origin::Join(vec![address.clone()]));
-        cluster.push(Cluster::start(joining).await.unwrap());
+        cluster.push(Cluster::builder().config(joining).start().await.unwrap());
     }
     until("three voters", async || {
         let voters = |replica: &Cluster| replica.status().map_or(0, |status| status.voters.len());
@@ -94,7 +98,7 @@ fn contents(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 
 async fn resumed(root: &Path, name: &str) -> Cluster {
     let resumed = until("the directory is free", async || {
-        match Cluster::start(config(root, name, Origin::Resume)).await {
+        match Cluster::builder().config(config(root, name, Origin::Resume)).start().await {
             Err(Error::Storage(StorageError::Locked { .. })) => None,
             started => Some(started.unwrap()),
         }

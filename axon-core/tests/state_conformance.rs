@@ -1,11 +1,10 @@
 //! Runs the conformance suite on the state stores of this crate.
 
-use axon_core::error::StorageError;
-use axon_core::storage::StateStore;
+use axon_core::internals::storage::memory::MemState;
+use axon_core::internals::storage::redb::{FILE_NAME, RedbState};
 use axon_core::storage::disk::RealDisk;
-use axon_core::storage::memory::MemState;
-use axon_core::storage::redb::{FILE_NAME, RedbState};
-use axon_core::testing::state_suite::check_state;
+use axon_core::storage::{StateStore, StorageError};
+use axon_core::testing::check_state;
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
 //! What is on the wire between two replicas, and what somebody between them can do.
 
 use axon_core::config::Secret;
-use axon_core::error::{RefusalCode, TransportError};
-use axon_core::transport::tcp::TcpTransport;
-use axon_core::transport::{Channel, Lane, Transport};
+use axon_core::internals::transport::tcp::TcpTransport;
+use axon_core::transport::{Channel, Lane, RefusalCode, Transport, TransportError};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, SinkExt, StreamExt};

@@ -1,11 +1,10 @@
 //! Runs the conformance suite on the transports of this crate, and tests what is specific to each.
 
 use axon_core::config::Secret;
-use axon_core::error::TransportError;
-use axon_core::testing::transport_suite::check_transport;
-use axon_core::transport::memory::{Cut, Faults, MemNetwork, MemTransport};
-use axon_core::transport::tcp::TcpTransport;
-use axon_core::transport::{Channel, Lane, Transport};
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, MemTransport};
+use axon_core::internals::transport::tcp::TcpTransport;
+use axon_core::testing::check_transport;
+use axon_core::transport::{Channel, Lane, Transport, TransportError};
 use bytes::Bytes;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use std::sync::Arc;
@@ -303,7 +302,7 @@ async fn a_restarted_replica_takes_over_its_address() {
 
 #[test]
 fn a_simulation_replays_from_its_seed() {
-    use axon_core::runtime::simulation;
+    use axon_core::internals::runtime::simulation;
     let run = |seed: u64| {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();

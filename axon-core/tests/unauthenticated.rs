@@ -1,15 +1,12 @@
 //! Unauthenticated connections to the peer port of real replicas: they learn nothing and change nothing.
 
-use axon_core::Cluster;
-use axon_core::config::Secret;
-use axon_core::config::{Config, Origin};
-use axon_core::error::{Error, RefusalCode, TransportError};
-use axon_core::machine::commands::{Command, LoggedCommand, Put};
-use axon_core::runtime::codec;
-use axon_core::transport::Lane;
-use axon_core::transport::rpc::{self, Client, Hello};
-use axon_core::transport::tcp::TcpTransport;
-use axon_core::types::NodeId;
+use axon_core::config::{Origin, Secret};
+use axon_core::internals::machine::commands::{Command, LoggedCommand, Put};
+use axon_core::internals::runtime::codec;
+use axon_core::internals::transport::rpc::{self, Client, Hello};
+use axon_core::internals::transport::tcp::TcpTransport;
+use axon_core::transport::{Lane, RefusalCode, TransportError};
+use axon_core::{Cluster, Config, Error, NodeId};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,9 +40,9 @@ async fn start(root: &Path, name: &str, origin: Origin, secret: Option<Secret>) 
         ..Config::default()
     };
     if config.origin == Origin::Init(None) {
-        Cluster::init(config.clone()).await.unwrap();
+        Cluster::builder().config(config.clone()).create_cluster().await.unwrap();
     }
-    Cluster::start(config).await.unwrap()
+    Cluster::builder().config(config).start().await.unwrap()
 }
 
 /// Starts two members with a shared secret; returns them and the peer address of the first one.

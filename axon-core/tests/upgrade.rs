@@ -1,7 +1,6 @@
 //! Data directories of earlier versions.
 
-use axon_core::Cluster;
-use axon_core::types::Revision;
+use axon_core::{Cluster, Revision};
 use std::process::Command;
 
 /// Written with vocabulary 6: one command in each entry, and all superseded versions in `history`. Revision N stored N

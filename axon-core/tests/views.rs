@@ -1,8 +1,7 @@
 //! Typed values, live views and the cluster for tests of services.
 
-use axon_core::store::Live;
-use axon_core::testing::cluster::TestCluster;
-use axon_core::{Cluster, Error};
+use axon_core::testing::TestCluster;
+use axon_core::{Cluster, Error, Live};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

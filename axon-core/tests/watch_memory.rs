@@ -2,12 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use axon_core::Config;
-use axon_core::error::Error;
-use axon_core::mvcc::State;
-use axon_core::mvcc::watch::{Feed, Hub, Interest, WATCHERS_MAX};
-use axon_core::storage::memory::MemState;
-use axon_core::types::{KeyRange, LogIndex, Revision};
+use axon_core::internals::mvcc::State;
+use axon_core::internals::mvcc::watch::{Feed, Hub, Interest, WATCHERS_MAX};
+use axon_core::internals::storage::memory::MemState;
+use axon_core::{Config, Error, KeyRange, LogIndex, Revision};
 use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;

@@ -21,7 +21,7 @@ use crate::manifest::{Decommission, Desired, NodeName};
 use crate::node::Node;
 use crate::supervisor::Supervisor;
 use crate::wire::{Event, Severity};
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use axon_server::wire::Members;
 use hyper::Method;
 use std::collections::BTreeSet;

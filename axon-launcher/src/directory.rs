@@ -27,7 +27,7 @@
 //!   deleted directory under a live name.
 
 use crate::manifest::{FileError, NodeName, at, if_exists, replace_file, sync_directory};
-use axon_core::types::ClusterId;
+use axon_core::ClusterId;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io;

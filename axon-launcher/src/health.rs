@@ -14,7 +14,7 @@ use crate::node_view::View;
 use crate::quorum::majority;
 use crate::report::{Reports, id_of};
 use crate::wire::{Cluster, Health};
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use std::collections::BTreeMap;
 
 /// The members of the cluster, as last reported.

@@ -10,7 +10,7 @@
 //! * A manifest of a newer format is rejected: saving it would drop unknown fields.
 
 use crate::args::{NODES_MAX, PORT_STRIDE};
-use axon_core::types::{ClusterId, NodeId};
+use axon_core::{ClusterId, NodeId};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

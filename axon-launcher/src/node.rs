@@ -19,7 +19,7 @@ use crate::node_view::{LastExit, View};
 use crate::probe::{NodeClient, Observation};
 use crate::process::{Exit, Launch, Process};
 use crate::wire::{self, Severity, millis};
-use axon_core::types::ClusterId;
+use axon_core::ClusterId;
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
 use std::io;
 use std::sync::Arc;

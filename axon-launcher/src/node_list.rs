@@ -13,7 +13,7 @@ use crate::node_view::View;
 use crate::probe::Observation;
 use crate::report::{Reports, id_of, peer};
 use crate::wire::{Node, State};
-use axon_core::types::{LogIndex, NodeId};
+use axon_core::{LogIndex, NodeId};
 use axon_server::wire::Status;
 use std::collections::BTreeMap;
 use std::time::Duration;

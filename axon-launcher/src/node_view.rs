@@ -3,7 +3,7 @@
 use crate::lifecycle::Phase;
 use crate::probe::Observation;
 use crate::wire::Exit;
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use axon_server::wire::Status;
 
 /// How a process ended.

@@ -9,8 +9,8 @@
 use crate::error::ControlError;
 use crate::manifest::NodeName;
 use crate::secret::AccessToken;
+use axon_core::ClusterId;
 use axon_core::config::Secret;
-use axon_core::types::ClusterId;
 use axon_server::FORWARDED_FOR;
 use axon_server::net::Arrival;
 use axon_server::net::tls::{client_config, trusting};

@@ -17,7 +17,7 @@
 use crate::directory::DataDir;
 use crate::error::StartError;
 use crate::manifest::{Desired, Manifest, NodeName, at, if_exists, replace_file, sync_directory};
-use axon_core::types::{ClusterId, NodeId};
+use axon_core::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::ffi::OsString;

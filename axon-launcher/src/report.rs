@@ -5,8 +5,8 @@
 use crate::manifest::{Decommission, Desired, Manifest, NodeSpec};
 use crate::node_view::View;
 use crate::wire::Exit;
+use axon_core::NodeId;
 use axon_core::status::{Membership, RaftState};
-use axon_core::types::NodeId;
 use axon_server::wire::{Peer, Status};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -147,7 +147,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::lifecycle::{Failures, Phase};
     use crate::probe::Observation;
-    use axon_core::types::LogIndex;
+    use axon_core::LogIndex;
     use std::time::Duration;
 
     /// The status of a node in a cluster of the voters 1 and 2 and the learner 3.

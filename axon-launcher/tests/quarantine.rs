@@ -4,10 +4,10 @@
 //! `AXON_SERVER_BIN`.
 
 use crate::support::{Launcher, Site};
+use axon_core::internals::storage::redb::RedbState;
+use axon_core::internals::tamper;
 use axon_core::storage::Space;
 use axon_core::storage::disk::RealDisk;
-use axon_core::storage::redb::RedbState;
-use axon_core::testing::tamper::tamper;
 use hyper::Method;
 use serde_json::Value;
 use std::sync::Arc;

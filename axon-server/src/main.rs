@@ -4,10 +4,10 @@
 //! node, or a typing error, changes nothing on disk. At the end it finishes the requests in flight before the
 //! replica transfers leadership and stops.
 
-use axon_core::config::{Config, Origin, Secret};
-use axon_core::error::StorageError;
+use axon_core::config::{Origin, Secret};
 use axon_core::status::Status;
-use axon_core::{Cluster, Error};
+use axon_core::storage::StorageError;
+use axon_core::{Cluster, Config, Error};
 use axon_server::cli::args::{self, ArgsError, Command, LogFormat, Settings};
 use axon_server::cli::{import, logging, offline, reload};
 use axon_server::net::tls::Authority;
@@ -158,7 +158,8 @@ fn json_line(message: &str, exit_code: u8) -> String {
 }
 
 async fn init(settings: &Settings) -> Result<(), Failure> {
-    let cluster_id = Cluster::init(settings.config(settings.listen.port)).await?;
+    let cluster_id =
+        Cluster::builder().config(settings.config(settings.listen.port)).create_cluster().await?;
     writeln!(io::stdout(), "{cluster_id}").map_err(|error| {
         Failure::fault(format!(
             "cluster {cluster_id} was created, but its id cannot be printed: {error}"
@@ -193,7 +194,7 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
 
     let advertised = config.api_address.clone();
     let cluster = tokio::select! {
-        started = Cluster::start(config) => started?,
+        started = Cluster::builder().config(config).start() => started?,
         // Recovery may take long. Interrupting it is as safe as a crash.
         signal = signals.next() => {
             tracing::info!(signal, "stopped before the replica was started");

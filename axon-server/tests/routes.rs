@@ -1,7 +1,7 @@
 //! Tests the routes under `/kv`, of the cluster and of the process with a single replica.
 
 use crate::common::{PATIENCE, Server};
-use axon_core::types::Limits;
+use axon_core::config::Limits;
 use axon_server::Options;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};

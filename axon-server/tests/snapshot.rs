@@ -2,9 +2,9 @@
 
 use crate::common::child::{Running, run_to_end};
 use crate::common::{Answer, Client, PATIENCE, Server};
-use axon_core::Cluster;
 use axon_core::backup::{self, RestoreOptions};
-use axon_core::config::{Config, Origin};
+use axon_core::config::Origin;
+use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
 use std::fs;
 use std::path::Path;
@@ -155,12 +155,14 @@ async fn stalled_backups_are_limited_and_do_not_block_writes() {
 async fn an_error_during_a_backup_leaves_the_body_incomplete() {
     let dir = tempfile::tempdir().unwrap();
     let start = || async {
-        let cluster = Cluster::start(Config {
-            data_dir: Some(dir.path().into()),
-            origin: Origin::Init(None),
-            state_cache_bytes: 64 << 10,
-            ..Config::default()
-        });
+        let cluster = Cluster::builder()
+            .config(Config {
+                data_dir: Some(dir.path().into()),
+                origin: Origin::Init(None),
+                state_cache_bytes: 64 << 10,
+                ..Config::default()
+            })
+            .start();
         let cluster = cluster.await.unwrap();
         cluster.wait_ready(PATIENCE).await.unwrap();
         cluster

@@ -2,8 +2,7 @@
 
 use crate::common::{PATIENCE, Server};
 use axon_core::Op;
-use axon_core::config::History;
-use axon_core::types::Limits;
+use axon_core::config::{History, Limits};
 use axon_server::Options;
 use axon_server::net::Timeouts;
 use serde_json::{Value, json};

@@ -6,10 +6,10 @@
 #![allow(missing_docs, reason = "criterion's macros make functions without")]
 
 use axon_benches::bench::{self, Totals};
+use axon_core::LogIndex;
+use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::{Disk, RealDisk};
-use axon_core::storage::wal::{Wal, WalConfig};
 use axon_core::storage::{LogRecord, LogStore, PurgeMark};
-use axon_core::types::LogIndex;
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use std::hint::black_box;

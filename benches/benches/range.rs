@@ -7,9 +7,7 @@
 //! Data is stored in the build directory or in `AXON_BENCH_DIR`.
 
 use axon_benches::bench;
-use axon_core::store::{Query, ReadConsistency};
-use axon_core::types::{KeyRange, Revision};
-use axon_core::{Cluster, Store};
+use axon_core::{Cluster, KeyRange, Query, ReadConsistency, Revision, Store};
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::StreamExt;

@@ -7,10 +7,9 @@
 pub mod bench;
 pub mod harness;
 
-use axon_core::cluster::Builder;
 use axon_core::config::Promotion;
 use axon_core::status::{Membership, RaftState};
-use axon_core::{Cluster, Error, Store};
+use axon_core::{Builder, Cluster, Error, Store};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

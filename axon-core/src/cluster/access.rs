@@ -36,6 +36,9 @@ impl Cluster {
     }
 
     /// Waits until the users, roles and tokens are others than `known`, and returns them. Cancel safe.
+    ///
+    /// # Errors
+    /// The cause if the replica has stopped, and [`Error::NotReady`] while it is joining.
     pub fn access_after(
         &self,
         known: &Arc<Access>,
@@ -63,7 +66,7 @@ impl Cluster {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
     /// use axon_core::access::{Edit, Permission};
-    /// use axon_core::types::KeyRange;
+    /// use axon_core::KeyRange;
     ///
     /// let permissions = vec![Permission::Read(KeyRange::prefix("config/"))];
     /// cluster.edit_access(Edit::SetRole { name: "reader".into(), permissions }).await?;
@@ -77,6 +80,8 @@ impl Cluster {
 
     /// Changes the users, roles and tokens like [`edit_access`](Self::edit_access), if `author` may do so at the moment
     /// when the edit is applied.
+    ///
+    /// Not cancel safe: if the future is dropped, the edit may still be applied.
     ///
     /// # Errors
     /// Also [`Error::Refused`] with [`NOT_AUTHORIZED`](crate::access::reason::NOT_AUTHORIZED).

@@ -17,12 +17,16 @@ const CATCH_UP_DEADLINE: Duration = Duration::from_secs(1);
 impl Cluster {
     /// Promotes a learner to voter. Any replica forwards the request to the leader.
     ///
+    /// Not cancel safe: if the future is dropped, the learner may still be promoted.
+    ///
     /// # Errors
     /// [`Error::Conflict`] with the reason; [`Error::UnknownMember`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # use axon_core::{Cluster, config::Promotion, transport::memory::MemNetwork};
+    /// # use axon_core::config::Promotion;
+    /// # use axon_core::internals::transport::memory::MemNetwork;
+    /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
     /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
@@ -47,12 +51,16 @@ impl Cluster {
 
     /// Removes a member. Any replica forwards the request to the leader.
     ///
+    /// Not cancel safe: if the future is dropped, the member may still be removed.
+    ///
     /// # Errors
     /// [`Error::WouldLoseQuorum`] with the number of voters; [`Error::UnknownMember`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # use axon_core::{Cluster, config::Promotion, transport::memory::MemNetwork};
+    /// # use axon_core::config::Promotion;
+    /// # use axon_core::internals::transport::memory::MemNetwork;
+    /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
     /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
@@ -73,12 +81,16 @@ impl Cluster {
 
     /// Hands leadership to `to`, or to the voter with the shortest lag. Returns the new leader.
     ///
+    /// Not cancel safe: if the future is dropped, leadership may still move.
+    ///
     /// # Errors
     /// [`Error::Conflict`] if no voter can take over.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # use axon_core::{Cluster, config::Promotion, transport::memory::MemNetwork};
+    /// # use axon_core::config::Promotion;
+    /// # use axon_core::internals::transport::memory::MemNetwork;
+    /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
     /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
@@ -104,6 +116,8 @@ impl Cluster {
 
     /// Writes a checkpoint of all applied entries, and returns its log index.
     ///
+    /// Cancel safe: a checkpoint that has begun is completed.
+    ///
     /// # Errors
     /// [`Error::DiskFull`] if the disk may lack space for it. A failing disk halts the replica.
     ///
@@ -128,6 +142,8 @@ impl Cluster {
 
     /// Starts a backup of the whole store at one revision, which contains every write acknowledged before the
     /// call. Writes continue meanwhile.
+    ///
+    /// Cancel safe.
     ///
     /// # Errors
     /// As for a linearizable read, and errors of the disk.

@@ -75,8 +75,8 @@ impl Builder {
     /// Changes any settings of [`Config`].
     ///
     /// ```
-    /// use axon_core::Cluster;
     /// use axon_core::config::History;
+    /// use axon_core::Cluster;
     ///
     /// let builder = Cluster::builder().settings(|config| {
     ///     config.history = History::LatestOnly;
@@ -163,8 +163,8 @@ impl Builder {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
-    /// use axon_core::Cluster;
     /// use axon_core::config::Secret;
+    /// use axon_core::Cluster;
     ///
     /// let secret = Secret::new("the text of a file that `openssl rand -hex 32` has written")?;
     /// let builder = Cluster::builder().data_dir(dir.path()).listen("0.0.0.0:0").secret(secret);
@@ -193,8 +193,11 @@ impl Builder {
         self
     }
 
-    /// Creates a new cluster in the data directory, once, without starting the replica. Like
-    /// [`Cluster::init`], but with the plugged-in storage engine.
+    /// Creates a new cluster in the data directory, without starting the replica.
+    ///
+    /// Call it once in the life of a cluster, by hand or from a tool. Code that runs at each start must not, since it
+    /// would create another cluster on an empty disk. Replicas that list their [`members`](Self::members) do not need
+    /// it.
     ///
     /// Not cancel safe: if it is dropped, the cluster is created nevertheless.
     ///

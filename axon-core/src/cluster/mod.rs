@@ -34,7 +34,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// When the last clone and the last [`Store`] are dropped, the replica stops as after a crash: nothing
 /// acknowledged is lost. Prefer [`shutdown`](Self::shutdown).
 ///
-/// Its calls need no runtime: they also work on a plain thread ([`block_on`](crate::runtime::block_on)), and when the
+/// Its calls need no runtime: they also work on a plain thread ([`block_on`](crate::block_on)), and when the
 /// caller's clock is paused. A future that is dropped leaves nothing half done: what it has begun ends in the
 /// replica's own tasks.
 #[derive(Clone)]
@@ -57,6 +57,11 @@ impl fmt::Debug for Cluster {
 impl Cluster {
     /// Opens a durable single replica without a network. The first call creates its cluster.
     ///
+    /// Cancel safe, like [`Builder::start`].
+    ///
+    /// # Errors
+    /// As [`Builder::start`] and [`wait_ready`](Self::wait_ready).
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
@@ -69,59 +74,6 @@ impl Cluster {
         let cluster = Self::builder().data_dir(data_dir.as_ref()).init().start().await?;
         cluster.wait_ready(cluster.inner.config.request_timeout).await?;
         Ok(cluster)
-    }
-
-    /// Creates a new cluster in the data directory of `config`, without starting the replica.
-    /// [`start`](Self::start) with the same directory does that.
-    ///
-    /// Call it once in the life of a cluster, by hand or from a tool. Code that runs at each start must not,
-    /// since it would create another cluster on an empty disk. Replicas that list their
-    /// [`members`](Builder::members) do not need it.
-    ///
-    /// # Errors
-    /// If the directory already contains a replica. Nothing is changed then.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// use axon_core::config::{Config, Origin};
-    /// use axon_core::Cluster;
-    ///
-    /// let config = Config { data_dir: Some(dir.path().into()), ..Config::default() };
-    /// let id = Cluster::init(Config { origin: Origin::Init(None), ..config.clone() }).await?;
-    ///
-    /// let cluster = Cluster::start(config).await?;
-    /// assert_eq!(cluster.status()?.cluster_id, id);
-    /// # Ok(()) }
-    /// ```
-    pub async fn init(config: Config) -> Result<ClusterId, Error> {
-        Self::builder().config(config).create_cluster().await
-    }
-
-    /// Starts a replica with `config`. A joining replica is returned before it is a member: calls wait until
-    /// it is, and return [`Error::NotReady`] after their timeout (see [`wait_ready`](Self::wait_ready)).
-    ///
-    /// # Errors
-    /// If a setting, an address or the data directory cannot be used. Nothing is changed then.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// use axon_core::config::{Config, Origin};
-    /// use axon_core::Cluster;
-    ///
-    /// let config = Config {
-    ///     name: "orders-1".into(),
-    ///     data_dir: Some(dir.path().into()),
-    ///     origin: Origin::Init(None),
-    ///     ..Config::default()
-    /// };
-    /// let cluster = Cluster::start(config).await?;
-    /// cluster.wait_ready(std::time::Duration::from_secs(30)).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn start(config: Config) -> Result<Self, Error> {
-        Self::builder().config(config).start().await
     }
 
     /// Returns the store.
@@ -140,6 +92,8 @@ impl Cluster {
 
     /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]), removed
     /// ([`Error::Removed`]) or shut down ([`Error::ShutDown`]).
+    ///
+    /// Cancel safe.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -186,6 +140,8 @@ impl Cluster {
 
     /// Like [`shutdown`](Self::shutdown), but returns after `limit` at the latest: for a process that is
     /// killed soon after a signal to stop.
+    ///
+    /// Cancel safe: the replica stops even if the future is dropped.
     ///
     /// # Errors
     /// As [`shutdown`](Self::shutdown), and [`Error::Timeout`]. The replica then continues to stop in the

@@ -113,6 +113,8 @@ impl Cluster {
 
     /// Waits until the replica is a member, knows a leader and has caught up with it.
     ///
+    /// Cancel safe.
+    ///
     /// # Errors
     /// After `timeout`, the reason why it is not ready; and the cause if it has stopped.
     ///

@@ -149,6 +149,7 @@ pub struct RestoreOptions {
 
 /// The result of [`restore`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Restored {
     /// The new cluster.
     pub cluster_id: ClusterId,

@@ -50,6 +50,7 @@ const OWN_FILES: [&str; 6] =
 
 /// A replica found in a directory.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct Replica {
     /// The directory.
     pub data_dir: PathBuf,
@@ -74,6 +75,7 @@ opaque_debug!(Survey);
 
 /// The result of [`Survey::recover`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Recovered {
     /// Its directory.
     pub data_dir: PathBuf,
@@ -244,6 +246,8 @@ impl Survey {
     ///
     /// Blocks the thread on the disk. Other directories are not changed: their replicas belong to the lost
     /// cluster, and can join the new one with empty directories.
+    ///
+    /// Not cancel safe: if the future is dropped, the recovery may be unfinished. Run it again to finish it.
     ///
     /// # Errors
     /// Fails without changes if `consent` is another id, if a majority is available (unless `force`), or if

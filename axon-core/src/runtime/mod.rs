@@ -9,7 +9,6 @@
 //! * Decisions use only `tokio::time::Instant`, from [`now`].
 
 pub(crate) mod bug;
-#[doc(hidden)]
 pub mod codec;
 pub(crate) mod histogram;
 mod pacing;
@@ -128,14 +127,14 @@ impl<F: Future> Future for InRuntime<'_, F> {
 ///
 /// ```
 /// # let dir = tempfile::tempdir().expect("a directory");
-/// use axon_core::{Cluster, runtime::block_on};
+/// use axon_core::{Cluster, block_on};
 ///
 /// let cluster = block_on(Cluster::open(dir.path()))?;
-/// cluster.store().blocking().put("greeting", "hello")?;
+/// block_on(cluster.store().put("greeting", "hello"))?;
 /// block_on(cluster.shutdown())?;
 /// # Ok::<(), axon_core::Error>(())
 /// ```
-pub fn block_on<F: Future>(future: F) -> F::Output {
+pub fn block_on<F: IntoFuture>(future: F) -> F::Output {
     struct Unpark(Thread);
 
     impl Wake for Unpark {
@@ -145,7 +144,7 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     }
 
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    let mut future = std::pin::pin!(future);
+    let mut future = std::pin::pin!(future.into_future());
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,

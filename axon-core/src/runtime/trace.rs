@@ -36,6 +36,8 @@ impl Trace {
     }
 
     /// Runs `future`. Its writes carry this trace id.
+    ///
+    /// As cancel safe as `future`.
     pub fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, future)
     }

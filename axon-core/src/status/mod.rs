@@ -1,11 +1,12 @@
-//! The status of a replica and its cluster. Plain data, created by `cluster.rs`.
+//! The status of a replica and its cluster. Plain data, returned by [`Cluster`](crate::Cluster).
 
 pub(crate) mod events;
 
 pub use crate::runtime::histogram::Histogram;
-pub use crate::status::events::{Event, EventKind};
+pub use crate::types::Member;
+pub use events::{Event, EventKind};
 
-use crate::types::{ClusterId, LogIndex, Member, NodeId, Revision};
+use crate::types::{ClusterId, LogIndex, NodeId, Revision};
 use std::time::Duration;
 
 /// A replica's role in the Raft protocol.
@@ -65,6 +66,7 @@ impl Membership {
 
 /// A replica's view of itself and its cluster at one moment.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct Status {
     /// Its cluster.
     pub cluster_id: ClusterId,
@@ -122,6 +124,7 @@ pub struct Status {
 
 /// The space on the disk of a replica's data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct DiskStatus {
     /// Free bytes.
     pub free: u64,
@@ -133,6 +136,7 @@ pub struct DiskStatus {
 
 /// The results of the checks of a replica's state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Integrity {
     /// The last entry at which it noted the hash of its state for a comparison; `None` if it has not since it
     /// started.
@@ -148,6 +152,7 @@ pub struct Integrity {
 /// The reachable voters and the number needed. During a membership change, of the configuration that is worse
 /// off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Quorum {
     /// Reachable voters, including this replica if it votes.
     pub alive: usize,
@@ -161,6 +166,7 @@ pub struct Quorum {
 
 /// Another member, as seen by this replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PeerStatus {
     /// Its id.
     pub id: NodeId,
@@ -178,6 +184,7 @@ pub struct PeerStatus {
 
 /// A member, as seen by this replica.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct MemberStatus {
     /// Its id.
     pub id: NodeId,
@@ -201,6 +208,7 @@ pub struct MemberStatus {
 ///
 /// It may be a member, a joining node, or a former member that is not forgotten yet.
 #[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
 pub struct SeenNode {
     /// Its id; `None` for a node that asked to join here and has none yet.
     pub id: Option<NodeId>,
@@ -225,6 +233,7 @@ pub struct SeenNode {
 
 /// Snapshots transferred in one direction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Transfers {
     /// The duration of each, in microseconds.
     pub micros: Histogram,
@@ -234,6 +243,7 @@ pub struct Transfers {
 
 /// Counters and gauges of a replica, for monitoring. Counters start at zero when the replica starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Metrics {
     /// The log's counters.
     pub log: crate::storage::LogMetrics,

@@ -32,58 +32,106 @@ pub struct DiskSpace {
 /// A file system.
 pub trait Disk: Send + Sync + 'static {
     /// Opens a file for reading and writing; if it is missing and `create` is set, creates an empty one.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Lists the names of the files in `directory`, sorted.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn list(&self, directory: &Path) -> io::Result<Vec<String>>;
 
     /// Reports whether a file or directory exists.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 
     /// Creates a directory and its missing parents, and makes their names durable.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn create_dir(&self, directory: &Path) -> io::Result<()>;
 
     /// Renames a file, and replaces an existing one. Durable after [`sync_dir`](Self::sync_dir).
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file. Durable after [`sync_dir`](Self::sync_dir).
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Makes the names in `directory` durable.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
 
     /// Returns the space of the disk that has `directory`.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn space(&self, directory: &Path) -> io::Result<DiskSpace>;
 }
 
 /// An open file.
 pub trait DiskFile: Send + Sync + 'static {
     /// Returns the length of the file.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn len(&self) -> io::Result<u64>;
 
     /// Reports whether the file is empty.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn is_empty(&self) -> io::Result<bool> {
         self.len().map(|len| len == 0)
     }
 
     /// Returns the bytes that the file takes on the disk. Unlike its length, they do not include holes.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn allocated(&self) -> io::Result<u64> {
         self.len()
     }
 
     /// Truncates the file, or extends it with zeros.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// Fills `buffer` from `offset`; fails with `UnexpectedEof` if the file ends earlier.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
     /// Writes all of `bytes` at `offset`, extending the file as needed.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Makes the contents and the length durable (`fdatasync`).
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn sync(&self) -> io::Result<()>;
 
     /// Sets the length to `len` bytes, and allocates disk space for all of them.
+    ///
+    /// # Errors
+    /// Those of the operating system.
     fn allocate(&self, len: u64) -> io::Result<()>;
 }
 

@@ -6,20 +6,21 @@
 //! * a [`StateStore`]: the base of the state, an ordered map that is written in rare large batches and
 //!   read all the time.
 //!
-//! The suites of the `testing` feature check the contracts below. Axon's own engines are in [`builtin`];
-//! [`Builder::storage`](crate::cluster::Builder::storage) plugs in another one.
+//! The suites of the `testing` feature check the contracts below.
+//! [`Builder::storage`](crate::Builder::storage) plugs in an engine in place of Axon's own.
 
-pub mod builtin;
+pub(crate) mod builtin;
 pub mod disk;
 pub(crate) mod identity;
-pub mod memory;
-pub mod redb;
-pub mod scratch;
+pub(crate) mod memory;
+pub(crate) mod redb;
+pub(crate) mod scratch;
 pub(crate) mod space;
-pub mod wal;
+pub(crate) mod wal;
+
+pub use crate::error::StorageError;
 
 use self::disk::{Disk, RealDisk};
-use crate::error::StorageError;
 use crate::runtime::histogram::Histogram;
 use crate::types::LogIndex;
 use bytes::Bytes;
@@ -46,12 +47,18 @@ pub type Result<T> = std::result::Result<T, StorageError>;
 pub trait StorageEngine: Send + Sync + 'static {
     /// Reports whether `directory` has a log or a state, complete or not; a missing directory has none.
     /// Changes nothing.
+    ///
+    /// # Errors
+    /// If the directory cannot be read.
     fn exists(&self, directory: &Path) -> Result<bool>;
 
     /// Creates an empty log with the id `log_id`, and an empty state. Both are durable when it returns.
     ///
     /// Core has marked the directory as incomplete. So existing files of the engine are left over from an
     /// interrupted call and were never used: replace them.
+    ///
+    /// # Errors
+    /// If the files cannot be written.
     fn create(&self, directory: &Path, log_id: u128) -> Result<()>;
 
     /// Opens the log with the id `log_id`, and the state.
@@ -168,6 +175,9 @@ pub trait LogStore: Send + Sync + 'static {
     ///
     /// Stops before a record that would exceed `bytes_max`, except for the first one. Omits records that are
     /// purged or do not exist; the result has no gaps.
+    ///
+    /// # Errors
+    /// If the disk fails, or the data is corrupt.
     fn read(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<LogRecord>>;
 
     /// Returns the first failure, also one of a write that no call waited for. The replica halts with it.
@@ -232,13 +242,22 @@ pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row>> + Send + 'a>;
 /// * Calls may block on the disk. Core makes them on threads that may block.
 pub trait StateStore: Send + Sync + 'static {
     /// Opens a view of the last commit.
+    ///
+    /// # Errors
+    /// If the disk fails, or the data is corrupt.
     fn view(&self) -> Result<Arc<dyn StateView>>;
 
     /// Applies `changes`, sorted by space and key, each key at most once. The iterator is lazy: do not
     /// collect it, because a checkpoint is large.
+    ///
+    /// # Errors
+    /// If the disk fails or is full.
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()>;
 
     /// Starts to load a new state next to the current one.
+    ///
+    /// # Errors
+    /// If the disk fails or is full.
     fn replace(&self) -> Result<Box<dyn Replacement>>;
 
     /// Returns the bytes that the state occupies on disk.
@@ -246,6 +265,9 @@ pub trait StateStore: Send + Sync + 'static {
 
     /// Returns unused space to the disk, as far as that takes little time. Called after commits;
     /// `live_bytes` is the estimated size of the rows.
+    ///
+    /// # Errors
+    /// If the disk fails or is full.
     fn reclaim(&self, live_bytes: u64) -> Result<()> {
         let _ = live_bytes;
         Ok(())
@@ -264,9 +286,15 @@ pub trait StateStore: Send + Sync + 'static {
 /// An immutable view of a state store after a commit.
 pub trait StateView: Send + Sync + 'static {
     /// Reads one key.
+    ///
+    /// # Errors
+    /// If the disk fails, or the data is corrupt.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>>;
 
     /// Reads the rows between two bounds, in ascending or descending order of keys.
+    ///
+    /// # Errors
+    /// If the disk fails, or the data is corrupt.
     fn scan(
         &self,
         space: Space,
@@ -297,9 +325,15 @@ pub(crate) fn all_rows(
 /// one of the two states, never a mixture.
 pub trait Replacement: Send {
     /// Adds a row. Rows must be sorted by space and key.
+    ///
+    /// # Errors
+    /// If the disk fails or is full.
     fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()>;
 
     /// Makes the new state durable, and replaces the current one by it.
+    ///
+    /// # Errors
+    /// If the disk fails or is full.
     fn finish(self: Box<Self>) -> Result<()>;
 }
 

@@ -40,7 +40,7 @@ const TEXT_BYTES_MAX: usize =
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
 /// # let dir = tempfile::tempdir().expect("a directory");
 /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-/// use axon_core::store::Cursor;
+/// use axon_core::Cursor;
 ///
 /// store.put("a", "1").await?;
 /// store.put("b", "2").await?;

@@ -1,7 +1,7 @@
 //! Elections: one of several processes leads.
 
 use super::queue::{self, Entry, Place};
-use super::{Lease, Store, Transaction, WatchEvent, Watcher};
+use super::{Lease, Store, TxnRequest, WatchEvent, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision};
 use bytes::Bytes;
@@ -54,7 +54,7 @@ impl Election {
 
     /// Waits until this process leads. Everybody who observes the election gets `value`, such as an address.
     ///
-    /// Dropping the future withdraws the candidate.
+    /// Cancel safe: dropping the future withdraws the candidate.
     ///
     /// # Errors
     /// [`Error::EmptyKey`], [`Error::TooLarge`]; and as [`Store::put`].
@@ -63,6 +63,8 @@ impl Election {
     }
 
     /// Campaigns like [`campaign`](Self::campaign), but waits at most for `wait`.
+    ///
+    /// Cancel safe: dropping the future withdraws the candidate.
     ///
     /// # Errors
     /// [`Error::Held`] if somebody else still leads; and as [`campaign`](Self::campaign).
@@ -77,6 +79,9 @@ impl Election {
     /// Returns the leader: a key with its `value`, its token (`create_revision`) and its `lease`.
     ///
     /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::get`].
     pub async fn leader(&self) -> Result<Option<KeyValue>, Error> {
         Ok(self.candidates().await?.into_iter().next())
     }
@@ -84,11 +89,16 @@ impl Election {
     /// Returns the leader and the candidates after it, in their order.
     ///
     /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::get`].
     pub async fn candidates(&self) -> Result<Vec<KeyValue>, Error> {
         Ok(queue::places(&self.0.store, &self.0.name).await?.1)
     }
 
     /// Changes the value of the candidate with `token`, whichever process it is.
+    ///
+    /// Not cancel safe: if the future is dropped, the value may still change.
     ///
     /// # Errors
     /// [`Error::NotHeld`]; and as [`Store::put`].
@@ -102,6 +112,8 @@ impl Election {
 
     /// Withdraws the candidate with `token`, whichever process it is. Its lease stays.
     ///
+    /// Not cancel safe: if the future is dropped, the candidate may still be withdrawn.
+    ///
     /// # Errors
     /// [`Error::NotHeld`]; and as [`Store::put`].
     pub async fn withdraw(&self, token: Revision) -> Result<(), Error> {
@@ -110,6 +122,9 @@ impl Election {
 
     /// Returns the leader, then each change of the leader or its value. `None`: nobody leads. A reader that is slow
     /// may miss a leader in between, but never the latest one.
+    ///
+    /// # Errors
+    /// The stream yields the errors of [`Store::get`] and of [`Watcher`].
     #[must_use]
     pub fn observe(&self) -> BoxStream<'static, Result<Option<KeyValue>, Error>> {
         let observer = Observer { election: self.clone(), changes: None, begun: false, last: None };
@@ -176,11 +191,13 @@ impl Leadership {
 
     /// Creates a transaction that is applied only while this process leads. After that, its `or_else` is applied
     /// instead, and `succeeded` is false.
-    pub fn txn(&self) -> Transaction {
+    pub fn txn(&self) -> TxnRequest {
         self.0.txn()
     }
 
     /// Changes the value that observers get.
+    ///
+    /// Not cancel safe: if the future is dropped, the value may still change.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`] if this process does not lead any more; and as [`Store::put`].
@@ -196,6 +213,8 @@ impl Leadership {
     }
 
     /// Resigns, and returns once the next candidate can lead.
+    ///
+    /// Cancel safe: if the future is dropped, the leadership ends in the background.
     ///
     /// # Errors
     /// As [`Store::put`]. The leadership then ends in the background, or after its time to live.

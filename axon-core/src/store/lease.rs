@@ -85,6 +85,8 @@ impl Store {
     /// Returns a handle on a lease that somebody else keeps alive, such as a client of this process. The handle
     /// only reports that the lease [is lost](Lease::lost), soon after its end.
     ///
+    /// Cancel safe.
+    ///
     /// # Errors
     /// [`Error::LeaseNotFound`]; and as [`Leases::get`](super::Leases::get).
     ///

@@ -20,6 +20,7 @@ pub const LEASE_LIMIT_MAX: usize = 1_000;
 
 /// A lease and its times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LeaseStatus {
     /// The lease.
     pub id: LeaseId,
@@ -93,6 +94,9 @@ impl Leases {
     /// the same order; `None` for a lease that has ended.
     ///
     /// Cancel safe: each lease may be kept alive, or not. The same holds after an error.
+    ///
+    /// # Errors
+    /// As [`Store::get`], if no leader answers.
     pub async fn keep_all_alive(&self, ids: &[LeaseId]) -> Result<Vec<Option<LeaseStatus>>, Error> {
         self.ask(ids, true).await
     }
@@ -145,6 +149,9 @@ impl Leases {
     /// [`LEASE_LIMIT_MAX`].
     ///
     /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::get`].
     pub async fn list(
         &self,
         after: Option<LeaseId>,
@@ -161,6 +168,9 @@ impl Leases {
     /// unknown lease has none.
     ///
     /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::get`].
     pub async fn keys(
         &self,
         id: LeaseId,

@@ -1,7 +1,7 @@
 //! Locks with a fencing token.
 
 use super::queue::{self, Entry, Place};
-use super::{Lease, Store, Transaction};
+use super::{Lease, Store, TxnRequest};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
@@ -72,6 +72,8 @@ impl Store {
 
     /// Releases the lock `name` for whoever holds it, or waits for it, with `token`. Its lease stays.
     ///
+    /// Not cancel safe: if the future is dropped, the lock may still be released.
+    ///
     /// # Errors
     /// [`Error::NotHeld`]; and as [`put`](Self::put).
     pub async fn unlock(&self, name: impl AsRef<[u8]>, token: Revision) -> Result<(), Error> {
@@ -82,6 +84,9 @@ impl Store {
     /// `create_revision` is the token, and which has a `lease`.
     ///
     /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
     pub async fn lock_queue(&self, name: impl AsRef<[u8]>) -> Result<Vec<KeyValue>, Error> {
         Ok(queue::places(self, &key_bytes(name)).await?.1)
     }
@@ -140,7 +145,7 @@ impl LockGuard {
 
     /// Creates a transaction that is applied only while the lock is held. After that, its `or_else` is applied
     /// instead, and `succeeded` is false.
-    pub fn txn(&self) -> Transaction {
+    pub fn txn(&self) -> TxnRequest {
         self.0.txn()
     }
 
@@ -152,6 +157,8 @@ impl LockGuard {
     }
 
     /// Releases the lock, and returns once the next one can have it.
+    ///
+    /// Cancel safe: if the future is dropped, the lock is released in the background.
     ///
     /// # Errors
     /// As [`Store::put`]. The lock is then released in the background, or after its time to live.

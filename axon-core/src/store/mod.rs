@@ -1,11 +1,10 @@
 //! The key-value API.
 //!
-//! [`Store`] reads and writes single keys, and creates the builders of all other calls: [`Transaction`]
+//! [`Store`] reads and writes single keys, and creates the builders of all other calls: [`TxnRequest`]
 //! (compares and changes several keys atomically), [`Query`] (reads ranges, page by page or as a
 //! stream), [`Snapshot`] (consistent reads of the current or an earlier revision) and [`Watch`] (delivers
 //! changes). [`Typed`] encodes and decodes values, and [`Live`] is a map in memory that follows the store.
 
-mod blocking;
 mod compact;
 mod cursor;
 mod election;
@@ -27,7 +26,6 @@ pub use crate::machine::commands::PutOutcome as Written;
 pub use crate::mvcc::watch::{
     ProgressRequester, Reservation, WatchBudget, WatchChange, WatchEvent,
 };
-pub use blocking::BlockingStore;
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
 pub use lease::Lease;
@@ -35,10 +33,11 @@ pub use leases::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
 pub use live::Live;
 pub use lock::{LockGuard, LockRequest};
 pub use put::PutRequest;
-pub use query::{Child, Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query};
+pub use query::{Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query};
+pub use scan::Child;
 pub use snapshot::{KeyVersion, Snapshot};
-pub use stream::PairStream;
-pub use transaction::{Expect, OpResult, Swap, Transaction, TxnResult};
+pub use stream::KeyValueStream;
+pub use transaction::{Expect, OpResult, Swap, TxnRequest, TxnResult};
 pub use typed::{Codec, Json, Typed};
 pub use watch::{Watch, Watcher};
 
@@ -63,6 +62,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// How fresh a read must be.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ReadConsistency {
     /// Sees every write that was acknowledged by any replica before the read began.
     #[default]
@@ -75,6 +75,7 @@ pub enum ReadConsistency {
 
 /// What a delete did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Deleted {
     /// The store's revision after it; unchanged when the key was absent.
     pub revision: Revision,
@@ -84,6 +85,7 @@ pub struct Deleted {
 
 /// What a range delete did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct DeletedRange {
     /// The store's revision after it; unchanged when there was nothing to delete.
     pub revision: Revision,
@@ -130,7 +132,7 @@ impl Store {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::ReadConsistency;
+    /// use axon_core::ReadConsistency;
     ///
     /// let written = store.put("a", "1").await?;
     /// let at_least = store.with_consistency(ReadConsistency::AtLeast(written.revision));
@@ -231,6 +233,10 @@ impl Store {
     ///
     /// Cancel safe. May read from the disk.
     ///
+    /// # Errors
+    /// [`Error::NoLeader`], [`Error::NoQuorum`], [`Error::NotReady`] or [`Error::Timeout`] if the [`ReadConsistency`]
+    /// cannot be met in time; the cause if the replica has stopped.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
@@ -294,7 +300,7 @@ impl Store {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::types::KeyRange;
+    /// use axon_core::KeyRange;
     ///
     /// store.put("a", "1").await?;
     /// assert_eq!(store.range(KeyRange::all()).count().await?.count, 1);
@@ -310,7 +316,7 @@ impl Store {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::{WatchChange, WatchEvent};
+    /// use axon_core::{WatchChange, WatchEvent};
     /// use futures_util::StreamExt;
     ///
     /// let mut changes = store.watch("color").start().await?;
@@ -335,7 +341,7 @@ impl Store {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::txn::Op;
+    /// use axon_core::Op;
     ///
     /// let done = store.txn().then([Op::put("a", "1"), Op::put("b", "2")]).commit().await?;
     /// let (a, b) = (store.get("a").await?, store.get("b").await?);
@@ -343,19 +349,22 @@ impl Store {
     /// assert!(done.succeeded);
     /// # Ok(()) }
     /// ```
-    pub fn txn(&self) -> Transaction {
-        Transaction::new(self.clone())
+    pub fn txn(&self) -> TxnRequest {
+        TxnRequest::new(self.clone())
     }
 
     /// Returns a snapshot of the store, for reads that must be consistent with each other.
     ///
     /// Cancel safe.
     ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::types::KeyRange;
+    /// use axon_core::KeyRange;
     ///
     /// store.put("a", "1").await?;
     /// let snapshot = store.snapshot().await?;
@@ -425,7 +434,7 @@ impl Store {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
     /// let snapshot = store.snapshot().await?;
-    /// let keys = store.scan(move || snapshot.count(&axon_core::types::KeyRange::all())).await?;
+    /// let keys = store.scan(move || snapshot.count(&axon_core::KeyRange::all())).await?;
     /// assert_eq!(keys, 0);
     /// # Ok(()) }
     /// ```

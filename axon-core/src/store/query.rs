@@ -6,9 +6,9 @@
 //! pages.
 
 use super::cursor::{Place, bad_cursor, fingerprint};
-use super::scan::{Budget, Capacity, Collector, Count, Deadline, Folder, Pairs, Scan};
+use super::scan::{Budget, Capacity, Child, Collector, Count, Deadline, Folder, Pairs, Scan};
 use super::typed::decode;
-use super::{Cursor, DeletedRange, Json, Live, PairStream, Snapshot, Store, Watch};
+use super::{Cursor, DeletedRange, Json, KeyValueStream, Live, Snapshot, Store, Watch};
 use crate::error::{ConfigError, Error};
 use crate::types::{ClusterId, KeyRange, KeyValue, LogIndex, NodeId, Revision, key_bytes};
 use bytes::Bytes;
@@ -37,6 +37,7 @@ pub struct Query {
 
 /// A page of the pairs of a range, at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Page {
     /// The pairs, in the requested order.
     pub items: Vec<KeyValue>,
@@ -52,6 +53,7 @@ pub struct Page {
 
 /// The number of keys in a range, at one revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Counted {
     /// The number of keys.
     pub count: u64,
@@ -63,6 +65,7 @@ pub struct Counted {
 
 /// A folder of keys: its own pairs, and the folders in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Listing {
     /// The pairs whose keys have no further delimiter, in the requested order.
     pub items: Vec<KeyValue>,
@@ -76,20 +79,6 @@ pub struct Listing {
     pub applied_index: LogIndex,
     /// The replica that served it.
     pub served_by: NodeId,
-}
-
-/// A folder inside a listing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Child {
-    /// The common prefix of its keys, including the delimiter.
-    pub prefix: Bytes,
-    /// The number of its keys, counted up to [`Child::COUNT_MAX`].
-    pub count: u64,
-}
-
-impl Child {
-    /// The highest count: a child with this count may have more keys.
-    pub const COUNT_MAX: u64 = 10_000;
 }
 
 impl Query {
@@ -362,11 +351,11 @@ impl Query {
     /// assert_eq!(bytes, 2);
     /// # Ok(()) }
     /// ```
-    pub async fn stream(self) -> Result<PairStream, Error> {
+    pub async fn stream(self) -> Result<KeyValueStream, Error> {
         let starting = async {
             let started = self.start(&[]).await?;
             let runtime = self.store.runtime().clone();
-            Ok(PairStream::start(started.scan(), self.keys_only, &started.snapshot, runtime))
+            Ok(KeyValueStream::start(started.scan(), self.keys_only, &started.snapshot, runtime))
         };
         self.store.runtime().run(starting).await
     }
@@ -428,7 +417,7 @@ impl Query {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::WatchEvent;
+    /// use axon_core::WatchEvent;
     /// use futures_util::StreamExt;
     ///
     /// let mut settings = store.prefix("config/").watch().start().await?;

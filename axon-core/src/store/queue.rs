@@ -6,7 +6,7 @@
 //!   So every next holder has a higher token.
 //! * A place ends with its lease, or when its key is deleted.
 
-use super::{Lease, OpResult, Store, Transaction, WatchChange, WatchEvent};
+use super::{Lease, OpResult, Store, TxnRequest, WatchChange, WatchEvent};
 use crate::error::Error;
 use crate::runtime;
 use crate::runtime::bug::{self, Bug};
@@ -181,7 +181,7 @@ impl Place {
     }
 
     /// Returns a transaction that is applied only while the place exists. Otherwise its `or_else` is applied.
-    pub(super) fn txn(&self) -> Transaction {
+    pub(super) fn txn(&self) -> TxnRequest {
         self.store.txn().when([self.exists()])
     }
 

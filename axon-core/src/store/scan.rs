@@ -5,7 +5,6 @@
 //! deadline is checked, and other tasks run. A [`Collector`] decides what becomes of the pairs.
 
 use super::cursor::Place;
-use super::query::Child;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::rows::Version;
 use crate::mvcc::View;
@@ -15,6 +14,21 @@ use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// A folder inside a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Child {
+    /// The common prefix of its keys, including the delimiter.
+    pub prefix: Bytes,
+    /// The number of its keys, counted up to [`Child::COUNT_MAX`].
+    pub count: u64,
+}
+
+impl Child {
+    /// The highest count: a child with this count may have more keys.
+    pub const COUNT_MAX: u64 = 10_000;
+}
 
 /// The limits of a step.
 #[derive(Clone, Copy)]

@@ -27,6 +27,7 @@ pub struct Snapshot {
 
 /// A current or past version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct KeyVersion {
     /// The revision that made it.
     pub revision: Revision,
@@ -94,6 +95,9 @@ impl Snapshot {
 
     /// Reads `key`. May block on the disk.
     ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
@@ -112,11 +116,14 @@ impl Snapshot {
     /// that would exceed `bytes_max`. May block on the disk. For the next page, start after the last
     /// key (`Bound::Excluded`); an empty page is the end.
     ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::types::KeyRange;
+    /// use axon_core::KeyRange;
     ///
     /// store.put("a", "1").await?;
     /// store.put("b", "2").await?;
@@ -136,11 +143,14 @@ impl Snapshot {
     /// Reads like [`page`](Self::page), but in descending order. For the next page, end before the last
     /// key.
     ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::types::KeyRange;
+    /// use axon_core::KeyRange;
     ///
     /// store.put("a", "1").await?;
     /// store.put("b", "2").await?;
@@ -159,11 +169,14 @@ impl Snapshot {
 
     /// Counts the keys of `range`. May block on the disk.
     ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::types::KeyRange;
+    /// use axon_core::KeyRange;
     ///
     /// store.put("a/1", "x").await?;
     /// store.put("b/1", "y").await?;
@@ -184,6 +197,9 @@ impl Snapshot {
     ///
     /// The history has the versions since the compacted revision, and the one that was current there. A
     /// snapshot of an earlier revision has no later versions.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

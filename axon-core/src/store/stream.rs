@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 /// The pairs of a range at one revision. Created by [`Query::stream`](super::Query::stream).
 ///
 /// It holds a view of the store, and thereby memory and disk space, until it ends or is dropped.
-pub struct PairStream {
+pub struct KeyValueStream {
     revision: Revision,
     applied_index: LogIndex,
     served_by: NodeId,
@@ -27,16 +27,16 @@ pub struct PairStream {
     runtime: TaskRuntime,
 }
 
-impl fmt::Debug for PairStream {
+impl fmt::Debug for KeyValueStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PairStream").field("revision", &self.revision).finish_non_exhaustive()
+        f.debug_struct("KeyValueStream").field("revision", &self.revision).finish_non_exhaustive()
     }
 }
 
 /// Pairs, and the scan that continues after them.
 type PairChunk = (Vec<KeyValue>, Option<Scan>);
 
-impl PairStream {
+impl KeyValueStream {
     pub(super) fn start(
         scan: Option<Scan>,
         keys_only: bool,
@@ -103,7 +103,7 @@ fn read(mut scan: Scan, keys_only: bool) -> JoinHandle<Result<PairChunk, Error>>
     }))
 }
 
-impl Stream for PairStream {
+impl Stream for KeyValueStream {
     type Item = Result<KeyValue, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

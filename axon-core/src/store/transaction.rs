@@ -10,7 +10,7 @@ use crate::machine::commands::{
 };
 use crate::mvcc::View;
 use crate::runtime;
-use crate::txn::{Compare, Op, Relation, Txn, TxnFault};
+use crate::txn::{Compare, Op, Relation, Txn};
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 
@@ -19,6 +19,7 @@ const DELETE_STEP_KEYS: u64 = 1_000;
 
 /// The condition of a conditional write.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Expect {
     /// The key does not exist.
     Absent,
@@ -98,12 +99,12 @@ pub enum OpResult {
 
 /// A builder of transactions. Created by [`Store::txn`].
 #[derive(Debug, Clone)]
-pub struct Transaction {
+pub struct TxnRequest {
     store: Store,
     txn: Txn,
 }
 
-impl Transaction {
+impl TxnRequest {
     pub(super) fn new(store: Store) -> Self {
         Self { store, txn: Txn::default() }
     }
@@ -126,11 +127,6 @@ impl Transaction {
         self
     }
 
-    /// Returns the transaction as a value, to nest it in another one ([`Op::txn`]).
-    pub fn into_txn(self) -> Txn {
-        self.txn
-    }
-
     /// Applies the transaction once. Returns when a majority has it on disk.
     ///
     /// Not cancel safe: if the future is dropped, the transaction may still be applied.
@@ -143,8 +139,7 @@ impl Transaction {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::OpResult;
-    /// use axon_core::txn::{Compare, Op};
+    /// use axon_core::{Compare, Op, OpResult};
     ///
     /// store.put("stock", "1").await?;
     /// let order = store
@@ -163,10 +158,7 @@ impl Transaction {
     /// ```
     pub async fn commit(self) -> Result<TxnResult, Error> {
         let Self { store, txn } = self;
-        txn.check().map_err(|fault| match fault {
-            TxnFault::DuplicateKey(key) => Error::DuplicateKey { key },
-            TxnFault::TooMany { what, limit } => Error::TooMany { what, limit },
-        })?;
+        txn.check()?;
         let committing = async {
             match store.write(txn.clone()).await? {
                 Outcome::Txn(outcome) => store.complete(txn, outcome).await,
@@ -189,7 +181,7 @@ impl Store {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::{Expect, Swap};
+    /// use axon_core::{Expect, Swap};
     ///
     /// let Swap::Done(mine) = store.put_if("lock", Expect::Absent, "me").await? else { panic!() };
     /// match store.put_if("lock", Expect::Absent, "you").await? {
@@ -224,7 +216,7 @@ impl Store {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::{Expect, Swap};
+    /// use axon_core::{Expect, Swap};
     ///
     /// let mine = store.put("lock", "me").await?.revision;
     /// let swap = store.delete_if("lock", Expect::ModRevision(mine)).await?;
@@ -262,7 +254,7 @@ impl Store {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::types::KeyRange;
+    /// use axon_core::KeyRange;
     ///
     /// store.put("job/1", "x").await?;
     /// store.put("job/2", "y").await?;
@@ -449,7 +441,7 @@ mod tests {
     #[tokio::test]
     async fn a_command_is_not_proposed_while_a_member_does_not_know_it() {
         let config = Config { origin: Origin::Init(None), ..Config::default() };
-        let cluster = Cluster::start(config).await.unwrap();
+        let cluster = Cluster::builder().config(config).start().await.unwrap();
         cluster.wait_ready(Duration::from_secs(10)).await.unwrap();
         let store = cluster.store();
         let replica = store.inner.replica().unwrap();

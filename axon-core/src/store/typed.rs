@@ -16,7 +16,7 @@ use std::marker::PhantomData;
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
 /// # let dir = tempfile::tempdir().expect("a directory");
 /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-/// use axon_core::store::Codec;
+/// use axon_core::Codec;
 /// use serde::{Serialize, de::DeserializeOwned};
 ///
 /// struct PrettyJson;
@@ -43,9 +43,15 @@ pub trait Codec: 'static {
     type Error: fmt::Display;
 
     /// Encodes `value`.
+    ///
+    /// # Errors
+    /// If the format cannot represent `value`.
     fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, Self::Error>;
 
     /// Decodes what [`encode`](Self::encode) returned.
+    ///
+    /// # Errors
+    /// If `bytes` are not a `T` in this format.
     fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Self::Error>;
 }
 
@@ -177,6 +183,11 @@ where
     }
 
     /// Like [`update`](Self::update), but begins with the default value if the key does not exist.
+    ///
+    /// Not cancel safe: if the future is dropped, the update may still be applied.
+    ///
+    /// # Errors
+    /// As [`update`](Self::update).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

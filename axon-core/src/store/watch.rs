@@ -47,7 +47,7 @@ impl Watcher {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::WatchEvent;
+    /// use axon_core::WatchEvent;
     /// use futures_util::StreamExt;
     ///
     /// let mut changes = store.watch("color").start().await?;
@@ -85,7 +85,7 @@ impl Watch {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::WatchEvent;
+    /// use axon_core::WatchEvent;
     /// use futures_util::StreamExt;
     ///
     /// let first = store.put("color", "red").await?.revision;
@@ -113,7 +113,7 @@ impl Watch {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::{WatchChange, WatchEvent};
+    /// use axon_core::{WatchChange, WatchEvent};
     /// use futures_util::StreamExt;
     /// use std::collections::BTreeMap;
     ///
@@ -149,7 +149,7 @@ impl Watch {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::WatchEvent;
+    /// use axon_core::WatchEvent;
     /// use futures_util::StreamExt;
     ///
     /// store.put("color", "red").await?;
@@ -175,7 +175,7 @@ impl Watch {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::store::WatchEvent;
+    /// use axon_core::WatchEvent;
     /// use futures_util::StreamExt;
     ///
     /// let written = store.put("weather", "fine").await?;

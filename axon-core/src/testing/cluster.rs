@@ -23,7 +23,7 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-/// use axon_core::testing::cluster::TestCluster;
+/// use axon_core::testing::TestCluster;
 ///
 /// let mut cluster = TestCluster::start().await?;
 /// cluster.store(0).put("greeting", "hello").await?;
@@ -49,6 +49,8 @@ pub struct TestCluster {
 
 impl TestCluster {
     /// Starts three replicas. Returns when all of them vote and are ready.
+    ///
+    /// Cancel safe.
     ///
     /// # Errors
     /// If a replica does not start.
@@ -100,6 +102,8 @@ impl TestCluster {
 
     /// Connects all replicas again. Returns when those that run are ready.
     ///
+    /// Cancel safe.
+    ///
     /// # Errors
     /// As [`Cluster::wait_ready`].
     pub async fn heal(&self) -> Result<(), Error> {
@@ -115,6 +119,8 @@ impl TestCluster {
 
     /// Stops replica `number`. Its data stays.
     ///
+    /// Cancel safe.
+    ///
     /// # Errors
     /// As [`Cluster::shutdown`].
     pub async fn stop(&self, number: usize) -> Result<(), Error> {
@@ -125,8 +131,10 @@ impl TestCluster {
     ///
     /// Stores of the former replica stay stopped: take a new one.
     ///
+    /// Not cancel safe: if the future is dropped, the replica may stay stopped.
+    ///
     /// # Errors
-    /// As [`Cluster::start`] and [`Cluster::wait_ready`].
+    /// As [`Builder::start`](crate::Builder::start) and [`Cluster::wait_ready`].
     pub async fn restart(&mut self, number: usize) -> Result<(), Error> {
         self.stop(number).await?;
         let replica = self.builder(number).start().await?;

@@ -30,6 +30,8 @@ const BUFFERED_BYTES_MAX: usize = 64 << 20;
 /// `make` returns a new transport, listening on an address of its own, that can reach the ones returned
 /// before.
 ///
+/// Cancel safe.
+///
 /// # Panics
 /// If the transport violates the contract.
 pub async fn check_transport(make: impl AsyncFn() -> Arc<dyn Transport>) {

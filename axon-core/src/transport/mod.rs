@@ -1,11 +1,11 @@
 //! The transport interface: dials and accepts channels of frames.
 //!
 //! A transport moves opaque frames, between replicas of one cluster only. The meaning of frames, and the matching of
-//! responses to requests, are up to core ([`rpc`]). The contract:
+//! responses to requests, are up to core. The contract:
 //!
 //! * **Whoever is at the other end is trusted**, in both directions: core believes what a peer reports about itself, and
-//!   serves it all data. A transport that others can reach must authenticate and encrypt. [`tcp`] does, with keys from
-//!   the cluster's secret; [`memory`] stays within a process.
+//!   serves it all data. A transport that others can reach must authenticate and encrypt. The built-in one does, with
+//!   keys derived from the cluster's secret.
 //! * Frames of a channel arrive in the order they were sent, each once and complete, or the channel breaks.
 //! * A channel may break at any time, also at one end only. It is never repaired: dial a new one.
 //! * A sink applies back-pressure: it buffers a bounded number of bytes, then `ready` waits.
@@ -15,17 +15,18 @@
 //!   them.
 
 pub(crate) mod certificate;
-pub mod memory;
-pub mod rpc;
+pub(crate) mod memory;
+pub(crate) mod rpc;
 #[cfg(feature = "tcp")]
 pub(crate) mod secret;
 #[cfg(feature = "tcp")]
-pub mod tcp;
+pub(crate) mod tcp;
 #[cfg(feature = "tcp")]
 mod tls;
-pub mod unauthenticated;
+pub(crate) mod unauthenticated;
 
-use crate::error::TransportError;
+pub use crate::error::{RefusalCode, TransportError};
+
 use crate::transport::certificate::Certificate;
 #[cfg(feature = "tcp")]
 use crate::transport::secret::Secret;
@@ -97,6 +98,10 @@ pub trait Transport: Send + Sync + 'static {
     /// Opens a channel to the replica at `address`.
     ///
     /// Cancel safe. The caller sets the deadline.
+    ///
+    /// # Errors
+    /// [`TransportError::Unreachable`] if nobody listens there, [`TransportError::Refused`] if the peer rejects this
+    /// replica.
     async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError>;
 
     /// Waits for the next channel from a peer. Called by one task only. Cancel safe.
@@ -118,5 +123,7 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// Dropping the transport does the same, but does not report when it is done. A transport whose address
     /// can always be reused need not implement this.
+    ///
+    /// Cancel safe.
     async fn close(&self) {}
 }

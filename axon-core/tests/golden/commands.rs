@@ -47,13 +47,12 @@
 use super::leases;
 use super::world::{DEADLINE, Replica, Start, World, address, until};
 use axon_core::config::{History, Origin, Promotion};
-use axon_core::error::ErrorOutcome;
-use axon_core::runtime::{self, simulation};
+use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::transport::memory::Cut;
 use axon_core::status::MemberStatus;
-use axon_core::store::{Expect, ReadConsistency, Swap};
-use axon_core::transport::memory::Cut;
-use axon_core::types::{KeyValue, NodeId, Revision};
-use axon_core::{Error, Store};
+use axon_core::{
+    Error, ErrorOutcome, Expect, KeyValue, NodeId, ReadConsistency, Revision, Store, Swap,
+};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

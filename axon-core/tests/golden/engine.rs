@@ -1,7 +1,7 @@
 //! The disk engine, with access to the states that are open.
 
-use axon_core::config::Config;
-use axon_core::storage::builtin::DiskEngine;
+use axon_core::Config;
+use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::storage::disk::Disk;
 use axon_core::storage::{Result, StateStore, Storage, StorageEngine};
 use std::collections::BTreeMap;

@@ -1,8 +1,7 @@
 //! The commands of a script that use leases.
 
 use super::commands::seconds;
-use axon_core::types::LeaseId;
-use axon_core::{Error, Op, Store};
+use axon_core::{Error, LeaseId, Op, Store};
 
 /// Runs the command in `words`: its name, the replica, and its arguments.
 pub async fn run(store: Store, words: &[&str]) -> Result<String, Error> {

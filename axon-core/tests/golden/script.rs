@@ -2,7 +2,7 @@
 
 use super::commands;
 use super::world::World;
-use axon_core::runtime::simulation;
+use axon_core::internals::runtime::simulation;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;

@@ -6,14 +6,13 @@
 //! previous one, and every campaign begins after all leases have expired. So scripts know which replica wins.
 
 use super::engine::TrackingEngine;
-use axon_core::cluster::Builder;
-use axon_core::config::{Config, History, Origin, Promotion};
-use axon_core::runtime::{self, simulation};
+use axon_core::config::{History, Origin, Promotion};
+use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::tamper;
+use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::status::Status;
 use axon_core::storage::Space;
-use axon_core::testing::tamper::tamper;
-use axon_core::transport::memory::{Cut, MemNetwork};
-use axon_core::{Cluster, Error};
+use axon_core::{Builder, Cluster, Config, Error};
 use std::collections::{BTreeMap, VecDeque};
 use std::process::Command;
 use std::sync::Arc;

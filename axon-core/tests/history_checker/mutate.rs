@@ -1,11 +1,11 @@
 //! Mutations of histories: answers that a store with a bug would have given.
 
 use super::generate::Generated;
+use axon_core::Revision;
 use axon_core::testing::history::{
     Action, Answer, Found, History, Known, Operation, Outcome, Pair, Span, TxnStep,
 };
 use axon_core::testing::rng::Rng;
-use axon_core::types::Revision;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

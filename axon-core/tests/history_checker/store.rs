@@ -3,7 +3,7 @@
 use axon_core::testing::history::{
     Action, Answer, Change, Condition, Found, Known, Operand, Pair, TxnStep,
 };
-use axon_core::types::{KeyValue, Revision};
+use axon_core::{KeyValue, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

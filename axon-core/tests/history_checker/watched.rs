@@ -1,11 +1,11 @@
 //! Watches: events of a correct store pass, and every bug is found.
 
 use super::generate::{Detail, Generated, Params, generate};
+use axon_core::Revision;
 use axon_core::testing::history::{
     Change, CheckResult, Checker, Event, Found, Known, Span, Start, Watch, WatchId, WatchMessage,
 };
 use axon_core::testing::rng::Rng;
-use axon_core::types::Revision;
 use std::collections::BTreeMap;
 
 fn params(rng: &mut Rng) -> Params {

@@ -2,9 +2,10 @@
 
 use super::*;
 use axon_core::access::{Author, Edit, NewToken, PasswordChange, Permission, TokenDigest};
-use axon_core::machine::commands::{Authored, EditAccess, ExpireLeases, GrantLease, Idempotent};
-use axon_core::txn::{Op as TxnOp, Txn};
-use axon_core::types::KeyRange;
+use axon_core::internals::machine::commands::{
+    Authored, EditAccess, ExpireLeases, GrantLease, Idempotent,
+};
+use axon_core::{KeyRange, Op as TxnOp, Txn};
 
 fn trusted(edit: Edit) -> Command {
     EditAccess { edit, author: Author::Trusted }.into()

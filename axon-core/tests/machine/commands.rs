@@ -1,12 +1,15 @@
 //! Random commands on a few keys, so that they affect each other.
 
 use super::{delete, put};
-use axon_core::machine::commands::{
+use axon_core::internals::machine::commands::{
     AllocateNode, CheckpointLeases, Command, Compact, Delete, DeleteRange, ExpireLeases,
     GrantLease, Idempotent, LoggedCommand, OpenSession, Put, RevokeLease, SettleNode, Sweep,
 };
-use axon_core::txn::{Compare, KeyLease, Op as TxnOp, Relation, Target, Txn};
-use axon_core::types::{KeyRange, LeaseId, Member, NodeId, RequestId, Revision, SessionId};
+use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::status::Member;
+use axon_core::{
+    Compare, KeyLease, KeyRange, LeaseId, NodeId, Op as TxnOp, Relation, Revision, Target, Txn,
+};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;

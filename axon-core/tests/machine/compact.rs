@@ -1,14 +1,14 @@
 //! Compaction: which rows each step deletes, and how revisions age.
 
 use super::Replica;
-use axon_core::machine::clock::ClusterTime;
-use axon_core::machine::commands::{
-    Command, Compact, Delete, DeleteRange, LoggedCommand, Outcome, Put, Sweep, SweepOutcome,
+use axon_core::internals::machine::clock::ClusterTime;
+use axon_core::internals::machine::commands::{
+    Command, Compact, Delete, DeleteRange, LoggedCommand, Outcome, Put, SWEEP_BYTES_MAX,
+    SWEEP_REVISIONS_MAX, SWEEP_ROWS_MAX, Sweep, SweepOutcome,
 };
-use axon_core::machine::commands::{SWEEP_BYTES_MAX, SWEEP_REVISIONS_MAX, SWEEP_ROWS_MAX};
-use axon_core::runtime::codec;
+use axon_core::internals::runtime::codec;
 use axon_core::storage::{Result, Space};
-use axon_core::types::{KeyRange, Revision};
+use axon_core::{KeyRange, Revision};
 use bytes::Bytes;
 use std::time::Duration;
 

@@ -2,15 +2,15 @@
 
 use super::commands::{any_lease_write, any_write};
 use super::{Replica, hex, put};
-use axon_core::machine::commands::{
+use axon_core::internals::machine::commands::{
     CheckpointLeases, Command, ExpireLeases, GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome,
     TxnOutcome,
 };
-use axon_core::machine::leases::{self, Lease};
-use axon_core::machine::rows;
+use axon_core::internals::machine::leases::{self, Lease};
+use axon_core::internals::machine::rows;
+use axon_core::limits::RANGE_KEYS_MAX;
 use axon_core::storage::Space;
-use axon_core::txn::{KeyLease, Op as TxnOp, RANGE_KEYS_MAX, Txn};
-use axon_core::types::{LeaseId, Revision};
+use axon_core::{KeyLease, LeaseId, Op as TxnOp, Revision, Txn};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;

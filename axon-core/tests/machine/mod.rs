@@ -8,20 +8,20 @@ mod leases;
 mod model;
 mod txn;
 
-use axon_core::error::StorageError;
-use axon_core::machine::commands::{
+use axon_core::internals::machine::commands::{
     AllocateNode, Bootstrap, Command, Delete, DeleteOutcome, LoggedCommand, OpenSession, Outcome,
     Put, PutOutcome,
 };
-use axon_core::machine::leases::{Lease, ROWS_FROM};
-use axon_core::machine::rows::{self, Version};
-use axon_core::machine::session::{IDLE_MAX, SESSIONS_MAX, WINDOW};
-use axon_core::machine::{Batch, Change, ReadRows, Registers, StateMachine, nodes::Joiners};
-use axon_core::runtime::codec;
-use axon_core::storage::{Result, Row, Space, is_inverted};
-use axon_core::types::{
-    ClusterId, LeaseId, LogIndex, Member, NodeId, RequestId, Revision, SessionId,
-};
+use axon_core::internals::machine::leases::{Lease, ROWS_FROM};
+use axon_core::internals::machine::nodes::Joiners;
+use axon_core::internals::machine::rows::{self, Version};
+use axon_core::internals::machine::session::{IDLE_MAX, SESSIONS_MAX, WINDOW};
+use axon_core::internals::machine::{Batch, Change, ReadRows, Registers, StateMachine};
+use axon_core::internals::runtime::codec;
+use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::status::Member;
+use axon_core::storage::{Result, Row, Space, StorageError, is_inverted};
+use axon_core::{ClusterId, LeaseId, LogIndex, NodeId, Revision};
 use bytes::Bytes;
 use commands::{any_op, any_write};
 use model::Model;

@@ -1,14 +1,13 @@
 //! The model: a map of the current pairs, and every version that ever existed.
 
 use super::{Map, history_key};
-use axon_core::machine::commands::{
+use axon_core::internals::machine::commands::{
     Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, Put,
     PutOutcome, TxnOutcome,
 };
-use axon_core::machine::rows::{self, Kind};
+use axon_core::internals::machine::rows::{self, Kind};
 use axon_core::storage::Space;
-use axon_core::txn::{Compare, Op as TxnOp, Target, Txn};
-use axon_core::types::{KeyValue, Revision};
+use axon_core::{Compare, KeyValue, Op as TxnOp, Revision, Target, Txn};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

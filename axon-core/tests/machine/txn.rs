@@ -3,18 +3,19 @@
 use super::commands::{any_command, any_txn, any_write};
 use super::model::Model;
 use super::{Replica, hex, history_key, put, request};
-use axon_core::machine::commands::{
+use axon_core::Error;
+use axon_core::internals::machine::commands::{
     Command, DeleteRange, DeleteRangeOutcome, Idempotent, OpOutcome, OpenSession, Outcome, Put,
     RangeTooLarge, TxnOutcome,
 };
-use axon_core::machine::rows;
-use axon_core::runtime::codec;
-use axon_core::storage::Space;
-use axon_core::txn::{
-    ANSWER_BYTES_MAX, COMPARES_MAX, Compare, DEPTH_MAX, OPERATIONS_MAX, Op as TxnOp,
-    RANGE_BYTES_MAX, RANGE_KEYS_MAX, Relation, Target, Txn, TxnFault,
+use axon_core::internals::machine::rows;
+use axon_core::internals::runtime::codec;
+use axon_core::internals::types::SessionId;
+use axon_core::limits::{
+    ANSWER_BYTES_MAX, COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX, RANGE_BYTES_MAX, RANGE_KEYS_MAX,
 };
-use axon_core::types::{KeyRange, KeyValue, Revision, SessionId};
+use axon_core::storage::Space;
+use axon_core::{Compare, KeyRange, KeyValue, Op as TxnOp, Relation, Revision, Target, Txn};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -99,7 +100,7 @@ proptest! {
         let twice = changed_twice(&txn);
         match txn.check() {
             Ok(()) => prop_assert!(twice.is_empty(), "{:?}", twice),
-            Err(TxnFault::DuplicateKey(key)) => prop_assert!(twice.contains(&key), "{:?}", key),
+            Err(Error::DuplicateKey { key }) => prop_assert!(twice.contains(&key), "{:?}", key),
             Err(other) => prop_assert!(false, "{:?}", other),
         }
     }
@@ -182,7 +183,7 @@ fn nested(depth: usize) -> Txn {
 fn a_transaction_is_bounded() {
     let too_many = |txn: &Txn| match txn.check() {
         Ok(()) => None,
-        Err(TxnFault::TooMany { what, limit }) => Some((what, limit as usize)),
+        Err(Error::TooMany { what, limit }) => Some((what, limit as usize)),
         Err(other) => panic!("{other:?}"),
     };
     assert_eq!(too_many(&puts(OPERATIONS_MAX)), None);

@@ -4,13 +4,14 @@ mod greeting;
 mod hostile;
 
 use async_trait::async_trait;
-use axon_core::error::{RefusalCode, TransportError};
-use axon_core::runtime::simulation;
-use axon_core::transport::memory::{Cut, Faults, MemNetwork};
-use axon_core::transport::rpc::{self, BODY_BYTES_MAX, Client, Handler, Hello, PROTOCOL, Refusal};
-use axon_core::transport::tcp::TcpTransport;
-use axon_core::transport::{Lane, Transport};
-use axon_core::types::{ClusterId, NodeId};
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
+use axon_core::internals::transport::rpc::{
+    self, BODY_BYTES_MAX, Client, Handler, Hello, PROTOCOL, Refusal,
+};
+use axon_core::internals::transport::tcp::TcpTransport;
+use axon_core::transport::{Lane, RefusalCode, Transport, TransportError};
+use axon_core::{ClusterId, NodeId};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, SinkExt, StreamExt};

@@ -1,11 +1,10 @@
 //! Axon's own log and state on a faulty disk, with log segments so small that they are replaced all the time.
 
-use axon_core::error::StorageError;
+use axon_core::internals::storage::redb::{FILE_NAME, RedbState};
+use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::Disk;
-use axon_core::storage::redb::{FILE_NAME, RedbState};
-use axon_core::storage::wal::{Wal, WalConfig};
-use axon_core::storage::{Result, Storage, StorageEngine};
-use axon_core::testing::faulty_disk::FaultyDisk;
+use axon_core::storage::{Result, Storage, StorageEngine, StorageError};
+use axon_core::testing::FaultyDisk;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

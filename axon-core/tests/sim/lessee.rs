@@ -5,12 +5,9 @@
 //! * Once nobody keeps them alive and there is a leader, all leases end: see `finish`.
 
 use crate::world::{Instance, World};
-use axon_core::Error;
-use axon_core::runtime;
-use axon_core::store::{Leadership, LockGuard, Transaction};
+use axon_core::internals::runtime;
 use axon_core::testing::rng::Rng;
-use axon_core::txn::Op;
-use axon_core::types::{LeaseId, Revision};
+use axon_core::{Error, Leadership, LeaseId, LockGuard, Op, Revision, TxnRequest};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -187,7 +184,7 @@ impl Holder {
         }
     }
 
-    fn txn(&self) -> Transaction {
+    fn txn(&self) -> TxnRequest {
         match self {
             Self::Lock(lock) => lock.txn(),
             Self::Leader(leader) => leader.txn(),

@@ -8,10 +8,10 @@
 use crate::plan::Plan;
 use crate::run::{Report, simulate};
 use crate::world::{Instance, World, address};
-use axon_core::config::{Config, Origin, Promotion};
-use axon_core::runtime;
+use axon_core::config::{Origin, Promotion};
+use axon_core::internals::runtime;
 use axon_core::testing::rng::Rng;
-use axon_core::types::ClusterId;
+use axon_core::{ClusterId, Config};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

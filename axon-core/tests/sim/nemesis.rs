@@ -6,12 +6,12 @@
 use crate::observer::Voted;
 use crate::plan::FaultKind;
 use crate::world::{Instance, World};
+use axon_core::Error;
 use axon_core::config::{Origin, Promotion};
-use axon_core::error::Error;
-use axon_core::runtime::{self, simulation};
-use axon_core::testing::faulty_disk::Fault;
+use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::transport::memory::{Cut, Faults};
+use axon_core::testing::Fault;
 use axon_core::testing::rng::Rng;
-use axon_core::transport::memory::{Cut, Faults};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -383,7 +383,7 @@ impl Nemesis {
         });
         let path = directory
             .expect("every replica has a directory")
-            .join(axon_core::storage::redb::FILE_NAME);
+            .join(axon_core::internals::storage::redb::FILE_NAME);
         let Some(bytes) = disk.contents(&path) else { return true };
         // Most of the file is unused, so aim at the values of clients.
         let values: Vec<u64> = bytes

@@ -7,9 +7,8 @@
 //! * A replica halts only if its disk was made to fail.
 
 use crate::world::{Instance, World};
-use axon_core::Error;
 use axon_core::status::Status;
-use axon_core::types::{NodeId, Revision};
+use axon_core::{Error, NodeId, Revision};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

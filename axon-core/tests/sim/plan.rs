@@ -4,10 +4,11 @@
 //! Each run leaves out some kinds of faults and has plenty of others: faults of one kind hide another, and
 //! runs with a little of everything find less than runs with a lot of some.
 
-use axon_core::config::{Config, History};
-use axon_core::storage::wal::WalConfig;
+use axon_core::Config;
+use axon_core::config::History;
+use axon_core::internals::storage::wal::WalConfig;
+use axon_core::internals::transport::memory::Faults;
 use axon_core::testing::rng::Rng;
-use axon_core::transport::memory::Faults;
 use std::time::Duration;
 
 /// Kinds of faults.

@@ -1,11 +1,11 @@
 //! The history of a run, shared by all clients and watchers, for the checker.
 
 use crate::trace::Trace;
+use axon_core::Revision;
 use axon_core::testing::history::{
-    Action, History, OpId, Outcome, Span, Start, Violation, WatchId, WatchMessage,
+    Action, CheckResult, Checker, History, OpId, Outcome, Span, Start, Violation, WatchId,
+    WatchMessage,
 };
-use axon_core::testing::history::{CheckResult, Checker};
-use axon_core::types::Revision;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A shared history. Cheap to clone.

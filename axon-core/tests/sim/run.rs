@@ -10,7 +10,7 @@ use crate::record::{Count, Record};
 use crate::watcher::{Progress, Watcher};
 use crate::world::{Failure, Instance, World, address};
 use axon_core::config::{Origin, Promotion};
-use axon_core::runtime::{self, simulation};
+use axon_core::internals::runtime::{self, simulation};
 use axon_core::testing::rng::Rng;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

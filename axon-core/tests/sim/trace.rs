@@ -4,7 +4,7 @@
 //! the same hash did the same at the same moments. `SIM_FRAMES=1` also writes the frames, to find out where
 //! two runs differ.
 
-use axon_core::runtime;
+use axon_core::internals::runtime;
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash, Hasher};

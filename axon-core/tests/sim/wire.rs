@@ -2,9 +2,8 @@
 
 use crate::trace::Trace;
 use async_trait::async_trait;
-use axon_core::error::TransportError;
-use axon_core::transport::memory::MemTransport;
-use axon_core::transport::{Channel, FrameSink, Lane, Transport};
+use axon_core::internals::transport::memory::MemTransport;
+use axon_core::transport::{Channel, FrameSink, Lane, Transport, TransportError};
 use bytes::Bytes;
 use futures_util::Sink;
 use std::pin::Pin;

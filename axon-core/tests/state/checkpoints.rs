@@ -3,10 +3,9 @@
 use super::support::{
     RecordingStore, Replica, config, position, put, rows, sample_commands, settle, simulate,
 };
-use axon_core::Config;
-use axon_core::mvcc::State;
-use axon_core::storage::memory::MemState;
-use axon_core::types::LogIndex;
+use axon_core::internals::mvcc::State;
+use axon_core::internals::storage::memory::MemState;
+use axon_core::{Config, LogIndex};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -176,7 +175,7 @@ fn readers_on_other_threads_never_see_a_partial_checkpoint() {
         while !stop.load(std::sync::atomic::Ordering::Relaxed) || views == 0 {
             // Each round writes the same value under every key, in one batch.
             let view = reader.view();
-            let pairs = view.page(&axon_core::types::KeyRange::all(), 99, 1 << 20).unwrap();
+            let pairs = view.page(&axon_core::KeyRange::all(), 99, 1 << 20).unwrap();
             assert!(pairs.windows(2).all(|pair| pair[0].value == pair[1].value), "{pairs:?}");
             assert!(pairs.is_empty() || pairs.len() == 10);
             views += 1;

@@ -1,18 +1,17 @@
 //! Compaction deletes exactly the compacted rows, and the bytes of the history are counted.
 
 use super::support::{Map, Replica, config, delete, logged, put, rows, sample_commands, simulate};
-use axon_core::Config;
-use axon_core::machine::Registers;
-use axon_core::machine::commands::{
+use axon_core::internals::machine::Registers;
+use axon_core::internals::machine::commands::{
     Command, Compact, Delete, DeleteOutcome, LoggedCommand, Outcome, Put, PutOutcome, Sweep,
     SweepOutcome,
 };
-use axon_core::machine::rows::{history_key, number};
-use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
-use axon_core::mvcc::{Totals, View, scrub};
-use axon_core::storage::memory::MemState;
+use axon_core::internals::machine::rows::{history_key, number};
+use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::internals::mvcc::{Totals, View, scrub};
+use axon_core::internals::storage::memory::MemState;
 use axon_core::storage::{RowChange, Space, StateStore};
-use axon_core::types::Revision;
+use axon_core::{Config, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -260,7 +259,7 @@ fn rewrite_as_layout_1(store: &MemState, totals: Totals) {
     let row = view.get(Space::Meta, b"registers").unwrap().unwrap();
     let registers = Registers::decode(&row.slice(..row.len() - 4)).unwrap();
     let varint = |out: &mut BytesMut, number: u64| {
-        axon_core::machine::rows::put_varint(out, number);
+        axon_core::internals::machine::rows::put_varint(out, number);
     };
     let mut old = BytesMut::from(&[1][..]);
     varint(&mut old, registers.revision.0);

@@ -2,14 +2,14 @@
 
 use super::support::{Map, Replica, config, put, rows, sample_commands, simulate};
 use axon_core::Config;
-use axon_core::error::StorageError;
-use axon_core::machine::commands::LoggedCommand;
-use axon_core::mvcc::Position;
-use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::internals::machine::commands::LoggedCommand;
+use axon_core::internals::mvcc::Position;
+use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::internals::storage::memory::MemState;
+use axon_core::internals::storage::redb::{FILE_NAME, RedbState};
+use axon_core::storage::StorageError;
 use axon_core::storage::disk::Disk;
-use axon_core::storage::memory::MemState;
-use axon_core::storage::redb::{FILE_NAME, RedbState};
-use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
+use axon_core::testing::{Fault, FaultyDisk};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Checkpoints on a full disk: postponed, cancelled, and retried.
 
 use super::support::{Replica, config, put, rows, settle, simulate};
+use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::StateStore;
 use axon_core::storage::disk::Disk;
-use axon_core::storage::redb::RedbState;
-use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
+use axon_core::testing::{Fault, FaultyDisk};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

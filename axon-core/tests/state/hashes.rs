@@ -1,16 +1,14 @@
 //! Noted hashes, and scrubs of the base.
 
 use super::support::{Replica, config, logged, put, sample_commands, simulate};
-use axon_core::Config;
-use axon_core::error::StorageError;
-use axon_core::machine::commands::{
+use axon_core::internals::machine::commands::{
     Command, CompareHashes, Comparison, HashReport, LoggedCommand, NoteHash, Noted,
 };
-use axon_core::mvcc::{Note, Scrub};
-use axon_core::storage::memory::MemState;
-use axon_core::storage::{RowChange, Space, StateStore};
-use axon_core::testing::tamper::tamper;
-use axon_core::types::{LogIndex, NodeId};
+use axon_core::internals::mvcc::{Note, Scrub};
+use axon_core::internals::storage::memory::MemState;
+use axon_core::internals::tamper;
+use axon_core::storage::{RowChange, Space, StateStore, StorageError};
+use axon_core::{Config, LogIndex, NodeId};
 use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Arc;

@@ -1,13 +1,12 @@
 //! Reads through the layers, independent of batches and checkpoints.
 
 use super::support::{Replica, config, delete, logged, put, rows, sample_commands, simulate};
-use axon_core::Config;
-use axon_core::error::StorageError;
-use axon_core::machine::commands::{Command, Delete, LoggedCommand, OpenSession, Put};
-use axon_core::mvcc::{StateEntry, scrub};
-use axon_core::storage::memory::MemState;
-use axon_core::storage::{RowChange, Space, StateStore};
-use axon_core::types::{KeyRange, KeyValue, LogIndex, RequestId, Revision, SessionId};
+use axon_core::internals::machine::commands::{Command, Delete, LoggedCommand, OpenSession, Put};
+use axon_core::internals::mvcc::{StateEntry, scrub};
+use axon_core::internals::storage::memory::MemState;
+use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::storage::{RowChange, Space, StateStore, StorageError};
+use axon_core::{Config, KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,13 +1,12 @@
 //! Snapshot transfer: complete snapshots are installed, all others are rejected.
 
 use super::support::{CLUSTER, Replica, config, put, rows, sample_commands, settle, simulate};
-use axon_core::error::StorageError;
-use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
-use axon_core::storage::StateStore;
+use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::internals::storage::memory::MemState;
+use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::disk::RealDisk;
-use axon_core::storage::memory::MemState;
-use axon_core::storage::redb::RedbState;
-use axon_core::types::{ClusterId, KeyRange, LogIndex};
+use axon_core::storage::{StateStore, StorageError};
+use axon_core::{ClusterId, KeyRange, LogIndex};
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -1,17 +1,16 @@
 //! A state under test, with a log that is durable on demand, and a store that records commits.
 
-use axon_core::Config;
-use axon_core::error::StorageError;
-use axon_core::machine::commands::packed;
-use axon_core::machine::commands::{
-    AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put,
+use axon_core::internals::machine::commands::{
+    AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put, packed,
 };
-use axon_core::mvcc::{Position, State, StateEntry, StateReader, View};
-use axon_core::runtime::codec;
-use axon_core::runtime::simulation;
-use axon_core::storage::memory::MemState;
-use axon_core::storage::{Replacement, Result, RowChange, Space, StateStore, StateView};
-use axon_core::types::{ClusterId, LogIndex, NodeId, RequestId, SessionId};
+use axon_core::internals::mvcc::{Position, State, StateEntry, StateReader, View};
+use axon_core::internals::runtime::{codec, simulation};
+use axon_core::internals::storage::memory::MemState;
+use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::storage::{
+    Replacement, Result, RowChange, Space, StateStore, StateView, StorageError,
+};
+use axon_core::{ClusterId, Config, LogIndex, NodeId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;

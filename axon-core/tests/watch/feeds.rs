@@ -2,13 +2,12 @@
 
 use super::world::{PROGRESS_INTERVAL, World, compact, end, interest, next, next_batch, soon};
 use crate::state::support::{Replica, delete, logged, put, settle, simulate};
-use axon_core::error::Error;
-use axon_core::machine::commands::Sweep;
-use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
-use axon_core::mvcc::watch::{Feed, Hub, Interest, WatchChange, WatchEvent};
+use axon_core::internals::machine::commands::Sweep;
+use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::internals::mvcc::watch::{Feed, Hub, Interest, WatchChange, WatchEvent};
+use axon_core::internals::storage::memory::MemState;
 use axon_core::storage::StateStore;
-use axon_core::storage::memory::MemState;
-use axon_core::types::{KeyRange, Revision};
+use axon_core::{Error, KeyRange, Revision};
 use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
@@ -298,7 +297,7 @@ fn an_installed_snapshot_delivers_its_changes() {
         let mut ahead = Replica::open(from.clone()).unwrap();
         let mut behind = Replica::open(store.clone()).unwrap();
         let hub = Hub::new(behind.reader());
-        axon_core::runtime::spawn(hub.clone().run());
+        axon_core::internals::runtime::spawn(hub.clone().run());
         let feed = |range| Feed::from(&hub, interest(range), Revision(1)).unwrap();
         let (mut everything, mut rare) = (feed(all()), feed(KeyRange::key("rare")));
 

@@ -1,9 +1,9 @@
 //! Watches of real replicas: real disks, real sockets, in one process.
 
 use axon_core::config::Origin;
-use axon_core::store::{Store, WatchChange, WatchEvent, Watcher};
-use axon_core::types::{KeyRange, Revision};
-use axon_core::{Cluster, Config, Error};
+use axon_core::{
+    Cluster, Config, Error, KeyRange, Revision, Store, WatchChange, WatchEvent, Watcher,
+};
 use futures_util::StreamExt;
 use std::path::Path;
 use std::time::Duration;
@@ -30,9 +30,9 @@ async fn start(root: &Path, name: &str, origin: Origin) -> Cluster {
         ..Config::default()
     };
     if config.origin == Origin::Init(None) {
-        Cluster::init(config.clone()).await.unwrap();
+        Cluster::builder().config(config.clone()).create_cluster().await.unwrap();
     }
-    let cluster = Cluster::start(config).await.unwrap();
+    let cluster = Cluster::builder().config(config).start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     cluster
 }

@@ -1,12 +1,11 @@
 //! A state with a running hub and feeds.
 
 use crate::state::support::{Replica, logged};
-use axon_core::error::Error;
-use axon_core::machine::commands::{Compact, LoggedCommand};
-use axon_core::mvcc::watch::{Feed, Hub, Interest, WatchEvent};
-use axon_core::runtime;
-use axon_core::storage::memory::MemState;
-use axon_core::types::{KeyRange, Revision};
+use axon_core::internals::machine::commands::{Compact, LoggedCommand};
+use axon_core::internals::mvcc::watch::{Feed, Hub, Interest, WatchEvent};
+use axon_core::internals::runtime;
+use axon_core::internals::storage::memory::MemState;
+use axon_core::{Error, KeyRange, Revision};
 use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::*;
 use crate::lifecycle::Phase;
 use crate::probe::Observation;
 use crate::report::tests::view;
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use axon_server::wire::Peer;
 
 const ACTIONS: [Action; 8] = [

@@ -13,13 +13,13 @@ use super::guard::{FORWARDED_FOR, Token, bearer, unauthorized};
 use crate::net::{Client, Encrypted};
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Access, Author, Edit, Permission, TokenDigest};
-use axon_core::types::LogIndex;
-use axon_core::{Cluster, runtime};
+use axon_core::{Cluster, LogIndex};
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
+use parking_lot::Mutex;
 use std::future::pending;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -38,7 +38,7 @@ const UNKNOWN: &str = "there is no user with the name in the certificate";
 
 /// Returns the time in seconds since 1970.
 pub(crate) fn unix_seconds() -> u64 {
-    runtime::wall_clock_millis() / 1000
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
 /// Identifies the clients of a node.
@@ -221,7 +221,7 @@ impl Caller {
             };
             return Err(Problem::new(Code::Forbidden, format!("the user {} {reason}", user.name)));
         }
-        let all = &mut runtime::lock(&user.checked).used;
+        let all = &mut user.checked.lock().used;
         all.extend_from_slice(needed);
         if all.len() > USED_MAX {
             // One stream of etcd's API may create watches for ever. From now on it ends with any of the user's
@@ -280,7 +280,7 @@ impl Caller {
 
 impl User {
     fn recheck(&self, access: &Arc<Access>) -> Result<(), Problem> {
-        let mut checked = runtime::lock(&self.checked);
+        let mut checked = self.checked.lock();
         if checked.access.as_ptr() == Arc::as_ptr(access) {
             return Ok(());
         }

@@ -16,7 +16,6 @@ use crate::auth::credentials::{self, Credentials, canonical_host};
 use crate::net::tls::{Authority, trusting};
 use crate::wire::{self, Base64, HostPort};
 use axon_core::config::Secret;
-use axon_core::runtime::random_u128;
 use axon_core::{Error, Store};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -65,7 +64,7 @@ impl Invitation {
     ) -> Self {
         let mut code = [0; CODE_BYTES];
         let expires = unix_seconds() + valid_for.min(VALID_FOR_MAX).as_secs();
-        code[..16].copy_from_slice(&random_u128().to_be_bytes());
+        code[..16].copy_from_slice(&rand::random::<u128>().to_be_bytes());
         code[16..24].copy_from_slice(&expires.to_be_bytes());
         let proof = hmac::sign(
             &keys(secret)[0],
@@ -173,7 +172,7 @@ pub(crate) fn verify(
 pub(crate) async fn use_up(store: &Store, id: &str) -> Result<bool, Error> {
     // The same key with another command is rejected. Deleting a key that does not exist changes nothing.
     let once = store.with_idempotency_key(format!("axon invitation {id}"))?;
-    match once.delete(random_u128().to_be_bytes()).await {
+    match once.delete(rand::random::<u128>().to_be_bytes()).await {
         Err(Error::IdempotencyMismatch) => Ok(false),
         deleted => deleted.map(|_| true),
     }

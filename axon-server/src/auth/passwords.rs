@@ -14,7 +14,6 @@ use crate::auth::guard::equal;
 use crate::net::{Turns, network};
 use crate::wire::problem::Problem;
 use argon2::{Algorithm, Argon2, Params, Version};
-use axon_core::runtime;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use rand::RngExt;
@@ -78,7 +77,7 @@ impl Turn {
                 let matches = verify(password.as_bytes(), hash.as_deref().unwrap_or(&NOBODY));
                 hash.filter(|_| matches)
             };
-            let matched = runtime::blocking(check).await;
+            let matched = blocking(check).await;
             remember(&outcomes, address, matched.is_some());
             drop(hashing);
             if matched.is_none() {
@@ -98,7 +97,7 @@ impl Passwords {
         let waiting = async {
             let attempt = self.attempts.take((address, user.into())).await;
             let mut hashing = vec![self.addresses.take(address).await];
-            let outcome = runtime::lock(&self.outcomes).get(&address).copied();
+            let outcome = self.outcomes.lock().get(&address).copied();
             match outcome {
                 Some(true) => {}
                 Some(false) => hashing.push(self.suspects.clone().lock_owned().await),
@@ -123,12 +122,12 @@ impl Passwords {
             let _hashing = hashing;
             hash(password.as_bytes())
         };
-        Ok(runtime::blocking(compute).await)
+        Ok(blocking(compute).await)
     }
 }
 
 fn remember(outcomes: &Outcomes, address: IpAddr, is_correct: bool) {
-    let mut outcomes = runtime::lock(outcomes);
+    let mut outcomes = outcomes.lock();
     if outcomes.values().filter(|known| **known == is_correct).count() >= ADDRESSES_MAX {
         outcomes.retain(|_, known| *known != is_correct);
     }
@@ -166,6 +165,16 @@ fn derive(password: &[u8], salt: &[u8], params: Params) -> Option<[u8; HASH_BYTE
     Some(out)
 }
 
+/// Runs `work` on a thread that may block.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(value) => value,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime shuts down, and drops this task.
+        Err(_) => std::future::pending().await,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -191,7 +200,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn wrong_passwords_delay_only_their_own_address_and_user() {
         let (passwords, stored) = (Passwords::default(), hash(b"right"));
-        let begun = runtime::now();
+        let begun = tokio::time::Instant::now();
         let attempt = async |last: u8, user, password: &str| {
             let turn = passwords.turn([10, 0, 0, last].into(), user).await.unwrap();
             let hash = (user != "nobody").then(|| stored.clone());

@@ -20,8 +20,8 @@ pub use values::{LogFormat, Promotion, Span};
 
 use crate::auth::invitation::{Invitation, VALID_FOR};
 use crate::wire::{Advertise, HostPort};
+use axon_core::ClusterId;
 use axon_core::config::Secret;
-use axon_core::types::ClusterId;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, Command as Parser};
 use serde::Deserialize;

@@ -1,10 +1,9 @@
 //! Runs `restore` and `recover` of core and prints the results.
 
 use crate::cli::args::{Recover, Restore};
-use axon_core::Error;
-use axon_core::backup;
-use axon_core::error::StorageError;
 use axon_core::recovery::{self, OfflineStatus, Recovered, Replica, Survey};
+use axon_core::storage::StorageError;
+use axon_core::{Error, backup};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, BufReader, Write};

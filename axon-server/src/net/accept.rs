@@ -10,12 +10,12 @@
 
 use super::budget::{Account, Budget, Client, Closer, Permit};
 use crate::wire::problem::Problem;
-use axon_core::runtime::lock;
+use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -161,7 +161,7 @@ impl Connection {
             return Ok(());
         }
         let budgets = &self.0.budgets;
-        let mut place = lock(&self.0.place);
+        let mut place = self.0.place.lock();
         let mut admitted = budgets.admitted.permit(self.account(client.clone()));
         if !self.is_admitted() {
             if !admitted.try_resize(1) {
@@ -175,7 +175,7 @@ impl Connection {
 
     /// Makes a stranger's connection the newest one again.
     pub(crate) fn renew(&self) {
-        let mut place = lock(&self.0.place);
+        let mut place = self.0.place.lock();
         if !self.is_admitted() {
             let account = self.account(Client::at(self.0.address));
             place.insert(self.0.budgets.strangers.permit(account)).force(1);

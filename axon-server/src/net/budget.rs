@@ -7,14 +7,14 @@
 //! * What cannot be refused, such as the response to a write, is charged anyway, and closes connections in the same way.
 
 use super::turns::Turns;
-use axon_core::runtime::lock;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -183,13 +183,13 @@ impl Budget {
 
     /// Returns the amount in use, and how many connections were closed to make room.
     pub(crate) fn statistics(&self) -> (usize, u64) {
-        let ledger = lock(&self.0.ledger);
+        let ledger = self.0.ledger.lock();
         (ledger.used, ledger.evictions)
     }
 
     /// If the budget is used up, returns since when the connection that would be evicted next holds its part.
     pub(super) fn next_eviction(&self) -> Option<Instant> {
-        let ledger = lock(&self.0.ledger);
+        let ledger = self.0.ledger.lock();
         (ledger.used >= self.0.capacity).then(|| ledger.victim(0)).flatten().map(|(_, since)| since)
     }
 
@@ -214,7 +214,7 @@ impl Permit {
     pub(crate) fn try_resize(&mut self, amount: usize) -> bool {
         let Some(more) = self.shrink(amount) else { return true };
         let Shared { capacity, share, ledger, .. } = &*self.budget.0;
-        let mut ledger = lock(ledger);
+        let mut ledger = ledger.lock();
         let own = ledger.held_by(&self.account.client) + more;
         let fits = own <= *share && !self.is_closed() && ledger.evict(capacity - more, own);
         if fits {
@@ -245,7 +245,7 @@ impl Permit {
     /// Changes its amount, whatever the client's share. If that exceeds the budget, connections are closed.
     pub(crate) fn force(&mut self, amount: usize) {
         let Some(more) = self.shrink(amount) else { return };
-        let mut ledger = lock(&self.budget.0.ledger);
+        let mut ledger = self.budget.0.ledger.lock();
         if !self.is_closed() {
             ledger.add(&self.account, more);
             self.amount = amount;
@@ -271,7 +271,7 @@ impl Permit {
     /// Releases what it has beyond `amount`. Returns what is missing instead, if anything.
     fn shrink(&mut self, amount: usize) -> Option<usize> {
         if amount < self.amount {
-            lock(&self.budget.0.ledger).release(&self.account, self.amount - amount);
+            self.budget.0.ledger.lock().release(&self.account, self.amount - amount);
             self.amount = amount;
             self.budget.0.released.notify_waiters();
         }
@@ -323,7 +323,7 @@ pub(super) mod tests {
         assert_eq!((budget.statistics(), closed(&late)), ((100, 1), [false]));
         drop((greedy, modest, late));
         assert_eq!(budget.statistics().0, 0);
-        assert!(lock(&budget.0.ledger).clients.is_empty());
+        assert!(budget.0.ledger.lock().clients.is_empty());
     }
 
     #[tokio::test(start_paused = true)]

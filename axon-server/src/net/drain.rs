@@ -9,16 +9,16 @@
 //!   more.
 //! * A client that sent `Expect: 100-continue` is not asked for a body that nobody reads.
 
-use axon_core::runtime::lock;
 use bytes::Bytes;
 use h2::RecvStream;
 use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::CONTENT_LENGTH;
+use parking_lot::Mutex;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -98,7 +98,7 @@ impl Body for RequestBody {
         match &mut self.0 {
             Source::Empty => Poll::Ready(None),
             Source::Http1(body) => {
-                Pin::new(&mut *lock(body)).poll_frame(context).map_err(io::Error::other)
+                Pin::new(&mut *body.lock()).poll_frame(context).map_err(io::Error::other)
             }
             Source::Http2(body) => Pin::new(body).poll_frame(context).map_err(io::Error::other),
         }
@@ -107,7 +107,7 @@ impl Body for RequestBody {
     fn is_end_stream(&self) -> bool {
         match &self.0 {
             Source::Empty => true,
-            Source::Http1(body) => lock(body).is_end_stream(),
+            Source::Http1(body) => body.lock().is_end_stream(),
             Source::Http2(body) => body.is_end_stream(),
         }
     }
@@ -115,7 +115,7 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             Source::Empty => SizeHint::with_exact(0),
-            Source::Http1(body) => lock(body).size_hint(),
+            Source::Http1(body) => body.lock().size_hint(),
             Source::Http2(body) => body.size_hint(),
         }
     }

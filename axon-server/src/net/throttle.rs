@@ -1,9 +1,8 @@
 //! Limits the log lines that clients can cause.
 
-use axon_core::runtime::lock;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -30,7 +29,7 @@ impl<K> Default for Throttle<K> {
 impl<K: Eq + Hash> Throttle<K> {
     /// Returns the number of lines of `key` that were omitted before this one; `None` if it is omitted as well.
     pub(crate) fn admit(&self, key: K) -> Option<u64> {
-        let (mut buckets, now) = (lock(&self.0), Instant::now());
+        let (mut buckets, now) = (self.0.lock(), Instant::now());
         let bucket =
             buckets.entry(key).or_insert(Bucket { left: BURST, refilled: now, omitted: 0 });
         let seconds = now.duration_since(bucket.refilled).as_secs();

@@ -1,9 +1,9 @@
 //! A fair mutex for each key.
 
-use axon_core::runtime::lock;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{self, OwnedMutexGuard};
 
 /// Lets the tasks with the same key go one at a time, in the order of their arrival. In front of a shared queue, that
@@ -24,7 +24,7 @@ impl<K: Eq + Hash> Turns<K> {
     }
 
     fn queue(&self, key: K) -> Arc<sync::Mutex<()>> {
-        let mut queues = lock(&self.0);
+        let mut queues = self.0.lock();
         if queues.len() == queues.capacity() {
             queues.retain(|_, queue| queue.strong_count() > 0);
         }

@@ -7,10 +7,8 @@ use crate::net::Client;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Author, Edit, NewToken, Permission, reason};
-use axon_core::store::LEASE_LIMIT_MAX;
-use axon_core::txn::{KeyLease, Op, Txn};
-use axon_core::types::{KeyRange, LeaseId};
-use axon_core::{Error, Store};
+use axon_core::limits::LEASE_LIMIT_MAX;
+use axon_core::{Error, KeyLease, KeyRange, LeaseId, Op, Store, Txn};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 

@@ -8,17 +8,16 @@ use crate::net::receive::{self, Received, in_time};
 use crate::net::{Account, Budget, Client, Connection, Permit, RequestBody, drained};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
-use axon_core::Store;
 use axon_core::access::Permission;
-use axon_core::runtime::lock;
-use axon_core::store::{PAGE_BYTES_MAX, Reservation, WatchBudget};
-use axon_core::types::KeyRange;
+use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::{KeyRange, Reservation, Store, WatchBudget};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use std::net::IpAddr;
 use std::ops::{Bound, Deref};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -95,7 +94,7 @@ impl Call {
     }
 
     pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {
-        lock(&self.notes)
+        self.notes.lock()
     }
 
     /// Checks that the caller has the permissions `needed`.

@@ -8,12 +8,10 @@ use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
 use crate::net::{Budget, Connections, Throttle};
-use axon_core::runtime::lock;
-use axon_core::store::ReadConsistency;
-use axon_core::types::{ClusterId, NodeId};
-use axon_core::{Cluster, Error, Store};
+use axon_core::{Cluster, ClusterId, Error, NodeId, ReadConsistency, Store};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch::Sender;
 use tokio::time::Instant;
@@ -111,7 +109,7 @@ impl Node {
 
     /// Returns the replica as it was a moment ago. Much cheaper than its status.
     pub(crate) fn origin(&self) -> Origin {
-        let (read, origin) = &mut *lock(&self.origin);
+        let (read, origin) = &mut *self.origin.lock();
         // Without a status, the replica has stopped: the old values are the best.
         if read.is_none_or(|read| read.elapsed() > ORIGIN_AGE_MAX)
             && let Ok(status) = self.cluster.status()

@@ -3,7 +3,7 @@
 use crate::auth::guard::Token;
 use crate::net::Timeouts;
 use crate::net::tls::Tls;
-use axon_core::types::Limits;
+use axon_core::config::Limits;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ pub(super) struct RequestIds {
 
 impl RequestIds {
     pub(super) fn new() -> Self {
-        Self { prefix: axon_core::runtime::random_u128() as u64, next: AtomicU64::new(1) }
+        Self { prefix: rand::random(), next: AtomicU64::new(1) }
     }
 
     pub(super) fn generate(&self) -> HeaderValue {

@@ -3,8 +3,8 @@
 use super::Call;
 use crate::net::RequestBody;
 use crate::wire::problem::Problem;
+use axon_core::KeyRange;
 use axon_core::access::Permission;
-use axon_core::types::KeyRange;
 use axum::body::Body;
 use axum::http::{Method, Request, Response};
 use futures_util::future::BoxFuture;

@@ -5,13 +5,12 @@
 
 use super::Call;
 use crate::wire::usage::{self, Consumer, Load};
-use axon_core::runtime::lock;
+use parking_lot::Mutex;
 use std::borrow::Borrow;
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 use std::net::IpAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -67,7 +66,7 @@ impl Usage {
     }
 
     fn count(&self, user: Option<&str>, address: IpAddr, prefix: Option<&[u8]>, load: Load) {
-        let (mut slices, now) = (lock(&self.0), Instant::now());
+        let (mut slices, now) = (self.0.lock(), Instant::now());
         if slices.back().is_none_or(|(begun, _)| now - *begun >= SLICE) {
             slices.retain(|(begun, _)| now - *begun < WINDOW);
             slices.push_back((now, Slice::default()));
@@ -95,7 +94,7 @@ impl Usage {
         table: fn(&Slice) -> &Table<K>,
     ) -> impl Iterator<Item = (K, Load)> + use<K> {
         let mut sums: HashMap<K, Load> = HashMap::new();
-        for (_, slice) in lock(&self.0).iter().filter(|(begun, _)| begun.elapsed() < WINDOW) {
+        for (_, slice) in self.0.lock().iter().filter(|(begun, _)| begun.elapsed() < WINDOW) {
             for (key, load) in &table(slice).0 {
                 *sums.entry(key.clone()).or_default() += *load;
             }

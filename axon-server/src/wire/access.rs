@@ -2,8 +2,8 @@
 
 use super::text::{Encoding, decode};
 use crate::wire::key;
+use axon_core::KeyRange;
 use axon_core::access::{self, Permission, TokenDigest};
-use axon_core::types::KeyRange;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

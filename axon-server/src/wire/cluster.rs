@@ -1,8 +1,8 @@
 //! The types of status, members, health and administration.
 
 use super::{VERSION, parse_object};
-use axon_core::status;
-use axon_core::types::{LogIndex, Member, NodeId, Revision};
+use axon_core::status::{self, Member};
+use axon_core::{LogIndex, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -39,7 +39,7 @@ pub struct Status {
     /// The id of the cluster.
     #[serde(with = "cluster_id")]
     #[schema(value_type = String)]
-    pub cluster_id: axon_core::types::ClusterId,
+    pub cluster_id: axon_core::ClusterId,
     /// The id of this node.
     #[schema(value_type = u64)]
     pub node_id: NodeId,
@@ -384,7 +384,7 @@ pub struct Version {
 
 /// Serializes cluster ids as strings of 32 hexadecimal digits.
 pub mod cluster_id {
-    use axon_core::types::ClusterId;
+    use axon_core::ClusterId;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
     /// Serializes an id.
@@ -404,8 +404,8 @@ mod tests {
     use super::*;
     use crate::wire::encode;
     use crate::wire::tests::assert_json;
+    use axon_core::ClusterId;
     use axon_core::status::{Membership, RaftState};
-    use axon_core::types::ClusterId;
 
     fn member() -> Member {
         Member {

@@ -5,7 +5,7 @@
 //! panics.
 
 use crate::wire::problem::Problem;
-use axon_core::types::KeyRange;
+use axon_core::KeyRange;
 use bytes::Bytes;
 use percent_encoding::percent_decode;
 use std::borrow::Cow;

@@ -1,8 +1,7 @@
 //! The responses of the key routes under `/v1`.
 
 use super::text::{Encoding, Text};
-use axon_core::store::{Child, KeyVersion};
-use axon_core::types::{KeyValue, Revision};
+use axon_core::{Child, KeyValue, KeyVersion, Revision};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -2,8 +2,7 @@
 
 use super::parse_object;
 use super::text::{Encoding, Text, decode};
-use axon_core::store::LeaseStatus;
-use axon_core::types::{KeyValue, LeaseId, Revision};
+use axon_core::{KeyValue, LeaseId, LeaseStatus, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

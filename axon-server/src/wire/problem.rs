@@ -6,8 +6,7 @@
 
 use crate::wire;
 use crate::wire::text::Text;
-use axon_core::Error;
-use axon_core::error::ErrorOutcome;
+use axon_core::{Error, ErrorOutcome};
 use axum::body::Body;
 use axum::http::header::{ALLOW, CONNECTION, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
@@ -364,8 +363,10 @@ impl From<Error> for Problem {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use axon_core::error::{ConfigError, StorageError, TransportError};
-    use axon_core::types::{NodeId, Revision};
+    use axon_core::config::ConfigError;
+    use axon_core::storage::StorageError;
+    use axon_core::transport::TransportError;
+    use axon_core::{NodeId, Revision};
     use std::io;
     use std::time::Duration;
 

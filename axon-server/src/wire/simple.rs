@@ -1,7 +1,7 @@
 //! The types of `/kv`: text keys and values.
 
 use super::parse_object;
-use axon_core::types::{NodeId, Revision};
+use axon_core::{NodeId, Revision};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use utoipa::ToSchema;

@@ -8,9 +8,8 @@
 use super::kv::Envelope;
 use super::text::{Encoding, decode};
 use crate::wire::key;
-use axon_core::store::{OpResult, TxnResult};
-use axon_core::txn::{self, OPERATIONS_MAX, Relation, Target, Txn};
-use axon_core::types::{KeyRange, LeaseId, Revision};
+use axon_core::limits::OPERATIONS_MAX;
+use axon_core::{KeyRange, LeaseId, OpResult, Relation, Revision, Target, Txn, TxnResult};
 use bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -147,7 +146,7 @@ impl Convert for TxnRequest {
     type Output = Txn;
 
     fn convert(self) -> Result<Txn, String> {
-        let ops = |list: Vec<OpRequest>| list.into_iter().map(txn::Op::from).collect();
+        let ops = |list: Vec<OpRequest>| list.into_iter().map(axon_core::Op::from).collect();
         Ok(Txn {
             when: self.compare.into_iter().map(|compare| compare.0).collect(),
             then: ops(self.success),
@@ -207,9 +206,9 @@ enum RelationRequest {
 }
 
 impl Convert for CompareRequest {
-    type Output = txn::Compare;
+    type Output = axon_core::Compare;
 
-    fn convert(self) -> Result<txn::Compare, String> {
+    fn convert(self) -> Result<axon_core::Compare, String> {
         let given = [
             (TargetRequest::Version, "version", self.version.is_some()),
             (TargetRequest::CreateRevision, "create_revision", self.create_revision.is_some()),
@@ -236,7 +235,7 @@ impl Convert for CompareRequest {
         };
         let target = target.expect("the member that `target` names is present");
         let key = decode("key", self.key.into(), self.key_encoding)?;
-        Ok(txn::Compare { key, target, relation: self.op })
+        Ok(axon_core::Compare { key, target, relation: self.op })
     }
 }
 
@@ -256,7 +255,7 @@ enum OpRequest {
     Txn(Strict<TxnRequest>),
 }
 
-impl From<OpRequest> for txn::Op {
+impl From<OpRequest> for axon_core::Op {
     fn from(request: OpRequest) -> Self {
         match request {
             OpRequest::Get(Strict(key)) => Self::get(key),
@@ -303,14 +302,14 @@ struct PairRequest {
 }
 
 impl Convert for PairRequest {
-    type Output = txn::Op;
+    type Output = axon_core::Op;
 
-    fn convert(self) -> Result<txn::Op, String> {
+    fn convert(self) -> Result<axon_core::Op, String> {
         let key = decode("key", self.key.into(), self.key_encoding)?;
         let value = decode("value", self.value.into(), self.encoding)?;
         Ok(match self.lease {
-            None => txn::Op::put(key, value),
-            Some(lease) => txn::Op::put_leased(key, value, lease.parse::<LeaseId>()?),
+            None => axon_core::Op::put(key, value),
+            Some(lease) => axon_core::Op::put_leased(key, value, lease.parse::<LeaseId>()?),
         })
     }
 }

@@ -5,8 +5,7 @@
 
 use super::kv::Envelope;
 use super::text::{Encoding, Text};
-use axon_core::store::WatchChange;
-use axon_core::types::Revision;
+use axon_core::{Revision, WatchChange};
 use serde::Serialize;
 use utoipa::ToSchema;
 

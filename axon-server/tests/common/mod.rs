@@ -2,8 +2,8 @@
 
 pub mod child;
 
-use axon_core::Cluster;
-use axon_core::config::{Config, History, Origin};
+use axon_core::config::{History, Origin};
+use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
 use serde_json::Value;
 use std::fmt::Write;
@@ -38,16 +38,18 @@ impl Server {
 
     pub async fn with_history(history: History, options: Options) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let cluster = Cluster::start(Config {
-            data_dir: Some(directory.path().join("data")),
-            origin: Origin::Init(None),
-            limits: options.limits,
-            history,
-            api_address: "127.0.0.1:9000".into(),
-            ..Config::default()
-        })
-        .await
-        .expect("a single replica starts");
+        let cluster = Cluster::builder()
+            .config(Config {
+                data_dir: Some(directory.path().join("data")),
+                origin: Origin::Init(None),
+                limits: options.limits,
+                history,
+                api_address: "127.0.0.1:9000".into(),
+                ..Config::default()
+            })
+            .start()
+            .await
+            .expect("a single replica starts");
         cluster.wait_ready(PATIENCE).await.expect("a single replica becomes ready");
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -1,7 +1,7 @@
 //! The protocol of gRPC, with messages written byte by byte.
 
 use crate::common::{PATIENCE, Server};
-use axon_core::types::LeaseId;
+use axon_core::LeaseId;
 use axon_server::{Options, Token};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, StreamBody};

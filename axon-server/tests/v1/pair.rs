@@ -2,7 +2,7 @@
 
 use super::{JSON, rejects_parameter, request};
 use crate::common::Server;
-use axon_core::types::Limits;
+use axon_core::config::Limits;
 use axon_server::Options;
 use serde_json::{Value, json};
 

@@ -13,13 +13,14 @@ use super::outcome::{Stored, stored};
 use super::{
     Checked, CommandResult, Outcome, ReplicatedCommand, check_lease, check_pair, check_ttl,
 };
+use crate::error::Error;
 use crate::machine::kv::{self, Current, Edit};
 use crate::machine::rows::{Reader, Version, put_varint};
 use crate::machine::{Context, ReadRows, Registers, corrupt, leases};
 use crate::storage::Result;
 use crate::txn::{
     ANSWER_BYTES_MAX, Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, RANGE_BYTES_MAX,
-    RANGE_KEYS_MAX, Relation, Target, Txn, TxnFault,
+    RANGE_KEYS_MAX, Relation, Target, Txn,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -179,10 +180,10 @@ impl ReplicatedCommand for Txn {
 }
 
 /// Describes a fault without its key, to keep the stored outcome short.
-fn describe(fault: &TxnFault) -> String {
+fn describe(fault: &Error) -> String {
     match fault {
-        TxnFault::DuplicateKey(_) => "a transaction changes each key at most once".into(),
-        TxnFault::TooMany { what, limit } => format!("more than {limit} {what}"),
+        Error::DuplicateKey { .. } => "a transaction changes each key at most once".into(),
+        other => other.to_string(),
     }
 }
 

@@ -38,6 +38,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The status of a replica that is not running.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct OfflineStatus {
     /// The term of its last entry. An election compares it before the index.
     pub term: u64,

@@ -15,7 +15,7 @@ use crate::raft::health::admission::SpaceLevel;
 use crate::raft::health::lag::Lag;
 use crate::raft::health::state_health::StateHealth;
 use crate::raft::leader::{LeaderClient, RequestCounters, halted};
-use crate::raft::lease::client::LeaseClient;
+use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
 use crate::raft::peers::claims::Claims;
 use crate::raft::peers::join_requests::JoinRequests;
@@ -114,17 +114,17 @@ pub(crate) async fn start(
         leader_changes: AtomicU64::new(0),
         joined: AtomicBool::new(false),
     });
+    spawn_tasks(&replica, waiting_lease_calls);
+    Ok((replica, queue))
+}
+
+fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>) {
     replica.spawn(inbound::accept(replica.clone()));
     let members = replica.clone();
     replica.spawn(replica.peers.clone().monitor(move || (members.members(), members.configs())));
     replica.spawn(purge_log(replica.clone()));
-    replica.spawn(lessor::run(
-        replica.leader_client.clone(),
-        replica.reader.clone(),
-        waiting_lease_calls,
-    ));
+    replica.spawn(lessor::run(replica.leader_client.clone(), replica.reader.clone(), lease_calls));
     replica.spawn(event_detector::run(replica.clone()));
-    Ok((replica, queue))
 }
 
 fn openraft_config(config: &Config) -> openraft::Config {

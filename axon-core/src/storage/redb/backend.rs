@@ -202,7 +202,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::storage::disk::Disk;
-    use crate::testing::faulty_disk::{Fault, FaultyDisk};
+    use crate::testing::{Fault, FaultyDisk};
     use proptest::collection::vec;
     use proptest::prelude::*;
     use std::path::Path;

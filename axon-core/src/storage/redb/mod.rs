@@ -481,7 +481,7 @@ impl Drop for RedbReplacement {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::testing::faulty_disk::FaultyDisk;
+    use crate::testing::FaultyDisk;
     use std::time::Duration;
 
     const CACHE_BYTES: usize = 1 << 20;

@@ -168,7 +168,7 @@ mod tests {
     use crate::storage::disk::Disk;
     use crate::storage::redb::{ABOUT, FORMAT_KEY, RedbState};
     use crate::storage::{RowChange, StateStore, all_rows};
-    use crate::testing::faulty_disk::FaultyDisk;
+    use crate::testing::FaultyDisk;
     use proptest::prelude::*;
     use redb::{ReadableDatabase, ReadableTableMetadata};
     use std::collections::BTreeMap;

@@ -31,7 +31,7 @@
 //!
 //! ```
 //! use axon_core::testing::history::{Action, Answer, Checker, Found, History, Known, ViolationKind};
-//! use axon_core::types::Revision;
+//! use axon_core::Revision;
 //!
 //! let mut history = History::new();
 //! let put = history.begin(1, 10, Action::Put { key: "color".into(), value: "red".into() });

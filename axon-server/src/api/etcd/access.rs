@@ -13,8 +13,8 @@ use super::messages::{
 use super::proto::Record;
 use super::status::Status;
 use crate::wire::key::places;
+use axon_core::KeyRange;
 use axon_core::access::Permission::{self, Read, Write};
-use axon_core::types::KeyRange;
 use bytes::Bytes;
 use prost::Message;
 

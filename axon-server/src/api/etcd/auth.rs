@@ -13,9 +13,9 @@ use super::messages::{
 use super::status::{Code, Status};
 use crate::service::Call;
 use crate::wire::problem;
+use axon_core::KeyRange;
 use axon_core::access::Permission::{self, Admin, Monitor, Operator, Read, Write};
 use axon_core::access::{Access, Amendment, Edit, reason};
-use axon_core::types::KeyRange;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;

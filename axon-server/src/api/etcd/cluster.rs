@@ -4,8 +4,8 @@ use super::convert::current_header;
 use super::messages::{Member, MemberListRequest, MemberRequest, MembersResponse};
 use super::status::{Code, Status};
 use crate::service::Call;
+use axon_core::NodeId;
 use axon_core::status::{MemberStatus, Membership};
-use axon_core::types::NodeId;
 use std::net::SocketAddr;
 use std::sync::Arc;
 

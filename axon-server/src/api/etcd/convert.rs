@@ -6,7 +6,7 @@
 use super::messages::{self, ResponseHeader};
 use super::status::Status;
 use crate::service::Call;
-use axon_core::types::{KeyRange, KeyValue, LeaseId, Revision};
+use axon_core::{KeyRange, KeyValue, LeaseId, Revision};
 use bytes::Bytes;
 use std::ops::Bound;
 

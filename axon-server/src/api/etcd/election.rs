@@ -10,8 +10,7 @@ use super::messages::{
 use super::rpc::Requests;
 use super::status::{Code, Status};
 use crate::service::Call;
-use axon_core::Error;
-use axon_core::types::{KeyValue, Revision};
+use axon_core::{Error, KeyValue, Revision};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use std::sync::Arc;

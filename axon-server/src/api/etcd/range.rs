@@ -4,8 +4,8 @@ use super::convert::{self, header};
 use super::messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use super::status::{Code, Status};
 use crate::service::Call;
-use axon_core::store::{PAGE_BYTES_MAX, Snapshot};
-use axon_core::types::{self, KeyRange, Revision};
+use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::{KeyRange, Revision, Snapshot};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::ops::Bound;
@@ -49,7 +49,7 @@ async fn read_range(
     call: &Call,
     request: &RangeRequest,
     mut snapshot: Snapshot,
-) -> Result<(Vec<types::KeyValue>, u64), Status> {
+) -> Result<(Vec<axon_core::KeyValue>, u64), Status> {
     let range = convert::range(&request.key, &request.range_end);
     let mut scan = request.scan(range.clone());
     while !scan.is_done {
@@ -121,7 +121,7 @@ impl RangeRequest {
     /// range.
     pub(super) fn respond(
         &self,
-        pairs: Vec<types::KeyValue>,
+        pairs: Vec<axon_core::KeyValue>,
         count: u64,
         mut response: RangeResponse,
     ) -> RangeResponse {
@@ -196,7 +196,7 @@ pub(super) struct Scan {
     reverse: bool,
     keys_only: bool,
     bytes: usize,
-    pub(super) pairs: Vec<types::KeyValue>,
+    pub(super) pairs: Vec<axon_core::KeyValue>,
     /// Whether there is no more to read.
     pub(super) is_done: bool,
 }

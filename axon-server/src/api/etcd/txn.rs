@@ -15,10 +15,10 @@ use super::range::Scan;
 use super::status::{Code, Status, mismatched};
 use crate::net::receive;
 use crate::service::Call;
-use axon_core::Error;
-use axon_core::store::{OpResult, PAGE_BYTES_MAX, Snapshot};
-use axon_core::txn::{self, KeyLease, Op, Relation, Target, Txn};
-use axon_core::types::{KeyRange, KeyValue, Revision};
+use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::{
+    Error, KeyLease, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Snapshot, Target, Txn,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::vec;
@@ -206,7 +206,7 @@ const NEVER: (u64, Relation) = (0, Relation::Less);
 /// A number and a relation that hold for every key's number.
 const ALWAYS: (u64, Relation) = (u64::MAX, Relation::NotEqual);
 
-fn convert_compare(compare: &Compare) -> Result<txn::Compare, Status> {
+fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
     let relation = match compare.result {
         CompareResult::EQUAL => Relation::Equal,
         CompareResult::GREATER => Relation::Greater,
@@ -240,10 +240,10 @@ fn convert_compare(compare: &Compare) -> Result<txn::Compare, Status> {
     };
     let key = compare.key.clone();
     if compare.range_end.is_empty() {
-        return Ok(txn::Compare { key, target, relation });
+        return Ok(axon_core::Compare { key, target, relation });
     }
     let end = convert::range(&key, &compare.range_end).end;
-    Ok(txn::Compare { key, target: Target::Each { end, target: Box::new(target) }, relation })
+    Ok(axon_core::Compare { key, target: Target::Each { end, target: Box::new(target) }, relation })
 }
 
 /// Converts a compare with a number that may be negative.

@@ -10,9 +10,7 @@
 
 use super::Answer;
 use crate::service::Call;
-use axon_core::store::Snapshot;
-use axon_core::types::{KeyRange, KeyValue};
-use axon_core::{Error, Store};
+use axon_core::{Error, KeyRange, KeyValue, Snapshot, Store};
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use bytes::Bytes;

@@ -7,7 +7,7 @@ use super::{json, parameter};
 use crate::service::Call;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use std::sync::Arc;
 
 /// The largest body of an administrative request.

@@ -7,10 +7,8 @@
 
 use super::params::parse_digits;
 use crate::wire::problem::Problem;
-use axon_core::Store;
-use axon_core::store::IDEMPOTENCY_KEY_BYTES_MAX;
-use axon_core::txn::{Compare, Relation};
-use axon_core::types::Revision;
+use axon_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
+use axon_core::{Compare, Relation, Revision, Store};
 use axum::http::header::{ACCEPT, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;

@@ -11,7 +11,7 @@ use crate::service::Call;
 use crate::wire::key::{self, places};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, lease};
-use axon_core::types::KeyValue;
+use axon_core::KeyValue;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Response};

@@ -8,9 +8,8 @@ use super::{json_document, path_key};
 use crate::service::Call;
 use crate::wire::problem::Code;
 use crate::wire::{self, kv};
-use axon_core::Error;
-use axon_core::store::{KeyVersion, PAGE_BYTES_MAX, Snapshot};
-use axon_core::types::{KeyRange, Revision};
+use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::{Error, KeyRange, KeyVersion, Revision, Snapshot};
 use bytes::Bytes;
 use std::sync::Arc;
 

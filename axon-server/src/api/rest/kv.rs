@@ -13,7 +13,7 @@ use crate::service::Call;
 use crate::wire;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
-use axon_core::types::{KeyRange, KeyValue};
+use axon_core::{KeyRange, KeyValue};
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, TRAILER};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};

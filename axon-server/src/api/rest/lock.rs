@@ -11,7 +11,7 @@ use crate::service::Call;
 use crate::wire::key::{self, places};
 use crate::wire::lease;
 use crate::wire::problem::{Code, Problem};
-use axon_core::types::Revision;
+use axon_core::Revision;
 use std::sync::Arc;
 
 problems! {

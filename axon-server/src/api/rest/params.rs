@@ -9,7 +9,7 @@
 
 use crate::wire::key;
 use crate::wire::problem::Problem;
-use axon_core::types::{LeaseId, Revision};
+use axon_core::{LeaseId, Revision};
 use bytes::Bytes;
 use std::borrow::Cow;
 

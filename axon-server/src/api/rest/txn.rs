@@ -9,8 +9,8 @@ use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, txn};
 use axon_core::access::Permission;
-use axon_core::txn::{Op, Txn};
-use axon_core::types::{KeyRange, Limits};
+use axon_core::config::Limits;
+use axon_core::{KeyRange, Op, Txn};
 use bytes::Bytes;
 use std::sync::Arc;
 

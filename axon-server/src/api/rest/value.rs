@@ -11,10 +11,7 @@ use crate::wire::kv;
 use crate::wire::lease::TTL_SECONDS_MAX;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission::{Read, Write};
-use axon_core::store::{Deleted, OpResult, Written};
-use axon_core::txn::KeyLease;
-use axon_core::types::{KeyRange, Revision};
-use axon_core::{Compare, Op, Store};
+use axon_core::{Compare, Deleted, KeyLease, KeyRange, Op, OpResult, Revision, Store, Written};
 use axum::body::Body;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG, VARY,

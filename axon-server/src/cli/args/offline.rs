@@ -4,8 +4,8 @@
 //! environment, as for `run`.
 
 use super::{ArgsError, Environment, args_error, missing, override_with};
+use axon_core::ClusterId;
 use axon_core::backup::RestoreOptions;
-use axon_core::types::ClusterId;
 use clap::{ArgMatches, Args, Command as Parser, FromArgMatches};
 use std::path::PathBuf;
 

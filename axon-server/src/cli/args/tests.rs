@@ -4,8 +4,7 @@
 
 use super::*;
 use crate::Token;
-use axon_core::config::Secret;
-use axon_core::config::{History, Origin, RuntimeChoice};
+use axon_core::config::{History, Origin, RuntimeChoice, Secret};
 use proptest::prelude::*;
 use std::fs;
 use std::io::Write;

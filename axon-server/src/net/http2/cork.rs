@@ -6,11 +6,10 @@
 //!
 //! The crate also decodes everything that it can read before it returns the first request. Here a poll reads little.
 
-use axon_core::runtime::lock;
+use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::sync::Mutex;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
@@ -46,7 +45,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
 
     /// Counts a request. Returns how many have arrived since the client last read anything, if it lets writes wait.
     pub(super) fn count_backlog(&self) -> usize {
-        lock(&self.0).backlog.as_mut().map_or(0, |backlog| {
+        self.0.lock().backlog.as_mut().map_or(0, |backlog| {
             *backlog += 1;
             *backlog
         })
@@ -62,7 +61,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
             if connection.as_mut().poll(context).is_ready() {
                 return Poll::Ready(());
             }
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             if std::mem::take(&mut state.read) >= READ_BYTES_MAX {
                 context.waker().wake_by_ref();
             }
@@ -90,7 +89,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for &Corked<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.read >= READ_BYTES_MAX {
             // `drive` wakes the task.
             return Poll::Pending;
@@ -116,7 +115,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let outcome = Pin::new(&mut state.socket).poll_write_vectored(context, slices);
         state.wrote(outcome)
     }
@@ -130,7 +129,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut lock(&self.0).socket).poll_shutdown(context)
+        Pin::new(&mut self.0.lock().socket).poll_shutdown(context)
     }
 }
 
@@ -158,17 +157,17 @@ mod tests {
                 for part in ["message", ", trailers"] {
                     { socket }.write_all(part.as_bytes()).await.unwrap();
                     { socket }.flush().await.unwrap();
-                    assert_eq!(arrived(&mut lock(&client)), b"");
+                    assert_eq!(arrived(&mut client.lock()), b"");
                 }
                 pending::<()>().await;
             };
             let mut driven = pin!(socket.drive(connection, || expects_more));
             if expects_more {
                 assert!(driven.as_mut().now_or_never().is_none());
-                assert_eq!(arrived(&mut lock(&client)), b"", "other tasks run first, once");
+                assert_eq!(arrived(&mut client.lock()), b"", "other tasks run first, once");
             }
             assert!(driven.now_or_never().is_none());
-            assert_eq!(arrived(&mut lock(&client)), b"message, trailers");
+            assert_eq!(arrived(&mut client.lock()), b"message, trailers");
         }
     }
 

@@ -1,7 +1,6 @@
 //! The certificate authority of a cluster.
 
 use axon_core::config::Secret;
-use axon_core::runtime::{random_u128, wall_clock_millis};
 use p256::elliptic_curve::sec1::ToEncodedPoint;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -100,11 +99,11 @@ impl Authority {
         // A name that no certificate can hold does not come from a client that would check it.
         let mut params = CertificateParams::new(names).unwrap_or_default();
         params.distinguished_name = named("Axon");
-        params.serial_number = Some((random_u128() >> 1).to_be_bytes().to_vec().into());
+        params.serial_number = Some((rand::random::<u128>() >> 1).to_be_bytes().to_vec().into());
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(wall_clock_millis());
+        let now = date_time_ymd(1970, 1, 1) + std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         (params.not_before, params.not_after) = (now - VALID_BEFORE, now + VALID_AFTER);
         let issuer = Issuer::from_params(&self.params, &self.key);
         params.signed_by(key, &issuer).expect("the key can sign").into()

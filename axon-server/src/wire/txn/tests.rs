@@ -4,8 +4,7 @@
 
 use super::*;
 use crate::wire::tests::assert_json;
-use axon_core::txn::{Compare, Op};
-use axon_core::types::KeyValue;
+use axon_core::{Compare, KeyValue, Op};
 use proptest::prelude::*;
 
 fn fault(body: &str) -> Fault {

@@ -4,8 +4,7 @@ use crate::Check;
 use crate::etcd::Etcd;
 use crate::http::Http;
 use crate::work::{PREFIX, Request};
-use axon_core::store::ReadConsistency;
-use axon_core::{Cluster, Store};
+use axon_core::{Cluster, ReadConsistency, Store};
 use futures_util::TryStreamExt;
 use std::time::Duration;
 

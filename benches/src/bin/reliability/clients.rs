@@ -5,10 +5,10 @@
 
 use axon_benches::harness::http::{Answer as Response, Call, Http};
 use axon_benches::harness::{Check, v1};
+use axon_core::Revision;
 use axon_core::testing::history::{
     Action, Answer, Condition, Found, History, Known, OpId, Outcome,
 };
-use axon_core::types::Revision;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use rand::rngs::StdRng;

@@ -5,7 +5,7 @@ use axon_benches::ensure;
 use axon_benches::harness::cluster::{Cluster, NODES, Setup};
 use axon_benches::harness::load::Load;
 use axon_benches::harness::{Check, v1};
-use axon_core::runtime::lock;
+use axon_core::internals::runtime::lock;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

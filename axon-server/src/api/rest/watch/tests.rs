@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
-use axon_core::types::KeyValue;
+use axon_core::KeyValue;
 use bytes::Bytes;
 use futures_util::stream;
 use std::sync::atomic::{AtomicUsize, Ordering};
