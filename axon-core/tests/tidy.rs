@@ -1,36 +1,46 @@
-//! Rules that the compiler does not check: the layers of core and server, where dependencies are used, the length
-//! of files, and that the documentation quotes the examples.
+//! Rules that the compiler does not check: the layers of the crates, where dependencies are used, what public calls
+//! document, the length of files, and that the documentation quotes the examples.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules, lowest layer first. A module uses its own layer and lower ones.
-const LAYERS: [&str; 9] = [
-    "types error codec runtime certificate secret histogram trace bug system",
-    "txn access",
-    "config",
-    "storage transport",
-    "status events",
-    "commands state_machine state watch",
-    "raft identity discovery",
-    "membership session startup bootstrap compaction disk_space integrity backup recovery",
-    "store cluster",
+/// The top-level modules of each crate, lowest first. A module uses only those before it.
+const LAYERS: [(&str, &str); 3] = [
+    (
+        "axon-core",
+        "types runtime error txn access transport storage config status machine mvcc raft discovery tasks \
+         lifecycle store cluster testing",
+    ),
+    ("axon-server", "wire net auth service api cli"),
+    ("axon-launcher", "LAUNCHER"),
 ];
 
-/// The same for `axon-server`.
-const SERVER_LAYERS: [&str; 6] = ["wire", "net", "auth", "service", "api", "cli"];
+/// The files of `axon-core/src` that declare its public calls.
+const PUBLIC: [&str; 10] = [
+    "access/",
+    "cluster/",
+    "config.rs",
+    "lifecycle/backup.rs",
+    "lifecycle/recovery.rs",
+    "storage/mod.rs",
+    "store/",
+    "testing/cluster.rs",
+    "transport/mod.rs",
+    "txn.rs",
+];
 
 /// Dependencies, and the only path under `axon-core/src` that uses them.
 const ONLY_IN: [(&str, &str); 9] = [
     ("openraft", "raft/"),
     ("chitchat", "discovery/"),
     ("anyhow", "discovery/"),
-    ("bincode", "codec.rs"),
+    ("bincode", "runtime/codec.rs"),
     ("redb", "storage/redb"),
-    ("rustix", "system.rs"),
-    ("ring", "secret.rs"),
+    ("rustix", "runtime/system.rs"),
+    ("ring", "transport/secret.rs"),
     ("rustls", "transport/tls.rs"),
     ("tokio_rustls", "transport/tls.rs"),
 ];
@@ -58,38 +68,118 @@ fn sources(directory: &Path) -> Vec<(String, String)> {
 fn code(package: &str) -> Vec<(String, String)> {
     let source = root().join(package).join("src");
     let code = |(path, text): (String, String)| {
-        let code = text.split("#[cfg(test)]\nmod ").next().unwrap().lines();
+        let code = text.split("\nmod tests {").next().unwrap().lines();
         let code: Vec<&str> = code.filter(|line| !line.trim_start().starts_with("//")).collect();
         (path.strip_prefix(source.to_str().unwrap()).unwrap()[1..].to_owned(), code.join("\n"))
     };
     sources(&source).into_iter().map(code).filter(|(path, _)| !path.contains("tests")).collect()
 }
 
-/// Checks that the modules of `package` use only their own layer and lower ones.
-fn assert_layered(package: &str, layers: &[&str]) {
-    let layer_of =
-        |module: &str| layers.iter().position(|layer| layer.split(' ').any(|name| name == module));
-    for (path, code) in code(package) {
-        let module = path.split(['/', '.']).next().unwrap();
-        if ["lib", "main", "testing"].contains(&module) {
-            continue;
+type Module = Vec<String>;
+
+/// Returns the paths that a `use` tree names: `a::{b, c::d}` gives `a::b` and `a::c::d`.
+fn paths(tree: &str) -> Vec<String> {
+    let (mut prefixes, mut path, mut found) = (Vec::new(), String::new(), Vec::new());
+    for c in tree.chars() {
+        match c {
+            '{' if path.ends_with("::") => prefixes.push(path.clone()),
+            ',' | '}' if !prefixes.is_empty() => {
+                found.push(path);
+                path = prefixes.last().unwrap().clone();
+                if c == '}' {
+                    prefixes.pop();
+                }
+            }
+            _ if c.is_alphanumeric() || "_:".contains(c) => path.push(c),
+            _ if prefixes.is_empty() => break,
+            _ => {}
         }
-        let layer = layer_of(module).unwrap_or_else(|| panic!("add {module} to the layers"));
-        for used in code.split("crate::").skip(1) {
-            // One module, or a group such as `{codec, types::Key}`.
-            let group = used.strip_prefix('{').and_then(|group| group.split('}').next());
-            for used in group.unwrap_or(used.split(',').next().unwrap()).split(',') {
-                let used = used.trim().split(|c: char| !c.is_alphanumeric() && c != '_').next();
-                assert!(layer_of(used.unwrap()) <= Some(layer), "{path} uses {used:?}");
+    }
+    found.push(path);
+    found
+}
+
+/// Returns the siblings that each module of `package` uses, itself or through its children.
+fn imports(package: &str) -> BTreeMap<Module, BTreeSet<Module>> {
+    let module_of = |path: &str| -> Module {
+        let names = path.trim_end_matches(".rs").split('/');
+        names.filter(|name| !["mod", "lib", "main"].contains(name)).map(str::to_owned).collect()
+    };
+    let files = code(package);
+    let mut imports: BTreeMap<_, _> =
+        files.iter().map(|(path, _)| (module_of(path), BTreeSet::new())).collect();
+    for (path, code) in &files {
+        let from = module_of(path);
+        let starts = code.match_indices("crate::").chain(code.match_indices("super::"));
+        for (at, _) in starts.filter(|(at, _)| !code[..*at].ends_with(':')) {
+            for path in paths(&code[at..]) {
+                let mut to = from.clone();
+                for name in path.split("::") {
+                    match name {
+                        "crate" => to.clear(),
+                        "super" => drop(to.pop()),
+                        _ => to.push(name.to_owned()),
+                    }
+                }
+                let depth = from.iter().zip(&to).position(|(from, to)| from != to);
+                if let Some(depth) = depth.filter(|depth| imports.contains_key(&to[..=*depth])) {
+                    imports.get_mut(&from[..=depth]).unwrap().insert(to[..=depth].to_vec());
+                }
+            }
+        }
+    }
+    imports
+}
+
+#[test]
+fn modules_use_only_lower_layers() {
+    for (package, layers) in LAYERS {
+        let layer_of = |module: &Module| {
+            let layer = layers.split(' ').position(|name| name == module[0]);
+            layer.unwrap_or_else(|| panic!("add {module:?} to the layers of {package}"))
+        };
+        for (module, used) in imports(package).iter().filter(|(module, _)| module.len() == 1) {
+            let layer = layer_of(module);
+            for used in used {
+                assert!(layer_of(used) < layer, "{package}: {module:?} uses {used:?}");
             }
         }
     }
 }
 
 #[test]
-fn modules_use_only_lower_layers() {
-    assert_layered("axon-core", &LAYERS);
-    assert_layered("axon-server", &SERVER_LAYERS);
+fn modules_have_no_import_cycles() {
+    for (package, _) in LAYERS {
+        // Removes modules that use none of the rest, and those that none of the rest uses. Cycles remain.
+        let mut rest = imports(package);
+        while let Some(module) = rest.keys().find(|module| {
+            !rest[*module].iter().any(|used| rest.contains_key(used))
+                || !rest.values().any(|used| used.contains(*module))
+        }) {
+            rest.remove(&module.clone());
+        }
+        assert!(rest.is_empty(), "{package}: cycles among {:?}", rest.keys());
+    }
+}
+
+#[test]
+fn public_calls_document_their_errors_and_cancel_safety() {
+    for (path, text) in sources(&root().join("axon-core/src")) {
+        if !PUBLIC.iter().any(|public| path.contains(&format!("/src/{public}"))) {
+            continue;
+        }
+        // Items are separated by empty lines.
+        for item in text.split("\n\n") {
+            let Some(at) = item.find("pub fn ").or_else(|| item.find("pub async fn ")) else {
+                continue;
+            };
+            let (docs, signature) = (&item[..at], item[at..].split('{').next().unwrap());
+            let fails = signature.split("->").skip(1).any(|output| output.contains("Result<"));
+            assert!(!fails || docs.contains("# Errors"), "{path}: no errors: {signature}");
+            let waits = signature.contains("async fn") || signature.contains("Future<");
+            assert!(!waits || docs.contains("ancel safe"), "{path}: cancel safe? {signature}");
+        }
+    }
 }
 
 #[test]
