@@ -104,17 +104,18 @@ async fn a_node_can_join_through_any_member() {
         promotion: Promotion::Manual,
         ..config(root, "node4", join([&address(follower).await]))
     };
-    let learner = Cluster::start(manual).await.unwrap();
+    let learner = Cluster::builder().config(manual).start().await.unwrap();
     wait_until_member(&learner).await;
     let through_learner = config(root, "node5", join([&address(&learner).await]));
-    let fifth = Cluster::start(through_learner).await.unwrap();
+    let fifth = Cluster::builder().config(through_learner).start().await.unwrap();
     wait_until_member(&fifth).await;
 
     // A removed member that is still running knows the addresses of others.
     let former = address(&learner).await;
     cluster[0].remove(id(&learner)).await.unwrap();
     assert_eq!(learner.stopped().await, Error::Removed { id: NodeId(4) });
-    let sixth = Cluster::start(config(root, "node6", join([&former]))).await.unwrap();
+    let sixth =
+        Cluster::builder().config(config(root, "node6", join([&former]))).start().await.unwrap();
     wait_until_member(&sixth).await;
     until("all members see it", async || {
         let seen_alive = |by: &Cluster| seen(by, id(&sixth)).is_some_and(|seen| seen.alive);
@@ -135,8 +136,11 @@ async fn a_joining_node_tries_the_members_that_it_learned_about() {
         member.status().unwrap().leader.is_none().then_some(())
     })
     .await;
-    let joining =
-        Cluster::start(config(root, "node4", join([&address(&member).await]))).await.unwrap();
+    let joining = Cluster::builder()
+        .config(config(root, "node4", join([&address(&member).await])))
+        .start()
+        .await
+        .unwrap();
     let joining_node = until("the member lists the joining node", async || {
         member.seen().unwrap().into_iter().find(|seen| seen.id.is_none())
     })

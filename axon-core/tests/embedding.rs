@@ -293,8 +293,8 @@ fn every_call_works_on_a_thread_without_a_runtime() {
     block_on(cluster.shutdown()).unwrap();
     assert_eq!(block_on(cluster.stopped()), Error::ShutDown);
     let config = axon_core::Config { data_dir: Some(dir.path().join("new")), ..Default::default() };
-    let id = block_on(Cluster::init(config.clone())).unwrap();
-    let cluster = block_on(Cluster::start(config)).unwrap();
+    let id = block_on(Cluster::builder().config(config.clone()).create_cluster()).unwrap();
+    let cluster = block_on(Cluster::builder().config(config).start()).unwrap();
     assert_eq!(cluster.status().unwrap().cluster_id, id);
     assert_no_panic();
 }
@@ -367,7 +367,7 @@ async fn an_absent_replica_and_a_clean_stop_are_not_logged_again_and_again() {
 #[tokio::test]
 async fn settings_that_cannot_work_are_rejected_by_name() {
     let dir = tempfile::tempdir().unwrap();
-    let rejected = async |builder: axon_core::cluster::Builder| match builder.start().await {
+    let rejected = async |builder: axon_core::Builder| match builder.start().await {
         Err(Error::Config(error)) => error.to_string(),
         other => panic!("{other:?}"),
     };

@@ -231,7 +231,7 @@ fn a_write_is_retried_internally_and_applied_once() {
 }
 
 /// A read of each of six values of 1 MiB, then a write of a seventh and a read of it.
-fn read_seven(store: &Store, number: u8) -> Transaction {
+fn read_seven(store: &Store, number: u8) -> TxnRequest {
     let reads = (0..6_u8).map(|number| Op::get(vec![number]));
     let written = [Op::put("own", megabyte(number)), Op::get("own")];
     store.txn().then(reads.chain(written))

@@ -21,7 +21,7 @@ const IN_FLIGHT: usize = 1_000;
 /// A single replica in memory.
 async fn alone() -> (Cluster, Store) {
     let config = Config { data_dir: None, origin: Origin::Init(None), ..Config::default() };
-    let cluster = Cluster::start(config).await.unwrap();
+    let cluster = Cluster::builder().config(config).start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     let store = cluster.store().with_timeout(DEADLINE);
     (cluster, store)
@@ -400,7 +400,7 @@ fn a_compacted_listing_fails_and_open_streams_continue() {
             history: History::LatestOnly,
             ..Config::default()
         };
-        let cluster = Cluster::start(config).await.unwrap();
+        let cluster = Cluster::builder().config(config).start().await.unwrap();
         cluster.wait_ready(DEADLINE).await.unwrap();
         let store = cluster.store();
         // More than a stream reads in advance.

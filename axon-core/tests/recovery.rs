@@ -3,7 +3,6 @@
 
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
-use axon_core::error::StorageError;
 use axon_core::recovery::{self, Recovered, Survey};
 use axon_core::types::{ClusterId, NodeId};
 use axon_core::{Cluster, Config, Error};
@@ -59,7 +58,7 @@ fn contents(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 
 async fn resumed(root: &Path, name: &str) -> Cluster {
     let resumed = until("the directory is free", async || {
-        match Cluster::start(config(root, name, Origin::Resume)).await {
+        match Cluster::builder().config(config(root, name, Origin::Resume)).start().await {
             Err(Error::Storage(StorageError::Locked { .. })) => None,
             started => Some(started.unwrap()),
         }

@@ -1,8 +1,7 @@
 //! Tests `GET /v1/watch` with a single replica.
 
 use axon_core::Op;
-use axon_core::config::History;
-use axon_core::types::Limits;
+use axon_core::config::{History, Limits};
 use axon_server::Options;
 use axon_server::net::Timeouts;
 use axon_testkit::server::{PATIENCE, Server};

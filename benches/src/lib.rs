@@ -5,7 +5,6 @@
 
 pub mod bench;
 
-use axon_core::cluster::Builder;
 use axon_core::config::Promotion;
 use axon_core::status::RaftState;
 use axon_core::{Cluster, Store};

@@ -15,7 +15,7 @@ impl Cluster {
     /// [`Error::NotReady`] while the replica is joining: an empty state does not mean that there are no users.
     pub fn access(&self) -> Result<Arc<Access>, Error> {
         match self.inner.running() {
-            Ok(running) if running.replica.has_joined() => Ok(running.replica.reader.access()),
+            Ok(running) if running.replica.has_joined() => Ok(running.replica.reader().access()),
             // A cluster without a secret has no users.
             Ok(_) | Err(Error::NotReady { .. }) if self.inner.config.admits_any_peer() => {
                 Ok(Arc::default())
@@ -30,18 +30,18 @@ impl Cluster {
     #[must_use]
     pub fn is_access_current(&self) -> bool {
         self.inner.config.admits_any_peer()
-            || self
-                .inner
-                .running()
-                .is_ok_and(|running| running.replica.leader_client.lag.is_current())
+            || self.inner.running().is_ok_and(|running| running.replica.is_current())
     }
 
     /// Waits until the users, roles and tokens are others than `known`, and returns them. Cancel safe.
+    ///
+    /// # Errors
+    /// The cause if the replica has stopped, and [`Error::NotReady`] while it is joining.
     pub fn access_after(
         &self,
         known: &Arc<Access>,
     ) -> impl Future<Output = Result<Arc<Access>, Error>> + use<> {
-        let updates = self.inner.running().map(|running| running.replica.reader.access_updates());
+        let updates = self.inner.running().map(|running| running.replica.reader().access_updates());
         // Whoever waits for long does not keep an old version in memory.
         let known = Arc::downgrade(known);
         async move {
@@ -64,7 +64,7 @@ impl Cluster {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
     /// use axon_core::access::{Edit, Permission};
-    /// use axon_core::types::KeyRange;
+    /// use axon_core::KeyRange;
     ///
     /// let permissions = vec![Permission::Read(KeyRange::prefix("config/"))];
     /// cluster.edit_access(Edit::SetRole { name: "reader".into(), permissions }).await?;
@@ -78,6 +78,8 @@ impl Cluster {
 
     /// Changes the users, roles and tokens like [`edit_access`](Self::edit_access), if `author` may do so at the moment
     /// when the edit is applied.
+    ///
+    /// Not cancel safe: if the future is dropped, the edit may still be applied.
     ///
     /// # Errors
     /// Also [`Error::Refused`] with [`NOT_AUTHORIZED`](crate::access::reason::NOT_AUTHORIZED).

@@ -17,12 +17,16 @@ const CATCH_UP_DEADLINE: Duration = Duration::from_secs(1);
 impl Cluster {
     /// Promotes a learner to voter. Any replica forwards the request to the leader.
     ///
+    /// Not cancel safe: if the future is dropped, the learner may still be promoted.
+    ///
     /// # Errors
     /// [`Error::Conflict`] with the reason; [`Error::UnknownMember`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # use axon_core::{Cluster, config::Promotion, transport::memory::MemNetwork};
+    /// # use axon_core::config::Promotion;
+    /// # use axon_core::internals::transport::memory::MemNetwork;
+    /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
     /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
@@ -47,12 +51,16 @@ impl Cluster {
 
     /// Removes a member. Any replica forwards the request to the leader.
     ///
+    /// Not cancel safe: if the future is dropped, the member may still be removed.
+    ///
     /// # Errors
     /// [`Error::WouldLoseQuorum`] with the number of voters; [`Error::UnknownMember`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # use axon_core::{Cluster, config::Promotion, transport::memory::MemNetwork};
+    /// # use axon_core::config::Promotion;
+    /// # use axon_core::internals::transport::memory::MemNetwork;
+    /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
     /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
@@ -73,12 +81,16 @@ impl Cluster {
 
     /// Hands leadership to `to`, or to the voter with the shortest lag. Returns the new leader.
     ///
+    /// Not cancel safe: if the future is dropped, leadership may still move.
+    ///
     /// # Errors
     /// [`Error::Conflict`] if no voter can take over.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # use axon_core::{Cluster, config::Promotion, transport::memory::MemNetwork};
+    /// # use axon_core::config::Promotion;
+    /// # use axon_core::internals::transport::memory::MemNetwork;
+    /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
     /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
@@ -104,6 +116,8 @@ impl Cluster {
 
     /// Writes a checkpoint of all applied entries, and returns its log index.
     ///
+    /// Cancel safe: a checkpoint that has begun is completed.
+    ///
     /// # Errors
     /// [`Error::DiskFull`] if the disk may lack space for it. A failing disk halts the replica.
     ///
@@ -118,16 +132,18 @@ impl Cluster {
     /// ```
     pub async fn checkpoint(&self) -> Result<LogIndex, Error> {
         let replica = self.inner.replica()?;
-        if !replica.checkpointer.has_disk_space() {
+        if !replica.checkpointer().has_disk_space() {
             return Err(Error::DiskFull);
         }
         let position =
-            self.inner.run(async move { replica.checkpointer.checkpoint_now().await }).await?;
+            self.inner.run(async move { replica.checkpointer().checkpoint_now().await }).await?;
         Ok(position.index)
     }
 
     /// Starts a backup of the whole store at one revision, which contains every write acknowledged before the
     /// call. Writes continue meanwhile.
+    ///
+    /// Cancel safe.
     ///
     /// # Errors
     /// As for a linearizable read, and errors of the disk.
@@ -158,7 +174,7 @@ impl Cluster {
     async fn check_member(&self, id: NodeId) -> Result<(), Error> {
         let replica = self.inner.replica()?;
         let checking = async move {
-            let known = || replica.member(id).is_some() || replica.reader.is_joining(id);
+            let known = || replica.member(id).is_some() || replica.reader().is_joining(id);
             if known() || (catch_up(&replica).await && known()) {
                 return Ok(());
             }
@@ -183,9 +199,8 @@ impl Cluster {
                     Reply::Refused { reason } => return Err(Error::Conflict { reason }),
                     Reply::Unavailable(reason) if late => return Err(Error::Conflict { reason }),
                     Reply::Unavailable(_) | Reply::NotLeader(_) => {
-                        if late || replica.peers.quorum().lost {
-                            let client = &replica.leader_client;
-                            return Err(client.unavailable(begun, ErrorOutcome::NotApplied));
+                        if late || replica.peers().quorum().lost {
+                            return Err(replica.unavailable(begun, ErrorOutcome::NotApplied));
                         }
                         tokio::time::sleep(RETRY_INTERVAL).await;
                     }

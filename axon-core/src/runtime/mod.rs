@@ -8,7 +8,6 @@
 //! * No other file calls `tokio::spawn`, `std::thread`, `Instant::now`, `SystemTime::now` or `rand`.
 //! * Decisions use only `tokio::time::Instant`, from [`now`].
 
-#[doc(hidden)]
 pub mod codec;
 mod faults;
 pub(crate) mod histogram;
@@ -135,14 +134,14 @@ impl<F: Future> Future for InRuntime<'_, F> {
 ///
 /// ```
 /// # let dir = tempfile::tempdir().expect("a directory");
-/// use axon_core::{Cluster, runtime::block_on};
+/// use axon_core::{Cluster, block_on};
 ///
 /// let cluster = block_on(Cluster::open(dir.path()))?;
-/// cluster.store().blocking().put("greeting", "hello")?;
+/// block_on(cluster.store().put("greeting", "hello"))?;
 /// block_on(cluster.shutdown())?;
 /// # Ok::<(), axon_core::Error>(())
 /// ```
-pub fn block_on<F: Future>(future: F) -> F::Output {
+pub fn block_on<F: IntoFuture>(future: F) -> F::Output {
     struct Unpark(Thread);
 
     impl Wake for Unpark {
@@ -152,7 +151,7 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     }
 
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    let mut future = std::pin::pin!(future);
+    let mut future = std::pin::pin!(future.into_future());
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,

@@ -1,13 +1,20 @@
-//! For the tests of services ([`cluster::TestCluster`]) and of plug-ins (conformance suites, and a disk that
-//! fails). Feature `testing`.
+//! For the tests of services ([`TestCluster`]) and of plug-ins (conformance suites, and a disk that fails).
+//! Feature `testing`.
 
-pub mod cluster;
-pub mod engine_suite;
-pub mod faulty_disk;
-pub mod log_suite;
+mod cluster;
+mod engine_suite;
+mod faulty_disk;
 #[doc(hidden)]
-pub mod rng;
-pub mod state_suite;
-#[doc(hidden)]
-pub mod tamper;
-pub mod transport_suite;
+pub mod internals;
+mod log_suite;
+mod rng;
+mod state_suite;
+mod tamper;
+mod transport_suite;
+
+pub use cluster::TestCluster;
+pub use engine_suite::check_engine;
+pub use faulty_disk::{Fault, FaultyDisk};
+pub use log_suite::{LogUnderTest, check_log};
+pub use state_suite::check_state;
+pub use transport_suite::check_transport;

@@ -7,9 +7,9 @@
 
 use axon_core::error::StorageError;
 use axon_core::storage::disk::Disk;
-use axon_core::storage::wal::{Wal, WalConfig};
-use axon_core::storage::{Completion, LogRecord, LogState, LogStore, PurgeMark, Result};
-use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
+use axon_core::storage::{
+    Completion, LogRecord, LogState, LogStore, PurgeMark, Result, StorageError,
+};
 use axon_core::testing::rng::Rng;
 use axon_core::types::LogIndex;
 use axon_testkit::simulate;

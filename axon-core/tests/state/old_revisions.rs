@@ -6,7 +6,7 @@ use axon_core::machine::commands::{Compact, Delete, Put, Sweep};
 use axon_core::mvcc::View;
 use axon_core::storage::memory::MemState;
 use axon_core::storage::{Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
-use axon_core::types::{KeyRange, KeyValue, LogIndex, Revision};
+use axon_core::{KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;

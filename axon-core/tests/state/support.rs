@@ -1,10 +1,7 @@
 //! A state under test, with a log that is durable on demand, and a store that records commits.
 
-use axon_core::Config;
-use axon_core::error::StorageError;
-use axon_core::machine::commands::packed;
-use axon_core::machine::commands::{
-    AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put,
+use axon_core::internals::machine::commands::{
+    AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put, packed,
 };
 use axon_core::error::StorageError;
 use axon_core::state::{Position, State, StateEntry, StateReader, View};

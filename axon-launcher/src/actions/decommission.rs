@@ -21,7 +21,7 @@ use crate::error::ControlError;
 use crate::supervisor::Supervisor;
 use crate::supervisor::node::NodeHandle;
 use crate::wire::{Event, Severity};
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use axon_server::wire::Members;
 use hyper::Method;
 use std::collections::BTreeSet;

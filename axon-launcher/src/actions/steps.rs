@@ -20,7 +20,6 @@ use crate::supervisor::node::{Location, NodeHandle};
 use crate::supervisor::view::View;
 use crate::wire::{DryRun, Node, State};
 use axon_core::status::{Membership, RaftState};
-use axon_core::types::NodeId;
 use futures_util::future::join_all;
 use hyper::Method;
 use serde_json::json;

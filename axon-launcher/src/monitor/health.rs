@@ -14,7 +14,7 @@ use crate::supervisor::lifecycle::Phase;
 use crate::supervisor::report::{Reports, id_of};
 use crate::supervisor::view::View;
 use crate::wire::{Cluster, Health};
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use std::collections::BTreeMap;
 
 /// The members of the cluster, as last reported.

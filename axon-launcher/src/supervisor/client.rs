@@ -10,7 +10,6 @@ use super::secret::AccessToken;
 use crate::data_dir::manifest::NodeName;
 use crate::error::{ControlError, root_cause};
 use axon_core::config::Secret;
-use axon_core::types::ClusterId;
 use axon_server::FORWARDED_FOR;
 use axon_server::net::Arrival;
 use axon_server::net::tls::{client_config, trusting};

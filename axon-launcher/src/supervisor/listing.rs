@@ -13,7 +13,7 @@ use super::report::{Reports, id_of, peer};
 use super::view::View;
 use crate::data_dir::manifest::{Desired, Manifest, NodeSpec};
 use crate::wire::{Node, State};
-use axon_core::types::{LogIndex, NodeId};
+use axon_core::{LogIndex, NodeId};
 use axon_server::wire::Status;
 use std::collections::BTreeMap;
 use std::time::Duration;

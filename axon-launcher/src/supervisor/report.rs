@@ -5,8 +5,8 @@
 use super::view::View;
 use crate::data_dir::manifest::{Decommission, Desired, Manifest, NodeSpec};
 use crate::wire::Exit;
+use axon_core::NodeId;
 use axon_core::status::{Membership, RaftState};
-use axon_core::types::NodeId;
 use axon_server::wire::{Peer, Status};
 use serde::Serialize;
 use std::collections::BTreeMap;

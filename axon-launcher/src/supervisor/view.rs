@@ -3,7 +3,7 @@
 use super::client::Observation;
 use super::lifecycle::Phase;
 use crate::wire::Exit;
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use axon_server::wire::Status;
 
 /// How a process ended.

@@ -16,6 +16,7 @@ use axon_core::{Error, Store};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use std::net::IpAddr;
 use std::ops::{Bound, Deref};
 use std::sync::atomic::Ordering;
@@ -96,7 +97,7 @@ impl Call {
     }
 
     pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {
-        lock(&self.notes)
+        self.notes.lock()
     }
 
     /// Brings the replica's users and permissions up to date, if they are too old for this request.

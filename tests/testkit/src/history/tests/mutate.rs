@@ -5,7 +5,6 @@ use crate::history::{
     Action, Answer, Found, History, Known, Operation, Outcome, Pair, Span, TxnStep,
 };
 use axon_core::testing::rng::Rng;
-use axon_core::types::Revision;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

@@ -5,7 +5,6 @@ use crate::history::{
     Change, CheckResult, Checker, Event, Found, Known, Span, Start, Watch, WatchId, WatchMessage,
 };
 use axon_core::testing::rng::Rng;
-use axon_core::types::Revision;
 use std::collections::BTreeMap;
 
 fn params(rng: &mut Rng) -> Params {
