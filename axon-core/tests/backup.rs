@@ -2,9 +2,7 @@
 
 use axon_core::backup::{self, RestoreOptions, Restored};
 use axon_core::config::{History, Origin};
-use axon_core::store::{Expect, Swap};
-use axon_core::types::{ClusterId, NodeId, Revision};
-use axon_core::{Cluster, Config, Error, Op};
+use axon_core::{Cluster, ClusterId, Config, Error, Expect, NodeId, Op, Revision, Swap};
 use axon_testkit::until;
 use bytes::Bytes;
 use std::fs;

@@ -1,11 +1,9 @@
 //! Clusters of real replicas, with real disks and sockets, in one process.
 
 use axon_core::config::Origin;
-use axon_core::error::StorageError;
-use axon_core::status::EventKind;
-use axon_core::status::Status;
-use axon_core::types::{ClusterId, NodeId, Revision};
-use axon_core::{Cluster, Config, Error};
+use axon_core::status::{EventKind, Status};
+use axon_core::storage::StorageError;
+use axon_core::{Cluster, ClusterId, Config, Error, NodeId, Revision};
 use axon_testkit::replicas::{self, config, converge, restart};
 use axon_testkit::until;
 use std::collections::{BTreeMap, BTreeSet};

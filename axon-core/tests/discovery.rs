@@ -2,8 +2,7 @@
 
 use axon_core::config::{Origin, Promotion};
 use axon_core::status::SeenNode;
-use axon_core::types::NodeId;
-use axon_core::{Cluster, Config, Error};
+use axon_core::{Cluster, Config, Error, NodeId};
 use axon_testkit::replicas::{self, restart};
 use axon_testkit::until;
 use std::collections::BTreeMap;

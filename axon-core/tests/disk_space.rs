@@ -1,14 +1,11 @@
 //! Full, slow, hanging and failing disks: replicas in one process, on simulated disks with adjustable free
 //! space.
 
-use axon_core::error::ErrorOutcome;
-use axon_core::status::EventKind;
-use axon_core::status::Status;
-use axon_core::storage::builtin::DiskEngine;
-use axon_core::testing::faulty_disk::{Fault, FaultyDisk};
-use axon_core::transport::memory::MemNetwork;
-use axon_core::types::LogIndex;
-use axon_core::{Cluster, Error};
+use axon_core::internals::storage::builtin::DiskEngine;
+use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::status::{EventKind, Status};
+use axon_core::testing::{Fault, FaultyDisk};
+use axon_core::{Cluster, Error, ErrorOutcome, LogIndex};
 use axon_testkit::{replicas, until};
 use std::path::Path;
 use std::sync::Arc;

@@ -4,12 +4,11 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use axon_core::config::Promotion;
-use axon_core::runtime::block_on;
-use axon_core::store::{Expect, OpResult, ReadConsistency, Swap, WatchEvent};
-use axon_core::transport::memory::MemNetwork;
-use axon_core::txn::Op;
-use axon_core::types::{KeyRange, NodeId};
-use axon_core::{Cluster, Error};
+use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::{
+    Cluster, Error, Expect, KeyRange, NodeId, Op, OpResult, ReadConsistency, Swap, WatchEvent,
+    block_on,
+};
 use axon_testkit::until;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;

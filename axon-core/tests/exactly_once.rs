@@ -1,12 +1,12 @@
 //! Writes are applied once although responses get lost: three replicas in memory, on a network whose
 //! channels keep breaking, in simulated time.
 
+use axon_core::internals::transport::memory::{Faults, MemNetwork};
 use axon_core::status::Status;
-use axon_core::store::{Expect, OpResult, Store, Swap, Transaction, TxnResult};
-use axon_core::transport::memory::{Faults, MemNetwork};
-use axon_core::txn::{Compare, Op, Relation};
-use axon_core::types::{KeyRange, Revision};
-use axon_core::{Cluster, Error};
+use axon_core::{
+    Cluster, Compare, Error, Expect, KeyRange, Op, OpResult, Relation, Revision, Store, Swap,
+    TxnRequest, TxnResult,
+};
 use axon_testkit::replicas;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};

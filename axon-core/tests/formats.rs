@@ -2,8 +2,7 @@
 
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
-use axon_core::types::Revision;
-use axon_core::{Cluster, Config, Error, recovery};
+use axon_core::{Cluster, Config, Error, Revision, recovery};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::path::{Path, PathBuf};
@@ -76,8 +75,10 @@ async fn a_directory_of_an_earlier_build_is_refused_untouched() {
         let listen = Some("127.0.0.1:0".into());
         let origin = Origin::Join(vec!["127.0.0.1:1".into()]);
         assert_refused(Cluster::open(path).await);
-        assert_refused(Cluster::start(Config { origin, listen, ..config.clone() }).await);
-        assert_refused(Cluster::init(config).await);
+        assert_refused(
+            Cluster::builder().config(Config { origin, listen, ..config.clone() }).start().await,
+        );
+        assert_refused(Cluster::builder().config(config).create_cluster().await);
         assert_refused(recovery::survey(&[path.into()]));
         assert_refused(restore(BACKUP, path));
         assert!(contents(path) == before, "the directory has changed");

@@ -4,7 +4,6 @@ use axon_core::config::{History, Origin};
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::{Metrics, Status};
-use axon_core::transport::memory::MemNetwork;
 use axon_core::{Cluster, Config, Error, Op};
 use axon_testkit::{replicas, simulate, until};
 use std::collections::BTreeMap;

@@ -1,10 +1,8 @@
 //! Leases, locks and elections on three replicas, in simulated time.
 
-use axon_core::runtime::{self, simulation};
-use axon_core::store::{Lease, Store};
-use axon_core::transport::memory::{Cut, MemNetwork};
-use axon_core::txn::Op;
-use axon_core::{Cluster, Error};
+use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::transport::memory::{Cut, MemNetwork};
+use axon_core::{Cluster, Error, Lease, Op, Store};
 use axon_testkit::replicas;
 use futures_util::StreamExt;
 use futures_util::future::join_all;

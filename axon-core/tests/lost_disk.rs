@@ -1,9 +1,7 @@
 //! Replicas that lose their disks, on a real file system and over TCP: there is never a second cluster.
 
-use axon_core::cluster::Builder;
-use axon_core::error::StorageError;
-use axon_core::types::ClusterId;
-use axon_core::{Cluster, Error};
+use axon_core::storage::StorageError;
+use axon_core::{Builder, Cluster, ClusterId, Error};
 use axon_testkit::replicas::{self, until_all_vote};
 use axon_testkit::until;
 use std::fs;

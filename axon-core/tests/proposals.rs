@@ -1,7 +1,7 @@
 //! The latency of writes in the log: one replica in memory, in simulated time.
 
-use axon_core::runtime::{self};
-use axon_core::transport::memory::MemNetwork;
+use axon_core::internals::runtime;
+use axon_core::internals::transport::memory::MemNetwork;
 use axon_testkit::replicas;
 use futures_util::future::join_all;
 use std::time::Duration;

@@ -1,11 +1,12 @@
 //! Ranges, listings, streams and snapshots through the public API of a running replica.
 
 use axon_core::config::{History, Origin};
-use axon_core::error::Error;
-use axon_core::store::{Child, Cursor, Listing, PAGE_BYTES_MAX, Query, ReadConsistency};
-use axon_core::transport::memory::{Cut, MemNetwork};
-use axon_core::types::{KeyRange, KeyValue, Revision};
-use axon_core::{Cluster, Config, Store};
+use axon_core::internals::transport::memory::{Cut, MemNetwork};
+use axon_core::limits::PAGE_BYTES_MAX;
+use axon_core::{
+    Child, Cluster, Config, Cursor, Error, KeyRange, KeyValue, Listing, Query, ReadConsistency,
+    Revision, Store,
+};
 use axon_testkit::replicas;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,8 +4,7 @@
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
 use axon_core::recovery::{self, Recovered, Survey};
-use axon_core::types::{ClusterId, NodeId};
-use axon_core::{Cluster, Config, Error};
+use axon_core::{Cluster, ClusterId, Config, Error, NodeId};
 use axon_testkit::replicas::{self, leader};
 use axon_testkit::until;
 use std::fs;

@@ -15,7 +15,10 @@ const LAYERS: [(&str, &str); 3] = [
          lifecycle store cluster testing",
     ),
     ("axon-server", "wire net auth service api cli"),
-    ("axon-launcher", "wire error data_dir args journal supervisor actions monitor auth launcher http"),
+    (
+        "axon-launcher",
+        "wire error data_dir args journal supervisor actions monitor auth launcher http",
+    ),
 ];
 
 /// The files of `axon-core/src` that declare its public calls.

@@ -8,8 +8,6 @@ use axon_core::internals::storage::redb::RedbState;
 use axon_core::internals::tamper;
 use axon_core::storage::Space;
 use axon_core::storage::disk::RealDisk;
-use axon_core::storage::redb::RedbState;
-use axon_core::testing::tamper::tamper;
 use axon_testkit::until;
 use hyper::Method;
 use serde_json::Value;

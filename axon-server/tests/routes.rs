@@ -1,6 +1,6 @@
 //! Tests the routes under `/kv`, of the cluster and of the process with a single replica.
 
-use axon_core::types::Limits;
+use axon_core::config::Limits;
 use axon_server::Options;
 use axon_testkit::server::{PATIENCE, Server};
 use serde_json::{Value, json};

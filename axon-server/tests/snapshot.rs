@@ -1,6 +1,5 @@
 //! Tests backups with `GET /v1/backup` and `axon-server restore`.
 
-use axon_core::Cluster;
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
 use axon_core::{Cluster, Config};

@@ -2,12 +2,11 @@
 //!
 //! Checkpoints are written to memory on their own thread. Times are per batch; throughput counts puts.
 
-use axon_core::Config;
-use axon_core::machine::commands::packed;
-use axon_core::machine::commands::{Command, LoggedCommand, OpenSession, Put};
-use axon_core::mvcc::{Position, State, StateEntry};
-use axon_core::storage::memory::MemState;
-use axon_core::types::{LogIndex, RequestId, SessionId};
+use axon_core::internals::machine::commands::{Command, LoggedCommand, OpenSession, Put, packed};
+use axon_core::internals::mvcc::{Position, State, StateEntry};
+use axon_core::internals::storage::memory::MemState;
+use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::{Config, LogIndex};
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use std::cell::RefCell;

@@ -8,17 +8,14 @@
 //! Data is stored in the build directory or in `AXON_BENCH_DIR`.
 
 use axon_benches::{Replicas, bench};
-use axon_core::Config;
-use axon_core::Store;
-use axon_core::machine::commands::packed;
-use axon_core::machine::commands::{Command, LoggedCommand, Put};
-use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
-use axon_core::mvcc::{Position, State, StateEntry};
+use axon_core::internals::machine::commands::{Command, LoggedCommand, Put, packed};
+use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::internals::mvcc::{Position, State, StateEntry};
+use axon_core::internals::runtime::codec;
+use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::StateStore;
 use axon_core::storage::disk::RealDisk;
-use axon_core::storage::redb::RedbState;
-use axon_core::types::LogIndex;
-use axon_core::{Store, codec};
+use axon_core::{Config, LogIndex, Store};
 use axon_testkit::until;
 use bytes::Bytes;
 use criterion::{

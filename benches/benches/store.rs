@@ -8,8 +8,7 @@
 
 use axon_benches::Replicas;
 use axon_benches::bench::{self, Totals};
-use axon_core::store::ReadConsistency;
-use axon_core::{Compare, Op, Store};
+use axon_core::{Compare, Op, ReadConsistency, Store};
 use axon_testkit::until;
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};

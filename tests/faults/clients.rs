@@ -3,7 +3,7 @@
 //! Every attempt is recorded before it is sent, and completed with its answer. Each acknowledged write is
 //! read immediately through another node, so that stale reads and lost writes show up.
 
-use axon_core::types::Revision;
+use axon_core::Revision;
 use axon_testkit::harness::http::{Answer as Response, Call, Http};
 use axon_testkit::harness::{Check, v1};
 use axon_testkit::history::{Action, Answer, Condition, Found, History, Known, OpId, Outcome};

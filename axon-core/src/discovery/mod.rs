@@ -49,7 +49,7 @@ const CONTACTS_MAX: usize = 3;
 /// An applied index that exceeds the published one by this much is published immediately.
 const INDEX_STEP: u64 = 1_000;
 /// The number of intervals after which a smaller difference is published.
-const INDEX_PATIENCE: u32 = 10;
+const INDEX_DELAY_ROUNDS: u32 = 10;
 /// The most that a node may publish: keys, and their bytes.
 const KEYS_MAX: usize = 16;
 const KEYS_BYTES_MAX: usize = 4 << 10;
@@ -302,8 +302,8 @@ impl GossipSession<'_> {
         state.set(RAFT_STATE, raft_state);
         let due = self.published_index.is_none_or(|(published, at)| {
             let ahead = applied_index.0.saturating_sub(published.0);
-            let patience = self.me.interval * INDEX_PATIENCE;
-            ahead >= INDEX_STEP || (ahead > 0 && at.elapsed() >= patience)
+            let delay_max = self.me.interval * INDEX_DELAY_ROUNDS;
+            ahead >= INDEX_STEP || (ahead > 0 && at.elapsed() >= delay_max)
         });
         if due {
             state.set(APPLIED_INDEX, applied_index.0);

@@ -184,7 +184,7 @@ async fn publishes_the_applied_index_in_large_steps_or_after_a_while() {
     *two.node.applied_index.lock().unwrap() = INDEX_STEP + 1;
     let begun = runtime::now();
     until("a small one too", || index(&one) == Some(LogIndex(INDEX_STEP + 1))).await;
-    assert!(begun.elapsed() >= INTERVAL * (INDEX_PATIENCE / 2), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() >= INTERVAL * (INDEX_DELAY_ROUNDS / 2), "{:?}", begun.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

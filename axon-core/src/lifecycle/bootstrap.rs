@@ -115,14 +115,14 @@ pub(crate) async fn serve(
     while let Ok(channel) = transport.accept().await {
         let joining_node = joining_node.clone();
         unauthenticated.admit((), async move {
-            let greeted = rpc::welcome(channel, HELLO_DEADLINE, |hello| {
+            let handshake = rpc::accept(channel, HELLO_DEADLINE, |hello| {
                 if hello.cluster_id.is_some() || hello.lane != Lane::Control {
                     let reason = "this replica is joining a cluster itself";
                     return Err(Refusal::new(RefusalCode::NotMember, reason));
                 }
                 Ok(joining_node.hello())
             });
-            if let Ok((peer, channel)) = greeted.await {
+            if let Ok((peer, channel)) = handshake.await {
                 let _ = rpc::serve(peer, channel, joining_node, REQUESTS_IN_FLIGHT_MAX).await;
             }
         });

@@ -112,11 +112,11 @@ impl Handle {
         replica.state_health().corrupt_error().map_or(Ok(replica), Err)
     }
 
-    /// Returns the running replica, and how long the call waited for it: at most `patience`, while the
+    /// Returns the running replica, and how long the call waited for it: at most `timeout`, while the
     /// replica joins.
     pub(crate) async fn replica_within(
         &self,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(Arc<Replica>, Duration), Error> {
         let joins = |phase: &Phase| matches!(phase, Phase::Joining(_));
         if !joins(&self.phase.borrow()) {
@@ -126,7 +126,7 @@ impl Handle {
         let mut phase = self.phase.subscribe();
         let joined = phase.wait_for(|phase| !joins(phase));
         // Even after a timeout, the phase determines the result.
-        let _ = tokio::time::timeout(patience, joined).await;
+        let _ = tokio::time::timeout(timeout, joined).await;
         Ok((self.replica()?, begun.elapsed()))
     }
 

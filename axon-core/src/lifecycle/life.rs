@@ -186,7 +186,7 @@ impl Life {
         }
         let orderly = requested(&mut self.stop).await == StopMode::Orderly;
         if orderly {
-            running.replica.hand_over("shutting down").await;
+            running.replica.step_down("shutting down").await;
         }
         let result = running.replica.stop(orderly).await;
         (cause, result)

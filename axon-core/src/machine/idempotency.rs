@@ -7,7 +7,7 @@
 //! * Keys expire after [`EXPIRES_AFTER`] of cluster time, and at most [`KEYS_MAX`] are stored. Each
 //!   command with a new key removes up to [`REMOVED_PER_KEY`] expired ones.
 //! * The stored keys are numbered without gaps, from `idempotency_first` to `idempotency_next` of the
-//!   registers. Of two keys the one with the higher number is younger, unless both are expired.
+//!   metadata. Of two keys the one with the higher number is younger, unless both are expired.
 //! * Each stored key has two rows.
 //!
 //! A rejected command changed nothing, so that its key is not stored: the client can correct the
@@ -19,7 +19,7 @@
 use super::clock::ClusterTime;
 use super::commands::{CommandResult, Outcome};
 use super::rows::{Reader, put_varint};
-use super::{Batch, Context, ReadRows, Registers, corrupt};
+use super::{Batch, Context, Metadata, ReadRows, corrupt};
 use crate::storage::{Result, Space};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::time::Duration;
@@ -58,23 +58,23 @@ pub fn apply_once<R: ReadRows>(
     }
     let old = context.rows.get(Space::Sessions, &by_key(key))?;
     let known = old.as_ref().map(KeyRecord::decode).transpose()?;
-    let now = context.registers.clock;
+    let now = context.metadata.clock;
     if let Some(known) = known.as_ref().filter(|known| !known.is_expired(now)) {
         let same = known.fingerprint == fingerprint;
         return Ok(if same { known.outcome.clone() } else { Outcome::KeyReused }.into());
     }
     let result = run(context)?;
     let store = context.rows;
-    let Context { registers, batch, .. } = context;
+    let Context { metadata, batch, .. } = context;
     if result.stored.is_rejection() {
         return Ok(result);
     }
     match known {
-        Some(known) => close_gap(registers, store, batch, known.number)?,
-        None => remove_expired(registers, store, batch)?,
+        Some(known) => close_gap(metadata, store, batch, known.number)?,
+        None => remove_expired(metadata, store, batch)?,
     }
-    let number = registers.idempotency_next;
-    registers.idempotency_next += 1;
+    let number = metadata.idempotency_next;
+    metadata.idempotency_next += 1;
     let record = KeyRecord { fingerprint, number, at: now, outcome: result.stored.clone() };
     let row = batch.row(|out| record.encode(out));
     batch.change(Space::Sessions, by_key(key), old, Some(row));
@@ -83,22 +83,18 @@ pub fn apply_once<R: ReadRows>(
 }
 
 /// Removes the oldest keys, if they are expired or too many.
-fn remove_expired(
-    registers: &mut Registers,
-    store: &impl ReadRows,
-    batch: &mut Batch,
-) -> Result<()> {
+fn remove_expired(metadata: &mut Metadata, store: &impl ReadRows, batch: &mut Batch) -> Result<()> {
     for _ in 0..REMOVED_PER_KEY {
-        if registers.idempotency_keys() == 0 {
+        if metadata.idempotency_keys() == 0 {
             break;
         }
-        let (key, key_row, record) = oldest(registers, store)?;
-        if registers.idempotency_keys() < KEYS_MAX && !record.is_expired(registers.clock) {
+        let (key, key_row, record) = oldest(metadata, store)?;
+        if metadata.idempotency_keys() < KEYS_MAX && !record.is_expired(metadata.clock) {
             break;
         }
         batch.change(Space::Sessions, by_number(record.number), Some(number_row(&key)), None);
         batch.change(Space::Sessions, by_key(&key), Some(key_row), None);
-        registers.idempotency_first += 1;
+        metadata.idempotency_first += 1;
     }
     Ok(())
 }
@@ -106,14 +102,14 @@ fn remove_expired(
 /// Frees `number`, whose key is expired and gets a new number. The oldest key, which then is expired as
 /// well, gets `number`.
 fn close_gap(
-    registers: &mut Registers,
+    metadata: &mut Metadata,
     store: &impl ReadRows,
     batch: &mut Batch,
     number: u64,
 ) -> Result<()> {
-    let (key, key_row, record) = oldest(registers, store)?;
+    let (key, key_row, record) = oldest(metadata, store)?;
     batch.change(Space::Sessions, by_number(record.number), Some(number_row(&key)), None);
-    registers.idempotency_first += 1;
+    metadata.idempotency_first += 1;
     if record.number != number {
         let freed = store.get(Space::Sessions, &by_number(number))?;
         batch.change(Space::Sessions, by_number(number), freed, Some(number_row(&key)));
@@ -124,9 +120,9 @@ fn close_gap(
 }
 
 /// Reads the oldest stored key, with its row.
-fn oldest(registers: &Registers, store: &impl ReadRows) -> Result<(Bytes, Bytes, KeyRecord)> {
+fn oldest(metadata: &Metadata, store: &impl ReadRows) -> Result<(Bytes, Bytes, KeyRecord)> {
     let missing = || corrupt("idempotency keys", "a row is missing");
-    let number = registers.idempotency_first;
+    let number = metadata.idempotency_first;
     let number_row = store.get(Space::Sessions, &by_number(number))?.ok_or_else(missing)?;
     let key = Reader::new("an idempotency key", &number_row, FORMAT)?.rest();
     let key_row = store.get(Space::Sessions, &by_key(&key))?.ok_or_else(missing)?;

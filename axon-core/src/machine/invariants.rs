@@ -3,7 +3,7 @@
 //! These hold for any command on any state, so that neither a client nor a peer can violate them.
 
 use super::commands::Outcome;
-use super::{Batch, Registers};
+use super::{Batch, Metadata};
 use crate::storage::Space;
 use crate::types::{ClusterId, Revision};
 
@@ -17,7 +17,7 @@ pub(super) struct Before {
 }
 
 impl Before {
-    pub(super) fn new(state: &Registers, batch: &Batch) -> Self {
+    pub(super) fn new(state: &Metadata, batch: &Batch) -> Self {
         Self {
             revision: state.revision,
             compacted: state.compacted_revision,
@@ -28,7 +28,7 @@ impl Before {
     }
 
     /// Asserts that a command with `outcome` may have led to `state` and `batch`.
-    pub(super) fn assert_step(self, state: &Registers, batch: &Batch, outcome: &Outcome) {
+    pub(super) fn assert_step(self, state: &Metadata, batch: &Batch, outcome: &Outcome) {
         // Mostly none or one, but leases that expire together get a revision each.
         let revisions = state.revision.0.wrapping_sub(self.revision.0);
         let changes = batch.changes[self.changes..].iter();

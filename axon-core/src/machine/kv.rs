@@ -1,6 +1,6 @@
 //! Edits of keys: the key space, its history and its changes.
 //!
-//! A command collects its changes as [`Edit`]s, of different keys and in key order, and [`commit`]s
+//! A command collects its changes as [`KeyEdit`]s, of different keys and in key order, and [`commit`]s
 //! them together. Until then it can still be aborted.
 //!
 //! * Only [`commit`] adds to these spaces. It increments the revision by one, however many keys change.
@@ -13,7 +13,7 @@
 //!   a read finds a key that no longer exists, and reaches any version in a few steps.
 
 use super::rows::{self, Kind, Version};
-use super::{Batch, ReadRows, Registers, corrupt, leases};
+use super::{Batch, Metadata, ReadRows, corrupt, leases};
 use crate::storage::{Result, Space};
 use crate::txn::RANGE_BYTES_MAX;
 use crate::types::{KeyRange, LeaseId, Revision};
@@ -36,7 +36,7 @@ pub struct Current {
 }
 
 /// A change of one key.
-pub struct Edit {
+pub struct KeyEdit {
     /// The key.
     pub key: Bytes,
     /// The version that it supersedes.
@@ -47,7 +47,7 @@ pub struct Edit {
     pub lease: Option<LeaseId>,
 }
 
-impl Edit {
+impl KeyEdit {
     /// Returns the edit that removes `key`.
     pub fn removal(key: Bytes, before: Current) -> Self {
         Self { key, before: Some(before), value: None, lease: None }
@@ -75,13 +75,13 @@ impl Edit {
     }
 
     /// `inlined` is the copy of the superseded row in `changes`, if there is one.
-    fn write(self, registers: &mut Registers, batch: &mut Batch, inlined: Option<Bytes>) {
-        let revision = registers.revision;
+    fn write(self, metadata: &mut Metadata, batch: &mut Batch, inlined: Option<Bytes>) {
+        let revision = metadata.revision;
         let Self { key, before, value, lease } = self;
         assert!(before.is_some() || value.is_some(), "an absent key is removed");
         let lease_before = before.as_ref().and_then(|before| before.version.lease);
         if lease_before != lease {
-            leases::move_key(registers, batch, &key, lease_before, lease);
+            leases::move_key(metadata, batch, &key, lease_before, lease);
         }
         if inlined.is_none()
             && let Some(Current { row, version }) = &before
@@ -114,15 +114,15 @@ fn next_version(
 }
 
 /// Writes `edits` under one new revision and returns it. Without edits, the revision stays.
-pub fn commit<Edits>(registers: &mut Registers, batch: &mut Batch, edits: Edits) -> Revision
+pub fn commit<Edits>(metadata: &mut Metadata, batch: &mut Batch, edits: Edits) -> Revision
 where
-    Edits: AsRef<[Edit]> + IntoIterator<Item = Edit>,
+    Edits: AsRef<[KeyEdit]> + IntoIterator<Item = KeyEdit>,
 {
     if edits.as_ref().is_empty() {
-        return registers.revision;
+        return metadata.revision;
     }
-    let revision = registers.revision.next();
-    registers.revision = revision;
+    let revision = metadata.revision.next();
+    metadata.revision = revision;
     let author = batch.author.clone();
     let inlines = edits.as_ref().len() <= INLINED_KEYS_MAX;
     let mut copies = [const { None }; INLINED_KEYS_MAX];
@@ -141,40 +141,36 @@ where
     batch.change(Space::Changes, key, None, Some(changes.clone()));
     let mut copies = copies.into_iter();
     for edit in edits {
-        edit.write(registers, batch, copies.next().flatten().map(|range| changes.slice(range)));
+        edit.write(metadata, batch, copies.next().flatten().map(|range| changes.slice(range)));
     }
     revision
 }
 
 /// Reads the current version of `key`.
-pub fn current(
-    registers: &Registers,
-    store: &impl ReadRows,
-    key: &Bytes,
-) -> Result<Option<Current>> {
-    store.get(Space::Kv, key)?.map(|row| decode(registers, row)).transpose()
+pub fn current(metadata: &Metadata, store: &impl ReadRows, key: &Bytes) -> Result<Option<Current>> {
+    store.get(Space::Kv, key)?.map(|row| decode(metadata, row)).transpose()
 }
 
 /// Reads the keys of `range` in order, each as the edit that would remove it.
 pub fn removals<'a>(
-    registers: &'a Registers,
+    metadata: &'a Metadata,
     store: &'a impl ReadRows,
     range: &KeyRange,
-) -> Result<impl Iterator<Item = Result<Edit>> + 'a> {
+) -> Result<impl Iterator<Item = Result<KeyEdit>> + 'a> {
     let (start, end) = (range.start.as_ref(), range.end.as_ref());
     let rows = store.scan(Space::Kv, start.map(AsRef::as_ref), end.map(AsRef::as_ref))?;
     Ok(rows.map(|row| {
         let (key, row) = row?;
-        Ok(Edit::removal(key, decode(registers, row)?))
+        Ok(KeyEdit::removal(key, decode(metadata, row)?))
     }))
 }
 
 /// Takes the first of `removals`: at most `keys_max`, and after the first one none that would exceed
 /// [`RANGE_BYTES_MAX`]. Returns whether there are more.
 pub fn step(
-    removals: impl Iterator<Item = Result<Edit>>,
+    removals: impl Iterator<Item = Result<KeyEdit>>,
     keys_max: u64,
-) -> Result<(Vec<Edit>, bool)> {
+) -> Result<(Vec<KeyEdit>, bool)> {
     let (mut edits, mut bytes_left) = (Vec::new(), RANGE_BYTES_MAX);
     for edit in removals {
         let edit = edit?;
@@ -189,9 +185,9 @@ pub fn step(
 }
 
 /// Decodes the current version of a key and checks that its revision exists already.
-fn decode(registers: &Registers, row: Bytes) -> Result<Current> {
+fn decode(metadata: &Metadata, row: Bytes) -> Result<Current> {
     let version = rows::version(&row)?;
-    if version.mod_revision > registers.revision {
+    if version.mod_revision > metadata.revision {
         return Err(corrupt("a version", "newer than the store's revision"));
     }
     Ok(Current { row, version })

@@ -9,9 +9,9 @@
 //! The rows, in `sessions`: `fc` and the lease (big endian) to `1`, time to live and remaining time in
 //! milliseconds (varints), and its owner, if it has one; `fd`, the lease and a key to `1`.
 
-use super::kv::{self, Edit};
+use super::kv::{self, KeyEdit};
 use super::rows::{Reader, put_varint};
-use super::{Batch, Context, ReadRows, Registers, corrupt};
+use super::{Batch, Context, Metadata, ReadRows, corrupt};
 use crate::storage::{Result, Space};
 use crate::txn::RANGE_KEYS_MAX;
 use crate::types::{LeaseId, LogIndex, Revision};
@@ -32,7 +32,7 @@ const KEY_PREFIX_BYTES: usize = 9;
 
 /// A lease, as its row has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lease {
+pub struct LeaseRow {
     /// The time to live.
     pub ttl_millis: u64,
     /// The remaining time to live after a change of leader; 0: it is ending.
@@ -52,7 +52,7 @@ pub struct LeaseEnd {
     pub more: bool,
 }
 
-impl Lease {
+impl LeaseRow {
     /// Decodes its row.
     pub fn decode(row: &Bytes) -> Result<Self> {
         let mut reader = Reader::new("a lease", row, FORMAT)?;
@@ -115,8 +115,8 @@ fn prefixed(kind: u8, lease: LeaseId, rest: &[u8]) -> Bytes {
 }
 
 /// Reads a lease.
-pub fn read(store: &impl ReadRows, lease: LeaseId) -> Result<Option<Lease>> {
-    store.get(Space::Sessions, &row_key(lease))?.as_ref().map(Lease::decode).transpose()
+pub fn read(store: &impl ReadRows, lease: LeaseId) -> Result<Option<LeaseRow>> {
+    store.get(Space::Sessions, &row_key(lease))?.as_ref().map(LeaseRow::decode).transpose()
 }
 
 /// Chooses the id of the `nth` lease that the command at `position` of the entry at `index` creates.
@@ -124,13 +124,13 @@ pub fn read(store: &impl ReadRows, lease: LeaseId) -> Result<Option<Lease>> {
 /// It is a hash, so that a cluster with the state of another one does not choose the ids that holders of
 /// the old cluster's leases still use.
 pub fn choose_id(
-    registers: &Registers,
+    metadata: &Metadata,
     store: &impl ReadRows,
     index: LogIndex,
     position: usize,
     nth: usize,
 ) -> Result<LeaseId> {
-    let cluster = registers.cluster_id.unwrap_or_default().0;
+    let cluster = metadata.cluster_id.unwrap_or_default().0;
     let within_entry = (position as u128) << 64 | nth as u128;
     let numbers = [cluster, u128::from(index.0), within_entry].map(u128::to_be_bytes);
     let mut number = xxh3_64(numbers.as_flattened());
@@ -144,12 +144,12 @@ pub fn choose_id(
 }
 
 /// Creates a lease, which must not exist. The author of the command owns it.
-pub fn grant(registers: &mut Registers, batch: &mut Batch, lease: LeaseId, ttl_millis: u64) {
+pub fn grant(metadata: &mut Metadata, batch: &mut Batch, lease: LeaseId, ttl_millis: u64) {
     let owner = batch.author.clone().unwrap_or_default();
-    let row = Lease { ttl_millis, remaining_millis: ttl_millis, owner };
+    let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };
     let row = batch.row(|out| row.encode(out));
     batch.change(Space::Sessions, row_key(lease), None, Some(row));
-    registers.leases += 1;
+    metadata.leases += 1;
 }
 
 /// Sets the time that a lease has after a change of leader. Has no effect on one that does not exist or is
@@ -162,10 +162,10 @@ pub fn set_remaining(
 ) -> Result<()> {
     let key = row_key(lease);
     let Some(row) = store.get(Space::Sessions, &key)? else { return Ok(()) };
-    let known = Lease::decode(&row)?;
+    let known = LeaseRow::decode(&row)?;
     let remaining_millis = remaining_millis.clamp(1, known.ttl_millis.max(1));
     if !known.is_ending() && known.remaining_millis != remaining_millis {
-        let new = batch.row(|out| Lease { remaining_millis, ..known }.encode(out));
+        let new = batch.row(|out| LeaseRow { remaining_millis, ..known }.encode(out));
         batch.change(Space::Sessions, key, Some(row), Some(new));
     }
     Ok(())
@@ -173,7 +173,7 @@ pub fn set_remaining(
 
 /// Detaches `key` from one lease and attaches it to another.
 pub(super) fn move_key(
-    registers: &mut Registers,
+    metadata: &mut Metadata,
     batch: &mut Batch,
     key: &[u8],
     from: Option<LeaseId>,
@@ -181,18 +181,18 @@ pub(super) fn move_key(
 ) {
     if let Some(lease) = from {
         batch.change(Space::Sessions, prefixed(LEASED_KEY, lease, key), Some(KEY_ROW), None);
-        registers.leased_keys -= 1;
+        metadata.leased_keys -= 1;
     }
     if let Some(lease) = to {
         batch.change(Space::Sessions, prefixed(LEASED_KEY, lease, key), None, Some(KEY_ROW));
-        registers.leased_keys += 1;
+        metadata.leased_keys += 1;
     }
 }
 
 /// Removes a lease and its keys, or some of them if there are very many. Returns `None` if there is no such
 /// lease.
 pub fn end<R: ReadRows>(context: &mut Context<'_, R>, lease: LeaseId) -> Result<Option<LeaseEnd>> {
-    let Context { registers, rows: store, batch, .. } = context;
+    let Context { metadata, rows: store, batch, .. } = context;
     let row_key = row_key(lease);
     let Some(row) = store.get(Space::Sessions, &row_key)? else { return Ok(None) };
     let keys = key_rows_after(lease, None);
@@ -203,20 +203,20 @@ pub fn end<R: ReadRows>(context: &mut Context<'_, R>, lease: LeaseId) -> Result<
     )?;
     let removals = keys.map(|found| {
         let key = leased_key(found?.0)?;
-        let before = kv::current(registers, *store, &key)?;
+        let before = kv::current(metadata, *store, &key)?;
         let before = before.ok_or_else(|| corrupt("a leased key", "the key does not exist"))?;
-        Ok(Edit::removal(key, before))
+        Ok(KeyEdit::removal(key, before))
     });
     let (edits, more) = kv::step(removals, RANGE_KEYS_MAX)?;
     let deleted = edits.len() as u64;
-    let revision = kv::commit(registers, batch, edits);
+    let revision = kv::commit(metadata, batch, edits);
     if more {
-        let ending = Lease { remaining_millis: 0, ..Lease::decode(&row)? };
+        let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
         let ending = batch.row(|out| ending.encode(out));
         batch.change(Space::Sessions, row_key, Some(row), Some(ending));
     } else {
         batch.change(Space::Sessions, row_key, Some(row), None);
-        registers.leases -= 1;
+        metadata.leases -= 1;
     }
     Ok(Some(LeaseEnd { revision, deleted, more }))
 }

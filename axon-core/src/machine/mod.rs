@@ -6,7 +6,7 @@
 //!
 //! * Commands read only through [`ReadRows`] and write only into the [`Batch`].
 //! * Nothing iterates a hash map, reads a clock or draws a random number.
-//! * The state in memory ([`Registers`], sessions, joining nodes) is a function of the log alone:
+//! * The state in memory ([`Metadata`], sessions, joining nodes) is a function of the log alone:
 //!   [`StateMachine::load`] rebuilds an equal one from the rows of a checkpoint.
 //! * What is written depends on the log up to an index, never on how entries were batched.
 //!
@@ -115,7 +115,7 @@ impl Batch {
 
 /// The counters of the state machine. A checkpoint stores them as one row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Registers {
+pub struct Metadata {
     /// The store's revision.
     pub revision: Revision,
     /// History up to this revision can no longer be read.
@@ -140,9 +140,9 @@ pub struct Registers {
     pub leased_keys: u64,
 }
 
-const REGISTERS_FORMAT: u8 = 1;
+const METADATA_FORMAT: u8 = 1;
 
-impl Default for Registers {
+impl Default for Metadata {
     /// Those of an empty store. Like a restored one, it has no history up to its first revision.
     fn default() -> Self {
         Self {
@@ -161,7 +161,7 @@ impl Default for Registers {
     }
 }
 
-impl Registers {
+impl Metadata {
     /// Counts the stored idempotency keys.
     pub fn idempotency_keys(&self) -> u64 {
         self.idempotency_next.saturating_sub(self.idempotency_first)
@@ -170,7 +170,7 @@ impl Registers {
     /// Encodes the counters as a row.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
-        out.extend_from_slice(&[REGISTERS_FORMAT]);
+        out.extend_from_slice(&[METADATA_FORMAT]);
         put_varint(&mut out, self.revision.0);
         put_varint(&mut out, self.compacted_revision.0);
         put_varint(&mut out, self.clock.millis());
@@ -189,8 +189,8 @@ impl Registers {
 
     /// Decodes the row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("registers", row, REGISTERS_FORMAT)?;
-        let mut registers = Self {
+        let mut reader = Reader::new("metadata", row, METADATA_FORMAT)?;
+        let mut metadata = Self {
             revision: Revision(reader.varint()?),
             compacted_revision: Revision(reader.varint()?),
             clock: ClusterTime::at(reader.varint()?),
@@ -204,14 +204,14 @@ impl Registers {
             cluster_id: None,
         };
         if reader.remaining() > 0 {
-            registers.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
+            metadata.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
         }
         reader.end()?;
-        let Self { swept_revision, compacted_revision, revision, .. } = registers;
+        let Self { swept_revision, compacted_revision, revision, .. } = metadata;
         if swept_revision > compacted_revision || compacted_revision > revision {
-            return Err(corrupt("registers", "revisions out of order"));
+            return Err(corrupt("metadata", "revisions out of order"));
         }
-        Ok(registers)
+        Ok(metadata)
     }
 
     /// Returns the newest revision known to be older than `age` at `now`; `None` if there is none.
@@ -228,7 +228,7 @@ impl Registers {
 /// What a command reads and changes while it is applied.
 pub struct Context<'a, R> {
     /// The counters.
-    pub registers: &'a mut Registers,
+    pub metadata: &'a mut Metadata,
     /// The nodes that are joining.
     pub joiners: &'a mut Joiners,
     /// The open sessions.
@@ -247,7 +247,7 @@ pub struct Context<'a, R> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct StateMachine {
     /// The counters.
-    pub registers: Registers,
+    pub metadata: Metadata,
     /// The nodes that have an id and have not joined yet.
     pub joiners: Joiners,
     /// The open sessions.
@@ -258,9 +258,9 @@ pub struct StateMachine {
 
 impl StateMachine {
     /// Rebuilds the state machine from its rows: those of the sessions, users, roles and tokens (the rows
-    /// before [`leases::ROWS_FROM`]), and those that [`Registers::encode`] and [`Joiners::encode`] made.
+    /// before [`leases::ROWS_FROM`]), and those that [`Metadata::encode`] and [`Joiners::encode`] made.
     pub fn load(
-        registers: Registers,
+        metadata: Metadata,
         joiners: Joiners,
         rows: impl Iterator<Item = Result<(Bytes, Bytes)>>,
     ) -> Result<Self> {
@@ -272,7 +272,7 @@ impl StateMachine {
             row => Some(row),
         });
         let sessions = Sessions::load(sessions)?;
-        Ok(Self { registers, joiners, sessions, access: Arc::new(access) })
+        Ok(Self { metadata, joiners, sessions, access: Arc::new(access) })
     }
 
     /// Applies one entry of the log; `command` is `None` for a blank or membership entry.
@@ -287,22 +287,22 @@ impl StateMachine {
         stamp_millis: u64,
         command: Option<&[u8]>,
     ) -> Result<Outcome> {
-        self.registers.clock.advance(stamp_millis);
+        self.metadata.clock.advance(stamp_millis);
         let Some(command) = command else { return Ok(Outcome::Done) };
         let LoggedCommand { request, command } = decode(index, command)?;
-        let now = self.registers.clock;
+        let now = self.metadata.clock;
         // Even if the command changes nothing, so that the last revision of an idle store gets a time, too.
-        self.registers.revision_times.record(now, self.registers.revision);
+        self.metadata.revision_times.record(now, self.metadata.revision);
         if let Some(request) = request
             && let Some(outcome) = self.sessions.admit(request, now)
         {
             return Ok(outcome);
         }
-        let before = Before::new(&self.registers, batch);
-        let Self { registers, joiners, sessions, access } = self;
-        let context = &mut Context { registers, joiners, sessions, access, rows, batch, index };
+        let before = Before::new(&self.metadata, batch);
+        let Self { metadata, joiners, sessions, access } = self;
+        let context = &mut Context { metadata, joiners, sessions, access, rows, batch, index };
         let result = command.apply(context)?;
-        before.assert_step(&self.registers, batch, &result.stored);
+        before.assert_step(&self.metadata, batch, &result.stored);
         if let Some(request) = request {
             self.sessions.record(request, &result.stored);
         }
@@ -311,8 +311,8 @@ impl StateMachine {
 
     /// Counts the rows that `sessions` must have after [`finish`](Self::finish).
     pub fn session_rows(&self) -> u64 {
-        let Registers { leases, leased_keys, .. } = self.registers;
-        let idempotency_rows = self.registers.idempotency_keys().saturating_mul(2);
+        let Metadata { leases, leased_keys, .. } = self.metadata;
+        let idempotency_rows = self.metadata.idempotency_keys().saturating_mul(2);
         let others = idempotency_rows.saturating_add(leases).saturating_add(leased_keys);
         others.saturating_add(self.sessions.count() as u64 + access::rows(&self.access))
     }

@@ -1,13 +1,13 @@
 //! The checkpointed state in the engine: the rows, and in `meta` what belongs to them.
 //!
-//! The `meta` rows are the log position, the registers, the joining nodes and the totals. They are
+//! The `meta` rows are the log position, the metadata, the joining nodes and the totals. They are
 //! committed together with the rows that they describe, and read from the same view. Either all four
 //! exist, or nothing was ever applied and the engine is empty.
 
 use super::row_checksums::{Totals, seal, unseal};
 use super::scrub::verify;
 use crate::machine::rows::{Reader, put_varint};
-use crate::machine::{Registers, StateMachine, corrupt, leases, nodes::Joiners};
+use crate::machine::{Metadata, StateMachine, corrupt, leases, nodes::Joiners};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
 use crate::types::{LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -40,7 +40,7 @@ impl Position {
 }
 
 const POSITION: &[u8] = b"position";
-const REGISTERS: &[u8] = b"registers";
+const METADATA: &[u8] = b"registers";
 const JOINERS: &[u8] = b"joiners";
 const TOTALS: &[u8] = b"totals";
 
@@ -69,7 +69,7 @@ fn decode_position(row: &Bytes) -> Result<Position> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub position: Position,
-    pub registers: Registers,
+    pub metadata: Metadata,
     pub joiners: Joiners,
     pub totals: Totals,
 }
@@ -80,7 +80,7 @@ impl Summary {
         let rows = [
             (JOINERS, self.joiners.encode()),
             (POSITION, encode_position(&self.position)),
-            (REGISTERS, self.registers.encode()),
+            (METADATA, self.metadata.encode()),
             (TOTALS, self.totals.encode()),
         ];
         let mut arena = BytesMut::new();
@@ -99,10 +99,10 @@ impl Summary {
             Some(sealed) => unseal(Space::Meta, key, sealed).map(Some),
             None => Ok(None),
         };
-        match (row(JOINERS)?, row(POSITION)?, row(REGISTERS)?, row(TOTALS)?) {
-            (Some(joiners), Some(position), Some(registers), Some(totals)) => Ok(Some(Self {
+        match (row(JOINERS)?, row(POSITION)?, row(METADATA)?, row(TOTALS)?) {
+            (Some(joiners), Some(position), Some(metadata), Some(totals)) => Ok(Some(Self {
                 position: decode_position(&position)?,
-                registers: Registers::decode(&registers)?,
+                metadata: Metadata::decode(&metadata)?,
                 joiners: Joiners::decode(&joiners)?,
                 totals: Totals::decode(&totals)?,
             })),
@@ -156,7 +156,7 @@ impl Base {
 
 /// Reads a state from a view of the engine, and verifies every row if `scrub` is set.
 pub(crate) fn load(view: Arc<dyn StateView>, scrub: bool) -> Result<(Base, StateMachine)> {
-    let Summary { position, registers, joiners, totals } =
+    let Summary { position, metadata, joiners, totals } =
         Summary::read(&*view)?.unwrap_or_default();
     if scrub {
         verify(&*view, totals)?;
@@ -167,7 +167,7 @@ pub(crate) fn load(view: Arc<dyn StateView>, scrub: bool) -> Result<(Base, State
         let row = unseal(Space::Sessions, &key, sealed)?;
         Ok((key, row))
     });
-    let machine = StateMachine::load(registers, joiners, rows)?;
+    let machine = StateMachine::load(metadata, joiners, rows)?;
     if totals.rows[3] != machine.session_rows() {
         return Err(corrupt("sessions", "rows are missing"));
     }

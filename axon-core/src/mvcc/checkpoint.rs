@@ -16,7 +16,7 @@
 use super::base::{Base, Position, Summary};
 use super::overlay::Overlay;
 use super::row_checksums::seal;
-use super::{Core, Inner};
+use super::{Core, SharedState};
 use crate::error::StorageError;
 use crate::runtime::{self, Pace, lock};
 use crate::storage::{Result, RowChange, Space};
@@ -37,7 +37,7 @@ const ARENA_BYTES: usize = 8 << 10;
 
 /// The phase of the running checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum CheckpointPhase {
     /// It waits for the log or for disk space. To cancel it, remove this from the core.
     Waits,
     Commits,
@@ -45,7 +45,7 @@ pub(crate) enum Phase {
 
 /// A frozen overlay to be written, with the counters of its moment.
 pub(crate) struct CheckpointJob {
-    inner: Arc<Inner>,
+    inner: Arc<SharedState>,
     overlay: Arc<Overlay>,
     summary: Summary,
 }
@@ -53,7 +53,7 @@ pub(crate) struct CheckpointJob {
 /// A handle that requests checkpoints. Cheap to clone.
 #[derive(Clone)]
 pub struct Checkpointer {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<SharedState>,
 }
 
 impl Checkpointer {
@@ -105,7 +105,7 @@ impl Checkpointer {
     }
 }
 
-impl Inner {
+impl SharedState {
     /// Reports whether the free space suffices to commit the rows of `overlay`. In the worst case each
     /// row changes a page of its own, but together never more pages than there are.
     fn has_disk_space_for(&self, overlay: &Overlay) -> bool {
@@ -116,7 +116,7 @@ impl Inner {
 }
 
 /// Starts a checkpoint if the overlay is large enough, and paces the running one. Called after each batch.
-pub(crate) fn schedule(inner: &Arc<Inner>, core: &mut Core) {
+pub(crate) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
     let due = inner.config.checkpoint_bytes;
     if core.moment.active.bytes() >= due {
         begin(inner, core);
@@ -132,7 +132,7 @@ pub(crate) fn schedule(inner: &Arc<Inner>, core: &mut Core) {
 }
 
 /// Starts a checkpoint, unless one is running, there is nothing to write, or checkpoints are held.
-pub(crate) fn begin(inner: &Arc<Inner>, core: &mut Core) {
+pub(crate) fn begin(inner: &Arc<SharedState>, core: &mut Core) {
     let held = core.running.is_some() || core.installing;
     if held || core.dirty_since.is_none() || inner.faults.check().is_err() {
         return;
@@ -145,11 +145,11 @@ pub(crate) fn begin(inner: &Arc<Inner>, core: &mut Core) {
     moment.frozen = Some(overlay.clone());
     let summary = Summary {
         position: moment.position.clone(),
-        registers: moment.registers.clone(),
+        metadata: moment.metadata.clone(),
         joiners: core.machine.joiners.clone(),
         totals: moment.totals,
     };
-    core.running = Some(Phase::Waits);
+    core.running = Some(CheckpointPhase::Waits);
     core.dirty_since = None;
     inner.pacer.set(Pace::Normal);
     inner.publish(core);
@@ -202,7 +202,7 @@ impl CheckpointJob {
         if !self.is_wanted(&core) {
             return;
         }
-        core.running = Some(Phase::Commits);
+        core.running = Some(CheckpointPhase::Commits);
         drop(core);
         let began = runtime::now();
         let written = runtime::catch_panic("a checkpoint", || self.write());
@@ -239,7 +239,7 @@ impl CheckpointJob {
             .flat_map(|space| overlay.newest(space).map(move |(key, row)| (space, key, row)));
         let mut arena = BytesMut::with_capacity(ARENA_BYTES);
         let changes = rows.map(|(space, key, row)| {
-            runtime::give_way();
+            runtime::throttle();
             let value = row.map(|row| seal(space, &key, &row, &mut arena));
             RowChange { space, key, value }
         });
@@ -252,7 +252,7 @@ impl CheckpointJob {
 }
 
 /// Starts a checkpoint whenever the oldest change in memory is old enough.
-pub(crate) async fn run_timer(inner: Weak<Inner>) {
+pub(crate) async fn run_timer(inner: Weak<SharedState>) {
     loop {
         let due = {
             let Some(inner) = inner.upgrade() else { return };

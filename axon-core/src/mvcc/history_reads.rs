@@ -85,13 +85,13 @@ impl View {
         while page.len() < items_max {
             let Some(next) = walk.next() else { break };
             let (key, Some(version)) = next? else { continue };
-            let pair = version.with_key(key);
-            let bytes = pair.key.len() + pair.value.len();
+            let key_value = version.with_key(key);
+            let bytes = key_value.key.len() + key_value.value.len();
             if bytes > bytes_left && !page.is_empty() {
                 break;
             }
             bytes_left = bytes_left.saturating_sub(bytes);
-            page.push(pair);
+            page.push(key_value);
         }
         Ok(page)
     }

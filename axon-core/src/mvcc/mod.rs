@@ -44,7 +44,7 @@ use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue};
 use crate::storage::{Result, Space, StateStore, StateView};
 use crate::types::{LeaseId, LogIndex};
 use bytes::Bytes;
-use checkpoint::{CheckpointJob, Phase};
+use checkpoint::{CheckpointJob, CheckpointPhase};
 use row_checksums::RowHasher;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -102,7 +102,7 @@ struct Core {
     lease_changes: Option<Vec<LeaseChange>>,
     /// When the first entry after the last freeze was applied.
     dirty_since: Option<Instant>,
-    running: Option<Phase>,
+    running: Option<CheckpointPhase>,
     /// No checkpoint may begin: a snapshot is being installed, or the replica stops.
     installing: bool,
 }
@@ -117,7 +117,7 @@ impl Core {
                 sequence: 0,
                 frozen: None,
                 position: base.position.clone(),
-                registers: machine.registers.clone(),
+                metadata: machine.metadata.clone(),
                 totals: base.totals,
                 base: Arc::new(base),
                 notes: Arc::default(),
@@ -141,7 +141,7 @@ impl Core {
         }
         self.finish()?;
         self.moment.position = position;
-        self.moment.registers = self.machine.registers.clone();
+        self.moment.metadata = self.machine.metadata.clone();
         Ok(outcomes)
     }
 
@@ -178,7 +178,7 @@ impl Core {
     /// rows that are written once a batch are written first.
     fn note_hash(&mut self, index: LogIndex) -> Result<()> {
         self.finish()?;
-        let (revision, hash) = (self.machine.registers.revision, self.moment.totals.hash);
+        let (revision, hash) = (self.machine.metadata.revision, self.moment.totals.hash);
         let notes = Arc::make_mut(&mut self.moment.notes);
         notes.push_back(Note { index, revision, hash });
         notes.drain(..notes.len().saturating_sub(NOTES_MAX));
@@ -202,7 +202,7 @@ impl Core {
 
     /// Cancels a checkpoint that does not commit yet. Returns whether none is running any more.
     fn cancel_checkpoint(&mut self) -> bool {
-        self.running.take_if(|phase| *phase == Phase::Waits);
+        self.running.take_if(|phase| *phase == CheckpointPhase::Waits);
         self.running.is_none()
     }
 
@@ -232,7 +232,7 @@ impl Core {
 }
 
 /// The data that all handles on the state share.
-pub(crate) struct Inner {
+pub(crate) struct SharedState {
     store: Arc<dyn StateStore>,
     config: Arc<Config>,
     core: Mutex<Core>,
@@ -253,7 +253,7 @@ pub(crate) struct Inner {
     checkpoint_micros: Mutex<Histogram>,
 }
 
-impl Inner {
+impl SharedState {
     fn core(&self) -> MutexGuard<'_, Core> {
         self.core.lock().unwrap_or_else(|poisoned| {
             // The thread that panicked may have applied half a batch.
@@ -302,7 +302,7 @@ impl Inner {
 
 /// The state of one replica. Its owner applies entries; everyone else reads through [`StateReader`].
 pub struct State {
-    inner: Arc<Inner>,
+    inner: Arc<SharedState>,
     _checkpoint_timer: AbortOnDrop,
 }
 
@@ -321,7 +321,7 @@ impl State {
         let scrub = store.disk_bytes().max(rows * SCRUB_ROW_BYTES) < config.scrub_bytes_max;
         let core = Core::load(view, scrub)?;
         let pacer = Pacer::default();
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(SharedState {
             store,
             config,
             published: RwLock::new(Arc::new(core.moment.clone())),
@@ -376,7 +376,7 @@ impl State {
     /// Waits until the overlay can take another batch: it is full while the previous one is still being
     /// written.
     pub async fn wait_for_capacity(&mut self) {
-        let Inner { config, faults, .. } = &*self.inner;
+        let SharedState { config, faults, .. } = &*self.inner;
         let has_capacity = |core: &mut Core| {
             let full = core.moment.active.bytes() >= config.overlay_bytes_max;
             (!full || core.running.is_none() || faults.check().is_err()).then_some(())

@@ -9,7 +9,7 @@
 //! * Nothing is ever removed: an overlay is dropped as a whole, once a checkpoint has its rows.
 //! * A value is in memory once. A superseded row of `kv` shares the memory of its copy in `changes` or `history`.
 //!
-//! It has no rows of `meta`: the registers and the applied position change with every entry, and become
+//! It has no rows of `meta`: the metadata and the applied position change with every entry, and become
 //! rows only at a checkpoint.
 
 use crate::machine::Change;

@@ -38,12 +38,12 @@ impl Summary {
     ///
     /// If interrupted, the state does not match its summary, and must be created again.
     pub(super) fn renumber(&mut self, store: &dyn StateStore, certain: Revision) -> Result<()> {
-        let registers = &mut self.registers;
-        let all_certain = registers.revision <= certain;
-        let first = first_revision(registers.revision);
-        registers.revision = first;
-        Compact::raise(registers, first);
-        registers.swept_revision = first;
+        let metadata = &mut self.metadata;
+        let all_certain = metadata.revision <= certain;
+        let first = first_revision(metadata.revision);
+        metadata.revision = first;
+        Compact::raise(metadata, first);
+        metadata.swept_revision = first;
 
         let view = store.view()?;
         let mut hasher = RowHasher::default();

@@ -43,7 +43,7 @@ impl Sum {
             if space == Space::Meta {
                 break;
             }
-            runtime::give_way();
+            runtime::throttle();
             if view.get(space, &key)?.as_ref() != Some(&sealed) {
                 let place = format!("{space:?} {}", key.escape_ascii());
                 return Err(corrupt("a row cannot be found by its key", place));

@@ -75,12 +75,12 @@ impl SnapshotSource {
 
     /// Returns the revision of the snapshot.
     pub fn revision(&self) -> Revision {
-        self.summary.registers.revision
+        self.summary.metadata.revision
     }
 
     /// Returns the id of its cluster, if known.
     pub fn cluster_id(&self) -> Option<ClusterId> {
-        self.summary.registers.cluster_id
+        self.summary.metadata.cluster_id
     }
 
     /// Returns the next chunk; `None` after the last.
@@ -115,8 +115,8 @@ impl SnapshotSource {
         out.extend_from_slice(MAGIC);
         out.put_u16_le(SNAPSHOT_FORMAT);
         out.put_u128_le(self.summary.totals.hash);
-        out.put_u8(u8::from(self.summary.registers.cluster_id.is_some()));
-        out.put_u128_le(self.summary.registers.cluster_id.unwrap_or_default().0);
+        out.put_u8(u8::from(self.summary.metadata.cluster_id.is_some()));
+        out.put_u128_le(self.summary.metadata.cluster_id.unwrap_or_default().0);
         out.put_u64_le(index.0);
         out.put_u32_le(log_id.len() as u32);
         out.extend_from_slice(log_id);
@@ -127,7 +127,7 @@ impl SnapshotSource {
     fn put_rows(&mut self, out: &mut BytesMut) -> Result<()> {
         for row in all_rows(&*self.view, self.last.take()) {
             let (space, (key, sealed)) = row?;
-            runtime::give_way();
+            runtime::throttle();
             unseal(space, &key, sealed.clone())?;
             out.put_u8(space as u8);
             out.put_u32_le(key.len() as u32);
@@ -298,7 +298,7 @@ impl SnapshotSink {
                 return Err(broken("a row is truncated"));
             }
             let (key, sealed) = (rest.split_to(key), rest.split_to(row));
-            runtime::give_way();
+            runtime::throttle();
             self.take_row(space, key, &sealed)?;
         }
         Ok(())
@@ -328,7 +328,7 @@ impl SnapshotSink {
         let summary = Summary::read(&MetaRows(self.meta))?;
         let summary = summary.ok_or_else(|| broken("the rows of `meta` are missing"))?;
         let consistent = summary.position == header.position
-            && summary.registers.cluster_id == header.cluster_id
+            && summary.metadata.cluster_id == header.cluster_id
             && summary.totals == self.totals
             && header.hash == self.totals.hash;
         if !consistent {

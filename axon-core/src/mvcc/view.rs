@@ -10,12 +10,12 @@ use super::base::{Base, Position};
 use super::merge::Layers;
 use super::overlay::Overlay;
 use super::row_checksums::Totals;
-use super::{Inner, LeaseChange, StateMetrics};
+use super::{LeaseChange, SharedState, StateMetrics};
 use crate::access::Access;
 use crate::error::StorageError;
 use crate::machine::commands::Comparison;
 use crate::machine::rows::{self, KeyChange};
-use crate::machine::{Registers, corrupt};
+use crate::machine::{Metadata, corrupt};
 use crate::runtime::{FaultLatch, lock};
 use crate::storage::{Result, Row, Space};
 use crate::types::{KeyValue, LogIndex, NodeId, Revision};
@@ -48,7 +48,7 @@ pub(crate) struct Moment {
     pub frozen: Option<Arc<Overlay>>,
     pub base: Arc<Base>,
     pub position: Position,
-    pub registers: Registers,
+    pub metadata: Metadata,
     pub totals: Totals,
     /// The latest hashes that were noted, oldest first.
     pub notes: Arc<VecDeque<Note>>,
@@ -72,17 +72,17 @@ pub struct View {
 impl View {
     /// Returns the store's revision.
     pub fn revision(&self) -> Revision {
-        self.moment.registers.revision
+        self.moment.metadata.revision
     }
 
     /// Returns the revision below which the history can no longer be read.
     pub fn compacted_revision(&self) -> Revision {
-        self.moment.registers.compacted_revision
+        self.moment.metadata.compacted_revision
     }
 
     /// Returns the revision up to which the rows of the history are deleted.
     pub fn swept_revision(&self) -> Revision {
-        self.moment.registers.swept_revision
+        self.moment.metadata.swept_revision
     }
 
     /// Returns the position in the log.
@@ -145,15 +145,15 @@ impl View {
             Some(row) => Some(row.clone()),
             None => self.row(Space::History, &rows::encode_history_key(key, *previous))?,
         };
-        let pair = row.map(|row| Ok(rows::version(&row)?.with_key(key.clone())));
-        pair.transpose().inspect_err(|error| self.faults.latch(error))
+        let key_value = row.map(|row| Ok(rows::version(&row)?.with_key(key.clone())));
+        key_value.transpose().inspect_err(|error| self.faults.latch(error))
     }
 
     /// Reads the version of `key` that `revision` stored according to its changes, which must not be swept. If it
     /// is missing, that is a fault.
     pub fn stored_by(&self, key: &Bytes, revision: Revision) -> Result<KeyValue> {
-        let pair = self.get_at(key, revision)?;
-        pair.filter(|pair| pair.mod_revision == revision).ok_or_else(|| {
+        let key_value = self.get_at(key, revision)?;
+        key_value.filter(|key_value| key_value.mod_revision == revision).ok_or_else(|| {
             let key = key.escape_ascii();
             let error = corrupt("history", format_args!("{key} of revision {revision} is missing"));
             self.faults.latch(&error);
@@ -189,7 +189,7 @@ impl View {
     #[cfg(test)]
     pub(crate) fn with_revisions(&self, compacted_revision: Revision, revision: Revision) -> Self {
         let mut moment = (*self.moment).clone();
-        moment.registers = Registers { revision, compacted_revision, ..moment.registers };
+        moment.metadata = Metadata { revision, compacted_revision, ..moment.metadata };
         Self { moment: Arc::new(moment), faults: self.faults.clone() }
     }
 }
@@ -197,7 +197,7 @@ impl View {
 /// A handle that reads the state from any thread, concurrently with apply. Cheap to clone.
 #[derive(Clone)]
 pub struct StateReader {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<SharedState>,
 }
 
 impl StateReader {
@@ -258,8 +258,8 @@ impl StateReader {
     }
 
     /// Returns the counters after the last applied batch.
-    pub fn registers(&self) -> Registers {
-        self.inner.moment().registers.clone()
+    pub fn metadata(&self) -> Metadata {
+        self.inner.moment().metadata.clone()
     }
 
     /// Reports whether `id` belongs to a joining node that holds `nonce`.

@@ -278,7 +278,7 @@ fn drop_large_results(results: &mut [Proposed]) {
     let mut left = REPLY_BYTES_MAX;
     for result in results {
         let Proposed::Done(outcome) = result else { continue };
-        match left.checked_sub(outcome.pair_bytes()) {
+        match left.checked_sub(outcome.key_value_bytes()) {
             Some(remaining) => left = remaining,
             None => *result = Proposed::Unknown,
         }
@@ -305,9 +305,10 @@ mod tests {
     fn a_reply_with_many_large_results_fits_into_a_frame() {
         let (key, value) = (Bytes::from("k"), Bytes::from(vec![0; 1 << 20]));
         let (create_revision, mod_revision, version) = (Revision(1), Revision(1), 1);
-        let pair = KeyValue { key, value, create_revision, mod_revision, version, lease: None };
-        let large = |pairs| {
-            let results = vec![OpOutcome::Got(Some(pair.clone())); pairs];
+        let key_value =
+            KeyValue { key, value, create_revision, mod_revision, version, lease: None };
+        let large = |key_values| {
+            let results = vec![OpOutcome::Got(Some(key_value.clone())); key_values];
             let inner = OpOutcome::Txn { succeeded: true, results };
             let (succeeded, revision, results) = (true, Revision(1), vec![inner]);
             Proposed::Done(Outcome::Txn(TxnOutcome { succeeded, revision, results }))

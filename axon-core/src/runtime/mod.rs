@@ -17,7 +17,7 @@ pub(crate) mod system;
 pub(crate) mod trace;
 
 pub(crate) use faults::{FaultLatch, catch_panic};
-pub use pacing::give_way;
+pub use pacing::throttle;
 pub(crate) use pacing::{Pace, Pacer, pace};
 pub(crate) use scan_pool::{ScanPool, in_task};
 
@@ -331,7 +331,7 @@ where
     }
 }
 
-/// Like [`blocking`], for background work: it pauses in [`give_way`].
+/// Like [`blocking`], for background work: it pauses in [`throttle`].
 pub(crate) async fn paced<T, W>(work: W) -> T
 where
     T: Send + 'static,

@@ -74,7 +74,7 @@ impl Pacer {
         }
     }
 
-    /// Runs `work` on this thread, which pauses in [`give_way`].
+    /// Runs `work` on this thread, which pauses in [`throttle`].
     pub(crate) fn run<T>(&self, work: impl FnOnce() -> T) -> T {
         struct Unpace;
         impl Drop for Unpace {
@@ -95,7 +95,7 @@ pub(crate) fn pace() -> Pace {
 
 /// Throttles background work, such as a checkpoint, if it has run for a while and has time. Returns whether it paused.
 /// Does nothing in other work.
-pub fn give_way() -> bool {
+pub fn throttle() -> bool {
     STEP.with_borrow_mut(|step| {
         let Some(Step { pacer, since }) = step else { return false };
         let worked = since.elapsed();
@@ -112,10 +112,10 @@ pub fn give_way() -> bool {
 mod tests {
     use super::*;
 
-    /// Works for longer than a step, and calls [`give_way`].
+    /// Works for longer than a step, and calls [`throttle`].
     fn work_long() -> bool {
         std::thread::sleep(STEP_MAX);
-        give_way()
+        throttle()
     }
 
     #[test]

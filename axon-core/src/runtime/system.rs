@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 /// Free and total bytes of a disk.
-pub(crate) type Space = (u64, u64);
+pub(crate) type FreeAndTotal = (u64, u64);
 
 #[cfg(unix)]
 pub(crate) use unix::*;
@@ -17,7 +17,7 @@ pub(crate) use windows::*;
 
 #[cfg(unix)]
 mod unix {
-    use super::{File, Path, Space, io};
+    use super::{File, FreeAndTotal, Path, io};
     use rustix::io::Errno;
     use std::fs::{self, Permissions};
     use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
@@ -44,7 +44,7 @@ mod unix {
         Ok(file.metadata()?.blocks() * 512)
     }
 
-    pub(crate) fn space(directory: &Path) -> io::Result<Space> {
+    pub(crate) fn space(directory: &Path) -> io::Result<FreeAndTotal> {
         let found = rustix::fs::statvfs(directory)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Ok((bytes(found.f_bavail), bytes(found.f_blocks)))
@@ -80,7 +80,7 @@ mod unix {
 
 #[cfg(windows)]
 mod windows {
-    use crate::{File, Path, Space, io};
+    use crate::{File, FreeAndTotal, Path, io};
     use std::os::windows::fs::FileExt;
 
     pub(crate) fn read_exact_at(file: &File, mut rest: &mut [u8], mut at: u64) -> io::Result<()> {
@@ -117,7 +117,7 @@ mod windows {
     }
 
     /// Returns a size that is never scarce.
-    pub(crate) fn space(_: &Path) -> io::Result<Space> {
+    pub(crate) fn space(_: &Path) -> io::Result<FreeAndTotal> {
         Ok((u64::MAX / 2, u64::MAX / 2))
     }
 

@@ -146,7 +146,7 @@ pub struct Integrity {
     /// How long ago that scrub ended.
     pub scrubbed_age: Option<Duration>,
     /// Why it no longer serves requests, if its state is damaged or differs.
-    pub doubt: Option<String>,
+    pub corruption: Option<String>,
 }
 
 /// The reachable voters and the number needed. During a membership change, of the configuration that is worse

@@ -144,7 +144,7 @@ pub(crate) fn write_zeros(file: &dyn DiskFile, len: u64, stop: &AtomicBool) -> i
         if stop.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        runtime::give_way();
+        runtime::throttle();
         let bytes = zeros.len().min((len - at) as usize);
         file.write_at(&zeros[..bytes], at)?;
         at += bytes as u64;

@@ -57,19 +57,19 @@ pub struct Cursor {
     /// The [`fingerprint`] of the query.
     pub(super) query: u64,
     pub(super) revision: Revision,
-    pub(super) place: Place,
+    pub(super) place: CursorPosition,
 }
 
 /// The position after which a query continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum CursorPosition {
     /// After this key.
     Key(Bytes),
     /// After all keys with this prefix.
     Child(Bytes),
 }
 
-impl Place {
+impl CursorPosition {
     pub(super) fn bytes(&self) -> &Bytes {
         match self {
             Self::Key(bytes) | Self::Child(bytes) => bytes,
@@ -144,8 +144,8 @@ impl fmt::Display for Cursor {
         out.put_u64(*query);
         out.put_u64(revision.0);
         out.put_u8(match place {
-            Place::Key(_) => AFTER_KEY,
-            Place::Child(_) => AFTER_CHILD,
+            CursorPosition::Key(_) => AFTER_KEY,
+            CursorPosition::Child(_) => AFTER_CHILD,
         });
         out.extend_from_slice(place.bytes());
         out.put_u32(crc32c::crc32c(&out));
@@ -179,8 +179,8 @@ impl FromStr for Cursor {
         let query = content.get_u64();
         let revision = Revision(content.get_u64());
         let place = match content.get_u8() {
-            AFTER_KEY => Place::Key(content),
-            AFTER_CHILD => Place::Child(content),
+            AFTER_KEY => CursorPosition::Key(content),
+            AFTER_CHILD => CursorPosition::Child(content),
             _ => return Err(damaged()),
         };
         Ok(Self { cluster, query, revision, place })
@@ -197,7 +197,7 @@ mod tests {
     fn any_cursor() -> impl Strategy<Value = Cursor> {
         let place = (any::<bool>(), vec(any::<u8>(), 0..40)).prop_map(|(is_key, bytes)| {
             let bytes = Bytes::from(bytes);
-            if is_key { Place::Key(bytes) } else { Place::Child(bytes) }
+            if is_key { CursorPosition::Key(bytes) } else { CursorPosition::Child(bytes) }
         });
         (any::<u128>(), any::<u64>(), any::<u64>(), place).prop_map(
             |(cluster, query, revision, place)| Cursor {
@@ -251,7 +251,7 @@ mod tests {
     fn rejects_a_cursor_of_another_cluster_or_query() {
         let (all, users) = (KeyRange::all(), KeyRange::prefix("user/"));
         let query = fingerprint(&users, false, false, b"");
-        let place = Place::Key(Bytes::from_static(b"user/7"));
+        let place = CursorPosition::Key(Bytes::from_static(b"user/7"));
         let cursor = Cursor { cluster: ClusterId(1), query, revision: Revision(9), place };
         assert_eq!(cursor.check(ClusterId(1), query, &users), Ok(()));
         assert!(cursor.check(ClusterId(2), query, &users).is_err());
@@ -264,17 +264,17 @@ mod tests {
         ] {
             assert!(cursor.check(ClusterId(1), other, &users).is_err());
         }
-        let outside = Cursor { place: Place::Key(Bytes::from_static(b"admin")), ..cursor };
+        let outside = Cursor { place: CursorPosition::Key(Bytes::from_static(b"admin")), ..cursor };
         assert!(outside.check(ClusterId(1), query, &users).is_err(), "it would widen the range");
     }
 
     #[test]
     fn the_rest_of_a_range_starts_after_the_place() {
         let range = KeyRange::prefix("a/");
-        let key = Place::Key(Bytes::from_static(b"a/k"));
-        let child = Place::Child(Bytes::from_static(b"a/k/"));
-        let last = Place::Child(Bytes::from_static(&[0xff, 0xff]));
-        let holds = |place: &Place, reverse, key: &str| {
+        let key = CursorPosition::Key(Bytes::from_static(b"a/k"));
+        let child = CursorPosition::Child(Bytes::from_static(b"a/k/"));
+        let last = CursorPosition::Child(Bytes::from_static(&[0xff, 0xff]));
+        let holds = |place: &CursorPosition, reverse, key: &str| {
             place.rest(&range, reverse).unwrap().contains(key.as_bytes())
         };
         assert!(

@@ -1,6 +1,6 @@
 //! Elections: one of several processes leads.
 
-use super::queue::{self, Entry, Place};
+use super::queue::{self, Place, QueueRequest};
 use super::{Lease, Store, TxnRequest, WatchEvent, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision};
@@ -27,12 +27,12 @@ use std::time::Duration;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct Election(Entry);
+pub struct Election(QueueRequest);
 
 impl Store {
     /// Returns the election `name`.
     pub fn election(&self, name: impl AsRef<[u8]>) -> Election {
-        Election(Entry::new(self, name))
+        Election(QueueRequest::new(self, name))
     }
 }
 
@@ -146,7 +146,7 @@ struct Observer {
 
 impl Observer {
     async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
-        let Entry { store, name, .. } = &self.election.0;
+        let QueueRequest { store, name, .. } = &self.election.0;
         loop {
             if let Some(changes) = &mut self.changes {
                 match changes.next().await.ok_or(Error::ShutDown)?? {

@@ -33,19 +33,19 @@ type Map<T> = BTreeMap<Bytes, Arc<T>>;
 /// * A new value that cannot be decoded is logged as a warning, and the former value stays.
 /// * It keeps the replica running, like a [`Store`]. When the replica stops, the values remain.
 pub struct Live<T> {
-    view: Arc<View<T>>,
+    view: Arc<LiveState<T>>,
     following: Arc<AbortOnDrop>,
     store: Store,
 }
 
-struct View<T> {
+struct LiveState<T> {
     map: RwLock<Map<T>>,
-    position: watch::Sender<Position>,
+    position: watch::Sender<LiveProgress>,
 }
 
 /// The progress of a view.
 #[derive(Debug, Clone, Default)]
-struct Position {
+struct LiveProgress {
     /// Everything up to this revision.
     revision: Revision,
     /// The last revision that changed the view.
@@ -80,8 +80,9 @@ impl<T: Send + Sync + 'static> Live<T> {
     ) -> Result<Self, Error> {
         let source = Source { store: store.clone(), range, prefix, decode };
         let (watcher, map, revision) = source.read(|_, error| Err(error)).await?;
-        let position = Position { revision, changed: revision, ended: None };
-        let view = Arc::new(View { map: RwLock::new(map), position: watch::Sender::new(position) });
+        let position = LiveProgress { revision, changed: revision, ended: None };
+        let view =
+            Arc::new(LiveState { map: RwLock::new(map), position: watch::Sender::new(position) });
         let following = store.runtime().spawn(source.follow(watcher, view.clone()));
         Ok(Self { view, following: Arc::new(AbortOnDrop(following)), store })
     }
@@ -156,7 +157,10 @@ impl<T> Live<T> {
         Ok(self.position(|position| position.changed > after).await?.changed)
     }
 
-    async fn position(&self, reached: impl Fn(&Position) -> bool) -> Result<Position, Error> {
+    async fn position(
+        &self,
+        reached: impl Fn(&LiveProgress) -> bool,
+    ) -> Result<LiveProgress, Error> {
         let mut position = self.view.position.subscribe();
         let found = position.wait_for(|now| reached(now) || now.ended.is_some()).await;
         let found = found.map_err(|_| Error::ShutDown)?.clone();
@@ -167,7 +171,7 @@ impl<T> Live<T> {
     }
 }
 
-impl<T> View<T> {
+impl<T> LiveState<T> {
     fn read(&self) -> RwLockReadGuard<'_, Map<T>> {
         self.map.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -219,7 +223,7 @@ impl<T: Send + Sync + 'static> Source<T> {
     }
 
     /// Applies all changes to `view` until the replica stops.
-    async fn follow(self, mut watcher: Watcher, view: Arc<View<T>>) {
+    async fn follow(self, mut watcher: Watcher, view: Arc<LiveState<T>>) {
         loop {
             let cause = self.apply_all(&mut watcher, &view).await;
             let (next, map, revision) = loop {
@@ -246,7 +250,7 @@ impl<T: Send + Sync + 'static> Source<T> {
     }
 
     /// Applies changes until the watcher is too slow, or ends with an error.
-    async fn apply_all(&self, watcher: &mut Watcher, view: &View<T>) -> Option<Error> {
+    async fn apply_all(&self, watcher: &mut Watcher, view: &LiveState<T>) -> Option<Error> {
         loop {
             match watcher.next().await {
                 Some(Ok(WatchEvent::Batch { revision, changes, .. })) => {

@@ -1,6 +1,6 @@
 //! Locks with a fencing token.
 
-use super::queue::{self, Entry, Place};
+use super::queue::{self, Place, QueueRequest};
 use super::{Lease, Store, TxnRequest};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
@@ -39,7 +39,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub fn lock(&self, name: impl AsRef<[u8]>) -> LockRequest {
-        LockRequest { entry: Entry::new(self, name), wait: None }
+        LockRequest { entry: QueueRequest::new(self, name), wait: None }
     }
 
     /// Waits for the lock `name` like [`lock`](Self::lock), but at most for `wait`.
@@ -47,7 +47,7 @@ impl Store {
     /// # Errors
     /// [`Error::Held`] if somebody else still holds it; and as [`lock`](Self::lock).
     pub fn lock_within(&self, name: impl AsRef<[u8]>, wait: Duration) -> LockRequest {
-        LockRequest { entry: Entry::new(self, name), wait: Some(wait) }
+        LockRequest { entry: QueueRequest::new(self, name), wait: Some(wait) }
     }
 
     /// Takes the lock `name` if it is free and nobody waits for it.
@@ -96,7 +96,7 @@ impl Store {
 #[derive(Debug)]
 #[must_use = "a lock is requested only when this is awaited"]
 pub struct LockRequest {
-    entry: Entry,
+    entry: QueueRequest,
     wait: Option<Duration>,
 }
 

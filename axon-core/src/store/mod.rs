@@ -46,7 +46,7 @@ use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{
     Authored, Command, Delete, DeleteOutcome, EditAccess, Idempotent, Outcome, RangeTooLarge,
-    check_len, check_pair,
+    check_key_value, check_len,
 };
 use crate::machine::idempotency::KEY_BYTES_MAX;
 use crate::mvcc::View;
@@ -543,7 +543,7 @@ impl Store {
     }
 
     fn check_key(&self, key: &[u8]) -> Result<(), Error> {
-        check_pair(key, &[], &self.inner.config().limits)
+        check_key_value(key, &[], &self.inner.config().limits)
     }
 }
 

@@ -5,8 +5,8 @@
 //! content of a revision never changes, so that any replica that has applied it can serve the later
 //! pages.
 
-use super::cursor::{Place, bad_cursor, fingerprint};
-use super::scan::{Budget, Capacity, Child, Collector, Count, Deadline, Folder, Pairs, Scan};
+use super::cursor::{CursorPosition, bad_cursor, fingerprint};
+use super::scan::{Budget, Capacity, Child, Collector, Count, Deadline, Folder, KeyValues, Scan};
 use super::typed::decode;
 use super::{Cursor, DeletedRange, Json, KeyValueStream, Live, Snapshot, Store, Watch};
 use crate::error::{ConfigError, Error};
@@ -222,12 +222,12 @@ impl Query {
         let capacity = self.capacity()?;
         let deadline = Deadline::after(self.store.timeout);
         let started = self.start(&[]).await?;
-        let collector = Pairs { items: Vec::new(), capacity, keys_only: self.keys_only };
-        let (Pairs { items, .. }, more) =
+        let collector = KeyValues { items: Vec::new(), capacity, keys_only: self.keys_only };
+        let (KeyValues { items, .. }, more) =
             started.collect(collector, self.is_small(), deadline).await?;
         let last = items.last().filter(|_| more);
         Ok(Page {
-            next: last.map(|last| started.cursor(Place::Key(last.key.clone()))),
+            next: last.map(|last| started.cursor(CursorPosition::Key(last.key.clone()))),
             items,
             revision: started.snapshot.revision(),
             applied_index: started.snapshot.applied_index(),
@@ -504,7 +504,7 @@ impl StartedQuery {
     }
 
     /// Returns the cursor of the next page when this one ended at `place`.
-    fn cursor(&self, place: Place) -> Cursor {
+    fn cursor(&self, place: CursorPosition) -> Cursor {
         let Self { cluster, query, .. } = *self;
         Cursor { cluster, query, revision: self.snapshot.revision(), place }
     }

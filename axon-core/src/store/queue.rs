@@ -41,7 +41,7 @@ pub(super) async fn places(
             let page = snapshot.page(&range, PAGE_ITEMS, PAGE_BYTES)?;
             let Some(last) = page.last() else { break };
             range.start = Bound::Excluded(last.key.clone());
-            places.extend(page.into_iter().filter(|pair| is_place(pair, &prefix)));
+            places.extend(page.into_iter().filter(|key_value| is_place(key_value, &prefix)));
         }
         places.sort_unstable_by_key(|place| place.create_revision);
         Ok((snapshot.revision(), places))
@@ -57,15 +57,15 @@ fn key_of(name: &[u8], lease: LeaseId) -> Bytes {
     [name, b"/", lease.to_string().as_bytes()].concat().into()
 }
 
-/// Reports whether `pair` is a place, not another key or a place in the queue of a longer name.
-fn is_place(pair: &KeyValue, prefix: &[u8]) -> bool {
-    let lease = std::str::from_utf8(&pair.key[prefix.len()..]).ok();
-    pair.lease.is_some() && pair.lease == lease.and_then(|lease| lease.parse().ok())
+/// Reports whether `key_value` is a place, not another key or a place in the queue of a longer name.
+fn is_place(key_value: &KeyValue, prefix: &[u8]) -> bool {
+    let lease = std::str::from_utf8(&key_value.key[prefix.len()..]).ok();
+    key_value.lease.is_some() && key_value.lease == lease.and_then(|lease| lease.parse().ok())
 }
 
 /// How a place is entered.
 #[derive(Debug, Clone)]
-pub(super) struct Entry {
+pub(super) struct QueueRequest {
     pub(super) store: Store,
     pub(super) name: Bytes,
     pub(super) ttl: Duration,
@@ -73,7 +73,7 @@ pub(super) struct Entry {
     pub(super) lease: Option<Lease>,
 }
 
-impl Entry {
+impl QueueRequest {
     pub(super) fn new(store: &Store, name: impl AsRef<[u8]>) -> Self {
         Self { store: store.plain(), name: key_bytes(name), ttl: TTL_DEFAULT, lease: None }
     }

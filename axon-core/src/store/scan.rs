@@ -4,7 +4,7 @@
 //! steps of a bounded number of rows and bytes, each on a thread that may block. Between steps the
 //! deadline is checked, and other tasks run. A [`Collector`] decides what becomes of the key-values.
 
-use super::cursor::Place;
+use super::cursor::CursorPosition;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::rows::Version;
 use crate::mvcc::View;
@@ -97,11 +97,11 @@ impl Scan {
                 rows += 1;
                 bytes += key.len() + version.as_ref().map_or(0, |version| version.value.len());
                 spent = rows >= budget.rows || bytes >= budget.bytes;
-                let last = spent.then(|| Place::Key(key.clone()));
+                let last = spent.then(|| CursorPosition::Key(key.clone()));
                 left_at =
                     match version.map_or(Flow::Continue, |version| collector.take(key, version)) {
                         Flow::Continue => last,
-                        Flow::Skip(prefix) => Some(Place::Child(prefix)),
+                        Flow::Skip(prefix) => Some(CursorPosition::Child(prefix)),
                         Flow::Full => return Ok(StepEnd::Full),
                     };
                 if left_at.is_some() {
@@ -183,7 +183,7 @@ impl Capacity {
 }
 
 /// Combines a key with its version, with or without the value.
-fn pair(key: Bytes, mut version: Version, keys_only: bool) -> KeyValue {
+fn key_value(key: Bytes, mut version: Version, keys_only: bool) -> KeyValue {
     if keys_only {
         version.value = Bytes::new();
     }
@@ -191,19 +191,22 @@ fn pair(key: Bytes, mut version: Version, keys_only: bool) -> KeyValue {
 }
 
 /// Collects key-values.
-pub(super) struct Pairs {
+pub(super) struct KeyValues {
     pub(super) items: Vec<KeyValue>,
     pub(super) capacity: Capacity,
     pub(super) keys_only: bool,
 }
 
-impl Collector for Pairs {
+impl Collector for KeyValues {
     fn take(&mut self, key: Bytes, version: Version) -> Flow {
-        let pair = pair(key, version, self.keys_only);
-        if !self.capacity.reserve(pair.key.len() + pair.value.len(), self.items.is_empty()) {
+        let key_value = key_value(key, version, self.keys_only);
+        if !self
+            .capacity
+            .reserve(key_value.key.len() + key_value.value.len(), self.items.is_empty())
+        {
             return Flow::Full;
         }
-        self.items.push(pair);
+        self.items.push(key_value);
         Flow::Continue
     }
 }
@@ -227,7 +230,7 @@ pub(super) struct Folder {
     pub(super) items: Vec<KeyValue>,
     pub(super) children: Vec<Child>,
     /// The last item or child.
-    pub(super) last: Option<Place>,
+    pub(super) last: Option<CursorPosition>,
     pub(super) capacity: Capacity,
     pub(super) keys_only: bool,
 }
@@ -247,23 +250,23 @@ impl Collector for Folder {
     fn take(&mut self, key: Bytes, version: Version) -> Flow {
         let is_first = self.last.is_none();
         let Some(len) = self.child(&key) else {
-            let pair = pair(key, version, self.keys_only);
-            if !self.capacity.reserve(pair.key.len() + pair.value.len(), is_first) {
+            let key_value = key_value(key, version, self.keys_only);
+            if !self.capacity.reserve(key_value.key.len() + key_value.value.len(), is_first) {
                 return Flow::Full;
             }
-            self.last = Some(Place::Key(pair.key.clone()));
-            self.items.push(pair);
+            self.last = Some(CursorPosition::Key(key_value.key.clone()));
+            self.items.push(key_value);
             return Flow::Continue;
         };
         let prefix = &key[..len];
         // The keys of a child are adjacent.
-        let is_last = matches!(&self.last, Some(Place::Child(last)) if last == prefix);
+        let is_last = matches!(&self.last, Some(CursorPosition::Child(last)) if last == prefix);
         if !is_last {
             if !self.capacity.reserve(len, is_first) {
                 return Flow::Full;
             }
             let prefix = Bytes::copy_from_slice(prefix);
-            self.last = Some(Place::Child(prefix.clone()));
+            self.last = Some(CursorPosition::Child(prefix.clone()));
             self.children.push(Child { prefix, count: 0 });
         }
         let Some(child) = self.children.last_mut() else { return Flow::Continue };

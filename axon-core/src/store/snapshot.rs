@@ -89,7 +89,7 @@ impl Snapshot {
     /// [`Error::LeaseNotFound`].
     pub fn lease_owner(&self, lease: LeaseId) -> Result<Option<String>, Error> {
         let row = self.view.row(Space::Sessions, &leases::row_key(lease))?;
-        let owner = leases::Lease::decode(&row.ok_or(Error::LeaseNotFound { lease })?)?.owner;
+        let owner = leases::LeaseRow::decode(&row.ok_or(Error::LeaseNotFound { lease })?)?.owner;
         Ok((!owner.is_empty()).then(|| String::from_utf8_lossy(&owner).into_owned()))
     }
 

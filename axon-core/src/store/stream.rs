@@ -4,7 +4,7 @@
 //! most two chunks are in memory, each of about 1,000 key-values or 1 MiB.
 
 use super::Snapshot;
-use super::scan::{Budget, Capacity, Pairs, Scan, StepEnd};
+use super::scan::{Budget, Capacity, KeyValues, Scan, StepEnd};
 use crate::error::Error;
 use crate::runtime::{self, TaskRuntime};
 use crate::types::{KeyValue, LogIndex, NodeId, Revision};
@@ -22,7 +22,7 @@ pub struct KeyValueStream {
     revision: Revision,
     applied_index: LogIndex,
     served_by: NodeId,
-    pairs: BoxStream<'static, Result<KeyValue, Error>>,
+    key_values: BoxStream<'static, Result<KeyValue, Error>>,
     /// Dropped last: the key-values are read on it.
     runtime: TaskRuntime,
 }
@@ -34,7 +34,7 @@ impl fmt::Debug for KeyValueStream {
 }
 
 /// Key-values, and the scan that continues after them.
-type PairChunk = (Vec<KeyValue>, Option<Scan>);
+type StreamChunk = (Vec<KeyValue>, Option<Scan>);
 
 impl KeyValueStream {
     pub(super) fn start(
@@ -46,20 +46,20 @@ impl KeyValueStream {
         let first = scan.map(|scan| read(scan, keys_only));
         let chunks = stream::try_unfold(first, move |reading| async move {
             let Some(reading) = reading else { return Ok(None) };
-            let (pairs, rest) = match reading.await {
+            let (key_values, rest) = match reading.await {
                 Ok(chunk) => chunk?,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime, or the node of a simulation, shuts down.
                 Err(_) => return Err(Error::ShutDown),
             };
             let next = rest.map(|rest| read(rest, keys_only));
-            Ok(Some((stream::iter(pairs).map(Ok::<_, Error>), next)))
+            Ok(Some((stream::iter(key_values).map(Ok::<_, Error>), next)))
         });
         Self {
             revision: snapshot.revision(),
             applied_index: snapshot.applied_index(),
             served_by: snapshot.served_by(),
-            pairs: Box::pin(chunks.try_flatten()),
+            key_values: Box::pin(chunks.try_flatten()),
             runtime,
         }
     }
@@ -93,10 +93,10 @@ impl KeyValueStream {
 }
 
 /// Starts to read a chunk, before the stream is polled for it.
-fn read(mut scan: Scan, keys_only: bool) -> JoinHandle<Result<PairChunk, Error>> {
+fn read(mut scan: Scan, keys_only: bool) -> JoinHandle<Result<StreamChunk, Error>> {
     runtime::spawn(runtime::blocking(move || {
         let capacity = Capacity { items: usize::MAX, bytes: usize::MAX };
-        let mut collector = Pairs { items: Vec::new(), capacity, keys_only };
+        let mut collector = KeyValues { items: Vec::new(), capacity, keys_only };
         let step = scan.step(&mut collector, Budget::STEP)?;
         let rest = (step == StepEnd::More).then_some(scan);
         Ok((collector.items, rest))
@@ -107,7 +107,7 @@ impl Stream for KeyValueStream {
     type Item = Result<KeyValue, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { pairs, runtime, .. } = &mut *self;
-        runtime.poll(|| pairs.as_mut().poll_next(context))
+        let Self { key_values, runtime, .. } = &mut *self;
+        runtime.poll(|| key_values.as_mut().poll_next(context))
     }
 }

@@ -72,8 +72,8 @@ impl Codec for Json {
 }
 
 /// Decodes the value of a key-value. The error names its key.
-pub(super) fn decode<T: DeserializeOwned, C: Codec>(pair: &KeyValue) -> Result<T, Error> {
-    C::decode(&pair.value).map_err(|error| invalid(&pair.key, &error))
+pub(super) fn decode<T: DeserializeOwned, C: Codec>(key_value: &KeyValue) -> Result<T, Error> {
+    C::decode(&key_value.value).map_err(|error| invalid(&key_value.key, &error))
 }
 
 fn invalid(key: &Bytes, error: &impl fmt::Display) -> Error {
@@ -142,7 +142,7 @@ where
     /// As [`Store::get`]; [`Error::Value`] with the key if the value is invalid.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
         let found = self.store.get(self.full(key)).await?;
-        found.map(|pair| decode::<T, C>(&pair)).transpose()
+        found.map(|key_value| decode::<T, C>(&key_value)).transpose()
     }
 
     /// Stores `value` under `key`.
@@ -234,7 +234,9 @@ where
         let mut found = self.store.get(&key).await?;
         loop {
             let (value, expected) = match &found {
-                Some(pair) => (Some(decode::<T, C>(pair)?), Expect::ModRevision(pair.mod_revision)),
+                Some(key_value) => {
+                    (Some(decode::<T, C>(key_value)?), Expect::ModRevision(key_value.mod_revision))
+                }
                 None => (absent(), Expect::Absent),
             };
             let Some(mut value) = value else { return Ok(None) };

@@ -82,7 +82,7 @@ fn due(replica: &Replica, history: History) -> Revision {
         History::LatestOnly => replica.reader().view().revision(),
         History::Keep { age, .. } => {
             let now = ClusterTime::at(replica.cluster_clock().now_millis());
-            replica.reader().registers().older_than(age, now).unwrap_or_default()
+            replica.reader().metadata().older_than(age, now).unwrap_or_default()
         }
     }
 }

@@ -34,7 +34,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const SLOW_AFTER: Duration = Duration::from_secs(5);
 /// How long a write or sync of the log may take before the disk counts as stalled; or `sync_p99_max`, if it is
 /// longer.
-const HUNG_AFTER: Duration = Duration::from_secs(2);
+const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// The pause between two transfers because of slow syncs: leadership must not flap.
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -193,11 +193,11 @@ pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Durati
     loop {
         tokio::time::sleep(INTERVAL).await;
         let log = replica.log_metrics();
-        let hung_now =
-            check_hang(&replica, Duration::from_micros(log.pending_micros), sync_p99_max);
+        let is_stalled =
+            check_stall(&replica, Duration::from_micros(log.pending_micros), sync_p99_max);
         let p99 = Duration::from_micros(log.sync_p99_micros);
         let (lasts, started) = slow.update(p99 > sync_p99_max);
-        if started && !hung_now {
+        if started && !is_stalled {
             let text = format!(
                 "slow disk: fsync p99 {} ms, limit {} ms",
                 p99.as_millis(),
@@ -209,14 +209,14 @@ pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Durati
             continue;
         }
         let allowed = replica.admission().policy();
-        if (hung_now || allowed.is_low() && !allowed.rejects_writes)
+        if (is_stalled || allowed.is_low() && !allowed.rejects_writes)
             && runtime::now() >= unfit_retry_at
         {
             unfit_retry_at = runtime::now() + RETRY_INTERVAL;
             let reason =
-                if hung_now { "disk I/O is stalled" } else { "leader is low on disk space" };
+                if is_stalled { "disk I/O is stalled" } else { "leader is low on disk space" };
             if let Some(target) = most_complete(&replica) {
-                hand_over(&replica, target, reason).await;
+                transfer_leadership(&replica, target, reason).await;
             }
         } else if lasts && runtime::now() >= slow_retry_at {
             let Some((target, theirs)) = fastest(&replica, p99 / 2) else { continue };
@@ -226,28 +226,28 @@ pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Durati
                 p99.as_millis(),
                 theirs.as_millis()
             );
-            hand_over(&replica, target, &reason).await;
+            transfer_leadership(&replica, target, &reason).await;
         }
     }
 }
 
 /// Reports whether the disk is stalled, and records when that starts and ends.
-fn check_hang(replica: &Replica, pending: Duration, sync_p99_max: Duration) -> bool {
-    let hung_now = pending > HUNG_AFTER.max(sync_p99_max);
-    let hung = replica.admission().set_hangs(hung_now);
-    if hung_now && !hung {
+fn check_stall(replica: &Replica, pending: Duration, sync_p99_max: Duration) -> bool {
+    let is_stalled = pending > STALLED_AFTER.max(sync_p99_max);
+    let was_stalled = replica.admission().set_stalled(is_stalled);
+    if is_stalled && !was_stalled {
         let text = format!(
             "disk I/O is stalled: a log write has been pending for {} ms",
             pending.as_millis()
         );
         replica.events().record(EventKind::DiskSlow, text);
-    } else if hung && !hung_now {
+    } else if was_stalled && !is_stalled {
         replica.events().record(EventKind::DiskBack, "disk I/O has resumed");
     }
-    hung_now
+    is_stalled
 }
 
-async fn hand_over(replica: &Replica, target: NodeId, reason: &str) {
+async fn transfer_leadership(replica: &Replica, target: NodeId, reason: &str) {
     if let Err(error) = replica.transfer_leadership_to(target, reason).await {
         tracing::warn!("leadership transfer to id {target} failed ({reason}): {error}");
     }
@@ -258,7 +258,7 @@ fn candidates(replica: &Replica) -> impl Iterator<Item = NodeId> {
     let voters = replica.members().into_iter().filter(|(_, _, voter)| *voter);
     let answers = |id: NodeId| {
         let sync = replica.peers().report(id).map(|report| report.pong.sync_p99_micros);
-        sync.is_some_and(|micros| Duration::from_micros(micros) < HUNG_AFTER)
+        sync.is_some_and(|micros| Duration::from_micros(micros) < STALLED_AFTER)
     };
     let fit = move |id: &NodeId| *id != replica.id() && has_space(replica, *id) && answers(*id);
     voters.map(|(id, ..)| id).filter(fit)

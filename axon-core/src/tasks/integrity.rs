@@ -323,7 +323,7 @@ pub(crate) async fn quarantine(
         }
     }
     if rejoins {
-        replica.hand_over("state hash differs from the majority").await;
+        replica.step_down("state hash differs from the majority").await;
     } else {
         tokio::time::sleep(HALT_DELAY).await;
     }
@@ -387,7 +387,7 @@ async fn handle_damage(replica: &Replica, error: &StorageError) {
         .events()
         .record(EventKind::StateDiffers, format!("this replica's state is corrupt: {error}"));
     if replica.members().len() > 1 {
-        replica.hand_over("state hash differs from the majority").await;
+        replica.step_down("state hash differs from the majority").await;
         let deadline = runtime::now() + MAJORITY_DEADLINE;
         while runtime::now() < deadline {
             if let Err(error) = propose(replica, NoteHash).await {

@@ -178,7 +178,7 @@ impl MembershipRepair {
     async fn repair_membership(&self, replica: &Replica) -> Result<(), Error> {
         // From here on, this replica has applied everything that its predecessors have done.
         replica.linearize(REPAIR_DEADLINE).await?;
-        if replica.reader().registers().cluster_id.is_none() {
+        if replica.reader().metadata().cluster_id.is_none() {
             let myself = replica.peers().myself();
             let bootstrap = Bootstrap { cluster_id: myself.cluster_id, last_node_id: myself.id };
             replica.propose(&LoggedCommand::repeatable(bootstrap), REPAIR_DEADLINE).await?;

@@ -38,10 +38,10 @@ const ED25519_PREFIX: [u8; 16] =
 
 /// What a replica authenticates with: the cluster's secret, or a key of its own with a certificate.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(Kind);
+pub struct Secret(SecretKind);
 
 #[derive(Clone, PartialEq, Eq)]
-enum Kind {
+enum SecretKind {
     /// The cluster's secret, then another one that is accepted during a rotation.
     Shared(Vec<[u8; 32]>),
     Certified {
@@ -87,7 +87,7 @@ impl Secret {
                  rotation";
             return Err(ConfigError { setting: "secret", reason: reason.into() });
         }
-        Ok(Self(Kind::Shared(keys)))
+        Ok(Self(SecretKind::Shared(keys)))
     }
 
     /// Uses a node's own key (PKCS #8, on the curve P-256) instead of the cluster's secret.
@@ -104,7 +104,7 @@ impl Secret {
             let reason = "the certificate is invalid, or does not match the private key".into();
             return Err(ConfigError { setting: "secret", reason });
         }
-        Ok(Self(Kind::Certified {
+        Ok(Self(SecretKind::Certified {
             private_key: private_key.into(),
             certificate: certificate.into(),
         }))
@@ -112,7 +112,7 @@ impl Secret {
 
     /// Returns what replicas without a secret use. Everybody knows it.
     pub(crate) fn public() -> Self {
-        Self(Kind::Shared(vec![[0; 32]]))
+        Self(SecretKind::Shared(vec![[0; 32]]))
     }
 
     /// Returns the keys for `purpose`: the one to use, and the others to accept. A
@@ -124,23 +124,23 @@ impl Secret {
             tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
         };
         match &self.0 {
-            Kind::Shared(secrets) => secrets.iter().map(derive).collect(),
-            Kind::Certified { .. } => Vec::new(),
+            SecretKind::Shared(secrets) => secrets.iter().map(derive).collect(),
+            SecretKind::Certified { .. } => Vec::new(),
         }
     }
 
     pub(crate) fn certificate(&self) -> Option<&Certificate> {
         match &self.0 {
-            Kind::Shared(_) => None,
-            Kind::Certified { certificate, .. } => Some(certificate),
+            SecretKind::Shared(_) => None,
+            SecretKind::Certified { certificate, .. } => Some(certificate),
         }
     }
 
     /// Returns the key that this replica proves to its peers, in PKCS #8.
     pub(crate) fn private_key(&self) -> Vec<u8> {
         match &self.0 {
-            Kind::Shared(_) => [&ED25519_PREFIX[..], &self.keys(PEERS)[0]].concat(),
-            Kind::Certified { private_key, .. } => private_key.clone(),
+            SecretKind::Shared(_) => [&ED25519_PREFIX[..], &self.keys(PEERS)[0]].concat(),
+            SecretKind::Certified { private_key, .. } => private_key.clone(),
         }
     }
 

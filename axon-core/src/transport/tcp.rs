@@ -39,7 +39,7 @@ use tokio::time::Instant;
 const PREAMBLE: [u8; 4] = *b"AXP\x01";
 
 /// How long an unauthenticated connection may take to prove the secret, and then to be accepted.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most unauthenticated connections. A replica has at most a few dozen peers.
 const HALF_OPEN_MAX: usize = 128;
@@ -93,12 +93,12 @@ impl TcpTransport {
         let secret = secret.cloned().unwrap_or_else(Secret::public);
         let (keys, _) = watch::channel(Arc::new(Keys::new(&secret)));
         let (sender, accepted) = mpsc::channel(ACCEPTED_MAX);
-        let greeter = Greeter {
+        let acceptor = Acceptor {
             keys: keys.subscribe(),
             accepted: sender,
             last_logged: std::sync::Mutex::default(),
         };
-        let listening = AbortOnDrop(runtime::spawn(accept_all(listener, Arc::new(greeter))));
+        let listening = AbortOnDrop(runtime::spawn(accept_all(listener, Arc::new(acceptor))));
         let (accepted, listening) = (Mutex::new(accepted), Mutex::new(Some(listening)));
         Ok(Self { local, keys, accepted, listening })
     }
@@ -177,13 +177,13 @@ fn check_preamble(theirs: [u8; PREAMBLE.len()]) -> io::Result<()> {
     }
 }
 
-async fn accept_all(listener: TcpListener, greeter: Arc<Greeter>) {
+async fn accept_all(listener: TcpListener, acceptor: Arc<Acceptor>) {
     let mut half_open: Unauthenticated<IpAddr> = Unauthenticated::new(HALF_OPEN_MAX);
     loop {
         match listener.accept().await {
             Ok((socket, peer)) => {
-                let greeter = greeter.clone();
-                half_open.admit(peer.ip(), async move { greeter.greet(socket, peer).await });
+                let acceptor = acceptor.clone();
+                half_open.admit(peer.ip(), async move { acceptor.handshake(socket, peer).await });
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a peer connection; retrying");
@@ -194,16 +194,17 @@ async fn accept_all(listener: TcpListener, greeter: Arc<Greeter>) {
 }
 
 /// Authenticates connections, and passes them on to `accept`.
-struct Greeter {
+struct Acceptor {
     keys: watch::Receiver<Arc<Keys>>,
     accepted: mpsc::Sender<Channel>,
     last_logged: std::sync::Mutex<Option<Instant>>,
 }
 
-impl Greeter {
-    async fn greet(&self, socket: TcpStream, peer: SocketAddr) {
-        let greeted = tokio::time::timeout(GREETING_TIMEOUT, self.authenticate(socket, peer)).await;
-        if let Err(reason) = greeted.unwrap_or_else(|late| Err(late.into())) {
+impl Acceptor {
+    async fn handshake(&self, socket: TcpStream, peer: SocketAddr) {
+        let authenticated =
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, self.authenticate(socket, peer)).await;
+        if let Err(reason) = authenticated.unwrap_or_else(|late| Err(late.into())) {
             tracing::debug!(%peer, %reason, "closed a connection whose handshake failed");
         }
     }

@@ -5,13 +5,12 @@
 //! the calls can have left, and the workload continues on it, with further power cuts. `AXON_POWER_CUT_SEEDS`
 //! sets the number of workloads (default 6).
 
-use axon_core::error::StorageError;
+use axon_core::LogIndex;
+use axon_core::internals::Rng;
 use axon_core::storage::disk::Disk;
 use axon_core::storage::{
     Completion, LogRecord, LogState, LogStore, PurgeMark, Result, StorageError,
 };
-use axon_core::testing::rng::Rng;
-use axon_core::types::LogIndex;
 use axon_testkit::simulate;
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Retention of the log: one replica in memory, in simulated time.
 
-use axon_core::transport::memory::MemNetwork;
-use axon_core::types::LogIndex;
+use axon_core::LogIndex;
+use axon_core::internals::transport::memory::MemNetwork;
 use axon_testkit::replicas;
 use std::time::Duration;
 

@@ -34,7 +34,7 @@ fn users_roles_and_tokens_survive_a_restart() {
         assert_eq!(replica.apply(None, trusted(edit)), Outcome::Done);
         assert_eq!(replica.reload(), replica.machine);
     }
-    assert_eq!(replica.machine.registers.revision, Revision(1), "data is not changed");
+    assert_eq!(replica.machine.metadata.revision, Revision(1), "data is not changed");
     let before = replica.store.0.clone();
     let refused = replica.apply(None, trusted(set_user(&[])));
     assert!(matches!(refused, Outcome::Refused(_)), "{refused:?}");

@@ -50,7 +50,7 @@ fn the_compacted_revision_never_decreases_or_exceeds_the_newest() {
     assert_eq!(replica.compact(3), Outcome::Compacted(Revision(3)));
     assert_eq!(replica.compact(2), Outcome::Compacted(Revision(3)));
     assert_eq!(replica.compact(u64::MAX), Outcome::Compacted(Revision(4)));
-    assert_eq!(replica.machine.registers.revision, Revision(4));
+    assert_eq!(replica.machine.metadata.revision, Revision(4));
     assert_eq!(replica.count(Space::Changes), 3, "nothing is swept yet");
 }
 
@@ -103,7 +103,7 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
         .apply(None, Command::DeleteRange(DeleteRange { range: KeyRange::all(), limit: u64::MAX }));
     assert_eq!(replica.count(Space::Kv), 0, "under one revision");
     replica.compact(u64::MAX);
-    while replica.machine.registers.swept_revision <= Revision(keys) {
+    while replica.machine.metadata.swept_revision <= Revision(keys) {
         replica.sweep(u64::MAX);
     }
     assert_eq!(replica.count(Space::History), 2 * SWEEP_ROWS_MAX);
@@ -133,7 +133,7 @@ fn history_ages_by_the_stamps_and_never_gets_younger() {
     let mut replica = Replica::default();
     let age = Duration::from_millis(HOUR);
     let old =
-        |replica: &Replica, now| replica.machine.registers.older_than(age, ClusterTime::at(now));
+        |replica: &Replica, now| replica.machine.metadata.older_than(age, ClusterTime::at(now));
     for minute in 0..60 {
         replica.stamp = minute * 60_000;
         replica.put("k", minute.to_string());
@@ -145,7 +145,7 @@ fn history_ages_by_the_stamps_and_never_gets_younger() {
         replica.put("k", "from the past");
         assert_eq!(old(&replica, last), None, "nothing is an hour old");
     }
-    assert_eq!(replica.machine.registers.clock.millis(), last);
+    assert_eq!(replica.machine.metadata.clock.millis(), last);
     let (early, late) = (old(&replica, HOUR), old(&replica, HOUR + 120_000));
     assert_eq!((early, late), (Some(Revision(1)), Some(Revision(3))), "two minutes in");
     // Without further writes everything becomes old.

@@ -70,7 +70,7 @@ proptest! {
                 }
             };
             prop_assert_eq!(outcome, expected);
-            prop_assert!(replica.machine.registers.idempotency_keys() >= known.len() as u64);
+            prop_assert!(replica.machine.metadata.idempotency_keys() >= known.len() as u64);
             if place % batch == 0 {
                 replica.end_batch();
                 prop_assert_eq!(&replica.reload(), &replica.machine);
@@ -78,7 +78,7 @@ proptest! {
         }
         replica.end_batch();
         prop_assert_eq!(&replica.reload(), &replica.machine);
-        let revisions = [&replica, &plain].map(|replica| replica.machine.registers.revision);
+        let revisions = [&replica, &plain].map(|replica| replica.machine.metadata.revision);
         prop_assert_eq!(revisions[0], revisions[1]);
     }
 }
@@ -89,14 +89,14 @@ fn expired_keys_are_removed_two_at_a_time() {
     for number in 0..5_u8 {
         replica.apply(None, once(vec![number], 0, put(b"k", b"v")));
     }
-    assert_eq!(replica.machine.registers.idempotency_keys(), 5);
+    assert_eq!(replica.machine.metadata.idempotency_keys(), 5);
     replica.stamp += EXPIRES_MILLIS - 1;
     replica.apply(None, once("young", 0, put(b"k", b"v")));
-    assert_eq!(replica.machine.registers.idempotency_keys(), 6, "none is expired");
+    assert_eq!(replica.machine.metadata.idempotency_keys(), 6, "none is expired");
     replica.stamp += 1;
     for count in [5, 4, 4, 5] {
         replica.apply(None, once(format!("{count}/{}", replica.index), 0, put(b"k", b"v")));
-        assert_eq!(replica.machine.registers.idempotency_keys(), count);
+        assert_eq!(replica.machine.metadata.idempotency_keys(), count);
         replica.reload();
     }
 }
@@ -109,14 +109,14 @@ fn the_oldest_of_too_many_keys_is_removed() {
     replica.apply(None, once("second", 0, put()));
     replica.apply(None, once("third", 0, put()));
     // As if there were many more keys.
-    replica.machine.registers.idempotency_next = KEYS_MAX;
+    replica.machine.metadata.idempotency_next = KEYS_MAX;
     let again = |replica: &mut Replica, key| match replica.apply(None, once(key, 0, put())) {
         Outcome::Put(PutOutcome { revision, .. }) => revision,
         other => panic!("{other:?}"),
     };
     assert_eq!(again(&mut replica, "oldest"), Revision(2), "this many keys are stored");
     assert_eq!(again(&mut replica, "new"), Revision(5));
-    assert_eq!(replica.machine.registers.idempotency_keys(), KEYS_MAX);
+    assert_eq!(replica.machine.metadata.idempotency_keys(), KEYS_MAX);
     assert_eq!(again(&mut replica, "second"), Revision(3));
     assert_eq!(again(&mut replica, "oldest"), Revision(6), "its key was removed");
     assert_eq!(again(&mut replica, "third"), Revision(4));

@@ -6,7 +6,7 @@ use axon_core::internals::machine::commands::{
     CheckpointLeases, Command, ExpireLeases, GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome,
     TxnOutcome,
 };
-use axon_core::internals::machine::leases::{self, Lease};
+use axon_core::internals::machine::leases::{self, LeaseRow};
 use axon_core::internals::machine::rows;
 use axon_core::limits::RANGE_KEYS_MAX;
 use axon_core::storage::Space;
@@ -52,11 +52,11 @@ impl Replica {
     }
 
     /// Returns the leases, and the lease of each key, according to the rows of leases.
-    fn lease_rows(&self) -> (BTreeMap<LeaseId, Lease>, BTreeMap<Bytes, LeaseId>) {
+    fn lease_rows(&self) -> (BTreeMap<LeaseId, LeaseRow>, BTreeMap<Bytes, LeaseId>) {
         let (mut known, mut keys) = (BTreeMap::new(), BTreeMap::new());
         for ((_, row_key), row) in self.session_rows() {
             if let Some(lease) = leases::lease_of(row_key) {
-                known.insert(lease, Lease::decode(row).unwrap());
+                known.insert(lease, LeaseRow::decode(row).unwrap());
             } else if row_key[0] == 0xfd {
                 let lease = LeaseId(u64::from_be_bytes(row_key[1..9].try_into().unwrap()));
                 let before = keys.insert(leases::leased_key(row_key.clone()).unwrap(), lease);
@@ -78,7 +78,7 @@ proptest! {
         let mut replica = Replica::default();
         for (place, op) in ops.into_iter().enumerate() {
             let (leases, before) = (replica.lease_rows().0, replica.leases_of_keys());
-            let revision = replica.machine.registers.revision;
+            let revision = replica.machine.metadata.revision;
             let outcome = replica.apply(None, op.clone());
             let ended: BTreeSet<LeaseId> = match op {
                 Command::RevokeLease(RevokeLease { lease }) => {
@@ -102,16 +102,16 @@ proptest! {
                 prop_assert_eq!(&now, &expected);
                 let with_keys: BTreeSet<&LeaseId> =
                     before.values().filter(|lease| ended.contains(lease)).collect();
-                let revisions = replica.machine.registers.revision.0 - revision.0;
+                let revisions = replica.machine.metadata.revision.0 - revision.0;
                 prop_assert_eq!(revisions, with_keys.len() as u64, "one revision a lease");
             }
             let (known, keys) = replica.lease_rows();
             prop_assert!(ended.iter().all(|lease| !known.contains_key(lease)));
             prop_assert_eq!(&keys, &now);
             prop_assert!(keys.values().all(|lease| known.contains_key(lease)));
-            let registers = &replica.machine.registers;
-            prop_assert_eq!(registers.leases, known.len() as u64);
-            prop_assert_eq!(registers.leased_keys, keys.len() as u64);
+            let metadata = &replica.machine.metadata;
+            prop_assert_eq!(metadata.leases, known.len() as u64);
+            prop_assert_eq!(metadata.leased_keys, keys.len() as u64);
             if place % batch == 0 {
                 replica.end_batch();
                 prop_assert_eq!(&replica.reload(), &replica.machine);
@@ -131,7 +131,7 @@ fn a_lease_is_created_once_and_a_missing_one_changes_nothing() {
     assert_eq!(replica.apply(None, attach("k", KeyLease::Keep)), Outcome::KeyNotFound);
     let keep_value = TxnOp::PutLeased { key: "k".into(), value: None, lease: A.into() };
     assert_eq!(replica.apply(None, txn(vec![keep_value])), Outcome::KeyNotFound);
-    assert_eq!(replica.machine.registers.revision, Revision(1));
+    assert_eq!(replica.machine.metadata.revision, Revision(1));
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_lease_with_very_many_keys_ends_in_steps_and_accepts_no_more() {
         let puts = keys.map(|number| TxnOp::put_leased(format!("{number:06}"), "v", A));
         replica.apply(None, txn(puts.collect()));
     }
-    let revision = replica.machine.registers.revision.0;
+    let revision = replica.machine.metadata.revision.0;
     assert_eq!(replica.apply(None, revoke(A)), revoked(revision + 1, RANGE_KEYS_MAX, true));
     assert_eq!(replica.apply(None, attach("k", A)), Outcome::LeaseNotFound(A));
     assert_eq!(replica.lease_rows().0[&A].remaining_millis, 0);
@@ -197,7 +197,7 @@ fn the_remaining_time_is_recorded_but_never_revives_a_lease() {
     };
     for (remaining, stored) in [(3_000, 3_000), (0, 1), (9_000, 5_000)] {
         replica.apply(None, checkpoint(A, remaining));
-        let lease = Lease { ttl_millis: 5_000, remaining_millis: stored, owner: Bytes::new() };
+        let lease = LeaseRow { ttl_millis: 5_000, remaining_millis: stored, owner: Bytes::new() };
         assert_eq!(replica.lease_rows().0, BTreeMap::from([(A, lease)]));
     }
     replica.apply(None, checkpoint(B, 5));

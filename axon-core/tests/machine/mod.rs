@@ -12,11 +12,11 @@ use axon_core::internals::machine::commands::{
     AllocateNode, Bootstrap, Command, Delete, DeleteOutcome, LoggedCommand, OpenSession, Outcome,
     Put, PutOutcome,
 };
-use axon_core::internals::machine::leases::{Lease, ROWS_FROM};
+use axon_core::internals::machine::leases::{LeaseRow, ROWS_FROM};
 use axon_core::internals::machine::nodes::Joiners;
 use axon_core::internals::machine::rows::{self, Version};
 use axon_core::internals::machine::session::{IDLE_MAX, SESSIONS_MAX, WINDOW};
-use axon_core::internals::machine::{Batch, Change, ReadRows, Registers, StateMachine};
+use axon_core::internals::machine::{Batch, Change, Metadata, ReadRows, StateMachine};
 use axon_core::internals::runtime::codec;
 use axon_core::internals::types::{RequestId, SessionId};
 use axon_core::status::Member;
@@ -124,11 +124,11 @@ impl Replica {
     /// Rebuilds the state machine from its rows, as a restart does.
     fn reload(&self) -> StateMachine {
         assert_eq!(self.session_rows().count() as u64, self.machine.session_rows());
-        let registers = Registers::decode(&self.machine.registers.encode()).unwrap();
+        let metadata = Metadata::decode(&self.machine.metadata.encode()).unwrap();
         let joiners = Joiners::decode(&self.machine.joiners.encode()).unwrap();
         let sessions = self.session_rows().filter(|((_, key), _)| **key < *ROWS_FROM);
         let sessions = sessions.map(|((_, key), row)| Ok((key.clone(), row.clone())));
-        StateMachine::load(registers, joiners, sessions).unwrap()
+        StateMachine::load(metadata, joiners, sessions).unwrap()
     }
 }
 
@@ -253,11 +253,11 @@ proptest! {
         let _ = rows::history(&row);
         let _ = rows::changes(&row);
         let _ = rows::history_key(&row);
-        let _ = Registers::decode(&row);
+        let _ = Metadata::decode(&row);
         let _ = Joiners::decode(&row);
-        let _ = Lease::decode(&row);
+        let _ = LeaseRow::decode(&row);
         let session = std::iter::once(Ok((rows::number_key(1), row.clone())));
-        let _ = StateMachine::load(Registers::default(), Joiners::default(), session);
+        let _ = StateMachine::load(Metadata::default(), Joiners::default(), session);
         let mut replica = Replica::default();
         let _ = replica.apply_bytes(Some(&row));
     }
@@ -362,5 +362,5 @@ fn a_cluster_is_bootstrapped_once() {
     assert!(matches!(replica.apply(None, bootstrap(8)), Outcome::Refused(_)));
     let allocate = Command::AllocateNode(AllocateNode { nonce: 1, member: Member::default() });
     assert_eq!(replica.apply(None, allocate), Outcome::NodeAllocated(NodeId(4)));
-    assert_eq!(replica.reload().registers.cluster_id, Some(ClusterId(9)));
+    assert_eq!(replica.reload().metadata.cluster_id, Some(ClusterId(9)));
 }

@@ -3,7 +3,6 @@
 use super::commands::{any_command, any_txn, any_write};
 use super::model::Model;
 use super::{Replica, hex, history_key, put, request};
-use axon_core::Error;
 use axon_core::internals::machine::commands::{
     Command, DeleteRange, DeleteRangeOutcome, Idempotent, OpOutcome, OpenSession, Outcome, Put,
     RangeTooLarge, TxnOutcome,
@@ -15,7 +14,7 @@ use axon_core::limits::{
     ANSWER_BYTES_MAX, COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX, RANGE_BYTES_MAX, RANGE_KEYS_MAX,
 };
 use axon_core::storage::Space;
-use axon_core::{Compare, KeyRange, KeyValue, Op as TxnOp, Relation, Revision, Target, Txn};
+use axon_core::{Compare, Error, KeyRange, KeyValue, Op as TxnOp, Relation, Revision, Target, Txn};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -133,7 +132,7 @@ proptest! {
                 (again, _) => again,
             };
             prop_assert_eq!(&again, &first, "a repeated request changes nothing");
-            prop_assert_eq!(replica.machine.registers.revision.0, revision);
+            prop_assert_eq!(replica.machine.metadata.revision.0, revision);
         }
         replica.end_batch();
         prop_assert_eq!(&replica.reload(), &replica.machine);
@@ -315,7 +314,7 @@ fn a_transaction_that_would_remove_too_many_keys_is_rejected() {
 
     let outcome = replica.apply(None, ranges([range(0, 5), range(5, max)]));
     let Outcome::Txn(done) = outcome else { panic!("{outcome:?}") };
-    assert_eq!(done.revision, machine.registers.revision.next());
+    assert_eq!(done.revision, machine.metadata.revision.next());
     let row = &replica.store.0[&(Space::Changes, rows::number_key(done.revision.0))];
     assert_eq!(rows::changes(row).unwrap().len(), max);
 }

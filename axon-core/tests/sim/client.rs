@@ -7,11 +7,8 @@
 
 use crate::record::Record;
 use crate::world::{Instance, World};
-use axon_core::Error;
-use axon_core::store::{Expect, Store};
-use axon_core::testing::rng::Rng;
-use axon_core::txn::{Compare, Op, Relation};
-use axon_core::types::{KeyRange, Revision};
+use axon_core::internals::Rng;
+use axon_core::{Compare, Error, Expect, KeyRange, Op, Relation, Revision, Store};
 use axon_testkit::history::{
     Action, Answer, Condition, Found, Known, Operand, Outcome, Pair, Span, TxnStep,
 };

@@ -5,8 +5,7 @@
 //! * Once nobody keeps them alive and there is a leader, all leases end: see `finish`.
 
 use crate::world::{Instance, World};
-use axon_core::internals::runtime;
-use axon_core::testing::rng::Rng;
+use axon_core::internals::{Rng, runtime};
 use axon_core::{Error, Leadership, LeaseId, LockGuard, Op, Revision, TxnRequest};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

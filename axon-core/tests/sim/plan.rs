@@ -6,9 +6,9 @@
 
 use axon_core::Config;
 use axon_core::config::History;
+use axon_core::internals::Rng;
 use axon_core::internals::storage::wal::WalConfig;
 use axon_core::internals::transport::memory::Faults;
-use axon_core::testing::rng::Rng;
 use std::time::Duration;
 
 /// Kinds of faults.

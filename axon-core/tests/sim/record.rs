@@ -1,7 +1,7 @@
 //! The history of a run, shared by all clients and watchers, for the checker.
 
 use crate::trace::Trace;
-use axon_core::types::Revision;
+use axon_core::Revision;
 use axon_testkit::history::{
     Action, History, OpId, Outcome, Span, Start, Violation, WatchId, WatchMessage,
 };

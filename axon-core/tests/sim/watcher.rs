@@ -2,11 +2,9 @@
 
 use crate::record::Record;
 use crate::world::{Instance, World};
-use axon_core::Error;
-use axon_core::runtime::{self, simulation};
-use axon_core::store::Store;
-use axon_core::testing::rng::Rng;
-use axon_core::types::{KeyRange, Revision};
+use axon_core::internals::Rng;
+use axon_core::internals::runtime::{self, simulation};
+use axon_core::{Error, KeyRange, Revision, Store};
 use axon_testkit::history::{Start, WatchId, WatchMessage};
 use futures_util::StreamExt;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,17 +1,17 @@
 //! Compaction deletes exactly the compacted rows, and the bytes of the history are counted.
 
 use super::support::{Map, Replica, logged, put, rows, sample_commands, simulate};
-use axon_core::machine::Registers;
-use axon_core::machine::commands::{
+use axon_core::Revision;
+use axon_core::internals::machine::Metadata;
+use axon_core::internals::machine::commands::{
     Command, Compact, Delete, DeleteOutcome, LoggedCommand, Outcome, Put, PutOutcome, Sweep,
     SweepOutcome,
 };
-use axon_core::machine::rows::{history_key, number};
-use axon_core::mvcc::transfer::{SnapshotSink, SnapshotSource};
-use axon_core::mvcc::{Totals, View, scrub};
-use axon_core::storage::memory::MemState;
+use axon_core::internals::machine::rows::{history_key, number};
+use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
+use axon_core::internals::mvcc::{Totals, View, scrub};
+use axon_core::internals::storage::memory::MemState;
 use axon_core::storage::{Space, StateStore};
-use axon_core::types::Revision;
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -177,7 +177,7 @@ proptest! {
             replica.checkpoint().await;
             assert_eq!(scrub(&*store.view().unwrap()).unwrap(), replica.reader().view().totals());
 
-            // In one batch, without restarts: the same rows, registers and totals, byte for byte.
+            // In one batch, without restarts: the same rows, metadata and totals, byte for byte.
             let unbatched_store = MemState::new();
             let mut unbatched = Replica::open(unbatched_store.clone()).unwrap();
             unbatched.apply(&commands);
@@ -250,14 +250,14 @@ fn registers_keep_their_layout() {
     // Format, revision, compacted, clock, last node, swept, idempotency keys (2), samples, leases (2).
     let mut row = vec![1, 7, 4, 0xac, 2, 3, 2, 5, 6, 0, 8, 9];
     row.extend_from_slice(&10_u128.to_be_bytes());
-    let registers = Registers::decode(&Bytes::from(row.clone())).unwrap();
-    let Registers { revision, compacted_revision, swept_revision, .. } = registers;
+    let metadata = Metadata::decode(&Bytes::from(row.clone())).unwrap();
+    let Metadata { revision, compacted_revision, swept_revision, .. } = metadata;
     assert_eq!([revision.0, compacted_revision.0, swept_revision.0], [7, 4, 2]);
-    assert_eq!((registers.clock.millis(), registers.last_node_id.0), (300, 3));
-    assert_eq!((registers.idempotency_first, registers.idempotency_next), (5, 6));
-    assert_eq!((registers.leases, registers.leased_keys), (8, 9));
-    assert_eq!(registers.cluster_id.unwrap().0, 10);
-    assert_eq!(registers.encode(), row);
-    let impossible = Registers { swept_revision: Revision(5), ..registers };
-    assert!(Registers::decode(&impossible.encode()).is_err(), "swept, but not compacted");
+    assert_eq!((metadata.clock.millis(), metadata.last_node_id.0), (300, 3));
+    assert_eq!((metadata.idempotency_first, metadata.idempotency_next), (5, 6));
+    assert_eq!((metadata.leases, metadata.leased_keys), (8, 9));
+    assert_eq!(metadata.cluster_id.unwrap().0, 10);
+    assert_eq!(metadata.encode(), row);
+    let impossible = Metadata { swept_revision: Revision(5), ..metadata };
+    assert!(Metadata::decode(&impossible.encode()).is_err(), "swept, but not compacted");
 }

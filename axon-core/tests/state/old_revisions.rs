@@ -2,9 +2,9 @@
 //! that stores the whole key space of every revision.
 
 use super::support::{Replica, logged, put, settle, simulate};
-use axon_core::machine::commands::{Compact, Delete, Put, Sweep};
-use axon_core::mvcc::View;
-use axon_core::storage::memory::MemState;
+use axon_core::internals::machine::commands::{Compact, Delete, Put, Sweep};
+use axon_core::internals::mvcc::View;
+use axon_core::internals::storage::memory::MemState;
 use axon_core::storage::{Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
 use axon_core::{KeyRange, KeyValue, LogIndex, Revision};
 use bytes::Bytes;

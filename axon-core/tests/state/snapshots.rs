@@ -69,8 +69,8 @@ fn a_snapshot_is_installed_unchanged_and_survives_a_restart() {
         assert_eq!(to.reader().checkpoint_position(), from.state.position());
         assert_eq!(*applied.borrow_and_update(), from.state.position().index);
         assert_eq!(to.hash(), from.hash());
-        assert_eq!(to.reader().registers(), from.reader().registers());
-        assert_eq!(to.reader().registers().cluster_id, Some(CLUSTER));
+        assert_eq!(to.reader().metadata(), from.reader().metadata());
+        assert_eq!(to.reader().metadata().cluster_id, Some(CLUSTER));
 
         // Both continue alike.
         let mut from = from;

@@ -3,11 +3,13 @@
 use axon_core::internals::machine::commands::{
     AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put, packed,
 };
-use axon_core::error::StorageError;
-use axon_core::state::{Position, State, StateEntry, StateReader, View};
-use axon_core::storage::memory::MemState;
-use axon_core::storage::{Replacement, Result, RowChange, Space, StateStore, StateView};
-use axon_core::types::{ClusterId, LogIndex, NodeId, RequestId, SessionId};
+use axon_core::internals::mvcc::{Position, State, StateEntry, StateReader, View};
+use axon_core::internals::storage::memory::MemState;
+use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::storage::{
+    Replacement, Result, RowChange, Space, StateStore, StateView, StorageError,
+};
+use axon_core::{ClusterId, LogIndex, NodeId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -1,16 +1,12 @@
 //! Unauthenticated connections to the peer port of real replicas: they learn nothing and change nothing.
 
-use axon_core::commands::{Command, LoggedCommand, Put};
-use axon_core::config::Origin;
-use axon_core::config::Secret;
-use axon_core::error::{Error, RefusalCode, TransportError};
-use axon_core::machine::commands::{Command, LoggedCommand, Put};
-use axon_core::runtime::codec;
-use axon_core::transport::Lane;
-use axon_core::transport::rpc::{self, Client, Hello};
-use axon_core::transport::tcp::TcpTransport;
-use axon_core::types::NodeId;
-use axon_core::{Cluster, codec};
+use axon_core::config::{Origin, Secret};
+use axon_core::internals::machine::commands::{Command, LoggedCommand, Put};
+use axon_core::internals::runtime::codec;
+use axon_core::internals::transport::rpc::{self, Client, Hello};
+use axon_core::internals::transport::tcp::TcpTransport;
+use axon_core::transport::{Lane, RefusalCode, TransportError};
+use axon_core::{Cluster, Error, NodeId};
 use axon_testkit::replicas::{self, config};
 use axon_testkit::until;
 use std::path::Path;
@@ -116,8 +112,11 @@ async fn an_unauthenticated_client_learns_and_changes_nothing() {
 async fn a_replica_without_the_secret_cannot_join_and_reports_why() {
     let root = tempfile::tempdir().unwrap();
     let ([first, _second], address) = start_two(root.path()).await;
-    let joining =
-        Cluster::start(config(root.path(), "third", Origin::Join(vec![address]))).await.unwrap();
+    let joining = Cluster::builder()
+        .config(config(root.path(), "third", Origin::Join(vec![address])))
+        .start()
+        .await
+        .unwrap();
     until("it reports the reason", async || match joining.readiness() {
         Err(Error::NotReady { reason }) => reason.contains("the secrets differ").then_some(()),
         _ => None,

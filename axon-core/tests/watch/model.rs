@@ -3,12 +3,12 @@
 
 use super::world::{PROGRESS_INTERVAL, World, compact};
 use crate::state::support::{delete, logged, put, settle, simulate};
+use axon_core::internals::Rng;
 use axon_core::internals::machine::commands::{
     DeleteOutcome, DeleteRange, DeleteRangeOutcome, LoggedCommand, Outcome, PutOutcome, Sweep,
     TxnOutcome,
 };
 use axon_core::internals::mvcc::watch::{Feed, Interest, WatchChange, WatchEvent};
-use axon_core::testing::rng::Rng;
 use axon_core::{KeyRange, KeyValue, Revision, Txn};
 use bytes::Bytes;
 use futures_util::StreamExt;

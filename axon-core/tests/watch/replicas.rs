@@ -1,8 +1,6 @@
 //! Watches of real replicas: real disks, real sockets, in one process.
 
-use axon_core::store::{Store, WatchChange, WatchEvent, Watcher};
-use axon_core::types::{KeyRange, Revision};
-use axon_core::{Cluster, Error};
+use axon_core::{Cluster, Error, KeyRange, Revision, Store, WatchChange, WatchEvent, Watcher};
 use axon_testkit::{replicas, until};
 use futures_util::StreamExt;
 use std::path::Path;

@@ -18,7 +18,7 @@ use crate::data_dir::DataDir;
 use crate::data_dir::files::{if_exists, replace_file, sync_directory};
 use crate::data_dir::manifest::{Desired, Manifest, NodeName};
 use crate::error::{StartError, at};
-use axon_core::types::{ClusterId, NodeId};
+use axon_core::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::ffi::OsString;

@@ -11,7 +11,7 @@
 
 use super::files::{if_exists, replace_file};
 use crate::error::{FileError, at};
-use axon_core::types::{ClusterId, NodeId};
+use axon_core::{ClusterId, NodeId};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -32,7 +32,7 @@ pub mod manifest;
 pub mod manifest_store;
 
 use crate::error::{FileError, at};
-use axon_core::types::ClusterId;
+use axon_core::ClusterId;
 use files::{if_exists, private_directory, replace_file, sync_directory};
 use manifest::{Manifest, NodeName};
 use serde::{Deserialize, Serialize};

@@ -19,7 +19,7 @@ use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
 use crate::journal::events::EventLog;
 use crate::wire::{Event, Exit, Severity, millis};
-use axon_core::types::ClusterId;
+use axon_core::ClusterId;
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
 use std::io;
 use std::sync::Arc;

@@ -134,7 +134,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::supervisor::client::Observation;
     use crate::supervisor::lifecycle::{Failures, Phase};
-    use axon_core::types::LogIndex;
+    use axon_core::LogIndex;
     use std::time::Duration;
 
     /// The status of a node in a cluster of the voters 1 and 2 and the learner 3.

@@ -188,7 +188,7 @@ pub struct Integrity {
     pub scrubbed_age_ms: Option<u64>,
     /// Why the state is suspected corrupt, so that the node serves nothing; null if it is healthy.
     #[schema(required = true)]
-    pub doubt: Option<String>,
+    pub corruption: Option<String>,
 }
 
 impl From<status::Status> for Status {
@@ -234,7 +234,7 @@ impl From<status::Status> for Status {
                 noted_index: status.integrity.noted_index,
                 scrubbed_index: status.integrity.scrubbed_index,
                 scrubbed_age_ms: status.integrity.scrubbed_age.map(millis),
-                doubt: status.integrity.doubt,
+                corruption: status.integrity.corruption,
             },
             disk: status.disk.map(disk),
             version: VERSION.into(),
@@ -459,7 +459,7 @@ mod tests {
                 noted_index: Some(LogIndex(35)),
                 scrubbed_index: Some(LogIndex(30)),
                 scrubbed_age: Some(Duration::from_secs(2)),
-                doubt: None,
+                corruption: None,
             },
             sync_p99: Duration::from_micros(1250),
             disk: Some(status::DiskStatus { free: 5_000, total: 9_000, low: false }),

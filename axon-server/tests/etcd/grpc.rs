@@ -1,6 +1,6 @@
 //! The protocol of gRPC, with messages written byte by byte.
 
-use axon_core::types::LeaseId;
+use axon_core::LeaseId;
 use axon_server::{Options, Token};
 use axon_testkit::server::{PATIENCE, Server};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Tests single keys: raw bodies, entity tags, conditions and revisions.
 
 use super::{JSON, rejects_parameter, request};
-use axon_core::types::Limits;
+use axon_core::config::Limits;
 use axon_server::Options;
 use axon_testkit::server::Server;
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use axon_core::config::Secret;
 use axon_core::internals::transport::rpc::{self, Hello, PROTOCOL};
 use axon_core::internals::transport::tcp::TcpTransport;
 use axon_core::transport::{Channel, FRAME_BYTES_MAX, Lane};
-use axon_core::types::{ClusterId, NodeId};
+use axon_core::{ClusterId, NodeId};
 use axon_testkit::ensure;
 use axon_testkit::harness::Check;
 use bytes::Bytes;

@@ -26,7 +26,7 @@ pub use wait::{DEADLINE, try_until, until, within};
 /// Runs `test` on one thread with a paused clock. The same seed gives the same run.
 #[cfg(feature = "simulation")]
 pub fn simulate<F: Future>(seed: u64, test: F) -> F::Output {
-    use axon_core::runtime::simulation;
+    use axon_core::internals::runtime::simulation;
 
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();

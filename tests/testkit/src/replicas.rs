@@ -1,17 +1,17 @@
 //! Clusters of replicas in this process.
 //!
-//! Unlike [`TestCluster`](axon_core::testing::cluster::TestCluster), which is for the tests of a service, this
+//! Unlike [`TestCluster`](axon_core::testing::TestCluster), which is for the tests of a service, this
 //! leaves settings, disks and network to the test, and hands it the replicas: dropping one is a crash.
 //! Replicas are numbered from 1, and replica `number` is at index `number - 1`.
 
 use crate::{DEADLINE, until};
-use axon_core::cluster::Builder;
 use axon_core::config::Origin;
-use axon_core::error::{StorageError, TransportError};
-use axon_core::runtime::simulation;
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::Status;
-use axon_core::transport::memory::MemNetwork;
-use axon_core::{Cluster, Config, Error};
+use axon_core::storage::StorageError;
+use axon_core::transport::TransportError;
+use axon_core::{Builder, Cluster, Config, Error};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ async fn peer_address(first: &Cluster) -> String {
 /// Starts a replica that has crashed or stopped, once its directory and its address are released.
 pub async fn restart(config: Config) -> Cluster {
     until("the replica's directory and address are released", async || {
-        match Cluster::start(config.clone()).await {
+        match Cluster::builder().config(config.clone()).start().await {
             Ok(replica) => Some(replica),
             Err(
                 Error::Storage(StorageError::Locked { .. })

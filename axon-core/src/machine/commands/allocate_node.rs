@@ -20,11 +20,11 @@ impl ReplicatedCommand for AllocateNode {
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         // `Bootstrap` records the id of the first node. Before it, that id could be handed out again.
-        if context.registers.cluster_id.is_none() {
+        if context.metadata.cluster_id.is_none() {
             let reason = "the cluster is not bootstrapped yet; try again";
             return Ok(Outcome::Refused(reason.into()).into());
         }
-        let id = context.joiners.allocate(&mut context.registers.last_node_id, self.nonce);
+        let id = context.joiners.allocate(&mut context.metadata.last_node_id, self.nonce);
         Ok(Outcome::NodeAllocated(id).into())
     }
 }

@@ -25,11 +25,11 @@ impl ReplicatedCommand for Bootstrap {
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         let Self { cluster_id, last_node_id } = self;
-        let known = *context.registers.cluster_id.get_or_insert(cluster_id);
+        let known = *context.metadata.cluster_id.get_or_insert(cluster_id);
         if known != cluster_id {
             return Ok(Outcome::Refused(format!("this is cluster {known} already")).into());
         }
-        context.registers.last_node_id = context.registers.last_node_id.max(last_node_id);
+        context.metadata.last_node_id = context.metadata.last_node_id.max(last_node_id);
         Ok(Outcome::Done.into())
     }
 }

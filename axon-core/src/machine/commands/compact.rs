@@ -1,7 +1,7 @@
 //! Compacts the history: old revisions can no longer be read.
 
 use super::{CommandResult, Outcome, ReplicatedCommand};
-use crate::machine::{Context, ReadRows, Registers};
+use crate::machine::{Context, Metadata, ReadRows};
 use crate::storage::Result;
 use crate::types::Revision;
 use serde::{Deserialize, Serialize};
@@ -16,18 +16,18 @@ pub struct Compact {
 
 impl Compact {
     /// Raises the compacted revision to `upto`, at most to the store's revision.
-    pub(crate) fn raise(registers: &mut Registers, upto: Revision) {
-        let upto = upto.min(registers.revision);
-        if upto > registers.compacted_revision {
-            registers.compacted_revision = upto;
-            registers.revision_times.drop_below(upto);
+    pub(crate) fn raise(metadata: &mut Metadata, upto: Revision) {
+        let upto = upto.min(metadata.revision);
+        if upto > metadata.compacted_revision {
+            metadata.compacted_revision = upto;
+            metadata.revision_times.drop_below(upto);
         }
     }
 }
 
 impl ReplicatedCommand for Compact {
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        Self::raise(context.registers, self.upto);
-        Ok(Outcome::Compacted(context.registers.compacted_revision).into())
+        Self::raise(context.metadata, self.upto);
+        Ok(Outcome::Compacted(context.metadata.compacted_revision).into())
     }
 }

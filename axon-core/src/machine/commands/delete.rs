@@ -1,8 +1,8 @@
 //! Removes a key.
 
 use super::outcome::stored;
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_pair};
-use crate::machine::kv::{self, Edit};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value};
+use crate::machine::kv::{self, KeyEdit};
 use crate::machine::{Context, ReadRows};
 use crate::storage::Result;
 use crate::types::{Limits, Revision};
@@ -31,16 +31,16 @@ impl ReplicatedCommand for Delete {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn check(&self, limits: &Limits) -> Checked {
-        check_pair(&self.key, &[], limits)
+        check_key_value(&self.key, &[], limits)
     }
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         let Self { key } = self;
-        let before = kv::current(context.registers, context.rows, &key)?;
-        let edit = before.map(|before| Edit::removal(key, before));
-        let previous = edit.as_ref().and_then(Edit::previous);
-        let edits: Vec<Edit> = edit.into_iter().collect();
-        let revision = kv::commit(context.registers, context.batch, edits);
+        let before = kv::current(context.metadata, context.rows, &key)?;
+        let edit = before.map(|before| KeyEdit::removal(key, before));
+        let previous = edit.as_ref().and_then(KeyEdit::previous);
+        let edits: Vec<KeyEdit> = edit.into_iter().collect();
+        let revision = kv::commit(context.metadata, context.batch, edits);
         Ok(Outcome::Deleted(DeleteOutcome { revision, previous }).into())
     }
 }

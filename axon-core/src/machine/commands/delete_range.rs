@@ -36,10 +36,10 @@ impl ReplicatedCommand for DeleteRange {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        let removals = kv::removals(context.registers, context.rows, &self.range)?;
+        let removals = kv::removals(context.metadata, context.rows, &self.range)?;
         let (edits, more) = kv::step(removals, self.limit.clamp(1, RANGE_KEYS_MAX))?;
         let deleted = edits.len() as u64;
-        let revision = kv::commit(context.registers, context.batch, edits);
+        let revision = kv::commit(context.metadata, context.batch, edits);
         Ok(Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more }).into())
     }
 }

@@ -30,7 +30,7 @@ impl ReplicatedCommand for EditAccess {
             return Ok(Outcome::Refused(reason::NOT_AUTHORIZED.into()).into());
         }
         let mut changed = (**context.access).clone();
-        let at = Applied { index: context.index, millis: context.registers.clock.millis() };
+        let at = Applied { index: context.index, millis: context.metadata.clock.millis() };
         let mut items = match changed.apply(self.edit, at) {
             Ok(items) => items,
             Err(reason) => return Ok(Outcome::Refused(reason).into()),

@@ -44,7 +44,7 @@ impl ReplicatedCommand for ExpireLeases {
 
 /// Returns the user who has attached all keys of a lease; `None` if there were several, or that is not known any more.
 fn attached_by<R: ReadRows>(context: &Context<'_, R>, lease: LeaseId) -> Result<Option<Bytes>> {
-    let Context { registers, rows: store, access, .. } = context;
+    let Context { metadata, rows: store, access, .. } = context;
     if access.users.is_empty() {
         return Ok(None);
     }
@@ -53,7 +53,7 @@ fn attached_by<R: ReadRows>(context: &Context<'_, R>, lease: LeaseId) -> Result<
     let mut known = None;
     for row in store.scan(Space::Sessions, start.map(AsRef::as_ref), end.map(AsRef::as_ref))? {
         let key = leases::leased_key(row?.0)?;
-        let Some(current) = kv::current(registers, *store, &key)? else { return Ok(None) };
+        let Some(current) = kv::current(metadata, *store, &key)? else { return Ok(None) };
         let revision = rows::number_key(current.version.mod_revision.0);
         let Some(changes) = store.get(Space::Changes, &revision)? else { return Ok(None) };
         let author = rows::author(&changes)?;

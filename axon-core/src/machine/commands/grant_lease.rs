@@ -24,15 +24,15 @@ impl ReplicatedCommand for GrantLease {
     }
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        let Context { registers, rows: store, batch, index, .. } = context;
+        let Context { metadata, rows: store, batch, index, .. } = context;
         let lease = match self.lease {
             Some(lease) if leases::read(*store, lease)?.is_some() => {
                 return Ok(Outcome::LeaseExists(lease).into());
             }
             Some(lease) => lease,
-            None => leases::choose_id(registers, *store, *index, batch.position, 0)?,
+            None => leases::choose_id(metadata, *store, *index, batch.position, 0)?,
         };
-        leases::grant(registers, batch, lease, self.ttl_millis);
+        leases::grant(metadata, batch, lease, self.ttl_millis);
         Ok(Outcome::LeaseGranted(lease).into())
     }
 }

@@ -197,7 +197,7 @@ pub(crate) fn check(encoded: &[u8], limits: &Limits, cluster_version: u16) -> Re
 }
 
 /// Checks a key and its value.
-pub(crate) fn check_pair(key: &[u8], value: &[u8], limits: &Limits) -> Checked {
+pub(crate) fn check_key_value(key: &[u8], value: &[u8], limits: &Limits) -> Checked {
     if key.is_empty() {
         return Err(Error::EmptyKey);
     }

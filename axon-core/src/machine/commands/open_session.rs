@@ -13,7 +13,7 @@ pub struct OpenSession;
 impl ReplicatedCommand for OpenSession {
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         let id = SessionId(context.index.0);
-        context.sessions.open(id, context.registers.clock);
+        context.sessions.open(id, context.metadata.clock);
         Ok(Outcome::SessionOpened(id).into())
     }
 }

@@ -55,8 +55,8 @@ impl Outcome {
 
     /// Counts the bytes of the key-values that it carries.
     #[must_use]
-    pub fn pair_bytes(&self) -> usize {
-        if let Self::Txn(done) = self { done.pair_bytes() } else { 0 }
+    pub fn key_value_bytes(&self) -> usize {
+        if let Self::Txn(done) = self { done.key_value_bytes() } else { 0 }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Stores a value.
 
 use super::outcome::stored;
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_pair};
-use crate::machine::kv::{self, Edit};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value};
+use crate::machine::kv::{self, KeyEdit};
 use crate::machine::{Context, ReadRows};
 use crate::storage::Result;
 use crate::types::{Limits, Revision};
@@ -33,15 +33,15 @@ impl ReplicatedCommand for Put {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn check(&self, limits: &Limits) -> Checked {
-        check_pair(&self.key, &self.value, limits)
+        check_key_value(&self.key, &self.value, limits)
     }
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         let Self { key, value } = self;
-        let before = kv::current(context.registers, context.rows, &key)?;
-        let edit = Edit { key, before, value: Some(value), lease: None };
+        let before = kv::current(context.metadata, context.rows, &key)?;
+        let edit = KeyEdit { key, before, value: Some(value), lease: None };
         let previous = edit.previous();
-        let revision = kv::commit(context.registers, context.batch, [edit]);
+        let revision = kv::commit(context.metadata, context.batch, [edit]);
         Ok(Outcome::Put(PutOutcome { revision, previous }).into())
     }
 }

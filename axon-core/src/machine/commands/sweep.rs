@@ -49,11 +49,11 @@ stored!(SweepOutcome { upto, more });
 
 impl ReplicatedCommand for Sweep {
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        let Context { registers, rows: store, batch, .. } = context;
-        let compacted = registers.compacted_revision;
-        let first = registers.swept_revision.next();
+        let Context { metadata, rows: store, batch, .. } = context;
+        let compacted = metadata.compacted_revision;
+        let first = metadata.swept_revision.next();
         if first > compacted {
-            let upto = registers.swept_revision;
+            let upto = metadata.swept_revision;
             return Ok(Outcome::Swept(SweepOutcome { upto, more: false }).into());
         }
         let (start, end) = (rows::number_key(first.0), rows::number_key(compacted.0));
@@ -78,12 +78,12 @@ impl ReplicatedCommand for Sweep {
                 }
             }
             step.remove(Space::Changes, key, row);
-            registers.swept_revision = Revision(revision);
+            metadata.swept_revision = Revision(revision);
             if step.is_full() {
                 break;
             }
         }
-        let upto = registers.swept_revision;
+        let upto = metadata.swept_revision;
         Ok(Outcome::Swept(SweepOutcome { upto, more: upto < compacted }).into())
     }
 }

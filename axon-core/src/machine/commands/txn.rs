@@ -11,12 +11,12 @@
 
 use super::outcome::{Stored, stored};
 use super::{
-    Checked, CommandResult, Outcome, ReplicatedCommand, check_lease, check_pair, check_ttl,
+    Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value, check_lease, check_ttl,
 };
 use crate::error::Error;
-use crate::machine::kv::{self, Current, Edit};
+use crate::machine::kv::{self, Current, KeyEdit};
 use crate::machine::rows::{Reader, Version, put_varint};
-use crate::machine::{Context, ReadRows, Registers, corrupt, leases};
+use crate::machine::{Context, Metadata, ReadRows, corrupt, leases};
 use crate::storage::Result;
 use crate::txn::{
     ANSWER_BYTES_MAX, Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, RANGE_BYTES_MAX,
@@ -90,12 +90,12 @@ impl ReplicatedCommand for Txn {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn check(&self, limits: &Limits) -> Checked {
-        self.when.iter().try_for_each(|compare| check_pair(&compare.key, &[], limits))?;
+        self.when.iter().try_for_each(|compare| check_key_value(&compare.key, &[], limits))?;
         self.then.iter().chain(&self.or_else).try_for_each(|op| match op {
-            Op::Get { key } | Op::Delete { key } => check_pair(key, &[], limits),
-            Op::Put { key, value } => check_pair(key, value, limits),
+            Op::Get { key } | Op::Delete { key } => check_key_value(key, &[], limits),
+            Op::Put { key, value } => check_key_value(key, value, limits),
             Op::PutLeased { key, value, lease } => {
-                check_pair(key, value.as_deref().unwrap_or_default(), limits)?;
+                check_key_value(key, value.as_deref().unwrap_or_default(), limits)?;
                 match lease {
                     KeyLease::None | KeyLease::Keep => Ok(()),
                     KeyLease::Attached(lease) => check_lease(*lease),
@@ -112,7 +112,7 @@ impl ReplicatedCommand for Txn {
             return Ok(Outcome::Refused(describe(&fault)).into());
         }
         let mut execution = Execution {
-            registers: context.registers,
+            metadata: context.metadata,
             store: context.rows,
             index: context.index,
             position: context.batch.position,
@@ -130,10 +130,10 @@ impl ReplicatedCommand for Txn {
             return Ok(rejection.into());
         }
         for (lease, ttl_millis) in granted {
-            leases::grant(context.registers, context.batch, lease, ttl_millis);
+            leases::grant(context.metadata, context.batch, lease, ttl_millis);
         }
         let edits = edits.into_values().collect::<Vec<_>>();
-        let revision = kv::commit(context.registers, context.batch, edits);
+        let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
         Ok(CommandResult { stored, reads })
     }
@@ -149,11 +149,11 @@ fn describe(fault: &Error) -> String {
 
 /// A running transaction: the changes and reads so far.
 struct Execution<'a, R> {
-    registers: &'a Registers,
+    metadata: &'a Metadata,
     store: &'a R,
     index: LogIndex,
     position: usize,
-    edits: BTreeMap<Bytes, Edit>,
+    edits: BTreeMap<Bytes, KeyEdit>,
     /// The new leases, each with its time to live.
     granted: Vec<(LeaseId, u64)>,
     /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` if it is too large.
@@ -181,9 +181,9 @@ impl<R: ReadRows> Execution<'_, R> {
         Ok(match op {
             Op::Get { key } => self.get(key)?,
             Op::Put { key, value } => {
-                let before = kv::current(self.registers, self.store, &key)?;
+                let before = kv::current(self.metadata, self.store, &key)?;
                 let version = before.as_ref().map_or(0, |before| before.version.version);
-                let previous = self.edit(Edit { key, before, value: Some(value), lease: None });
+                let previous = self.edit(KeyEdit { key, before, value: Some(value), lease: None });
                 OpOutcome::Put { version: version.saturating_add(1), previous }
             }
             Op::PutLeased { key, value, lease } => self.put_leased(key, value, lease)?,
@@ -192,8 +192,8 @@ impl<R: ReadRows> Execution<'_, R> {
                 OpOutcome::Deleted { previous: None }
             }
             Op::Delete { key } => {
-                let before = kv::current(self.registers, self.store, &key)?;
-                let edit = before.map(|before| Edit::removal(key, before));
+                let before = kv::current(self.metadata, self.store, &key)?;
+                let edit = before.map(|before| KeyEdit::removal(key, before));
                 OpOutcome::Deleted { previous: edit.and_then(|edit| self.edit(edit)) }
             }
             Op::DeleteRange { range } => {
@@ -207,7 +207,7 @@ impl<R: ReadRows> Execution<'_, R> {
     }
 
     /// Adds an edit, and returns the revision that it supersedes.
-    fn edit(&mut self, edit: Edit) -> Option<Revision> {
+    fn edit(&mut self, edit: KeyEdit) -> Option<Revision> {
         let previous = edit.previous();
         self.edits.insert(edit.key.clone(), edit);
         previous
@@ -219,7 +219,7 @@ impl<R: ReadRows> Execution<'_, R> {
         value: Option<Bytes>,
         lease: KeyLease,
     ) -> Result<OpOutcome> {
-        let before = kv::current(self.registers, self.store, &key)?;
+        let before = kv::current(self.metadata, self.store, &key)?;
         let current = before.as_ref().map(|before| &before.version);
         let (version, lease_before) =
             current.map_or((0, None), |current| (current.version, current.lease));
@@ -239,13 +239,13 @@ impl<R: ReadRows> Execution<'_, R> {
             KeyLease::New { ttl_millis } => {
                 let nth = self.granted.len();
                 let lease =
-                    leases::choose_id(self.registers, self.store, self.index, self.position, nth)?;
+                    leases::choose_id(self.metadata, self.store, self.index, self.position, nth)?;
                 self.granted.push((lease, ttl_millis));
                 Some(lease)
             }
         };
         let value = Some(value.unwrap_or_default());
-        let previous = self.edit(Edit { key, before, value, lease });
+        let previous = self.edit(KeyEdit { key, before, value, lease });
         Ok(OpOutcome::Put { version: version.saturating_add(1), previous })
     }
 
@@ -265,7 +265,7 @@ impl<R: ReadRows> Execution<'_, R> {
 
     fn delete_range(&mut self, range: &KeyRange) -> Result<u64> {
         let mut deleted = 0;
-        for edit in kv::removals(self.registers, self.store, range)? {
+        for edit in kv::removals(self.metadata, self.store, range)? {
             let edit = edit?;
             if self.edits.contains_key(&edit.key) {
                 continue;
@@ -288,11 +288,11 @@ impl<R: ReadRows> Execution<'_, R> {
 
     /// Returns the current version of a key, and the revision at which it can be read later.
     fn current(&self, key: &Bytes) -> Result<(Revision, Option<Version>)> {
-        let before = self.registers.revision;
+        let before = self.metadata.revision;
         if let Some(edit) = self.edits.get(key) {
             return Ok((before.next(), edit.after(before.next())));
         }
-        let current = kv::current(self.registers, self.store, key)?;
+        let current = kv::current(self.metadata, self.store, key)?;
         Ok((before, current.map(|current| current.version)))
     }
 
@@ -300,12 +300,12 @@ impl<R: ReadRows> Execution<'_, R> {
     fn holds(&mut self, compare: &Compare) -> Result<bool> {
         let Compare { key, target, relation } = compare;
         let Target::Each { end, target } = target else {
-            let found = kv::current(self.registers, self.store, key)?;
+            let found = kv::current(self.metadata, self.store, key)?;
             return Ok(holds_for(found.as_ref(), target, *relation));
         };
         let range = KeyRange { start: Bound::Included(key.clone()), end: end.clone() };
         let mut is_empty = true;
-        for found in kv::removals(self.registers, self.store, &range)? {
+        for found in kv::removals(self.metadata, self.store, &range)? {
             let found = found?.before;
             if self.range_keys_left == 0 {
                 let too_large = RangeTooLarge { limit: RANGE_KEYS_MAX, bytes: false };
@@ -339,10 +339,10 @@ fn holds_for(current: Option<&Current>, target: &Target, relation: Relation) -> 
 
 impl TxnOutcome {
     /// Counts the bytes of the key-values that it carries.
-    pub(super) fn pair_bytes(&self) -> usize {
+    pub(super) fn key_value_bytes(&self) -> usize {
         fn of(results: &[OpOutcome]) -> usize {
             let bytes = results.iter().map(|result| match result {
-                OpOutcome::Got(Some(pair)) => pair.key.len() + pair.value.len(),
+                OpOutcome::Got(Some(found)) => found.key.len() + found.value.len(),
                 OpOutcome::Txn { results, .. } => of(results),
                 _ => 0,
             });

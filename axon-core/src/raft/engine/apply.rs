@@ -78,7 +78,7 @@ impl Applier {
         let mut outcomes = self.state.apply(&entries, position)?.into_iter();
         let commands: usize = responders.iter().map(|(_, count)| count).sum();
         assert_eq!(outcomes.len(), commands, "not one outcome for each command");
-        self.clock.advance(self.state.reader().registers().clock.millis());
+        self.clock.advance(self.state.reader().metadata().clock.millis());
         for (responder, count) in responders {
             let outcomes = outcomes.by_ref().take(count);
             match responder {
@@ -135,7 +135,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         };
         self.state.install(*snapshot).await?;
         (self.applied, self.membership) = decode_position(&self.state.position())?;
-        self.clock.advance(self.state.reader().registers().clock.millis());
+        self.clock.advance(self.state.reader().metadata().clock.millis());
         self.snapshots.installed(self.state.position().index);
         Ok(())
     }

@@ -84,7 +84,7 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
         last_index: LogIndex(last.index),
         committed_index: LogIndex(committed.min(Some(last)).max(applied).map_or(0, |id| id.index)),
         checkpoint_index: summary.position.index,
-        revision: summary.registers.revision,
+        revision: summary.metadata.revision,
         members: membership
             .nodes()
             .map(|(id, member)| (NodeId(*id), member.clone(), voters.contains(id)))
@@ -184,18 +184,18 @@ pub(crate) fn start_new_cluster(
         let (applied, former) = decode_position(&summary.position)?;
         let applied = applied.ok_or_else(|| mismatch("the state is empty"))?;
         let known = former.membership().nodes().map(|(id, _)| NodeId(*id)).max();
-        let registers = &mut summary.registers;
-        let used = registers.last_node_id.max(ids_used).max(known.unwrap_or_default());
+        let metadata = &mut summary.metadata;
+        let used = metadata.last_node_id.max(ids_used).max(known.unwrap_or_default());
         let node_id = used.next();
-        registers.last_node_id = node_id;
-        registers.cluster_id = Some(cluster_id);
+        metadata.last_node_id = node_id;
+        metadata.cluster_id = Some(cluster_id);
         // A joining node that got an id from the old cluster needs a new one.
         summary.joiners = <_>::default();
         let members = Membership::from(BTreeMap::from([(node_id.0, member)]));
         let members = StoredMembership::new(Some(applied), members);
         summary.position = encode_position(&applied, &members);
         let [keys, ..] = summary.totals.rows;
-        Ok((NewCluster { node_id, revision: registers.revision, keys }, applied))
+        Ok((NewCluster { node_id, revision: metadata.revision, keys }, applied))
     })?;
     initialize_log(&*storage.log, applied, cluster.node_id)?;
     Ok(cluster)

@@ -67,7 +67,7 @@ pub(crate) struct WriteAdmission {
     /// The highest commit index that a leader has reported, whether or not this replica has the entry.
     committed: AtomicU64,
     /// Disk I/O is stalled.
-    hangs: AtomicBool,
+    stalled: AtomicBool,
 }
 
 /// Until when one stream of appends passes regardless of the policy.
@@ -84,13 +84,13 @@ impl WriteAdmission {
     }
 
     /// Reports whether a write to the log, or its sync, is long overdue.
-    pub(crate) fn hangs(&self) -> bool {
-        self.hangs.load(Ordering::Relaxed)
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.stalled.load(Ordering::Relaxed)
     }
 
     /// Returns the previous value.
-    pub(crate) fn set_hangs(&self, hangs: bool) -> bool {
-        self.hangs.swap(hangs, Ordering::Relaxed)
+    pub(crate) fn set_stalled(&self, stalled: bool) -> bool {
+        self.stalled.swap(stalled, Ordering::Relaxed)
     }
 
     /// Records the commit index of a heartbeat.

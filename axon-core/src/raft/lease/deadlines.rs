@@ -3,7 +3,7 @@
 //! A lease takes about 100 bytes. Keeping one alive changes only its deadline. The queue has one position for
 //! each lease, which moves when it is reached.
 
-use crate::machine::leases::Lease;
+use crate::machine::leases::LeaseRow;
 use crate::raft::peers::message::LeaseTimes;
 use crate::runtime;
 use crate::types::LeaseId;
@@ -48,11 +48,11 @@ impl LeaseClock {
 /// The deadlines of all leases.
 #[derive(Default)]
 pub(crate) struct LeaseDeadlines {
-    leases: HashMap<LeaseId, Deadline>,
+    leases: HashMap<LeaseId, LeaseDeadline>,
     queue: BinaryHeap<Reverse<(u64, LeaseId)>>,
 }
 
-struct Deadline {
+struct LeaseDeadline {
     ttl: u64,
     ends: u64,
     /// Its position in the queue; others of the same lease are obsolete.
@@ -70,7 +70,7 @@ impl LeaseDeadlines {
 
     /// Adopts the row of a lease; `None`: it does not exist any more. A known deadline stays: only the leader
     /// changes it.
-    pub(crate) fn update(&mut self, lease: LeaseId, row: Option<Lease>, now: u64) {
+    pub(crate) fn update(&mut self, lease: LeaseId, row: Option<LeaseRow>, now: u64) {
         let Some(row) = row else {
             self.leases.remove(&lease);
             // The position of a revoked lease would stay for the rest of its time, which may be years.
@@ -87,7 +87,7 @@ impl LeaseDeadlines {
             return;
         }
         let ends = now.saturating_add(row.remaining_millis);
-        let deadline = Deadline {
+        let deadline = LeaseDeadline {
             ttl: row.ttl_millis,
             ends,
             queued: ends,
@@ -177,8 +177,8 @@ mod tests {
     const A: LeaseId = LeaseId(1);
     const B: LeaseId = LeaseId(2);
 
-    fn lease(ttl_millis: u64, remaining_millis: u64) -> Lease {
-        Lease { ttl_millis, remaining_millis, owner: bytes::Bytes::new() }
+    fn lease(ttl_millis: u64, remaining_millis: u64) -> LeaseRow {
+        LeaseRow { ttl_millis, remaining_millis, owner: bytes::Bytes::new() }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::client::LeaseCall;
 use super::deadlines::{LeaseClock, LeaseDeadlines};
 use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
-use crate::machine::leases::{self, Lease};
+use crate::machine::leases::{self, LeaseRow};
 use crate::mvcc::{StateReader, View};
 use crate::raft::leader::LeaderClient;
 use crate::raft::peers::message::LeaseQuery;
@@ -222,7 +222,7 @@ impl<'a> Lessor<'a> {
         let changes = self.reader.take_lease_changes().ok_or(TermEnded)?;
         let now = self.clock.now();
         for (lease, row) in changes {
-            let row = row.as_ref().map(Lease::decode).transpose().map_err(|_| TermEnded)?;
+            let row = row.as_ref().map(LeaseRow::decode).transpose().map_err(|_| TermEnded)?;
             self.deadlines.update(lease, row, now);
         }
         Ok(())
@@ -231,12 +231,12 @@ impl<'a> Lessor<'a> {
 
 /// Gives each lease its time in the log, counted from the start of a [`LeaseClock`].
 fn read_leases(view: &View) -> storage::Result<LeaseDeadlines> {
-    let mut deadlines = LeaseDeadlines::with_capacity(view.moment.registers.leases as usize);
+    let mut deadlines = LeaseDeadlines::with_capacity(view.moment.metadata.leases as usize);
     let (start, end) = leases::rows_after(None);
     for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
         if let Some(lease) = leases::lease_of(&key) {
-            deadlines.update(lease, Some(Lease::decode(&row)?), 0);
+            deadlines.update(lease, Some(LeaseRow::decode(&row)?), 0);
         }
     }
     Ok(deadlines)

@@ -44,14 +44,14 @@ const ADDRESSES_MAX: usize = 16;
 pub(crate) async fn accept(replica: Arc<Replica>) {
     let mut unauthenticated = Unauthenticated::new(UNAUTHENTICATED_MAX);
     while let Ok(channel) = replica.transport.accept().await {
-        unauthenticated.admit((), greet(replica.clone(), channel));
+        unauthenticated.admit((), accept_peer(replica.clone(), channel));
     }
 }
 
 /// Accepts the handshake of a member or a joining node, and spawns a task that serves it. The replica ends that
 /// task when it stops, so that a stopped replica replies to nobody.
-async fn greet(replica: Arc<Replica>, channel: Channel) {
-    match welcome(&replica, channel).await {
+async fn accept_peer(replica: Arc<Replica>, channel: Channel) {
+    match handshake(&replica, channel).await {
         Ok((peer, channel)) => {
             let served = replica.clone();
             replica.spawn(async move {
@@ -72,12 +72,12 @@ async fn greet(replica: Arc<Replica>, channel: Channel) {
     }
 }
 
-async fn welcome(
+async fn handshake(
     replica: &Arc<Replica>,
     channel: Channel,
 ) -> Result<(Hello, Channel), TransportError> {
     let myself = replica.peers.myself();
-    rpc::welcome(channel, HELLO_DEADLINE, |hello| match hello.cluster_id {
+    rpc::accept(channel, HELLO_DEADLINE, |hello| match hello.cluster_id {
         Some(id) if id != myself.cluster_id => {
             let reason = format!("cluster id mismatch: got {id}, expected {}", myself.cluster_id);
             Err(Refusal { code: RefusalCode::WrongCluster, reason })

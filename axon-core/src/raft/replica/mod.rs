@@ -66,7 +66,7 @@ const LAST_CHECKPOINT_DEADLINE: Duration = Duration::from_secs(10);
 /// never get it.
 const PAUSED_READ_DEADLINE: Duration = Duration::from_secs(1);
 /// How long a leader may take to transfer leadership before it stops.
-const HAND_OVER_DEADLINE: Duration = Duration::from_secs(3);
+const STEP_DOWN_DEADLINE: Duration = Duration::from_secs(3);
 /// How often the Raft core is checked for a fault.
 const FAULT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -242,7 +242,7 @@ impl Replica {
     /// Returns an error with the reason if this replica accepts no commands because of its disk.
     pub(crate) fn paused(&self) -> Option<Error> {
         let reason = match () {
-            () if self.leader_client.admission.hangs() => {
+            () if self.leader_client.admission.is_stalled() => {
                 "disk I/O is stalled: use another replica"
             }
             () if self.leader_client.admission.policy().pauses_replication => {
@@ -260,10 +260,10 @@ impl Replica {
 
     /// Transfers leadership to the voter with the shortest lag, if this replica is the leader and there is
     /// another one; `why` is the reason in the event.
-    pub(crate) async fn hand_over(&self, why: &str) {
+    pub(crate) async fn step_down(&self, why: &str) {
         if self.is_leader() && self.members().len() > 1 {
             let handed = self.queue(Request::Transfer(None), Some(why.into()));
-            let _ = tokio::time::timeout(HAND_OVER_DEADLINE, handed).await;
+            let _ = tokio::time::timeout(STEP_DOWN_DEADLINE, handed).await;
         }
     }
 
@@ -338,7 +338,7 @@ impl Replica {
             // Without any member, the membership is not known yet.
             membership.get_node(&id.0).is_some() || membership.nodes().next().is_none()
         };
-        !is_member && id <= self.reader.registers().last_node_id && !self.reader.is_joining(id)
+        !is_member && id <= self.reader.metadata().last_node_id && !self.reader.is_joining(id)
     }
 
     /// Rejects the sender of a message if it was removed.

@@ -71,7 +71,7 @@ async fn start_tasks(
     let (reader, checkpointer) = (state.reader(), state.checkpointer());
     let log = Log::open(storage.log.clone(), reader.clone(), durable, config.log_cache_bytes)?;
     check_state_reaches_log(&log, &reader)?;
-    let clock = Arc::new(ClusterClock::new(reader.registers().clock.millis()));
+    let clock = Arc::new(ClusterClock::new(reader.metadata().clock.millis()));
     let events = Arc::new(Events::default());
     let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
     let machine = Applier::new(state, storage.state.clone(), clock.clone(), snapshots.clone())?;

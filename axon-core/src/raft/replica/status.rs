@@ -142,7 +142,7 @@ impl Replica {
             noted_index: self.reader.last_note().map(|note| note.index),
             scrubbed_index: scrubbed.map(|(index, _)| index),
             scrubbed_age: scrubbed.map(|(_, at)| at.elapsed()),
-            doubt: self.state_health.corrupt.get().cloned(),
+            corruption: self.state_health.corrupt.get().cloned(),
         }
     }
 

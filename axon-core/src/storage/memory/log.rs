@@ -16,7 +16,7 @@ use std::sync::Mutex;
 
 /// A [`LogStore`] in memory. Its content is lost when it is closed or dropped.
 pub struct MemLog {
-    inner: Mutex<Inner>,
+    inner: Mutex<MemLogState>,
 }
 
 opaque_debug!(MemLog);
@@ -24,7 +24,7 @@ opaque_debug!(MemLog);
 /// A completion and its result.
 type PendingCompletion = (Completion, Result<()>);
 
-struct Inner {
+struct MemLogState {
     /// Consecutive; the first one follows the purge mark, if there is one.
     records: VecDeque<LogRecord>,
     bounds: LogBounds,
@@ -41,7 +41,7 @@ impl MemLog {
                 done(result);
             }
         };
-        let inner = Inner {
+        let inner = MemLogState {
             records: VecDeque::new(),
             bounds: LogBounds::default(),
             metrics: LogMetrics::default(),
@@ -52,7 +52,7 @@ impl MemLog {
     }
 
     /// Applies `change`, unless a call has failed before, and calls `done` with the result.
-    fn change(&self, done: Completion, change: impl FnOnce(&mut Inner) -> Result<()>) {
+    fn change(&self, done: Completion, change: impl FnOnce(&mut MemLogState) -> Result<()>) {
         let mut inner = lock(&self.inner);
         if inner.failure.is_none() {
             inner.failure = change(&mut inner).err();
@@ -79,7 +79,7 @@ fn failed(message: &str) -> StorageError {
     StorageError::io("cannot use", "the log in memory", &error)
 }
 
-impl Inner {
+impl MemLogState {
     fn result(&self) -> Result<()> {
         self.failure.clone().map_or(Ok(()), Err)
     }

@@ -109,7 +109,7 @@ impl Backend {
     /// Retries when the disk or the memory is full, because redb cannot be used any more after an error in a
     /// commit. Unlike a failed sync, such a write has lost nothing.
     fn write_file(&self, unsynced: &mut u64, offset: u64, data: &[u8]) -> io::Result<()> {
-        runtime::give_way();
+        runtime::throttle();
         self.check_open()?;
         let mut written = self.file.write_at(data, offset);
         for _ in 0..FULL_RETRIES {
@@ -175,7 +175,7 @@ impl StorageBackend for Backend {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.check_open()?;
-        runtime::give_way();
+        runtime::throttle();
         let unsynced = &mut *lock(&self.unsynced);
         let mut buffer = lock(&self.buffer);
         if let Some(old) = buffer.get(offset, data.len()) {

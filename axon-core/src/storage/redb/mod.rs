@@ -199,7 +199,7 @@ fn apply(
     overflow.finish()
 }
 
-struct Shared {
+struct RedbShared {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     cache_bytes: usize,
@@ -208,7 +208,7 @@ struct Shared {
 
 /// A [`StateStore`] in redb.
 pub struct RedbState {
-    shared: Arc<Shared>,
+    shared: Arc<RedbShared>,
     /// Locked during a commit, and to start a new file.
     reclaim: Mutex<Reclaim>,
 }
@@ -232,7 +232,7 @@ impl RedbState {
         remove_leftover(&*disk, directory)?;
         let engine = open_engine(&*disk, directory, cache_bytes)?;
         let (directory, current) = (directory.to_owned(), Mutex::new(Arc::new(engine)));
-        let shared = Arc::new(Shared { disk, directory, cache_bytes, current });
+        let shared = Arc::new(RedbShared { disk, directory, cache_bytes, current });
         Ok(Self { shared, reclaim: Mutex::default() })
     }
 
@@ -295,7 +295,7 @@ impl StateStore for RedbState {
     }
 
     fn replace(&self) -> Result<Box<dyn Replacement>> {
-        let Shared { disk, directory, cache_bytes, .. } = &*self.shared;
+        let RedbShared { disk, directory, cache_bytes, .. } = &*self.shared;
         let mut reclaim = lock(&self.reclaim);
         reclaim.copying = None;
         let load = Load::begin(disk, directory, *cache_bytes)?;
@@ -312,7 +312,7 @@ impl StateStore for RedbState {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        let Shared { disk, directory, .. } = &*self.shared;
+        let RedbShared { disk, directory, .. } = &*self.shared;
         disk.space(directory).ok().map(|space| space.free)
     }
 }
@@ -413,7 +413,7 @@ impl Load {
 
     fn flush(&mut self) -> Result<()> {
         self.bytes = 0;
-        let changes = self.changes.drain(..).inspect(|_| _ = runtime::give_way());
+        let changes = self.changes.drain(..).inspect(|_| _ = runtime::throttle());
         guarded(&self.engine.path, || apply(&self.transaction, changes))
     }
 
@@ -435,7 +435,7 @@ impl Load {
 }
 
 struct RedbReplacement {
-    shared: Arc<Shared>,
+    shared: Arc<RedbShared>,
     /// `None` once the replacement is finished.
     load: Option<Load>,
 }
@@ -452,8 +452,8 @@ impl Replacement for RedbReplacement {
 }
 
 /// Replaces the current state by the loaded one.
-fn install(shared: &Shared, load: Load) -> Result<()> {
-    let Shared { disk, directory, cache_bytes, current } = shared;
+fn install(shared: &RedbShared, load: Load) -> Result<()> {
+    let RedbShared { disk, directory, cache_bytes, current } = shared;
     load.finish(disk, directory)?;
     // The old state is gone: opening the new one must succeed eventually.
     let never = AtomicBool::new(false);

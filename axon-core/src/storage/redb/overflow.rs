@@ -37,12 +37,12 @@ const CHUNKS: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("chunk
 
 /// A reference to a chunk. Ordered by hash.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Chunk {
+struct ChunkRef {
     hash: u64,
     id: u64,
 }
 
-fn encode(chunks: &[Chunk], rest: &[u8]) -> Vec<u8> {
+fn encode(chunks: &[ChunkRef], rest: &[u8]) -> Vec<u8> {
     let mut entry = Vec::with_capacity(4 + size_of_val(chunks) + rest.len());
     entry.put_u32_le(chunks.len() as u32);
     for chunk in chunks {
@@ -53,12 +53,12 @@ fn encode(chunks: &[Chunk], rest: &[u8]) -> Vec<u8> {
     entry
 }
 
-fn decode(mut entry: &[u8]) -> Result<(Vec<Chunk>, &[u8]), Error> {
+fn decode(mut entry: &[u8]) -> Result<(Vec<ChunkRef>, &[u8]), Error> {
     let truncated = |_| Error::Corrupted("the chunk list of a row is truncated".into());
     let mut chunks = Vec::new();
     for _ in 0..entry.try_get_u32_le().map_err(truncated)? {
         let id = entry.try_get_u64_le().map_err(truncated)?;
-        chunks.push(Chunk { id, hash: entry.try_get_u64_le().map_err(truncated)? });
+        chunks.push(ChunkRef { id, hash: entry.try_get_u64_le().map_err(truncated)? });
     }
     Ok((chunks, entry))
 }
@@ -95,7 +95,7 @@ pub(super) struct OverflowWriter<'t> {
     chunks: Table<'t, u64, &'static [u8]>,
     next_id: u64,
     /// The chunks of removed rows that no new row has taken over.
-    released: BTreeSet<Chunk>,
+    released: BTreeSet<ChunkRef>,
 }
 
 impl<'t> OverflowWriter<'t> {
@@ -126,9 +126,9 @@ impl<'t> OverflowWriter<'t> {
         Ok(())
     }
 
-    fn insert_chunk(&mut self, bytes: &[u8]) -> Result<Chunk, Error> {
+    fn insert_chunk(&mut self, bytes: &[u8]) -> Result<ChunkRef, Error> {
         let hash = xxh3_64(bytes);
-        let same_hash = Chunk { hash, id: 0 }..=Chunk { hash, id: u64::MAX };
+        let same_hash = ChunkRef { hash, id: 0 }..=ChunkRef { hash, id: u64::MAX };
         // A client can choose values whose hashes collide.
         if let Some(&chunk) = self.released.range(same_hash).next()
             && self.chunks.get(chunk.id)?.is_some_and(|stored| stored.value() == bytes)
@@ -139,7 +139,7 @@ impl<'t> OverflowWriter<'t> {
         let id = self.next_id;
         self.next_id += 1;
         self.chunks.insert(id, bytes)?;
-        Ok(Chunk { hash, id })
+        Ok(ChunkRef { hash, id })
     }
 
     /// Removes a row whose value in its own table was empty.
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn the_layout_of_an_entry_is_fixed() {
         let entry = b"\x01\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0rest";
-        assert_eq!(encode(&[Chunk { id: 2, hash: 3 }], b"rest"), entry);
+        assert_eq!(encode(&[ChunkRef { id: 2, hash: 3 }], b"rest"), entry);
         assert!(decode(&entry[..19]).is_err());
     }
 

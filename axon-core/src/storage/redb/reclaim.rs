@@ -10,7 +10,7 @@
 //! * The copy has the same file name as a snapshot that is being received. So a snapshot aborts it, and no
 //!   copy starts during one.
 
-use super::{Load, NEW_FILE_NAME, RedbState, Shared, install, remove_leftover};
+use super::{Load, NEW_FILE_NAME, RedbShared, RedbState, install, remove_leftover};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
@@ -60,7 +60,7 @@ impl FileCopy {
         let mut bytes = 0;
         for row in all_rows(view, self.upto.clone()) {
             let (space, (key, value)) = row?;
-            runtime::give_way();
+            runtime::throttle();
             bytes += (key.len() + value.len()) as u64;
             self.load.change(RowChange { space, key: key.clone(), value: Some(value) })?;
             self.upto = Some((space, key));
@@ -76,7 +76,7 @@ impl RedbState {
     /// Makes the next step of a copy. Starts one only if the file has at least `file_min` bytes, and enough
     /// free space.
     pub(super) fn reclaim_step(&self, live_bytes: u64, file_min: u64, step: u64) -> Result<()> {
-        let Shared { disk, directory, .. } = &*self.shared;
+        let RedbShared { disk, directory, .. } = &*self.shared;
         let mut reclaim = lock(&self.reclaim);
         if reclaim.copying.is_none()
             && !self.should_copy(live_bytes.max(reclaim.last_bytes), file_min)
@@ -102,7 +102,7 @@ impl RedbState {
 
     /// Continues the copy, or starts one. Returns `true` when it has replaced the state. An error aborts it.
     fn copy(&self, slot: &mut Option<FileCopy>, step: u64) -> Result<bool> {
-        let Shared { disk, directory, .. } = &*self.shared;
+        let RedbShared { disk, directory, .. } = &*self.shared;
         let mut copying = if let Some(copying) = slot.take() {
             copying
         } else {
@@ -122,7 +122,7 @@ impl RedbState {
     }
 
     fn should_copy(&self, needed: u64, file_min: u64) -> bool {
-        let Shared { disk, directory, .. } = &*self.shared;
+        let RedbShared { disk, directory, .. } = &*self.shared;
         let has_space = || self.free_bytes().is_none_or(|free| free > 2 * needed + FREE_BYTES_MIN);
         let is_receiving = || disk.exists(&directory.join(NEW_FILE_NAME)).unwrap_or(true);
         let is_half_free = self.disk_bytes() >= file_min && self.allocated_bytes() / 2 > needed;

@@ -104,14 +104,14 @@ struct FilePosition {
 /// If it is dropped without [`close`](LogStore::close), it finishes the current group and fails all waiting
 /// calls, like a crash.
 pub struct Wal {
-    shared: Arc<Shared>,
+    shared: Arc<WalShared>,
     opened: LogState,
 }
 
 opaque_debug!(Wal);
 
 /// The data that callers and the writer share.
-struct Shared {
+struct WalShared {
     queue: Mutex<Queue>,
     /// Locked while completions are called, so that they keep their order.
     completing: Mutex<()>,
@@ -198,7 +198,7 @@ impl Wal {
     }
 
     fn submit(&self, change: LogWrite, done: Option<Completion>) {
-        let Shared { queue, common, .. } = &*self.shared;
+        let WalShared { queue, common, .. } = &*self.shared;
         let rejected = lock(queue).add(WriteRequest { change, done });
         if !rejected.is_empty() {
             let error = common.latch(closed(&common.pool.directory));
@@ -224,8 +224,8 @@ fn start_pool(common: &Arc<Common>, current: &Segment) -> WorkerQueue<SegmentJob
     jobs
 }
 
-fn start_writer(common: Arc<Common>, writer: Writer) -> Arc<Shared> {
-    let shared = Arc::new(Shared {
+fn start_writer(common: Arc<Common>, writer: Writer) -> Arc<WalShared> {
+    let shared = Arc::new(WalShared {
         queue: Mutex::default(),
         completing: Mutex::default(),
         writer: Mutex::new(Some(writer)),
@@ -291,7 +291,7 @@ impl Drop for Wal {
     }
 }
 
-impl Shared {
+impl WalShared {
     /// Writes group after group until the queue is empty.
     fn process_queue(&self) {
         let _in_order = lock(&self.completing);

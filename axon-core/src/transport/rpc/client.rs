@@ -74,13 +74,13 @@ struct ClientState {
 
 /// A connection. Dropping it ends its task, whose waiting requests then fail.
 struct Connection {
-    queue: mpsc::UnboundedSender<Request>,
+    queue: mpsc::UnboundedSender<QueuedRequest>,
     /// Whether the peer has answered the dial.
     open: bool,
     _task: AbortOnDrop,
 }
 
-struct Request {
+struct QueuedRequest {
     number: u64,
     body: Bytes,
     answer: Answer,
@@ -167,7 +167,7 @@ impl Client {
         let number = state.next_number;
         state.next_number += 1;
         // If the task was aborted, the caller learns it from the dropped answer.
-        let _ = connection.queue.send(Request { number, body, answer });
+        let _ = connection.queue.send(QueuedRequest { number, body, answer });
         state.connection = Some(connection);
         Ok(number)
     }
@@ -198,7 +198,7 @@ impl ClientShared {
     }
 
     /// Runs a connection until it ends, then fails the requests that are left.
-    async fn run(self: Arc<Self>, mut queue: mpsc::UnboundedReceiver<Request>) {
+    async fn run(self: Arc<Self>, mut queue: mpsc::UnboundedReceiver<QueuedRequest>) {
         let written = WrittenRequests::default();
         let Err(error) = self.connect(&mut queue, &written).await else { return };
         let unsent_error = match &error {
@@ -227,7 +227,7 @@ impl ClientShared {
     /// Dials, and serves requests until the connection breaks or is idle.
     async fn connect(
         &self,
-        queue: &mut mpsc::UnboundedReceiver<Request>,
+        queue: &mut mpsc::UnboundedReceiver<QueuedRequest>,
         written: &WrittenRequests,
     ) -> Result<(), TransportError> {
         let Self { transport, address, hello, expected, .. } = self;
@@ -270,7 +270,7 @@ impl ClientShared {
     async fn write(
         &self,
         mut sink: FrameSink,
-        queue: &mut mpsc::UnboundedReceiver<Request>,
+        queue: &mut mpsc::UnboundedReceiver<QueuedRequest>,
         written: &WrittenRequests,
     ) -> Result<(), TransportError> {
         while let Some(first) = queue.recv().await {
@@ -278,7 +278,7 @@ impl ClientShared {
             // (64 clients: 6 % more puts a second).
             tokio::task::yield_now().await;
             let mut next = Some(first);
-            while let Some(Request { number, body, answer }) = next {
+            while let Some(QueuedRequest { number, body, answer }) = next {
                 lock(&self.state).written = number + 1;
                 // A caller that gave up before this was told that its request was not sent.
                 if !answer.is_closed() {

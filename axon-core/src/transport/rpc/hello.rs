@@ -121,9 +121,9 @@ pub async fn dial(
     deadline: Duration,
 ) -> Result<(Hello, Channel), TransportError> {
     let unreachable = |message: String| TransportError::unreachable(address, message);
-    let greeted = async {
+    let handshake = async {
         let mut channel = transport.connect(address, hello.lane).await?;
-        let peer = greet_acceptor(&mut channel, hello).await?;
+        let peer = handshake_as_dialer(&mut channel, hello).await?;
         match expected {
             Some(expected) if peer.node_id != Some(expected) => {
                 let found =
@@ -133,11 +133,11 @@ pub async fn dial(
             _ => Ok((peer, channel)),
         }
     };
-    match tokio::time::timeout(deadline, greeted).await {
+    match tokio::time::timeout(deadline, handshake).await {
         Ok(Err(refused @ TransportError::Refused { .. })) => Err(refused),
         Ok(Err(TransportError::Unreachable { message, .. })) => Err(unreachable(message)),
         Ok(Err(error)) => Err(unreachable(error.to_string())),
-        Ok(Ok(greeted)) => Ok(greeted),
+        Ok(Ok(handshake)) => Ok(handshake),
         Err(_) => {
             Err(unreachable(format!("connection timed out after {} ms", deadline.as_millis())))
         }
@@ -145,7 +145,10 @@ pub async fn dial(
 }
 
 /// Sends the dialer's [`Hello`], and receives the acceptor's.
-async fn greet_acceptor(channel: &mut Channel, hello: &Hello) -> Result<Hello, TransportError> {
+async fn handshake_as_dialer(
+    channel: &mut Channel,
+    hello: &Hello,
+) -> Result<Hello, TransportError> {
     channel.sink.send(frame(hello.protocol, hello)).await?;
     let (theirs, answer) = next_frame(channel).await?;
     check_protocols(hello.protocol, theirs)?;
@@ -179,21 +182,21 @@ fn check_protocols(dialer: u16, acceptor: u16) -> Result<(), Refusal> {
 /// [`TransportError::Refused`] if the dialer was rejected, and notified; [`TransportError::Malformed`],
 /// [`TransportError::Closed`] or, after `deadline`, [`TransportError::Timeout`] if it did not identify
 /// itself.
-pub async fn welcome(
+pub async fn accept(
     mut channel: Channel,
     deadline: Duration,
     decide: impl FnOnce(&Hello) -> Result<Hello, Refusal>,
 ) -> Result<(Hello, Channel), TransportError> {
-    let welcomed = async {
-        let peer = greet_dialer(&mut channel, decide).await?;
+    let handshake = async {
+        let peer = handshake_as_acceptor(&mut channel, decide).await?;
         Ok((peer, channel))
     };
     let late = |_| TransportError::Timeout { waited: deadline };
-    tokio::time::timeout(deadline, welcomed).await.map_err(late)?
+    tokio::time::timeout(deadline, handshake).await.map_err(late)?
 }
 
 /// Receives the dialer's [`Hello`], and answers it.
-async fn greet_dialer(
+async fn handshake_as_acceptor(
     channel: &mut Channel,
     decide: impl FnOnce(&Hello) -> Result<Hello, Refusal>,
 ) -> Result<Hello, TransportError> {

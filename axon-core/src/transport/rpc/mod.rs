@@ -1,6 +1,6 @@
 //! Requests and responses over any transport, with handshakes and deadlines.
 //!
-//! * [`dial`] and [`welcome`] exchange a [`Hello`] before anything else. Members of other clusters, removed replicas and
+//! * [`dial`] and [`accept`] exchange a [`Hello`] before anything else. Members of other clusters, removed replicas and
 //!   other protocol versions are rejected with a reason.
 //! * [`Client`] sends requests to one address on one lane: one connection, opened on demand, with many
 //!   requests in flight. Its errors distinguish "not sent" from "possibly sent".
@@ -19,7 +19,7 @@ mod server;
 
 pub use client::Client;
 pub(crate) use hello::decode;
-pub use hello::{Hello, PROTOCOL, Refusal, dial, welcome};
+pub use hello::{Hello, PROTOCOL, Refusal, accept, dial};
 pub use server::{Handler, serve};
 
 use super::FRAME_BYTES_MAX;

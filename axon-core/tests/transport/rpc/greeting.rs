@@ -31,7 +31,7 @@ async fn a_newer_dialer_is_rejected_with_advice_to_upgrade() {
     let newer = Hello { protocol: PROTOCOL + 1, ..hello(1) };
     let (dialed, accepted) =
         tokio::join!(rpc::dial(&*a, &address, &newer, None, DEADLINE), async {
-            rpc::welcome(b.accept().await.unwrap(), DEADLINE, |_| {
+            rpc::accept(b.accept().await.unwrap(), DEADLINE, |_| {
                 panic!("the decision is not reached")
             })
             .await
@@ -76,7 +76,7 @@ async fn a_dialer_that_sends_no_hello_is_dropped() {
     let (a, b) = (network.transport("a"), network.transport("b"));
     let _silent = a.connect("b", Lane::Control).await.unwrap();
     let channel = b.accept().await.unwrap();
-    let late = rpc::welcome(channel, SHORT_TIMEOUT, decide).await.err().unwrap();
+    let late = rpc::accept(channel, SHORT_TIMEOUT, decide).await.err().unwrap();
     assert_eq!(late, TransportError::Timeout { waited: SHORT_TIMEOUT });
     // The other direction: nobody answers.
     let late = rpc::dial(&a, "b", &hello(1), None, SHORT_TIMEOUT).await.err().unwrap();

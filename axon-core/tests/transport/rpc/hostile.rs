@@ -85,7 +85,7 @@ async fn a_peer_that_sends_invalid_answers_breaks_only_its_own_connection() {
     let client = client_with(&a, "b", hello(1));
     let nonsense = async {
         let channel = b.accept().await.unwrap();
-        let (_, mut channel) = rpc::welcome(channel, DEADLINE, decide).await.unwrap();
+        let (_, mut channel) = rpc::accept(channel, DEADLINE, decide).await.unwrap();
         channel.stream.next().await.unwrap().unwrap();
         // An unexpected answer is ignored; a frame without a number closes the connection.
         channel.sink.feed(Bytes::from_static(b"12345678nobody")).await.unwrap();

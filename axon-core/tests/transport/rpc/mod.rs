@@ -4,12 +4,13 @@ mod greeting;
 mod hostile;
 
 use async_trait::async_trait;
-use axon_core::error::{RefusalCode, TransportError};
-use axon_core::transport::memory::{Cut, Faults, MemNetwork};
-use axon_core::transport::rpc::{self, BODY_BYTES_MAX, Client, Handler, Hello, PROTOCOL, Refusal};
-use axon_core::transport::tcp::TcpTransport;
-use axon_core::transport::{Lane, Transport};
-use axon_core::types::{ClusterId, NodeId};
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
+use axon_core::internals::transport::rpc::{
+    self, BODY_BYTES_MAX, Client, Handler, Hello, PROTOCOL, Refusal,
+};
+use axon_core::internals::transport::tcp::TcpTransport;
+use axon_core::transport::{Lane, RefusalCode, Transport, TransportError};
+use axon_core::{ClusterId, NodeId};
 use axon_testkit::until;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -76,7 +77,7 @@ impl Server {
             while let Ok(channel) = transport.accept().await {
                 let (handler, count) = (handler_of_all.clone(), count.clone());
                 connections.spawn(async move {
-                    let Ok((peer, channel)) = rpc::welcome(channel, DEADLINE, decide).await else {
+                    let Ok((peer, channel)) = rpc::accept(channel, DEADLINE, decide).await else {
                         return;
                     };
                     count.fetch_add(1, Ordering::SeqCst);

@@ -4,7 +4,7 @@ use super::*;
 use crate::supervisor::client::Observation;
 use crate::supervisor::lifecycle::Phase;
 use crate::supervisor::report::tests::view;
-use axon_core::types::NodeId;
+use axon_core::NodeId;
 use axon_server::wire::Peer;
 
 const ACTIONS: [Action; 8] = [

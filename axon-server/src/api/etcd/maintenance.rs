@@ -31,7 +31,7 @@ pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, 
     let (status, metrics) = (call.cluster.status()?, call.cluster.metrics());
     let mut errors = Vec::new();
     errors.extend(status.leader.is_none().then(|| "etcdserver: no leader".to_owned()));
-    errors.extend(status.integrity.doubt);
+    errors.extend(status.integrity.corruption);
     Ok(StatusResponse {
         header: header(&call, status.revision),
         version: ETCD_VERSION.to_owned(),

@@ -4,8 +4,8 @@
 //! environment, as for `run`.
 
 use super::{ArgsError, Environment, args_error, missing, only, read_only};
+use axon_core::ClusterId;
 use axon_core::backup::RestoreOptions;
-use axon_core::types::ClusterId;
 use clap::{Arg, ArgMatches, Args, Command as Parser, FromArgMatches, value_parser};
 use std::path::PathBuf;
 

@@ -3,9 +3,8 @@
 use crate::auth::invitation::Invitation;
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
-use axon_core::Config;
 use axon_core::config::History;
-use axon_core::types::ClusterId;
+use axon_core::{ClusterId, Config};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;

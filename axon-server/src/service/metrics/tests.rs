@@ -43,15 +43,20 @@ fn config(directory: &Path, name: &str, origin: Origin) -> Config {
 
 /// Starts two replicas. Returns them once the first is the leader, has heard from the second, and has scrubbed its state.
 async fn leader_and_peer(directory: &Path) -> (Cluster, Cluster) {
-    Cluster::init(config(directory, "n1", Origin::Init(None))).await.unwrap();
-    let leader = Cluster::start(config(directory, "n1", Origin::Resume)).await.unwrap();
+    Cluster::builder()
+        .config(config(directory, "n1", Origin::Init(None)))
+        .create_cluster()
+        .await
+        .unwrap();
+    let leader =
+        Cluster::builder().config(config(directory, "n1", Origin::Resume)).start().await.unwrap();
     leader.wait_ready(TIMEOUT).await.unwrap();
     let address = || leader.members().unwrap().swap_remove(0).member.peer_address;
     until(|| !address().is_empty() && !address().ends_with(":0")).await;
     let mut joining = config(directory, "n2", Origin::Join(vec![address()]));
     // A learner cannot take over the leadership.
     joining.promotion = axon_core::config::Promotion::Never;
-    let peer = Cluster::start(joining).await.unwrap();
+    let peer = Cluster::builder().config(joining).start().await.unwrap();
     until(|| {
         let status = leader.status().unwrap();
         status.integrity.scrubbed_age.is_some()

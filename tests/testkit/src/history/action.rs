@@ -4,8 +4,7 @@
 //! it contains is checked.
 
 use super::text;
-use axon_core::txn::Relation;
-use axon_core::types::{KeyRange, KeyValue, Revision};
+use axon_core::{KeyRange, KeyValue, Relation, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
@@ -65,7 +64,7 @@ pub enum Action {
     },
 }
 
-/// A condition on one key, like [`Compare`](axon_core::txn::Compare).
+/// A condition on one key, like [`Compare`](axon_core::Compare).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
     /// The key.

@@ -8,8 +8,7 @@ use super::evidence::WatchedChange;
 use super::interner::Interner;
 use super::record::{Change, History, OpId, Operation};
 use super::result::{Finding, ViolationKind};
-use axon_core::txn::Relation;
-use axon_core::types::Revision;
+use axon_core::{Relation, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

@@ -2,11 +2,11 @@
 
 use super::action::{Answer, Condition, Found, Known, Operand, Outcome};
 use super::record::{Change, WatchMessage};
-use axon_core::error::{Error, ErrorOutcome};
-use axon_core::store::{Deleted, OpResult, Swap, TxnResult, Written};
-use axon_core::txn::{Compare, Target};
-use axon_core::types::{KeyValue, Revision};
-use axon_core::watch::{WatchChange, WatchEvent};
+use axon_core::internals::mvcc::watch::{WatchChange, WatchEvent};
+use axon_core::{
+    Compare, Deleted, Error, ErrorOutcome, KeyValue, OpResult, Revision, Swap, Target, TxnResult,
+    Written,
+};
 
 /// A present key of which at most the revision and the version are known.
 fn present(mod_revision: Option<Revision>, version: Option<u64>) -> Found {

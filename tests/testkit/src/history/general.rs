@@ -176,7 +176,7 @@ fn may_notice(op: &Op, key: Key, effect: Effect) -> bool {
         let other = |value| matches!(effect, Effect::Put(put) if put != value);
         let proven = op.succeeded == Some(true)
             && matches!(check.operand, Compared::Value(value) if other(value))
-            && check.relation == axon_core::txn::Relation::Equal;
+            && check.relation == axon_core::Relation::Equal;
         check.key == key && !proven
     });
     compared

@@ -153,10 +153,9 @@ fn holds(check: &Check, cell: Cell) -> Option<bool> {
         Compared::Value(value) => {
             Some(cell.is_present() && check.relation.holds(&cell.value, &value))
         }
-        Compared::Version(0) if cell.is_present() => Some(!matches!(
-            check.relation,
-            axon_core::txn::Relation::Equal | axon_core::txn::Relation::Less
-        )),
+        Compared::Version(0) if cell.is_present() => {
+            Some(!matches!(check.relation, axon_core::Relation::Equal | axon_core::Relation::Less))
+        }
         Compared::Version(version) => known(cell.version, version),
         Compared::Created(revision) => known(cell.created, revision),
         Compared::Modified(revision) => known(cell.modified, revision),

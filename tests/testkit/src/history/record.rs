@@ -5,7 +5,7 @@
 
 use super::action::{Action, Answer, Found, Known, Outcome, Pair, Span};
 use super::text;
-use axon_core::types::Revision;
+use axon_core::Revision;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

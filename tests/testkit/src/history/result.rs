@@ -196,7 +196,7 @@ fn show_action(action: &Action) -> String {
 }
 
 fn show_answer(answer: &Answer) -> String {
-    let at = |revision: &Option<axon_core::types::Revision>| {
+    let at = |revision: &Option<axon_core::Revision>| {
         revision.map_or("unknown revision".to_owned(), |revision| format!("revision {revision}"))
     };
     match answer {

@@ -152,7 +152,7 @@ export interface Status {
 		noted_index: number | null;
 		scrubbed_index: number | null;
 		scrubbed_age_ms: number | null;
-		doubt: string | null;
+		corruption: string | null;
 	};
 	disk: { free: number; total: number; low: boolean } | null;
 	version: string;

@@ -5,7 +5,7 @@ use super::store::Store;
 use crate::history::{
     Action, Answer, Condition, Found, History, Known, OpId, Outcome, Pair, Span, TxnStep,
 };
-use axon_core::testing::rng::Rng;
+use axon_core::internals::Rng;
 use bytes::Bytes;
 
 /// How much detail answers contain.

@@ -4,7 +4,7 @@ use super::brute;
 use super::generate::{Detail, Params, generate};
 use super::mutate::{self, Bug};
 use crate::history::{CheckResult, Checker, History};
-use axon_core::testing::rng::Rng;
+use axon_core::internals::Rng;
 use std::collections::BTreeMap;
 
 fn small(detail: Detail, rng: &mut Rng) -> Params {

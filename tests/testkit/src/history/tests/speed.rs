@@ -2,7 +2,7 @@
 
 use super::generate::{Detail, Params, generate};
 use crate::history::{CheckResult, Checker};
-use axon_core::testing::rng::Rng;
+use axon_core::internals::Rng;
 use std::time::Instant;
 
 fn measure(detail: Detail, lost_in: u64) {

@@ -1,7 +1,7 @@
 //! A reference store: the specified behavior in its simplest form.
 
 use crate::history::{Action, Answer, Change, Condition, Found, Known, Operand, Pair, TxnStep};
-use axon_core::types::{KeyValue, Revision};
+use axon_core::{KeyValue, Revision};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
