@@ -78,8 +78,8 @@ impl Settings {
                 let count = changes.len();
                 for change in changes {
                     match change {
-                        WatchChange::Put { pair, .. } => {
-                            self.values.insert(text(&pair.key), text(&pair.value))
+                        WatchChange::Put { key_value, .. } => {
+                            self.values.insert(text(&key_value.key), text(&key_value.value))
                         }
                         WatchChange::Delete { key, .. } => self.values.remove(&text(&key)),
                     };

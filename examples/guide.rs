@@ -93,7 +93,7 @@ async fn compare_and_swap(store: &Store) -> Result<(), Error> {
     loop {
         let (count, expected) = match &found {
             None => (0, Expect::Absent),
-            Some(pair) => (parse(&pair.value), Expect::ModRevision(pair.mod_revision)),
+            Some(found) => (parse(&found.value), Expect::ModRevision(found.mod_revision)),
         };
         match store.put_if("visits", expected, (count + 1).to_string()).await? {
             Swap::Done(_) => break,
@@ -196,7 +196,7 @@ async fn watching(store: &Store) -> Result<(), Error> {
             WatchEvent::Batch { changes, .. } => {
                 for change in changes {
                     match change {
-                        WatchChange::Put { pair, .. } => println!("{:?} is set", pair.key),
+                        WatchChange::Put { key_value, .. } => println!("{:?}", key_value.key),
                         WatchChange::Delete { key, .. } => println!("{key:?} is gone"),
                     }
                 }

@@ -28,7 +28,7 @@ async fn serve(replica: &Cluster) -> Result<(), Error> {
         let WatchEvent::Batch { changes, .. } = event? else { continue };
         for change in changes {
             match change {
-                WatchChange::Put { pair, .. } => instances.insert(pair.key),
+                WatchChange::Put { key_value, .. } => instances.insert(key_value.key),
                 WatchChange::Delete { key, .. } => instances.remove(&key),
             };
         }

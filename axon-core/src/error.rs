@@ -5,7 +5,6 @@
 //! * [`StorageError`] and [`TransportError`] are returned by plug-ins.
 //! * [`ConfigError`] names the invalid setting.
 
-use crate::runtime::system;
 use crate::types::{LeaseId, NodeId, Revision};
 use bytes::Bytes;
 use std::fmt::Display;
@@ -426,11 +425,7 @@ impl StorageError {
             what,
             path: path.into().display().to_string(),
             message: error.to_string(),
-            kind: if system::lacks_descriptor(error) {
-                io::ErrorKind::WouldBlock
-            } else {
-                error.kind()
-            },
+            kind: if lacks_descriptor(error) { io::ErrorKind::WouldBlock } else { error.kind() },
         }
     }
 
@@ -449,6 +444,11 @@ impl StorageError {
             Self::Io { kind: OutOfMemory | QuotaExceeded | StorageFull | WouldBlock, .. }
         )
     }
+}
+
+/// Reports whether the system (`ENFILE`) or the process (`EMFILE`) has too many open files.
+pub(crate) fn lacks_descriptor(error: &io::Error) -> bool {
+    cfg!(unix) && matches!(error.raw_os_error(), Some(23 | 24))
 }
 
 impl From<StorageError> for io::Error {

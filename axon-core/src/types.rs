@@ -19,6 +19,7 @@ macro_rules! number {
         impl $name {
             /// Returns the next number.
             #[must_use]
+            #[allow(dead_code, reason = "not every kind of number is incremented")]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)
             }

@@ -3,6 +3,7 @@
 use axon_core::backup::{self, RestoreOptions, Restored};
 use axon_core::config::{History, Origin};
 use axon_core::{Cluster, ClusterId, Config, Error, Expect, NodeId, Op, Revision, Swap};
+use axon_testkit::fill;
 use axon_testkit::until;
 use bytes::Bytes;
 use std::fs;
@@ -14,12 +15,8 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 async fn open(path: &Path) -> Cluster {
     let history = History::Keep { bytes: 1 << 30, age: Duration::from_hours(1) };
-    let config = Config {
-        data_dir: Some(path.into()),
-        listen: Some("127.0.0.1:0".into()),
-        history,
-        ..Config::default()
-    };
+    let config =
+        fill!(Config { data_dir: Some(path.into()), listen: Some("127.0.0.1:0".into()), history });
     if !path.exists() {
         Cluster::builder().config(config.clone()).create_cluster().await.unwrap();
     }
@@ -140,13 +137,12 @@ async fn new_nodes_join_a_restored_cluster_with_new_ids_and_become_equal() {
     };
     let address = until("its address is known", address).await;
     let joiner = Cluster::builder()
-        .config(Config {
+        .config(fill!(Config {
             name: "node2".into(),
             data_dir: Some(dir.path().join("joiner")),
             listen: Some("127.0.0.1:0".into()),
-            origin: Origin::Join(vec![address]),
-            ..Config::default()
-        })
+            origin: Origin::Join(vec![address])
+        }))
         .start();
     let joiner = joiner.await.unwrap();
     joiner.wait_ready(DEADLINE).await.unwrap();

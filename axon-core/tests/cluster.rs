@@ -4,6 +4,7 @@ use axon_core::config::Origin;
 use axon_core::status::{EventKind, Status};
 use axon_core::storage::StorageError;
 use axon_core::{Cluster, ClusterId, Config, Error, NodeId, Revision};
+use axon_testkit::fill;
 use axon_testkit::replicas::{self, config, converge, restart};
 use axon_testkit::until;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +69,7 @@ async fn a_replica_can_restart_at_its_address_immediately_after_shutdown() {
     for _ in 0..20 {
         cluster[2].shutdown().await.unwrap();
         let same = config(dir.path(), "node3", Origin::Resume);
-        let same = Config { listen: Some(address.clone()), ..same };
+        let same = fill!(Config { listen: Some(address.clone()), ..same });
         cluster[2] = Cluster::builder().config(same).start().await.unwrap();
     }
     for writer in writers {
@@ -114,7 +115,7 @@ async fn a_cluster_recovers_everything_after_all_replicas_crashed() {
     for status in &before {
         let listen = Some(addresses[&status.node_id].clone());
         let config = config(dir.path(), &status.name, Origin::Resume);
-        cluster.push(restart(Config { listen, ..config }).await);
+        cluster.push(restart(fill!(Config { listen, ..config })).await);
     }
     for (replica, before) in cluster.iter().zip(&before) {
         replica.wait_ready(DEADLINE).await.unwrap();
@@ -134,13 +135,15 @@ async fn a_cluster_recovers_everything_after_all_replicas_crashed() {
 async fn a_joining_node_catches_up_by_snapshot_during_writes() {
     let dir = tempfile::tempdir().unwrap();
     log();
-    let small = |name: &str, origin| Config {
-        log_retention_bytes: 4 << 20,
-        log_cache_bytes: 64 << 10,
-        checkpoint_bytes: 256 << 10,
-        overlay_bytes_max: 1 << 20,
-        checkpoint_interval: Duration::from_millis(200),
-        ..config(dir.path(), name, origin)
+    let small = |name: &str, origin| {
+        fill!(Config {
+            log_retention_bytes: 4 << 20,
+            log_cache_bytes: 64 << 10,
+            checkpoint_bytes: 256 << 10,
+            overlay_bytes_max: 1 << 20,
+            checkpoint_interval: Duration::from_millis(200),
+            ..config(dir.path(), name, origin)
+        })
     };
     Cluster::builder().config(small("node1", Origin::Resume)).create_cluster().await.unwrap();
     let first = Cluster::builder().config(small("node1", Origin::Resume)).start().await.unwrap();
@@ -176,11 +179,8 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
     });
     let writers: Vec<_> = writers.collect();
     let address = first.members().unwrap()[0].member.peer_address.clone();
-    let second = Cluster::builder()
-        .config(small("node2", Origin::Join(vec![address])))
-        .start()
-        .await
-        .unwrap();
+    let joining = small("node2", Origin::Join(vec![address]));
+    let second = Cluster::builder().config(joining).start().await.unwrap();
     until("the joining node is a voter", async || {
         let status = first.status().unwrap();
         (status.voters.len() == 2).then_some(())
@@ -289,7 +289,7 @@ async fn a_mismatched_directory_is_rejected_and_left_unchanged() {
 
     let before = contents(&path);
     let another = config(dir.path(), "node2", Origin::Resume);
-    let another = Config { data_dir: Some(path.clone()), ..another };
+    let another = fill!(Config { data_dir: Some(path.clone()), ..another });
     let text = start_error(another).await.to_string();
     assert!(text.contains("belongs to node1"), "{text}");
 

@@ -3,6 +3,7 @@
 use axon_core::config::{Origin, Promotion};
 use axon_core::status::SeenNode;
 use axon_core::{Cluster, Config, Error, NodeId};
+use axon_testkit::fill;
 use axon_testkit::replicas::{self, restart};
 use axon_testkit::until;
 use std::collections::BTreeMap;
@@ -14,11 +15,11 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_secs(40);
 
 fn config(root: &Path, name: &str, origin: Origin) -> Config {
-    Config {
+    fill!(Config {
         api_address: format!("{name}:9000"),
         gossip_interval: Duration::from_millis(100),
         ..replicas::config(root, name, origin)
-    }
+    })
 }
 
 fn join<const N: usize>(addresses: [&str; N]) -> Origin {
@@ -99,10 +100,10 @@ async fn a_node_can_join_through_any_member() {
     let leader = cluster[0].status().unwrap().leader.unwrap().0;
     let follower = cluster.iter().find(|replica| id(replica) != leader).unwrap();
 
-    let manual = Config {
+    let manual = fill!(Config {
         promotion: Promotion::Manual,
         ..config(root, "node4", join([&address(follower).await]))
-    };
+    });
     let learner = Cluster::builder().config(manual).start().await.unwrap();
     wait_until_member(&learner).await;
     let through_learner = config(root, "node5", join([&address(&learner).await]));
@@ -157,7 +158,7 @@ async fn a_joining_node_tries_the_members_that_it_learned_about() {
     let mut back = Vec::new();
     for (name, listen) in ["node1", "node2"].into_iter().zip(others) {
         let resumed = config(root, name, Origin::Resume);
-        back.push(restart(Config { listen: Some(listen), ..resumed }).await);
+        back.push(restart(fill!(Config { listen: Some(listen), ..resumed })).await);
     }
     wait_until_member(&joining).await;
 }
@@ -248,11 +249,11 @@ async fn a_halted_duplicate_does_not_change_the_address_of_its_member() {
 
     // The copy replaces the member and receives entries that the original never had.
     let resumed = config(root, "node3", Origin::Resume);
-    let copy = Config { data_dir: Some(root.join("copy")), ..resumed.clone() };
+    let copy = fill!(Config { data_dir: Some(root.join("copy")), ..resumed.clone() });
     let copy = restart(copy).await;
     copy.wait_ready(DEADLINE).await.unwrap();
     cluster[0].store().put("k", "v").await.unwrap();
-    let again = restart(Config { listen: Some(old), ..resumed }).await;
+    let again = restart(fill!(Config { listen: Some(old), ..resumed })).await;
     assert!(matches!(again.stopped().await, Error::Halted { .. }));
 
     for replica in cluster.iter().chain([&copy]) {

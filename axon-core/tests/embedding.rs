@@ -9,6 +9,7 @@ use axon_core::{
     Cluster, Error, Expect, KeyRange, NodeId, Op, OpResult, ReadConsistency, Swap, WatchEvent,
     block_on,
 };
+use axon_testkit::fill;
 use axon_testkit::until;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -291,7 +292,7 @@ fn every_call_works_on_a_thread_without_a_runtime() {
     block_on(call_everything(&cluster));
     block_on(cluster.shutdown()).unwrap();
     assert_eq!(block_on(cluster.stopped()), Error::ShutDown);
-    let config = axon_core::Config { data_dir: Some(dir.path().join("new")), ..Default::default() };
+    let config = fill!(axon_core::Config { data_dir: Some(dir.path().join("new")) });
     let id = block_on(Cluster::builder().config(config.clone()).create_cluster()).unwrap();
     let cluster = block_on(Cluster::builder().config(config).start()).unwrap();
     assert_eq!(cluster.status().unwrap().cluster_id, id);

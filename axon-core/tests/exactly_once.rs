@@ -4,7 +4,7 @@
 use axon_core::internals::transport::memory::{Faults, MemNetwork};
 use axon_core::status::Status;
 use axon_core::{
-    Cluster, Compare, Error, Expect, KeyRange, Op, OpResult, Relation, Revision, Store, Swap,
+    Cluster, Compare, Error, Expect, KeyRange, Op, OpResult, Relation, Revision, Store, Swap, Txn,
     TxnRequest, TxnResult,
 };
 use axon_testkit::replicas;
@@ -308,7 +308,7 @@ fn invalid_writes_are_rejected_without_effect() {
         let what = "operations in a transaction";
         assert_eq!(commit(vec![Op::get("k"); 513]).await, Error::TooMany { what, limit });
         assert_eq!(commit(vec![Op::get("")]).await, Error::EmptyKey);
-        let inner = store.txn().when([Compare::absent(vec![b'k'; 5_000])]).into_txn();
+        let inner = Txn { when: vec![Compare::absent(vec![b'k'; 5_000])], ..Txn::default() };
         let (limit, got) = (4_096, 5_000);
         assert_eq!(commit(vec![Op::txn(inner)]).await, Error::TooLarge { what: "key", limit, got });
         let (limit, got) = (1 << 20, (1 << 20) + 1);

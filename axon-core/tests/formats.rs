@@ -3,6 +3,7 @@
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
 use axon_core::{Cluster, Config, Error, Revision, recovery};
+use axon_testkit::fill;
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::path::{Path, PathBuf};
@@ -71,12 +72,15 @@ async fn a_directory_of_an_earlier_build_is_refused_untouched() {
             fs::remove_file(path.join("lock")).unwrap();
         }
         let before = contents(path);
-        let config = Config { data_dir: Some(path.into()), ..Config::default() };
+        let config = fill!(Config { data_dir: Some(path.into()) });
         let listen = Some("127.0.0.1:0".into());
         let origin = Origin::Join(vec!["127.0.0.1:1".into()]);
         assert_refused(Cluster::open(path).await);
         assert_refused(
-            Cluster::builder().config(Config { origin, listen, ..config.clone() }).start().await,
+            Cluster::builder()
+                .config(fill!(Config { origin, listen, ..config.clone() }))
+                .start()
+                .await,
         );
         assert_refused(Cluster::builder().config(config).create_cluster().await);
         assert_refused(recovery::survey(&[path.into()]));

@@ -4,7 +4,8 @@ use axon_core::config::{History, Origin};
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::{Metrics, Status};
-use axon_core::{Cluster, Config, Error, Op};
+use axon_core::{Cluster, Config, Error, ErrorOutcome, Op};
+use axon_testkit::fill;
 use axon_testkit::{replicas, simulate, until};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -155,13 +156,12 @@ fn history_ages_without_writes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_keeps_the_size_and_the_limits_of_the_history() {
     let dir = tempfile::tempdir().unwrap();
-    let config = Config {
+    let config = fill!(Config {
         data_dir: Some(dir.path().into()),
         origin: Origin::Init(None),
         history: SMALL,
-        checkpoint_interval: Duration::from_millis(200),
-        ..Config::default()
-    };
+        checkpoint_interval: Duration::from_millis(200)
+    });
     let mut before = None;
     for life in 0..3 {
         let cluster = Cluster::builder().config(config.clone()).start().await.unwrap();
@@ -214,13 +214,12 @@ fn a_repeated_transaction_with_compacted_reads_fails_but_was_applied() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_that_is_deleted_and_forgotten_gives_its_disk_space_back() {
     let dir = tempfile::tempdir().unwrap();
-    let config = Config {
+    let config = fill!(Config {
         data_dir: Some(dir.path().into()),
         origin: Origin::Init(None),
         history: History::LatestOnly,
-        checkpoint_interval: Duration::from_millis(200),
-        ..Config::default()
-    };
+        checkpoint_interval: Duration::from_millis(200)
+    });
     let cluster = Cluster::builder().config(config).start().await.unwrap();
     let store = cluster.store();
     store.put("kept", "v").await.unwrap();

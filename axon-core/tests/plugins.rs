@@ -7,6 +7,7 @@ use axon_core::storage::{self, Storage, StorageEngine, StorageError};
 use axon_core::testing::{FaultyDisk, check_engine};
 use axon_core::transport::Transport;
 use axon_core::{Cluster, Config, Error};
+use axon_testkit::fill;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -196,13 +197,12 @@ async fn a_replica_listens_on_the_plugged_in_transport() {
 #[tokio::test]
 async fn the_builder_and_a_config_have_the_same_effect() {
     let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let config = Config {
+    let config = fill!(Config {
         name: "node7".into(),
         data_dir: Some(one.path().into()),
         listen: Some("127.0.0.1:0".into()),
-        advertise: Some("node7.example:7001".into()),
-        ..Config::default()
-    };
+        advertise: Some("node7.example:7001".into())
+    });
     let built = Cluster::builder()
         .name("node7")
         .data_dir(other.path())

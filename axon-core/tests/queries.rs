@@ -7,6 +7,7 @@ use axon_core::{
     Child, Cluster, Config, Cursor, Error, KeyRange, KeyValue, Listing, Query, ReadConsistency,
     Revision, Store,
 };
+use axon_testkit::fill;
 use axon_testkit::replicas;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ const IN_FLIGHT: usize = 1_000;
 
 /// A single replica in memory.
 async fn alone() -> (Cluster, Store) {
-    let config = Config { data_dir: None, origin: Origin::Init(None), ..Config::default() };
+    let config = fill!(Config { data_dir: None, origin: Origin::Init(None) });
     let cluster = Cluster::builder().config(config).start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     let store = cluster.store().with_timeout(DEADLINE);
@@ -96,7 +97,7 @@ async fn all_pages_show_the_revision_of_the_first_during_writes() {
     fill(&store, (0..100_000).map(key)).await;
     let expected: BTreeSet<String> = (0..100_000).map(key).collect();
     let check = |pairs: &[KeyValue], reverse: bool| {
-        let keys: Vec<_> = pairs.iter().map(|pair| pair.key.as_ref()).collect();
+        let keys: Vec<_> = pairs.iter().map(|key_value| key_value.key.as_ref()).collect();
         if reverse {
             assert!(expected.iter().rev().map(String::as_bytes).eq(keys));
         } else {
@@ -170,7 +171,7 @@ async fn listed(query: Query, delimiter: &'static str, limit: usize) -> Vec<Stri
         let Listing { items, children, next, .. } = query.list(delimiter).await.unwrap();
         assert!(items.len() + children.len() == limit || next.is_none());
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-        entries.extend(items.iter().map(|pair| text(&pair.key) + "0"));
+        entries.extend(items.iter().map(|key_value| text(&key_value.key) + "0"));
         entries.extend(
             children.iter().map(|child| format!("{} *{}", text(&child.prefix), child.count)),
         );
@@ -258,7 +259,9 @@ async fn a_page_respects_its_limits() {
     assert_eq!((one.items.len(), one.next.is_some()), (1, true), "at least one, whatever its size");
     let keys = all().keys_only().bytes_max(4).page().await.unwrap();
     assert_eq!((keys.items.len(), keys.next), (4, None), "omitted values do not count");
-    assert!(keys.items.iter().all(|pair| pair.value.is_empty() && pair.version == 1));
+    assert!(
+        keys.items.iter().all(|key_value| key_value.value.is_empty() && key_value.version == 1)
+    );
     let exact = all().limit(4).page().await.unwrap();
     assert_eq!(exact.next, None, "there is no empty last page");
 
@@ -267,7 +270,8 @@ async fn a_page_respects_its_limits() {
         store.put(format!("big{key}"), value.clone()).await.unwrap();
     }
     let page = store.prefix("big").limit(10).page().await.unwrap();
-    let bytes: usize = page.items.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+    let bytes: usize =
+        page.items.iter().map(|key_value| key_value.key.len() + key_value.value.len()).sum();
     assert!(bytes <= PAGE_BYTES_MAX && page.items.len() == 3, "{bytes}");
     let rest = store.prefix("big").cursor(page.next.unwrap()).page().await.unwrap();
     assert_eq!((rest.items.len(), rest.next), (3, None));
@@ -325,7 +329,7 @@ async fn past_revisions_are_readable_and_future_ones_are_rejected() {
             [second, first]
         );
         let versions = store.snapshot().await.unwrap().history(b"a", None, 2).unwrap();
-        assert_eq!((versions[0].revision, &versions[0].pair), (third, &None));
+        assert_eq!((versions[0].revision, &versions[0].key_value), (third, &None));
         assert_eq!(versions.len(), 2);
 
         let error = Error::FutureRevision { requested: third.next(), newest: third };
@@ -396,11 +400,7 @@ fn simulate<F: Future>(test: F) -> F::Output {
 #[test]
 fn a_compacted_listing_fails_and_open_streams_continue() {
     simulate(async {
-        let config = Config {
-            origin: Origin::Init(None),
-            history: History::LatestOnly,
-            ..Config::default()
-        };
+        let config = fill!(Config { origin: Origin::Init(None), history: History::LatestOnly });
         let cluster = Cluster::builder().config(config).start().await.unwrap();
         cluster.wait_ready(DEADLINE).await.unwrap();
         let store = cluster.store();
@@ -430,7 +430,7 @@ fn a_compacted_listing_fails_and_open_streams_continue() {
 
         let pairs: Vec<_> = begun.try_collect().await.unwrap();
         assert_eq!((first.version, pairs.len()), (1, 2_999));
-        assert!(pairs.iter().all(|pair| pair.version == 1));
+        assert!(pairs.iter().all(|key_value| key_value.version == 1));
         assert_eq!(snapshot.get(b"0000").unwrap(), Some(first));
         cluster.shutdown().await.unwrap();
     });

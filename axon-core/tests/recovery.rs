@@ -4,7 +4,9 @@
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
 use axon_core::recovery::{self, Recovered, Survey};
+use axon_core::storage::StorageError;
 use axon_core::{Cluster, ClusterId, Config, Error, NodeId};
+use axon_testkit::fill;
 use axon_testkit::replicas::{self, leader};
 use axon_testkit::until;
 use std::fs;
@@ -14,11 +16,11 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_secs(20);
 
 fn config(root: &Path, name: &str, origin: Origin) -> Config {
-    Config {
+    fill!(Config {
         // Everything after the last checkpoint is only in the log.
         checkpoint_interval: Duration::from_hours(1),
         ..replicas::config(root, name, origin)
-    }
+    })
 }
 
 /// Starts three voters; returns them and the cluster's id.

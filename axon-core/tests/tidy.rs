@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &str); 3] = [
     (
         "axon-core",
-        "types runtime error txn access transport storage config status machine mvcc raft discovery tasks \
+        "types error runtime txn access transport storage config status machine mvcc raft discovery tasks \
          lifecycle store cluster testing",
     ),
     ("axon-server", "wire net auth service api cli"),
@@ -87,8 +87,8 @@ fn paths(tree: &str) -> Vec<String> {
         match c {
             '{' if path.ends_with("::") => prefixes.push(path.clone()),
             ',' | '}' if !prefixes.is_empty() => {
-                found.push(path);
-                path = prefixes.last().unwrap().clone();
+                found.push(path.clone());
+                path.clone_from(prefixes.last().unwrap());
                 if c == '}' {
                     prefixes.pop();
                 }

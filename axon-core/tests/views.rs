@@ -139,7 +139,7 @@ async fn measurements_have_the_conventional_names() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::open(dir.path()).await.unwrap();
     cluster.store().put("k", "v").await.unwrap();
-    let measurements = cluster.measurements();
+    let measurements = cluster.metrics().measurements();
     let mut names = Vec::new();
     for measurement in &measurements {
         assert!(measurement.name.starts_with("axon_") && measurement.help.ends_with('.'));

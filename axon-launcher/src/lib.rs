@@ -39,6 +39,7 @@ pub use args::Args;
 pub use error::StartError;
 // For tests that drive a launcher and its nodes from outside.
 pub use supervisor::client::{Answer, Client, NodeClient};
+pub use supervisor::process::Process;
 pub use supervisor::secret::AccessToken;
 
 use actions::recover;

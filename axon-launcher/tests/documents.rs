@@ -9,6 +9,7 @@
 //! - A command that ends with `&` is a server. It must become ready, and runs until the next heading.
 
 use crate::support::{Site, server};
+use axon_testkit::until;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Stdio;
@@ -101,11 +102,11 @@ async fn run(directory: &Path, Example { command, shown }: &Example) {
     assert!(shows(&out, shown), "expected {shown:#?}, got\n{out}");
 }
 
-async fn follow(site: &Site, directory: &Path, command: &str, shown: &[String]) {
+async fn follow(directory: &Path, command: &str, shown: &[String]) {
     let path = directory.join("stream");
     let mut stream = bash(directory, &format!("exec {command}"));
     let mut stream = stream.stdout(File::create(&path).unwrap()).spawn().unwrap();
-    site.until(&format!("the stream prints {shown:#?}"), async || {
+    until(&format!("the stream prints {shown:#?}"), async || {
         let out = fs::read_to_string(&path).unwrap();
         assert!(stream.try_wait().unwrap().is_none(), "the stream ended:\n{out}");
         shows(&out, shown).then_some(())
@@ -113,11 +114,11 @@ async fn follow(site: &Site, directory: &Path, command: &str, shown: &[String]) 
     .await;
 }
 
-async fn serve(site: &Site, directory: &Path, command: &str) -> Child {
+async fn serve(directory: &Path, command: &str) -> Child {
     let address = command.split(' ').skip_while(|word| *word != "--listen").nth(1).unwrap();
     let mut server = bash(directory, &format!("exec {command}"));
     let mut server = server.env("AXON_LOG", "error").spawn().unwrap();
-    site.until("the server is ready", async || {
+    until("the server is ready", async || {
         assert_eq!(server.try_wait().unwrap(), None, "the server exited");
         let probe = bash(directory, &format!("curl --fail http://{address}/readyz")).output().await;
         probe.unwrap().status.success().then_some(())
@@ -141,10 +142,10 @@ async fn check(text: &str) {
         for example in examples(section) {
             println!("$ {}", example.command);
             if let Some(command) = example.command.strip_suffix('&') {
-                servers.push(serve(&site, directory, command).await);
+                servers.push(serve(directory, command).await);
             } else if example.shown.last().is_some_and(|line| line == "...") {
                 let shown = &example.shown[..example.shown.len() - 1];
-                follow(&site, directory, &example.command, shown).await;
+                follow(directory, &example.command, shown).await;
             } else {
                 run(directory, &example).await;
             }
@@ -156,6 +157,7 @@ async fn check(text: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs curl, jq, openssl and etcdctl"]
 async fn the_shell_examples_work_as_shown() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let pages = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());

@@ -10,12 +10,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 const TOKEN: &str = "a-token-for-this-test-alone";
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Sends a request without credentials of its own; returns the status, the head and the body.
 fn ask(port: u16, line: &str, headers: &[&str], body: &str) -> (u16, String, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let mut lines = headers.join("\r\n");
     if !lines.is_empty() {
         lines.push_str("\r\n");
@@ -76,7 +76,7 @@ async fn a_token_protects_the_launcher_and_a_session_is_accepted() {
 
     // The peer port reveals nothing to a client without the secret.
     let mut peer = TcpStream::connect(("127.0.0.1", node + 1)).unwrap();
-    peer.set_read_timeout(Some(PATIENCE)).unwrap();
+    peer.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let term = site.status(node).await["term"].clone();
     peer.write_all(&[0; 64]).unwrap();
     let mut received = Vec::new();
@@ -245,7 +245,7 @@ async fn a_client_that_no_node_vouches_for_is_no_operator() {
 /// Returns the paths of the launcher's own routes from their source, because a router cannot list them. They name a
 /// node that does not exist.
 fn own_paths() -> Vec<String> {
-    let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/api")).unwrap();
+    let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/api")).unwrap();
     let source: String =
         files.filter_map(|file| fs::read_to_string(file.unwrap().path()).ok()).collect();
     let patterns = source
@@ -298,7 +298,7 @@ async fn every_route_of_the_launcher_is_for_operators_only() {
             for method in ["GET", "POST", "PUT"] {
                 // The body is invalid, so that nothing happens. Only the status is read: some responses never end.
                 let mut stream = TcpStream::connect(("127.0.0.1", launcher.port())).unwrap();
-                stream.set_read_timeout(Some(PATIENCE)).unwrap();
+                stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
                 let request = format!(
                     "{method} {path} HTTP/1.1\r\nhost: x\r\n{header}content-length: 1\r\n\r\n!"
                 );

@@ -4,7 +4,7 @@ use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Answer, Client, PATIENCE, Server};
+use axon_testkit::server::{Answer, Client, Server, WAIT_MAX};
 use axon_testkit::within;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::CertificateDer;
@@ -171,7 +171,7 @@ async fn only_nodes_with_the_secret_can_join() {
     };
     assert_eq!(run_to_end(&["init", "--name", "n1", "--data-dir", &data("n1")]).0, 0);
     let first = start("n1", &["--secret-file", &secret]);
-    let member = within(PATIENCE, "the first is a member", || {
+    let member = within(WAIT_MAX, "the first is a member", || {
         let members = first.get_json("/v1/members")?;
         Some(members["members"][0]["peer_address"].as_str()?.to_owned())
     });
@@ -180,7 +180,7 @@ async fn only_nodes_with_the_secret_can_join() {
     let another = start("n3", &["--join", &member, "--secret-file", &other]);
     for node in [&without, &another] {
         node.logged("the secrets differ: give every member the same one (--secret-file)");
-        assert_eq!(node.request("GET", "/readyz", "", PATIENCE).unwrap().0, 503);
+        assert_eq!(node.request("GET", "/readyz", "", WAIT_MAX).unwrap().0, 503);
     }
     first.logged("peer authentication failed");
     let second = start("n4", &["--join", &member, "--secret-file", &secret]);
@@ -207,8 +207,8 @@ fn bearer() -> String {
 
 /// Repeats a request with the token until it succeeds, since an election may be in progress.
 pub fn call(node: &Running, method: &str, path: &str) -> serde_json::Value {
-    within(PATIENCE, path, || {
-        let (status, body) = node.request_with(method, path, &bearer(), "", PATIENCE)?;
+    within(WAIT_MAX, path, || {
+        let (status, body) = node.request_with(method, path, &bearer(), "", WAIT_MAX)?;
         (status == 200).then(|| serde_json::from_str(&body).unwrap())
     })
 }
@@ -217,8 +217,8 @@ pub fn call(node: &Running, method: &str, path: &str) -> serde_json::Value {
 async fn an_invitation_admits_one_node_until_it_expires() {
     let root = tempfile::tempdir().unwrap();
     let (first, secret) = start_first(root.path(), &["--listen", "127.0.0.1:0"]);
-    let member = within(PATIENCE, "the first is a member", || {
-        let (status, body) = first.request_with("GET", "/v1/members", &bearer(), "", PATIENCE)?;
+    let member = within(WAIT_MAX, "the first is a member", || {
+        let (status, body) = first.request_with("GET", "/v1/members", &bearer(), "", WAIT_MAX)?;
         let members: serde_json::Value = serde_json::from_str(&body).ok()?;
         let member = (status == 200).then(|| members["members"][0].clone())?;
         let address = |name: &str| member[name].as_str().map(str::to_owned);
@@ -259,7 +259,7 @@ async fn an_invitation_admits_one_node_until_it_expires() {
     second.kill();
     let second = Running::start(&options);
     second.call("GET", "/readyz", "");
-    assert_eq!(second.request("POST", "/v1/invitations", "", PATIENCE).unwrap().0, 409);
+    assert_eq!(second.request("POST", "/v1/invitations", "", WAIT_MAX).unwrap().0, 409);
 
     let made = call(&first, "POST", "/v1/invitations");
     call(&first, "DELETE", &format!("/v1/invitations/{}", made["id"].as_str().unwrap()));
@@ -284,7 +284,7 @@ async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> String {
         format!("GET /version HTTP/1.1\r\nhost: x\r\n{}connection: close\r\n\r\n", bearer());
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
     answer
 }
 
@@ -352,13 +352,13 @@ async fn replaced_files_are_taken_up_without_a_restart() {
 
     let status = |token: &str| {
         let header = format!("authorization: Bearer {token}\r\n");
-        first.request_with("GET", "/version", &header, "", PATIENCE).map(|(status, _)| status)
+        first.request_with("GET", "/version", &header, "", WAIT_MAX).map(|(status, _)| status)
     };
     for (file, old) in [("token", TOKEN), ("launcher-token", LAUNCHER_TOKEN)] {
         let new = format!("another-{file}-of-some-length");
         assert_eq!((status(old), status(&new)), (Some(200), Some(401)));
         private(&root.path().join(file), &new);
-        within(PATIENCE, "the new token is valid", || (status(&new) == Some(200)).then_some(()));
+        within(WAIT_MAX, "the new token is valid", || (status(&new) == Some(200)).then_some(()));
         assert_eq!(status(old), Some(401), "the old one is not");
     }
 

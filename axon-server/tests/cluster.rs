@@ -3,7 +3,7 @@
 use axon_testkit::harness::cluster::write_secret;
 use axon_testkit::harness::ports;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::PATIENCE;
+use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -91,7 +91,7 @@ impl Node {
     /// Sends one put; returns whether it was acknowledged.
     fn put(&self, key: &str, value: &str) -> bool {
         let body = json!({ "value": value }).to_string();
-        let answer = self.running().request("PUT", &format!("/kv/{key}"), &body, PATIENCE);
+        let answer = self.running().request("PUT", &format!("/kv/{key}"), &body, WAIT_MAX);
         answer.is_some_and(|(status, _)| status == 200)
     }
 
@@ -99,8 +99,8 @@ impl Node {
     #[track_caller]
     fn get(&self, key: &str) -> Option<String> {
         let path = format!("/kv/{key}");
-        let (status, body) = within(PATIENCE, "a definite answer", || {
-            let answer = self.running().request("GET", &path, "", PATIENCE)?;
+        let (status, body) = within(WAIT_MAX, "a definite answer", || {
+            let answer = self.running().request("GET", &path, "", WAIT_MAX)?;
             [200, 404].contains(&answer.0).then_some(answer)
         });
         let pair: Value = serde_json::from_str(&body).unwrap();
@@ -112,7 +112,7 @@ impl Node {
     fn fails_without_quorum(&self, method: &str, body: &str) {
         let limit = Duration::from_secs(2);
         let started = Instant::now();
-        let answer = self.running().request(method, "/kv/k", body, PATIENCE);
+        let answer = self.running().request(method, "/kv/k", body, WAIT_MAX);
         let took = started.elapsed();
         let (status, problem) = answer.expect("a response");
         let problem: Value = serde_json::from_str(&problem).unwrap();
@@ -159,7 +159,7 @@ impl Cluster {
     /// Waits until every running node reports three voters and the same leader. Returns the leader's index.
     #[track_caller]
     fn settle(&self) -> usize {
-        within(PATIENCE, "three voters and a leader", || {
+        within(WAIT_MAX, "three voters and a leader", || {
             let agreed = self.alive().all(|node| {
                 node.status().is_some_and(|status| {
                     status["voters"].as_array().unwrap().len() == 3
@@ -231,17 +231,17 @@ fn a_killed_leader_is_replaced_without_losing_acknowledged_writes() {
                 })
             })
             .collect();
-        within(PATIENCE, "puts are under way", || {
+        within(WAIT_MAX, "puts are under way", || {
             let revision = victim.status()?["revision"].as_u64()?;
             (revision > 50).then_some(())
         });
         let killed = Instant::now();
         victim.kill();
         // Waits for a new leader and some of its writes.
-        let led = within(PATIENCE, "a new leader", || cluster.leader());
+        let led = within(WAIT_MAX, "a new leader", || cluster.leader());
         let node = &cluster.nodes[led];
         let begun = node.status().unwrap()["revision"].as_u64().unwrap();
-        within(PATIENCE, "puts go on", || {
+        within(WAIT_MAX, "puts go on", || {
             (node.status()?["revision"].as_u64()? > begun + 50).then_some(())
         });
         done.store(true, Ordering::Relaxed);
@@ -297,7 +297,7 @@ fn lose_and_restore_the_quorum(survivor_leads: bool) {
             scope.spawn(|| last.fails_without_quorum("DELETE", ""));
         });
     }
-    let (status, body) = last.running().request("GET", "/readyz", "", PATIENCE).unwrap();
+    let (status, body) = last.running().request("GET", "/readyz", "", WAIT_MAX).unwrap();
     assert_eq!(status, 503, "{body}");
     assert_eq!(last.status().unwrap()["leader"], Value::Null, "there is no leader");
     assert_eq!(
@@ -357,7 +357,7 @@ fn a_removed_node_exits_and_cannot_return() {
     assert_eq!(cluster.nodes[removed].process.as_mut().unwrap().exit_code(), Some(4));
     cluster.nodes[removed].process = None;
     for place in [leader, other] {
-        within(PATIENCE, "two members are left", || {
+        within(WAIT_MAX, "two members are left", || {
             (cluster.members(place).len() == 2).then_some(())
         });
         assert!(cluster.members(place).iter().all(|member| member["id"] != id));
@@ -381,7 +381,7 @@ fn a_removed_learner_exits() {
     let mut cluster = Cluster::init();
     cluster.nodes[2].flags.extend(["--promotion", "manual"].map(String::from));
     cluster.nodes.iter_mut().for_each(Node::start);
-    let learner = within(PATIENCE, "two voters and a learner", || {
+    let learner = within(WAIT_MAX, "two voters and a learner", || {
         let status = cluster.nodes[2].status()?;
         let two = status["voters"].as_array().unwrap().len() == 2;
         (two && status["membership"] == "learner").then(|| status["node_id"].clone())
@@ -404,7 +404,7 @@ fn a_node_without_its_directory_replaces_its_old_member() {
     cluster.nodes[lost].start();
     let name = cluster.nodes[lost].name.clone();
     for place in [leader, other, lost] {
-        let new = within(PATIENCE, "the new member has replaced the old one", || {
+        let new = within(WAIT_MAX, "the new member has replaced the old one", || {
             cluster.nodes[place].status()?;
             let members = cluster.members(place);
             let mine = members.iter().filter(|member| member["name"] == name.as_str());

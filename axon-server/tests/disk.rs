@@ -8,7 +8,7 @@
 use crate::cluster::Node;
 use axon_testkit::harness::mount::Mount;
 use axon_testkit::harness::running::request;
-use axon_testkit::server::PATIENCE;
+use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use serde_json::Value;
 use std::fs;
@@ -62,7 +62,7 @@ impl Node {
     /// Sends a request for a key. Returns 200 for 201.
     fn request(&self, method: &str, key: &str, body: &str) -> Option<(u16, String)> {
         let (status, body) =
-            self.running().request(method, &format!("/v1/kv/{key}"), body, PATIENCE)?;
+            self.running().request(method, &format!("/v1/kv/{key}"), body, WAIT_MAX)?;
         Some((if status == 201 { 200 } else { status }, body))
     }
 
@@ -99,7 +99,7 @@ impl Load {
                     break;
                 }
                 let path = format!("/v1/kv/load{acknowledged}");
-                match request(*node, "PUT", &path, &value, PATIENCE) {
+                match request(*node, "PUT", &path, &value, WAIT_MAX) {
                     Some((200 | 201, _)) => acknowledged += 1,
                     // The disk is full or there is an election.
                     Some((503 | 504 | 507, _)) | None => {}
@@ -121,7 +121,7 @@ impl Load {
 fn start(nodes: &mut [Node]) {
     nodes[0].init();
     nodes.iter_mut().for_each(Node::start);
-    within(PATIENCE, "three voters", || {
+    within(WAIT_MAX, "three voters", || {
         let voters = |node: &Node| Some(node.status()?["voters"].as_array()?.len());
         nodes.iter().all(|node| voters(node) == Some(3)).then_some(())
     });
@@ -132,7 +132,7 @@ fn start(nodes: &mut [Node]) {
 fn all_answer(nodes: &[Node], method: &str, key: &str, status: u16) -> String {
     let mut last = String::new();
     for node in nodes {
-        last = within(PATIENCE, &format!("{method} at {} answers {status}", node.name), || {
+        last = within(WAIT_MAX, &format!("{method} at {} answers {status}", node.name), || {
             let (found, body) = node.request(method, key, "value")?;
             (found == status).then_some(body)
         });
@@ -156,10 +156,10 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
     let leader = |nodes: &[Node]| {
         nodes.iter().position(|node| node.status().is_some_and(|s| s["raft_state"] == "leader"))
     };
-    let full = within(PATIENCE, "a leader", || leader(&nodes));
+    let full = within(WAIT_MAX, "a leader", || leader(&nodes));
     nodes[full].fill();
-    within(PATIENCE, "the full node reports it", || nodes[full].is_low().then_some(()));
-    let next = within(PATIENCE, "a new leader", || leader(&nodes).filter(|next| *next != full));
+    within(WAIT_MAX, "the full node reports it", || nodes[full].is_low().then_some(()));
+    let next = within(WAIT_MAX, "a new leader", || leader(&nodes).filter(|next| *next != full));
     for number in 0..30 {
         let (status, body) =
             nodes[number % 3].request("PUT", &format!("key{number}"), "v").unwrap();
@@ -168,7 +168,7 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
     assert_eq!(nodes[next].request("GET", "key29", "").unwrap().0, 200);
 
     // All disks are full: writes are rejected, reads work on all nodes.
-    within(PATIENCE, "all nodes report it", || {
+    within(WAIT_MAX, "all nodes report it", || {
         // A node that deletes old log segments has space again.
         nodes.iter().for_each(Node::fill);
         nodes.iter().all(Node::is_low).then_some(())
@@ -201,11 +201,11 @@ fn full_disks_stop_only_writes_until_there_is_space_again() {
         (hashes.len() == 3 && hashes.iter().all(|hash| *hash == hashes[0])).then_some(())
     };
     let acknowledged = load.stop();
-    within(PATIENCE, "the nodes are equal", equal);
+    within(WAIT_MAX, "the nodes are equal", equal);
     eprintln!("{acknowledged} writes were acknowledged under load");
     for number in 0..acknowledged {
         let (status, _) = nodes[0].request("GET", &format!("load{number}"), "").unwrap();
         assert_eq!(status, 200, "write {number} was acknowledged");
     }
-    within(PATIENCE, "no disk is low", || (!nodes.iter().any(Node::is_low)).then_some(()));
+    within(WAIT_MAX, "no disk is low", || (!nodes.iter().any(Node::is_low)).then_some(()));
 }

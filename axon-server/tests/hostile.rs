@@ -5,7 +5,7 @@ use axon_core::config::Secret;
 use axon_server::Options;
 use axon_server::net::Timeouts;
 use axon_server::net::tls::{Certificates, Tls};
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -249,7 +249,7 @@ async fn a_client_that_reads_nothing_is_disconnected() {
             .contains("\naxon_http_connections 1\n")
         {}
     };
-    timeout(PATIENCE, only_the_other).await.expect("the stalled client is disconnected");
+    timeout(WAIT_MAX, only_the_other).await.expect("the stalled client is disconnected");
     let received = stalled.closed().await;
     assert!(!received.ends_with(b"0\r\n\r\n"), "the response is recognizably incomplete");
 }
@@ -292,7 +292,7 @@ async fn connections_over_the_maximum_serve_only_health_checks() {
     }
     drop(first);
     // The server notices the closed connection a moment later.
-    timeout(PATIENCE, async { while server.call("GET", "/kv", "").await.status != 200 {} })
+    timeout(WAIT_MAX, async { while server.call("GET", "/kv", "").await.status != 200 {} })
         .await
         .expect("a connection is available again");
     assert_eq!(second.call("GET", "/livez", "").await.status, 200);
@@ -325,7 +325,7 @@ async fn a_shutdown_finishes_requests_in_flight_and_rejects_new_connections() {
     assert_eq!(answer.status, 200, "{answer:?}");
     assert_eq!(in_flight.closed().await, b"");
     drop(fresh);
-    let cut_off = timeout(PATIENCE, stopping).await.expect("it stops").unwrap();
+    let cut_off = timeout(WAIT_MAX, stopping).await.expect("it stops").unwrap();
     assert_eq!(cut_off, 0);
 }
 
@@ -339,6 +339,6 @@ async fn a_shutdown_waits_only_for_the_grace_period() {
         .await;
     let mut interim = [0; 25];
     tokio::io::AsyncReadExt::read_exact(&mut stuck.stream, &mut interim).await.unwrap();
-    let cut_off = timeout(PATIENCE, server.stop()).await.expect("it stops").unwrap();
+    let cut_off = timeout(WAIT_MAX, server.stop()).await.expect("it stops").unwrap();
     assert_eq!(cut_off, 1);
 }

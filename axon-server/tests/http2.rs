@@ -4,7 +4,7 @@ use axon_core::config::Secret;
 use axon_server::Options;
 use axon_server::net::Timeouts;
 use axon_server::net::tls::{Certificates, Tls, client_config};
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, SendStream};
@@ -48,7 +48,7 @@ impl Client {
     async fn call(&mut self, method: &str, path: &str) -> (u16, Option<usize>, Vec<u8>) {
         let request = head(method, path).body(()).unwrap();
         let (response, _) = self.requests.send_request(request, true).unwrap();
-        let (head, mut stream) = timeout(PATIENCE, response).await.unwrap().unwrap().into_parts();
+        let (head, mut stream) = timeout(WAIT_MAX, response).await.unwrap().unwrap().into_parts();
         let mut body = Vec::new();
         while let Some(data) = stream.data().await {
             body.extend(data.unwrap());
@@ -106,7 +106,7 @@ async fn a_body_that_is_announced_as_too_large_is_not_waited_for() {
     let mut client = Client::to(server.address).await;
     let put = head("PUT", "/v1/kv/a").header("content-length", 1 << 30);
     let (response, _stream) = client.begin(put, b"v").await;
-    assert_eq!(timeout(PATIENCE, response).await.unwrap().unwrap().status(), 413);
+    assert_eq!(timeout(WAIT_MAX, response).await.unwrap().unwrap().status(), 413);
 }
 
 /// Otherwise its client would keep it, and be rejected even when there is room again.
@@ -117,7 +117,7 @@ async fn a_connection_beyond_the_maximum_is_closed_after_a_response() {
     assert_eq!(first.call("GET", "/kv").await.0, 200);
     let mut surplus = Client::to(server.address).await;
     assert_eq!(surplus.call("GET", "/kv").await.0, 503);
-    timeout(PATIENCE, surplus.connection).await.expect("it is closed").unwrap().unwrap();
+    timeout(WAIT_MAX, surplus.connection).await.expect("it is closed").unwrap().unwrap();
     assert_eq!(first.call("GET", "/kv").await.0, 200);
 }
 
@@ -131,6 +131,6 @@ async fn a_client_that_negotiates_http2_and_sends_nothing_is_disconnected() {
     let timeouts = Timeouts { head: Duration::from_secs(1), ..Timeouts::default() };
     let server = Server::with(Options { tls, timeouts, ..Options::default() }).await;
     let mut client = crate::access::connect(server.address, config).await.unwrap();
-    let closed = timeout(PATIENCE, client.read_to_end(&mut Vec::new())).await.is_ok();
+    let closed = timeout(WAIT_MAX, client.read_to_end(&mut Vec::new())).await.is_ok();
     assert!(closed);
 }

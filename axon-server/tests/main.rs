@@ -3,6 +3,7 @@
 
 mod access;
 mod attacks;
+mod backup;
 mod cluster;
 mod disk;
 mod etcd;
@@ -15,6 +16,5 @@ mod process;
 mod recovery;
 mod rotation;
 mod routes;
-mod snapshot;
 mod v1;
 mod watch;

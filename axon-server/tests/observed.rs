@@ -1,7 +1,7 @@
 //! Tests metrics, status and logs of running nodes.
 
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::within;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -170,12 +170,12 @@ fn pair(directory: &Path) -> (Running, Running) {
     let (code, ..) = run_to_end(&["init", "--name", "n1", "--data-dir", data.to_str().unwrap()]);
     assert_eq!(code, 0);
     let first = start(directory, "n1", &[]);
-    let address = within(PATIENCE, "the first node's address", || {
+    let address = within(WAIT_MAX, "the first node's address", || {
         let members = first.get_json("/v1/members")?;
         Some(members["members"][0]["peer_address"].as_str()?.to_owned())
     });
     let second = start(directory, "n2", &["--join", &address]);
-    within(PATIENCE, "both vote", || {
+    within(WAIT_MAX, "both vote", || {
         let status = first.get_json("/v1/status")?;
         (status["voters"].as_array()?.len() == 2 && status["joint"] == false).then_some(())
     });
@@ -186,17 +186,17 @@ fn pair(directory: &Path) -> (Running, Running) {
 fn a_request_id_appears_in_the_logs_of_both_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let (first, second) = pair(directory.path());
-    let (leads, follows) = within(PATIENCE, "a leader", || {
+    let (leads, follows) = within(WAIT_MAX, "a leader", || {
         let leader = first.get_json("/v1/status")?["leader"]["name"].as_str()?.to_owned();
         Some(if leader == "n1" { (&first, &second) } else { (&second, &first) })
     });
-    within(PATIENCE, "a write through the follower", || {
+    within(WAIT_MAX, "a write through the follower", || {
         let named = "x-request-id: order-4711\r\n";
         let body = r#"{"value":"v"}"#;
-        let (status, _) = follows.request_with("PUT", "/kv/k", named, body, PATIENCE)?;
+        let (status, _) = follows.request_with("PUT", "/kv/k", named, body, WAIT_MAX)?;
         (status == 200).then_some(())
     });
-    assert_eq!(follows.request("PUT", "/kv/k", r#"{"value":"w"}"#, PATIENCE).unwrap().0, 200);
+    assert_eq!(follows.request("PUT", "/kv/k", r#"{"value":"w"}"#, WAIT_MAX).unwrap().0, 200);
     let line = |node: &Running, message: &str| -> Value {
         let log = node.logged(message);
         let lines = log.iter().filter(|line| line.contains(message));
@@ -223,7 +223,7 @@ fn status_shows_replication_on_the_leader_and_contact_on_a_follower() {
     let directory = tempfile::tempdir().unwrap();
     let (first, second) = pair(directory.path());
     first.call("PUT", "/kv/k", r#"{"value":"v"}"#);
-    let (leads, follows) = within(PATIENCE, "a follower that has everything", || {
+    let (leads, follows) = within(WAIT_MAX, "a follower that has everything", || {
         let (one, two) = (first.get_json("/v1/status")?, second.get_json("/v1/status")?);
         let (leads, follows) = if one["raft_state"] == "leader" { (one, two) } else { (two, one) };
         let peer = &leads["peers"][0];
@@ -250,7 +250,7 @@ fn status_shows_replication_on_the_leader_and_contact_on_a_follower() {
     }
     let node = if leads["name"] == "n1" { &first } else { &second };
     let id = follows["node_id"].to_string();
-    let page = Page::parse(&node.request("GET", "/metrics", "", PATIENCE).unwrap().1);
+    let page = Page::parse(&node.request("GET", "/metrics", "", WAIT_MAX).unwrap().1);
     page.check();
     assert!(page.value("axon_replication_lag_entries", &[("peer", &id)]).is_some());
     assert!(page.value("axon_raft_elections_total", &[]).unwrap() >= 1.0, "there was an election");

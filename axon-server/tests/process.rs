@@ -1,7 +1,7 @@
 //! Tests the process: start, errors at the start, stop and restart.
 
 use axon_testkit::harness::running::{Running, program, run_to_end, wait};
-use axon_testkit::server::PATIENCE;
+use axon_testkit::server::WAIT_MAX;
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -227,7 +227,7 @@ fn idle_clients_leave_descriptors_for_the_log_and_health_checks() {
     let mut server = Running::start_within(256, &arguments);
     server.call("GET", "/readyz", "");
     let mut writer = TcpStream::connect(server.api).unwrap();
-    writer.set_read_timeout(Some(PATIENCE)).unwrap();
+    writer.set_read_timeout(Some(WAIT_MAX)).unwrap();
     put(&mut writer, 0);
     let watch = b"GET /v1/watch HTTP/1.1\r\nhost: localhost\r\n\r\n";
     let idle = (0..400).map(|_| {
@@ -241,10 +241,10 @@ fn idle_clients_leave_descriptors_for_the_log_and_health_checks() {
         put(&mut writer, key);
     }
     for path in ["/livez", "/readyz", "/metrics"] {
-        let (status, body) = server.request("GET", path, "", PATIENCE).unwrap();
+        let (status, body) = server.request("GET", path, "", WAIT_MAX).unwrap();
         assert_eq!(status, 200, "{path}: {body}");
     }
-    let (status, body) = server.request("GET", "/v1/kv/1", "", PATIENCE).unwrap();
+    let (status, body) = server.request("GET", "/v1/kv/1", "", WAIT_MAX).unwrap();
     assert!(status == 503 && body.contains("too_many_connections"), "{status}: {body}");
     drop(idle);
     server.call("GET", "/v1/kv/1", "");

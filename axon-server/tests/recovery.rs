@@ -2,7 +2,7 @@
 
 use crate::cluster::Node;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::PATIENCE;
+use axon_testkit::server::WAIT_MAX;
 use axon_testkit::within;
 use serde_json::{Value, json};
 use std::fs;
@@ -11,7 +11,7 @@ use std::path::Path;
 /// Waits until `running` reports three voters and a leader; returns its status.
 #[track_caller]
 fn three_voters(running: &Running) -> Value {
-    within(PATIENCE, "three voters and a leader", || {
+    within(WAIT_MAX, "three voters and a leader", || {
         let status = running.get_json("/v1/status")?;
         let settled = status["voters"].as_array()?.len() == 3
             && status["learners"] == json!([])
@@ -46,7 +46,7 @@ fn check_old_member(
     (lost, found): (&str, &str),
 ) {
     running[1].kill();
-    let settled = within(PATIENCE, "two of three agree on a leader", || {
+    let settled = within(WAIT_MAX, "two of three agree on a leader", || {
         running[0].call("PUT", "/kv/two", r#"{"value":"of three"}"#);
         let statuses = [0, 2].map(|at| running[at].get_json("/v1/status"));
         let [Some(one), Some(two)] = statuses else { return None };
@@ -58,8 +58,8 @@ fn check_old_member(
     running[0].logged(&format!(
         "rejects this replica: cluster id mismatch: got {found}, expected {lost}"
     ));
-    within(PATIENCE, "it rejects requests", || {
-        let (status, _) = old.request("GET", "/kv/k0", "", PATIENCE)?;
+    within(WAIT_MAX, "it rejects requests", || {
+        let (status, _) = old.request("GET", "/kv/k0", "", WAIT_MAX)?;
         (status == 503).then_some(())
     });
     running[0].call("PUT", "/kv/after", r#"{"value":"w"}"#);
@@ -88,7 +88,7 @@ fn one_of_three_nodes_restores_acknowledged_writes_and_old_members_are_rejected(
     assert!(code == 1 && err.contains("in use by process"), "{err}");
 
     // A follower may learn of the last commit later, but this test needs that write.
-    within(PATIENCE, "node1 has all writes", || running[0].get_json("/kv")?.get("k29").cloned());
+    within(WAIT_MAX, "node1 has all writes", || running[0].get_json("/kv")?.get("k29").cloned());
     running.iter_mut().for_each(Running::kill);
     drop(running);
     let old_directory = root.path().join("old");

@@ -5,7 +5,7 @@ use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_server::{Options, Token};
 use axon_testkit::harness::running::Running;
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::until;
 use axon_testkit::within;
 use futures_util::future::join_all;
@@ -30,7 +30,7 @@ async fn put(node: SocketAddr, client: &ClientConfig, token: &str) -> Result<(),
     );
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
     if answer.starts_with("HTTP/1.1 20") { Ok(()) } else { Err(answer) }
 }
 
@@ -83,7 +83,7 @@ async fn the_authority_is_replaced_under_load_and_invited_nodes_follow() {
         node
     };
     let (second, mut third) = (start("n2"), start("n3"));
-    within(PATIENCE, "three voters", || {
+    within(WAIT_MAX, "three voters", || {
         let members = call(&first, "GET", "/v1/members")["members"].to_string();
         (members.matches(r#""voter""#).count() == 3).then_some(())
     });
@@ -162,5 +162,5 @@ async fn a_stream_ends_when_the_token_of_the_node_is_replaced() {
     stream.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.1 200");
     token.replace_by(&Token::new("another-token-of-some-length").unwrap());
-    timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await.expect("it ends").unwrap();
+    timeout(WAIT_MAX, stream.read_to_end(&mut Vec::new())).await.expect("it ends").unwrap();
 }

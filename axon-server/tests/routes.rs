@@ -2,7 +2,7 @@
 
 use axon_core::config::Limits;
 use axon_server::Options;
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -297,7 +297,7 @@ async fn events_can_be_read_after_any_number() {
         if answer.to_string().contains("leader_elected") {
             break answer;
         }
-        assert!(begun.elapsed() < PATIENCE, "no election is recorded: {answer}");
+        assert!(begun.elapsed() < WAIT_MAX, "no election is recorded: {answer}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
     assert_eq!(members(&answer.to_string()), members(include_str!("fixtures/events.json")));

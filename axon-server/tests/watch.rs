@@ -4,7 +4,7 @@ use axon_core::Op;
 use axon_core::config::{History, Limits};
 use axon_server::Options;
 use axon_server::net::Timeouts;
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -182,7 +182,7 @@ async fn a_watch_of_compacted_history_is_answered_410() {
     let compacted = async {
         while server.call("GET", "/v1/status", "").await.json()["compacted_revision"] != 5 {}
     };
-    timeout(PATIENCE, compacted).await.unwrap();
+    timeout(WAIT_MAX, compacted).await.unwrap();
     let mut client = server.client().await;
     let gone = client.call("GET", "/v1/watch?from=5", "").await;
     gone.is_problem(410, "compacted");
@@ -219,7 +219,7 @@ async fn a_shutdown_ends_a_stream_with_a_retryable_error() {
     assert_eq!((&problem["code"], &problem["retryable"]), (&json!("not_ready"), &json!(true)));
     assert_eq!(lines.document().await.unwrap(), json!({ "type": "error", "problem": problem }));
     assert!(events.event().await.is_none() && lines.document().await.is_none());
-    let cut_off = timeout(PATIENCE, stopped).await.unwrap().unwrap();
+    let cut_off = timeout(WAIT_MAX, stopped).await.unwrap().unwrap();
     assert_eq!(cut_off, 0);
     assert!(
         begun.elapsed() < Options::default().shutdown_grace,
@@ -239,7 +239,7 @@ async fn a_stalled_client_is_disconnected_and_does_not_delay_others() {
     let value = vec![b'v'; Limits::default().value_bytes_max];
     let mut stored = 0;
     // Until the buffers of the stalled socket are full and its timeout has passed.
-    timeout(PATIENCE, async {
+    timeout(WAIT_MAX, async {
         loop {
             store.put("k", value.clone()).await.unwrap();
             stored += 1;
@@ -253,6 +253,6 @@ async fn a_stalled_client_is_disconnected_and_does_not_delay_others() {
     })
     .await
     .expect("the stalled client is disconnected");
-    let rest = timeout(PATIENCE, stalled.closed()).await.expect("its connection is closed");
+    let rest = timeout(WAIT_MAX, stalled.closed()).await.expect("its connection is closed");
     assert!(rest < stored as usize * value.len(), "{rest} bytes of {stored} values");
 }

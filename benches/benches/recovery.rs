@@ -26,7 +26,7 @@ const OWN: &str = env!("CARGO_TARGET_TMPDIR");
 const VALUE: [u8; 256] = [b'v'; 256];
 /// Puts in flight while the store is filled.
 const FILLERS: usize = 256;
-const PATIENCE: Duration = Duration::from_mins(1);
+const WAIT_MAX: Duration = Duration::from_mins(1);
 /// How often a copy is repeated because a file was renamed meanwhile.
 const COPIES: usize = 10;
 
@@ -63,7 +63,7 @@ async fn kill(count: u64, checkpointed: bool) -> TempDir {
         config.overlay_bytes_max = 2 << 30;
     });
     let cluster = builder.start().await.expect("a replica opens");
-    cluster.wait_ready(PATIENCE).await.expect("it becomes ready");
+    cluster.wait_ready(WAIT_MAX).await.expect("it becomes ready");
     let put = |store: Store, number: u64| async move {
         let put = store.put(key(number), Bytes::from_static(&VALUE));
         put.await.expect("a healthy replica acknowledges every put");
@@ -83,7 +83,7 @@ async fn open(killed: &Path, count: u64) -> Duration {
     let begun = Instant::now();
     let builder = Cluster::builder().data_dir(data.path());
     let cluster = builder.start().await.expect("the killed replica opens");
-    cluster.wait_ready(PATIENCE).await.expect("it becomes ready");
+    cluster.wait_ready(WAIT_MAX).await.expect("it becomes ready");
     let last = cluster.store().get(key(count - 1)).await.expect("it serves");
     let took = begun.elapsed();
     assert!(last.is_some(), "an acknowledged key is lost");

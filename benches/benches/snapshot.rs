@@ -11,7 +11,6 @@ use axon_benches::{Replicas, bench};
 use axon_core::internals::machine::commands::{Command, LoggedCommand, Put, packed};
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::{Position, State, StateEntry};
-use axon_core::internals::runtime::codec;
 use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::StateStore;
 use axon_core::storage::disk::RealDisk;

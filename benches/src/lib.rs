@@ -7,7 +7,7 @@ pub mod bench;
 
 use axon_core::config::Promotion;
 use axon_core::status::RaftState;
-use axon_core::{Cluster, Store};
+use axon_core::{Builder, Cluster, Store};
 use axon_testkit::{DEADLINE, until};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 /// Longer than the clients wait.
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_MAX: Duration = Duration::from_secs(90);
 
 async fn works_without_the_first_leader(client: &str) {
     let program = profile_directory().with_file_name("etcd-clients").join(client);
@@ -28,7 +28,7 @@ async fn works_without_the_first_leader(client: &str) {
     let mut child = command.spawn().unwrap();
     let mut output = BufReader::new(child.stdout.take().unwrap());
     let mut line = String::new();
-    timeout(PATIENCE, output.read_line(&mut line)).await.expect("it begins in time").unwrap();
+    timeout(WAIT_MAX, output.read_line(&mut line)).await.expect("it begins in time").unwrap();
     assert_eq!(line, "kill the leader\n");
     let leader = cluster.until_leader().await.unwrap();
     cluster.kill(leader).await.unwrap();
@@ -39,7 +39,7 @@ async fn works_without_the_first_leader(client: &str) {
         output.read_to_string(&mut result).await.unwrap();
         child.wait().await.unwrap()
     };
-    let status = timeout(PATIENCE, ending).await.expect("it ends in time");
+    let status = timeout(WAIT_MAX, ending).await.expect("it ends in time");
     println!("{client}: {result}");
     assert!(status.success(), "{client}: {status}");
 }

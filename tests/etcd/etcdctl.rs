@@ -4,7 +4,7 @@ use axon_core::Cluster;
 use axon_core::backup::{RestoreOptions, restore};
 use axon_server::net::tls::{Certificates, Tls};
 use axon_server::{Options, Token};
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ async fn run_with(address: SocketAddr, arguments: &[&str], input: &str) -> (bool
     let mut child = etcdctl(address, arguments).spawn().expect("etcdctl is installed");
     child.stdin.take().unwrap().write_all(input.as_bytes()).await.unwrap();
     let output =
-        timeout(PATIENCE, child.wait_with_output()).await.expect("it ends in time").unwrap();
+        timeout(WAIT_MAX, child.wait_with_output()).await.expect("it ends in time").unwrap();
     let printed = [output.stdout, output.stderr].concat();
     (output.status.success(), String::from_utf8(printed).unwrap())
 }
@@ -163,7 +163,7 @@ async fn etcdctl_watches_and_saves_snapshots() {
             .spawn()
             .unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
-    let mut next = async || timeout(PATIENCE, lines.next_line()).await.unwrap().unwrap().unwrap();
+    let mut next = async || timeout(WAIT_MAX, lines.next_line()).await.unwrap().unwrap().unwrap();
     assert_eq!([next().await, next().await, next().await], ["PUT", "w/1", "before"]);
     store.delete("w/1").await.unwrap();
     assert_eq!([next().await, next().await, next().await], ["DELETE", "w/1", "before"]);

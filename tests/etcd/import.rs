@@ -5,7 +5,7 @@ use super::{call, encoded};
 use axon_server::cli::args::{Command, parse};
 use axon_server::cli::import;
 use axon_testkit::harness::running::{program, wait};
-use axon_testkit::server::{Client, PATIENCE, Server};
+use axon_testkit::server::{Client, Server, WAIT_MAX};
 use axon_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ async fn import(from: SocketAddr, to: SocketAddr, flags: &[&str]) -> Result<(), 
     let line = ["axon-server", "import-etcd", "--from", &from, "--to", &to, "--once"];
     let command = parse([&line, flags].concat(), &|_| None).unwrap();
     let Command::Import(options) = command else { panic!("{command:?}") };
-    timeout(PATIENCE, import::run(&options)).await.expect("it ends in time")
+    timeout(WAIT_MAX, import::run(&options)).await.expect("it ends in time")
 }
 
 /// Returns all keys with their values.

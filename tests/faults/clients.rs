@@ -21,7 +21,7 @@ const CLIENTS: u64 = 6;
 /// Few, so that clients conflict.
 const KEYS: u8 = 8;
 /// A little longer than a server lets a call wait.
-const PATIENCE: Duration = Duration::from_secs(4);
+const WAIT_MAX: Duration = Duration::from_secs(4);
 /// The longest pause between two operations, and the pause after one without an answer.
 const PAUSE_MS_MAX: u64 = 12;
 const NO_ANSWER_PAUSE: Duration = Duration::from_millis(50);
@@ -249,7 +249,7 @@ impl Client {
 }
 
 fn with_patience(call: Call) -> Call {
-    Call { patience: PATIENCE, ..call }
+    Call { wait_max: WAIT_MAX, ..call }
 }
 
 fn bytes(text: &str) -> Bytes {

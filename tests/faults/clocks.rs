@@ -8,7 +8,7 @@ use crate::{Run, SKIPPED};
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::http::Call;
-use axon_testkit::harness::{Check, PATIENCE, clocks, v1};
+use axon_testkit::harness::{Check, WAIT_MAX, clocks, v1};
 use axon_testkit::try_until;
 use hyper::{Method, StatusCode};
 use std::time::{Duration, Instant};
@@ -74,7 +74,7 @@ async fn jump(cluster: &Cluster, nodes: &[usize], seconds: i64) -> Check {
 
 /// Waits until a node answers with its new time.
 async fn until_shown(cluster: &Cluster, node: usize, seconds: i64) -> Check {
-    try_until("the clock has jumped", PATIENCE, async || {
+    try_until("the clock has jumped", WAIT_MAX, async || {
         let answer = cluster.http.get(cluster.nodes[node].address(), "/livez").await?;
         let date = answer.headers.get("date").and_then(|date| date.to_str().ok());
         let offset = clocks::offset(date.unwrap_or_default())?;

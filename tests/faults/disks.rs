@@ -9,7 +9,7 @@ use axon_testkit::harness::ledger::Ledger;
 use axon_testkit::harness::load::{Latencies, Load};
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::stream::Stream;
-use axon_testkit::harness::{Check, PATIENCE, v1};
+use axon_testkit::harness::{Check, WAIT_MAX, v1};
 use axon_testkit::try_until;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -89,7 +89,7 @@ async fn fail(
     stream.acknowledged_after(Instant::now()).await?;
     let trace = cluster.root().join(format!("syncs-of-node{}", node + 1));
     let strace = tamper(cluster, node, "error=EIO", &trace).await?;
-    let exited = try_until("the process has exited", PATIENCE, async || {
+    let exited = try_until("the process has exited", WAIT_MAX, async || {
         Ok(cluster.nodes[node].pid().is_none().then(SystemTime::now))
     })
     .await?;
@@ -153,7 +153,7 @@ async fn block(cluster: &mut Cluster, nodes: [usize; 2], name: &str) -> Check<us
         }
     }
     drop((first, second));
-    try_until("a put is acknowledged again", PATIENCE, async || {
+    try_until("a put is acknowledged again", WAIT_MAX, async || {
         let put = v1::put("blocked/after", "x");
         cluster.http.write(cluster.addresses()[0], &put).await.map(Some)
     })

@@ -7,7 +7,7 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::ledger::Ledger;
 use axon_testkit::harness::load::Latencies;
 use axon_testkit::harness::stream::Stream;
-use axon_testkit::harness::{Check, PATIENCE};
+use axon_testkit::harness::{Check, WAIT_MAX};
 use axon_testkit::try_until;
 use std::time::{Duration, Instant};
 
@@ -95,7 +95,7 @@ async fn restart(cluster: &mut Cluster, nodes: &[usize]) -> Check<Duration> {
     for node in nodes {
         cluster.start_node(*node)?;
     }
-    try_until("the killed nodes serve", PATIENCE, async || {
+    try_until("the killed nodes serve", WAIT_MAX, async || {
         for node in nodes {
             // Linearizable, so the node has caught up.
             let read = cluster.http.read(cluster.nodes[*node].address(), "fill/00000000").await?;

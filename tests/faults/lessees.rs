@@ -23,7 +23,7 @@ const LESSEES: u64 = 4;
 const TTL_SECONDS_MAX: u64 = 5;
 const PAUSE_MS_MAX: u64 = 300;
 /// A little longer than a lock is waited for.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(5);
 const LOCK_WAIT_SECONDS: u64 = 3;
 
 #[derive(Default)]
@@ -125,7 +125,7 @@ impl Lessee {
     /// Sends a request to any node. Returns `None` without a clear answer.
     async fn ask(&mut self, method: Method, path: &str, body: &Value) -> Option<Answer> {
         let node = self.nodes[self.rng.random_range(0..self.nodes.len())];
-        let mut call = Call { patience: PATIENCE, ..Call::new(method, path) };
+        let mut call = Call { wait_max: WAIT_MAX, ..Call::new(method, path) };
         if !body.is_null() {
             call = call.header("content-type", "application/json").body(body.to_string());
         }

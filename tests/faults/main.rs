@@ -202,8 +202,7 @@ async fn run(args: Args) -> Check {
     println!("faults --seed {seed}");
     let server = binary(args.server.as_deref(), "axon-server")?;
     let run = Run { args, server, seed };
-    let mut all = Test::value_variants().to_vec();
-    all.retain(|test| *test != Test::Upgrade);
+    let all = Test::value_variants().to_vec();
     let tests = if run.args.tests.is_empty() { &all } else { &run.args.tests };
     for test in tests {
         let value = test.to_possible_value().ok_or("a test without a name")?;

@@ -31,7 +31,7 @@ const GROWTH_MIB_MAX: f64 = 64.0;
 /// Keys a second of the fastest of several streams of lines: the client shares the machine with three nodes.
 const LINES_MIN: f64 = 200_000.0;
 const LINES_TRIES: usize = 3;
-const LINES_PATIENCE: Duration = Duration::from_mins(2);
+const LINES_WAIT_MAX: Duration = Duration::from_mins(2);
 
 /// A hash of a value.
 type Fingerprint = u64;
@@ -237,7 +237,7 @@ async fn lines(
     for _ in 0..LINES_TRIES {
         let begun = Instant::now();
         let read = read_lines(&cluster.http, cluster.nodes[node].address());
-        let read = tokio::time::timeout(LINES_PATIENCE, read);
+        let read = tokio::time::timeout(LINES_WAIT_MAX, read);
         let (highest, text) = peak_during(pid, read).await?;
         let text = text.map_err(|_| "the lines took too long")??;
         let seconds = begun.elapsed().as_secs_f64();

@@ -6,7 +6,7 @@ use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup};
 use axon_testkit::harness::events::{Event, Events, OpenError};
 use axon_testkit::harness::http::{Call, Http};
-use axon_testkit::harness::{Check, PATIENCE, v1};
+use axon_testkit::harness::{Check, WAIT_MAX, v1};
 use axon_testkit::try_until;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -47,7 +47,7 @@ pub async fn run(run: &Run) -> Check<String> {
         faults?;
         let written = written?;
         end.send_replace(written.last_key_value().map(|(revision, _)| *revision));
-        let received = tokio::time::timeout(PATIENCE, watching).await;
+        let received = tokio::time::timeout(WAIT_MAX, watching).await;
         let received = received.map_err(|_| "the last change did not arrive within a minute")?;
         let (received, connections) =
             received.map_err(|error| format!("the watcher panicked: {error}"))??;
@@ -102,7 +102,7 @@ impl Watcher {
     ) -> Check<(BTreeMap<u64, Changes>, usize)> {
         let (mut received, mut last, mut opened) = (BTreeMap::new(), None, 0);
         let (mut latest, mut reason) = (Instant::now(), String::new());
-        while latest.elapsed() < PATIENCE {
+        while latest.elapsed() < WAIT_MAX {
             let node = self.nodes[self.node.load(Ordering::Relaxed) % self.nodes.len()];
             match Events::open(&self.http, node, "/v1/watch?prefix=w/&from=1", last).await {
                 Ok(mut events) => {
@@ -124,7 +124,7 @@ impl Watcher {
             tokio::time::sleep(Duration::from_millis(50)).await;
             self.node.fetch_add(1, Ordering::Relaxed);
         }
-        Err(format!("no event for {} s after {last:?}; {reason}", PATIENCE.as_secs()))
+        Err(format!("no event for {} s after {last:?}; {reason}", WAIT_MAX.as_secs()))
     }
 }
 
@@ -209,7 +209,7 @@ impl Writers {
     }
 
     async fn until_written(&self, changes: u64) -> Check {
-        try_until(&format!("{changes} changes are written"), PATIENCE, async || {
+        try_until(&format!("{changes} changes are written"), WAIT_MAX, async || {
             Ok((self.changes.load(Ordering::Relaxed) >= changes).then_some(()))
         })
         .await

@@ -9,19 +9,16 @@ mod administer;
 mod builder;
 #[cfg(feature = "tcp")]
 mod certificates;
-mod measurements;
 mod observe;
 mod seen_nodes;
 
 pub use builder::Builder;
 
-use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;
 use crate::lifecycle::life::{Phase, StopMode};
 use crate::storage::identity::DataDir;
 use crate::store::Store;
-use crate::types::ClusterId;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -62,15 +59,6 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Builder::start`] and [`wait_ready`](Self::wait_ready).
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// cluster.store().put("greeting", "hello").await?;
-    /// cluster.shutdown().await
-    /// # }
-    /// ```
     pub async fn open(data_dir: impl AsRef<Path>) -> Result<Self, Error> {
         let cluster = Self::builder().data_dir(data_dir.as_ref()).init().start().await?;
         cluster.wait_ready(cluster.inner.config.request_timeout).await?;
@@ -87,15 +75,6 @@ impl Cluster {
     }
 
     /// Returns the store.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// let store = cluster.store();
-    /// store.put("greeting", "hello").await?;
-    /// # Ok(()) }
-    /// ```
     pub fn store(&self) -> Store {
         Store::new(self.inner.clone(), self.inner.config.request_timeout)
     }
@@ -156,14 +135,6 @@ impl Cluster {
     /// # Errors
     /// As [`shutdown`](Self::shutdown), and [`Error::Timeout`]. The replica then continues to stop in the
     /// background. Nothing acknowledged is lost if the process ends before it has.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// cluster.shutdown_within(std::time::Duration::from_secs(8)).await
-    /// # }
-    /// ```
     pub async fn shutdown_within(&self, limit: Duration) -> Result<(), Error> {
         let late = Error::Timeout { waited: limit, outcome: ErrorOutcome::Unknown };
         let stopping = async { tokio::time::timeout(limit, self.shutdown()).await };

@@ -28,7 +28,7 @@ impl Cluster {
         Ok(self.inner.running()?.replica.status())
     }
 
-    /// Returns the counters.
+    /// Returns the metrics. [`Metrics::measurements`] lists them for a monitoring system.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -42,6 +42,7 @@ impl Cluster {
     pub fn metrics(&self) -> Metrics {
         let mut metrics = Metrics::default();
         if let Ok(running) = self.inner.running() {
+            metrics.status = Some(running.replica.status());
             running.replica.add_metrics(&mut metrics);
             let watches = running.hub.metrics();
             metrics.watchers = watches.watchers;
@@ -55,16 +56,6 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`status`](Self::status).
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// for member in cluster.members()? {
-    ///     println!("{} at {}, alive: {}", member.member.name, member.member.peer_address, member.alive);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn members(&self) -> Result<Vec<MemberStatus>, Error> {
         Ok(self.inner.running()?.replica.member_statuses())
     }
@@ -74,16 +65,6 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`status`](Self::status).
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// for node in cluster.seen()? {
-    ///     println!("{} at {}, alive: {}", node.name, node.peer_address, node.alive);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn seen(&self) -> Result<Vec<SeenNode>, Error> {
         let running = self.inner.running()?;
         Ok(seen_nodes(&running.replica, running.gossip.nodes()))
@@ -94,17 +75,6 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`status`](Self::status).
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// let (events, _boot) = cluster.events(0)?;
-    /// for event in events {
-    ///     println!("{} {}: {}", event.seq, event.kind.as_str(), event.text);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn events(&self, after: u64) -> Result<(Vec<Event>, u64), Error> {
         let running = self.inner.running()?;
         let events = running.replica.events();
@@ -117,15 +87,6 @@ impl Cluster {
     ///
     /// # Errors
     /// After `timeout`, the reason why it is not ready; and the cause if it has stopped.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
-    /// cluster.wait_ready(std::time::Duration::from_secs(30)).await?;
-    /// assert!(cluster.readiness().is_ok());
-    /// # Ok(()) }
-    /// ```
     pub async fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
         self.inner.runtime().run(self.poll_readiness(timeout)).await
     }

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
+use crate::config::Config;
 use crate::config::{Origin, Promotion};
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::peers::ask_address;
@@ -88,7 +89,7 @@ impl TestCluster {
     }
 
     async fn until_dead(&self, on: u64, number: u64) {
-        let dead = |cluster: &Self| !cluster.replica(on).peers.is_alive(NodeId(number));
+        let dead = |cluster: &Self| !cluster.replica(on).peers().is_alive(NodeId(number));
         self.until(&format!("{number} is dead"), dead).await;
     }
 
@@ -227,7 +228,10 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
     simulated(async |mut cluster| {
         cluster.start_voters(4).await;
         let removed = cluster.replica(4);
-        let (myself, transport) = (removed.peers.myself().clone(), removed.transport.clone());
+        let (myself, transport) = (
+            removed.peers().myself().clone(),
+            cluster.replicas[&4].inner.transport.get().unwrap().clone(),
+        );
         let (member, _) = removed.member(NodeId(4)).unwrap();
         let hello = myself.hello(Lane::Snapshot);
         let (_, mut open) = rpc::dial(&*transport, "n2", &hello, None, DEADLINE).await.unwrap();
@@ -320,7 +324,7 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
             ("certified, removed, emptied", None, Some(4)),
         ] {
             let (node_id, certified) = (claimed.map(NodeId), certified.map(NodeId));
-            let peer = Hello { node_id, certified, ..leader.peers.myself().hello(Lane::Control) };
+            let peer = Hello { node_id, certified, ..leader.peers().myself().hello(Lane::Control) };
             let id = node_id.unwrap_or(NodeId(2));
             let vote = Vote::new_committed(0, id.0);
             let heartbeat = AppendEntriesRequest {

@@ -164,7 +164,7 @@ pub struct Restored {
 }
 
 /// Creates a new cluster from a backup, in an empty directory, without starting it. Start it with
-/// [`Cluster::start`](crate::Cluster::start) and the same name; other replicas can then join it.
+/// [`Builder::start`](crate::Builder::start) and the same name; other replicas can then join it.
 ///
 /// Blocks on the disk. If interrupted, call it again.
 ///

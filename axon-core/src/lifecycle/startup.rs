@@ -154,7 +154,7 @@ pub(crate) fn check_before_changes(
             path,
             "the directory is empty, and a replica that listens for peers does not create a \
              cluster at startup: after a lost disk, that would cause a split brain. List all \
-             replicas in `members`, or create the cluster once with `Cluster::init`",
+             replicas in `members`, or create the cluster once with `Builder::create_cluster`",
         )),
         _ => Ok(()),
     }

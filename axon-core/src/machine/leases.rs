@@ -4,17 +4,15 @@
 //!   (`raft/lease/lessor.rs`), which proposes that as a command.
 //! * A key has at most one lease, and that exists.
 //! * All keys of a lease are removed under one revision. Only a lease whose keys exceed the limits of
-//!   [`kv::step`] takes several steps. After the first one it is ending, and accepts no more keys.
+//!   [`kv::step`](super::kv::step) takes several steps. After the first one it is ending, and accepts no more keys.
 //!
 //! The rows, in `sessions`: `fc` and the lease (big endian) to `1`, time to live and remaining time in
 //! milliseconds (varints), and its owner, if it has one; `fd`, the lease and a key to `1`.
 
-use super::kv::{self, KeyEdit};
 use super::rows::{Reader, put_varint};
-use super::{Batch, Context, Metadata, ReadRows, corrupt};
+use super::{Batch, Metadata, ReadRows, corrupt};
 use crate::storage::{Result, Space};
-use crate::txn::RANGE_KEYS_MAX;
-use crate::types::{LeaseId, LogIndex, Revision};
+use crate::types::{LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::ops::Bound;
 use xxhash_rust::xxh3::xxh3_64;
@@ -41,17 +39,6 @@ pub struct LeaseRow {
     pub owner: Bytes,
 }
 
-/// What the end of a lease did.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LeaseEnd {
-    /// The store's revision after it; unchanged when the lease had no keys.
-    pub revision: Revision,
-    /// How many keys were removed.
-    pub deleted: u64,
-    /// Whether the lease has more keys.
-    pub more: bool,
-}
-
 impl LeaseRow {
     /// Decodes its row.
     pub fn decode(row: &Bytes) -> Result<Self> {
@@ -60,7 +47,7 @@ impl LeaseRow {
         Ok(Self { ttl_millis, remaining_millis, owner: reader.rest() })
     }
 
-    fn encode(&self, out: &mut BytesMut) {
+    pub(super) fn encode(&self, out: &mut BytesMut) {
         out.put_u8(FORMAT);
         put_varint(out, self.ttl_millis);
         put_varint(out, self.remaining_millis);
@@ -187,36 +174,4 @@ pub(super) fn move_key(
         batch.change(Space::Sessions, prefixed(LEASED_KEY, lease, key), None, Some(KEY_ROW));
         metadata.leased_keys += 1;
     }
-}
-
-/// Removes a lease and its keys, or some of them if there are very many. Returns `None` if there is no such
-/// lease.
-pub fn end<R: ReadRows>(context: &mut Context<'_, R>, lease: LeaseId) -> Result<Option<LeaseEnd>> {
-    let Context { metadata, rows: store, batch, .. } = context;
-    let row_key = row_key(lease);
-    let Some(row) = store.get(Space::Sessions, &row_key)? else { return Ok(None) };
-    let keys = key_rows_after(lease, None);
-    let keys = store.scan(
-        Space::Sessions,
-        keys.0.as_ref().map(AsRef::as_ref),
-        keys.1.as_ref().map(AsRef::as_ref),
-    )?;
-    let removals = keys.map(|found| {
-        let key = leased_key(found?.0)?;
-        let before = kv::current(metadata, *store, &key)?;
-        let before = before.ok_or_else(|| corrupt("a leased key", "the key does not exist"))?;
-        Ok(KeyEdit::removal(key, before))
-    });
-    let (edits, more) = kv::step(removals, RANGE_KEYS_MAX)?;
-    let deleted = edits.len() as u64;
-    let revision = kv::commit(metadata, batch, edits);
-    if more {
-        let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
-        let ending = batch.row(|out| ending.encode(out));
-        batch.change(Space::Sessions, row_key, Some(row), Some(ending));
-    } else {
-        batch.change(Space::Sessions, row_key, Some(row), None);
-        metadata.leases -= 1;
-    }
-    Ok(Some(LeaseEnd { revision, deleted, more }))
 }

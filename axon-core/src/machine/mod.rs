@@ -1,6 +1,6 @@
 //! Applies committed commands to the rows of the store.
 //!
-//! This module has what commands share: rows, edits of keys, sessions, idempotency keys. What a command
+//! This module has what commands share: rows, edits of keys, leases, sessions. What a command
 //! does is in [`commands`](crate::machine::commands). Nothing here knows of Raft, wall clocks or disks. Given
 //! the same rows and commands, every replica makes the same changes:
 //!
@@ -15,7 +15,6 @@
 pub mod access;
 pub mod clock;
 pub mod commands;
-pub mod idempotency;
 mod invariants;
 pub mod kv;
 pub mod leases;

@@ -8,7 +8,7 @@
 //! | sessions | session id (big endian) | see [`session`](super::session) |
 //! | sessions | `fb`, kind, name | see [`access`](super::access) |
 //! | sessions | `fc`, lease; `fd`, lease (big endian), key | see [`leases`](super::leases) |
-//! | sessions | `fe`, number (big endian); `ff`, idempotency key | see [`idempotency`](super::idempotency) |
+//! | sessions | `fe`, number (big endian); `ff`, idempotency key | see [`idempotency`](super::commands::idempotency) |
 //!
 //! Encoded keys sort like the keys that they encode. In a composite key a part is escaped (`00` becomes
 //! `00 FF`) and terminated by `00 00`, so that no part is a prefix of another. A version row moves from

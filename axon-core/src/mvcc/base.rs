@@ -5,7 +5,7 @@
 //! exist, or nothing was ever applied and the engine is empty.
 
 use super::row_checksums::{Totals, seal, unseal};
-use super::scrub::verify;
+use super::verify::verify;
 use crate::machine::rows::{Reader, put_varint};
 use crate::machine::{Metadata, StateMachine, corrupt, leases, nodes::Joiners};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};

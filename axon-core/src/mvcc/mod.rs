@@ -22,16 +22,20 @@ mod renumber;
 mod row_checksums;
 mod scrub;
 pub mod transfer;
+mod verify;
 mod view;
 pub mod watch;
 
 pub use base::Position;
 pub(crate) use base::Summary;
 pub use checkpoint::Checkpointer;
+#[cfg(feature = "testing")]
 pub use row_checksums::Totals;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use row_checksums::reseal;
-pub use scrub::{Scrub, scrub};
+pub use scrub::Scrub;
+#[cfg(feature = "testing")]
+pub use verify::scrub;
 pub use view::{Note, StateReader, View};
 
 use crate::access::Access;

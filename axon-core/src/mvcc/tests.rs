@@ -2,8 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
-use crate::machine::commands::{Delete, LoggedCommand};
-use crate::runtime::codec;
+use crate::machine::commands::{Delete, LoggedCommand, packed};
 use crate::storage::memory::MemState;
 use crate::storage::{Replacement, RowChange, Rows};
 use std::ops::Bound;
@@ -53,7 +52,7 @@ fn apply(command: Option<Bytes>) -> (State, Result<Vec<Outcome>>) {
 #[tokio::test]
 async fn a_panic_in_apply_is_a_fault() {
     let delete = LoggedCommand::repeatable(Delete { key: "k".into() });
-    let (state, applied) = apply(Some(codec::encode(&delete)));
+    let (state, applied) = apply(Some(packed::single(&delete)));
     let error = applied.unwrap_err();
     assert!(error.to_string().contains("panicked: broken read"), "{error}");
     assert_eq!(*state.reader().faults().borrow(), Some(error));

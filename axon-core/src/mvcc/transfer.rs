@@ -227,6 +227,7 @@ impl SnapshotSink {
     }
 
     /// Returns the position of the snapshot; `None` before the first chunk.
+    #[cfg(feature = "testing")]
     pub fn position(&self) -> Option<&Position> {
         self.header.as_ref().map(|header| &header.position)
     }

@@ -96,6 +96,7 @@ impl View {
     }
 
     /// Reads a key.
+    #[cfg(any(test, feature = "testing"))]
     pub fn get(&self, key: &[u8]) -> Result<Option<KeyValue>> {
         let key = Bytes::copy_from_slice(key);
         let row = self.row(Space::Kv, &key)?;

@@ -16,6 +16,7 @@ use crate::machine::commands::{LoggedCommand, Outcome, packed};
 use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
+use crate::status::Counters;
 use crate::txn::ANSWER_BYTES_MAX;
 use crate::types::{Limits, LogIndex, NodeId};
 use bytes::Bytes;
@@ -25,7 +26,7 @@ use openraft::impls::OneshotResponder;
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ReadPolicy};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -45,17 +46,7 @@ pub(crate) struct LeaderClient {
     pub(crate) limits: Limits,
     pub(crate) admission: Arc<WriteAdmission>,
     pub(crate) lag: Lag,
-    pub(crate) counters: RequestCounters,
-}
-
-/// The requests of this replica; see [`Metrics`](crate::status::Metrics).
-#[derive(Default)]
-pub(crate) struct RequestCounters {
-    pub(crate) proposals: AtomicU64,
-    pub(crate) forwarded_out: AtomicU64,
-    pub(crate) forwarded_in: AtomicU64,
-    pub(crate) read_index_rounds: AtomicU64,
-    pub(crate) linearizable_reads: AtomicU64,
+    pub(crate) counters: Counters,
 }
 
 /// The leader, as seen from this replica.

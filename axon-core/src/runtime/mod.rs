@@ -216,14 +216,6 @@ pub fn random_u128() -> u128 {
     u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())
 }
 
-/// Returns `N` random bytes, which are never repeated.
-#[must_use]
-pub fn random_bytes<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    rng().fill_bytes(&mut bytes);
-    bytes
-}
-
 /// Returns a random duration between zero and `span`.
 #[must_use]
 pub fn jitter(span: Duration) -> Duration {
@@ -352,6 +344,7 @@ pub fn rest(time: Duration) -> bool {
 }
 
 /// Runs many replicas on one thread, from one seed. See the module documentation.
+#[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests control a simulation"))]
 pub mod simulation {
     use super::{Cell, Duration, Future, FutureExt, JoinHandle, SeedableRng, SmallRng};
     use rand::{Rng, RngExt};

@@ -64,11 +64,6 @@ mod unix {
         Ok(())
     }
 
-    /// Reports whether the process or the system has too many open files.
-    pub(crate) fn lacks_descriptor(error: &io::Error) -> bool {
-        matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
-    }
-
     /// Lowers the priority of this thread. Only on Linux: elsewhere it would affect the whole process. If it
     /// fails, the thread keeps its priority.
     pub(crate) fn lower_priority(nice: i32) {
@@ -128,10 +123,6 @@ mod windows {
     /// Directories of a user are private there.
     pub(crate) fn make_private(_: &Path) -> io::Result<()> {
         Ok(())
-    }
-
-    pub(crate) fn lacks_descriptor(_: &io::Error) -> bool {
-        false
     }
 
     pub(crate) fn lower_priority(_: i32) {}

@@ -102,7 +102,6 @@ impl EventKind {
 
 /// An event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Event {
     /// Its number since the replica started, from 1.
     pub seq: u64,

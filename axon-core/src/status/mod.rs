@@ -1,16 +1,19 @@
 //! The status of a replica and its cluster. Plain data, returned by [`Cluster`](crate::Cluster).
 
 pub(crate) mod events;
+mod metrics;
 
 pub use crate::runtime::histogram::Histogram;
 pub use crate::types::Member;
 pub use events::{Event, EventKind};
+pub(crate) use metrics::Counters;
+pub use metrics::{MeasuredValue, Measurement, Metrics};
 
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
 use std::time::Duration;
 
 /// A replica's role in the Raft protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum RaftState {
     /// It decides what is appended to the log.
     Leader,
@@ -19,6 +22,7 @@ pub enum RaftState {
     /// It asks for votes in an election.
     Candidate,
     /// It follows without voting.
+    #[default]
     Learner,
 }
 
@@ -42,13 +46,14 @@ impl RaftState {
 }
 
 /// A replica's role in the membership.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Membership {
     /// It votes.
     Voter,
     /// It receives the log without voting.
     Learner,
     /// It is not a member yet, or no longer.
+    #[default]
     None,
 }
 
@@ -65,7 +70,7 @@ impl Membership {
 }
 
 /// A replica's view of itself and its cluster at one moment.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Status {
     /// Its cluster.
@@ -123,7 +128,7 @@ pub struct Status {
 }
 
 /// The space on the disk of a replica's data directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskStatus {
     /// Free bytes.
@@ -151,7 +156,7 @@ pub struct Integrity {
 
 /// The reachable voters and the number needed. During a membership change, of the configuration that is worse
 /// off.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Quorum {
     /// Reachable voters, including this replica if it votes.
@@ -165,7 +170,7 @@ pub struct Quorum {
 }
 
 /// Another member, as seen by this replica.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerStatus {
     /// Its id.
@@ -183,7 +188,7 @@ pub struct PeerStatus {
 }
 
 /// A member, as seen by this replica.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct MemberStatus {
     /// Its id.
@@ -239,96 +244,4 @@ pub struct Transfers {
     pub micros: Histogram,
     /// The total number of bytes.
     pub bytes: u64,
-}
-
-/// Counters and gauges of a replica, for monitoring. Counters start at zero when the replica starts.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Metrics {
-    /// The log's counters.
-    pub log: crate::storage::LogMetrics,
-    /// Applied entries.
-    pub applied_entries: u64,
-    /// Checkpoints written.
-    pub checkpoints: u64,
-    /// The duration of each checkpoint, in microseconds.
-    pub checkpoint_micros: Histogram,
-    /// Bytes in the overlays.
-    pub overlay_bytes: u64,
-    /// Bytes of the state's base on disk.
-    pub state_disk_bytes: u64,
-    /// Bytes of the state's rows with their keys. The rest of the base is mostly free space.
-    pub state_row_bytes: u64,
-    /// Bytes of the history: superseded versions and change records.
-    pub history_bytes: u64,
-    /// History up to this revision is compacted.
-    pub compacted_revision: Revision,
-    /// The remains of history up to this revision are deleted, too.
-    pub swept_revision: Revision,
-    /// Comparisons of the members' states that this replica made as the leader.
-    pub state_comparisons: u64,
-    /// Comparisons that found a difference.
-    pub state_differences: u64,
-    /// Successful background scrubs of the base.
-    pub scrubs: u64,
-    /// Bytes of rows read by background scrubs.
-    pub scrubbed_bytes: u64,
-    /// Elections started by this replica.
-    pub elections: u64,
-    /// Leadership changes.
-    pub leader_changes: u64,
-    /// Snapshots sent to other members.
-    pub snapshots_sent: u64,
-    /// Their durations and bytes.
-    pub snapshot_sends: Transfers,
-    /// Snapshots installed on this replica.
-    pub snapshots_installed: u64,
-    /// The durations of receiving and installing them, and their bytes.
-    pub snapshot_receipts: Transfers,
-    /// Writes proposed through this replica.
-    pub proposals: u64,
-    /// Proposals forwarded to a leader on another replica, including each retry.
-    pub forwarded_out: u64,
-    /// Proposals forwarded to this replica by others.
-    pub forwarded_in: u64,
-    /// `ReadIndex` rounds that this replica requested from the leader.
-    pub read_index_rounds: u64,
-    /// Linearizable reads served by those rounds.
-    pub linearizable_reads: u64,
-    /// Current watchers.
-    pub watchers: u64,
-    /// Events delivered to watchers.
-    pub watch_events: u64,
-    /// Watchers that fell behind the compacted history.
-    pub watch_resyncs: u64,
-}
-
-/// A metric with its value now. Returned by [`Cluster::measurements`](crate::Cluster::measurements).
-#[derive(Debug, Clone, PartialEq)]
-pub struct Measurement {
-    /// Its name, such as `axon_log_syncs_total`.
-    pub name: &'static str,
-    /// What it measures.
-    pub help: &'static str,
-    /// The names and values of its labels.
-    pub labels: Vec<(&'static str, String)>,
-    /// Its value.
-    pub value: MeasuredValue,
-}
-
-/// The value of a metric.
-#[derive(Debug, Clone, PartialEq)]
-pub enum MeasuredValue {
-    /// A monotonic counter.
-    Counter(f64),
-    /// A gauge, which may rise and fall.
-    Gauge(f64),
-    /// A histogram.
-    Histogram {
-        /// The values.
-        values: Box<Histogram>,
-        /// How many of their units are one unit of the metric: 1,000,000 for microseconds in a metric in
-        /// seconds.
-        per_unit: f64,
-    },
 }

@@ -235,7 +235,7 @@ impl Disk for RealDisk {
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         loop {
             let synced = system::sync_names(directory);
-            let short = synced.as_ref().is_err_and(system::lacks_descriptor);
+            let short = synced.as_ref().is_err_and(crate::error::lacks_descriptor);
             if !short || !runtime::rest(SHORTAGE_PAUSE) {
                 return synced;
             }

@@ -207,9 +207,9 @@ impl<T: Send + Sync + 'static> Source<T> {
             match watcher.next().await.unwrap_or(Err(Error::ShutDown))? {
                 WatchEvent::Batch { changes, .. } => {
                     for change in &changes {
-                        let WatchChange::Put { pair, .. } = change else { continue };
-                        let key = pair.key.slice(self.prefix..);
-                        let value = match (self.decode)(pair) {
+                        let WatchChange::Put { key_value, .. } = change else { continue };
+                        let key = key_value.key.slice(self.prefix..);
+                        let value = match (self.decode)(key_value) {
                             Ok(value) => Some(Arc::new(value)),
                             Err(error) => invalid(&key, error)?,
                         };
@@ -278,8 +278,8 @@ impl<T: Send + Sync + 'static> Source<T> {
     /// Returns the key and its new value; `None` if the value cannot be decoded.
     fn decoded(&self, change: &WatchChange) -> Option<(Bytes, Option<Arc<T>>)> {
         let key = change.key().slice(self.prefix..);
-        let WatchChange::Put { pair, .. } = change else { return Some((key, None)) };
-        match (self.decode)(pair) {
+        let WatchChange::Put { key_value, .. } = change else { return Some((key, None)) };
+        match (self.decode)(key_value) {
             Ok(value) => Some((key, Some(Arc::new(value)))),
             Err(error) => {
                 tracing::warn!("{error}; keeping the previous value");

@@ -44,11 +44,11 @@ pub use watch::{Watch, Watcher};
 use crate::access::{Author, Edit, NAME_BYTES_MAX};
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;
+use crate::machine::commands::idempotency::KEY_BYTES_MAX;
 use crate::machine::commands::{
     Authored, Command, Delete, DeleteOutcome, EditAccess, Idempotent, Outcome, RangeTooLarge,
     check_key_value, check_len,
 };
-use crate::machine::idempotency::KEY_BYTES_MAX;
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
 use crate::runtime::TaskRuntime;
@@ -324,8 +324,8 @@ impl Store {
     /// match changes.next().await.expect("it does not end by itself")? {
     ///     WatchEvent::Batch { revision, changes, .. } => {
     ///         assert_eq!(revision, written.revision);
-    ///         let WatchChange::Put { pair, .. } = &changes[0] else { panic!("it was a put") };
-    ///         assert_eq!(pair.value.as_ref(), b"red");
+    ///         let WatchChange::Put { key_value, .. } = &changes[0] else { panic!("it was a put") };
+    ///         assert_eq!(key_value.value.as_ref(), b"red");
     ///     }
     ///     other => panic!("{other:?}"),
     /// }

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 /// A folder inside a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Child {
     /// The common prefix of its keys, including the delimiter.
     pub prefix: Bytes,

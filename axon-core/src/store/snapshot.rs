@@ -27,12 +27,11 @@ pub struct Snapshot {
 
 /// A current or past version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyVersion {
     /// The revision that made it.
     pub revision: Revision,
     /// The pair after that revision; `None` when it removed the key.
-    pub pair: Option<KeyValue>,
+    pub key_value: Option<KeyValue>,
     /// The user who made it; `None` if that is unknown, or no longer stored.
     pub user: Option<Arc<str>>,
 }
@@ -208,8 +207,8 @@ impl Snapshot {
     /// store.put("a", "1").await?;
     /// store.delete("a").await?;
     /// let versions = store.snapshot().await?.history(b"a", None, 10)?;
-    /// assert_eq!(versions[0].pair, None, "the delete");
-    /// assert_eq!(versions[1].pair.as_ref().expect("the put").value, "1");
+    /// assert_eq!(versions[0].key_value, None, "the delete");
+    /// assert_eq!(versions[1].key_value.as_ref().expect("the put").value, "1");
     /// # Ok(()) }
     /// ```
     pub fn history(
@@ -223,8 +222,8 @@ impl Snapshot {
         let versions = self.view.history(key.as_ref(), Some(below))?.take(versions_max);
         versions
             .map(|version| {
-                let (revision, pair) = version?;
-                Ok(KeyVersion { revision, pair, user: self.view.author(revision)? })
+                let (revision, key_value) = version?;
+                Ok(KeyVersion { revision, key_value, user: self.view.author(revision)? })
             })
             .collect()
     }

@@ -190,12 +190,12 @@ async fn round(replica: &Replica, note: Note, first: bool) -> bool {
         }
     });
     let comparison = Comparison { index: note.index, reports: join_all(asked).await };
-    replica.state_health().comparisons.fetch_add(1, Ordering::Relaxed);
+    replica.counters().state_comparisons.fetch_add(1, Ordering::Relaxed);
     let finding = evaluate(&comparison.reports);
     if finding == ComparisonResult::Equal {
         return false;
     }
-    replica.state_health().differences.fetch_add(1, Ordering::Relaxed);
+    replica.counters().state_differences.fetch_add(1, Ordering::Relaxed);
     if finding == ComparisonResult::Open {
         let index = note.index;
         let text = format!("state hashes differ as of entry {index}, and there is no majority yet");
@@ -361,9 +361,10 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, St
         let all;
         (scrub, all) = stepped.await?;
         let (rows, bytes) = scrub.read();
-        replica.state_health().scrubbed_bytes.fetch_add(bytes - before, Ordering::Relaxed);
+        replica.counters().scrubbed_bytes.fetch_add(bytes - before, Ordering::Relaxed);
         if all {
             let index = scrub.position().index;
+            replica.counters().scrubs.fetch_add(1, Ordering::Relaxed);
             replica.state_health().scrubbed(index);
             let seconds = begun.elapsed().as_secs();
             let text = format!(

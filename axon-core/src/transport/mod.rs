@@ -15,6 +15,7 @@
 //!   them.
 
 pub(crate) mod certificate;
+#[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests inject faults"))]
 pub(crate) mod memory;
 pub(crate) mod rpc;
 #[cfg(feature = "tcp")]

@@ -13,6 +13,7 @@ use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::status::Status;
 use axon_core::storage::Space;
 use axon_core::{Builder, Cluster, Config, Error};
+use axon_testkit::fill;
 use std::collections::{BTreeMap, VecDeque};
 use std::process::Command;
 use std::sync::Arc;
@@ -97,7 +98,7 @@ impl World {
     pub async fn start(&mut self, start: Start) -> Result<(), Error> {
         let Start { number, name, origin, promotion, replace } = start;
         let shortest = Duration::from_millis(400 + 150 * number);
-        let config = Config {
+        let config = fill!(Config {
             data_dir: self.disks.as_ref().map(|disks| disks.path().join(address(number))),
             name,
             listen: Some(address(number)),
@@ -111,9 +112,8 @@ impl World {
             },
             scrub_bytes_max: if self.large { 0 } else { Config::default().scrub_bytes_max },
             election_timeout_min: shortest,
-            election_timeout_max: shortest + Duration::from_millis(50),
-            ..Config::default()
-        };
+            election_timeout_max: shortest + Duration::from_millis(50)
+        });
         let creates = matches!(config.origin, Origin::Init(_)) && config.data_dir.is_some();
         self.settings.insert(number, config);
         if creates {
@@ -153,7 +153,7 @@ impl World {
         let copied = Command::new("cp").arg("-r").args([&directory, &copy]).status().unwrap();
         assert!(copied.success());
         let listen = Some(address(to));
-        self.settings.insert(to, Config { data_dir: Some(copy), listen, ..original });
+        self.settings.insert(to, fill!(Config { data_dir: Some(copy), listen, ..original }));
     }
 
     /// Changes a row of a replica's base so that only the hash of its state reveals it.

@@ -7,10 +7,12 @@
 
 use axon_core::LogIndex;
 use axon_core::internals::Rng;
+use axon_core::internals::storage::wal::{Wal, WalConfig};
 use axon_core::storage::disk::Disk;
 use axon_core::storage::{
     Completion, LogRecord, LogState, LogStore, PurgeMark, Result, StorageError,
 };
+use axon_core::testing::{Fault, FaultyDisk};
 use axon_testkit::simulate;
 use bytes::Bytes;
 use std::collections::BTreeMap;

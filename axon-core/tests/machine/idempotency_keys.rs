@@ -2,10 +2,12 @@
 
 use super::commands::any_write;
 use super::{Replica, hex, put, request};
+use axon_core::internals::machine::commands::idempotency::{
+    EXPIRES_AFTER, KEY_BYTES_MAX, KEYS_MAX,
+};
 use axon_core::internals::machine::commands::{
     Command, Idempotent, OpOutcome, OpenSession, Outcome, PutOutcome, TxnOutcome,
 };
-use axon_core::internals::machine::idempotency::{EXPIRES_AFTER, KEY_BYTES_MAX, KEYS_MAX};
 use axon_core::internals::types::SessionId;
 use axon_core::{Op as TxnOp, Revision, Txn};
 use bytes::Bytes;

@@ -93,7 +93,7 @@ pub const BUGS: [Bug; 15] = [
                 with: "if $BUG { session.outcomes.remove(known); return None; } $CODE",
             },
             Edit {
-                file: "machine/idempotency.rs",
+                file: "machine/commands/idempotency.rs",
                 code: "!known.is_expired(now)",
                 with: "$CODE && !$BUG",
             },
@@ -129,7 +129,7 @@ pub const BUGS: [Bug; 15] = [
                 code: "stored != Some(checksum(",
                 with: "!$BUG && $CODE",
             },
-            Edit { file: "mvcc/scrub.rs", code: "found == expected", with: "$CODE || $BUG" },
+            Edit { file: "mvcc/verify.rs", code: "found == expected", with: "$CODE || $BUG" },
         ],
     },
     // The log is purged up to the last applied entry, not up to the checkpoint.

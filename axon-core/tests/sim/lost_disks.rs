@@ -11,6 +11,7 @@ use crate::world::{Instance, World, address};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::{Rng, runtime};
 use axon_core::{ClusterId, Config};
+use axon_testkit::fill;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -32,12 +33,11 @@ async fn play(seed: u64) -> Report {
     let mut rng = Rng::new(seed);
     let mut plan = Plan::random(&mut rng);
     // Heartbeats and elections of idle replicas take most of the time.
-    plan.config = Config {
+    plan.config = fill!(Config {
         heartbeat_interval: Duration::from_millis(200),
         election_timeout_min: Duration::from_millis(500),
-        election_timeout_max: Duration::from_secs(1),
-        ..Config::default()
-    };
+        election_timeout_max: Duration::from_secs(1)
+    });
     let world = World::new(plan);
     let members: Vec<String> = (1..=REPLICAS).map(address).collect();
     for number in 1..=REPLICAS {

@@ -226,8 +226,8 @@ impl Nemesis {
         });
         let end = disk.operations() + self.rng.below(30);
         disk.cut_power_after(end);
-        let patience = runtime::now() + Duration::from_secs(2);
-        while disk.operations() < end && runtime::now() < patience {
+        let wait_max = runtime::now() + Duration::from_secs(2);
+        while disk.operations() < end && runtime::now() < wait_max {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         self.crash(number, "after its power was cut").await;

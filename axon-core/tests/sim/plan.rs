@@ -9,6 +9,7 @@ use axon_core::config::History;
 use axon_core::internals::Rng;
 use axon_core::internals::storage::wal::WalConfig;
 use axon_core::internals::transport::memory::Faults;
+use axon_testkit::fill;
 use std::time::Duration;
 
 /// Kinds of faults.
@@ -116,7 +117,7 @@ impl Plan {
         };
         let checkpoint_bytes = one_of(rng, &[2 << 10, 8 << 10, 32 << 10, 128 << 10]);
         let election_timeout_min = millis(rng, 200, 400);
-        let config = Config {
+        let config = fill!(Config {
             history,
             request_timeout: millis(rng, 800, 2_500),
             election_timeout_min,
@@ -127,9 +128,8 @@ impl Plan {
             overlay_bytes_max: checkpoint_bytes * 2,
             checkpoint_interval: millis(rng, 50, 1_500),
             state_cache_bytes: 1 << 20,
-            disk_reserve_bytes: 0,
-            ..Config::default()
-        };
+            disk_reserve_bytes: 0
+        });
         let first_segment_bytes = one_of(rng, &[4 << 10, 16 << 10, 64 << 10]);
         let segment_bytes = first_segment_bytes * one_of(rng, &[1, 4]);
         let weights = KINDS.map(|kind| (kind, kind.usual_weight() * one_of(rng, &[0, 1, 1, 3])));

@@ -17,6 +17,7 @@ use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::storage::StorageError;
 use axon_core::testing::FaultyDisk;
 use axon_core::{Cluster, Config, Error, NodeId};
+use axon_testkit::fill;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::AtomicUsize;
@@ -155,14 +156,14 @@ impl World {
 
     /// Adds a replica without starting it.
     pub fn add(&self, number: u64, origin: Origin, promotion: Promotion) {
-        let config = Config {
+        let config = fill!(Config {
             data_dir: Some(self.root.path().join(address(number))),
             name: format!("node{number}"),
             listen: Some(address(number)),
             origin,
             promotion,
             ..self.plan.config.clone()
-        };
+        });
         let replica = Replica {
             config,
             disk: FaultyDisk::new(),

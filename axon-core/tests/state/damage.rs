@@ -10,6 +10,7 @@ use axon_core::internals::storage::redb::{FILE_NAME, RedbState};
 use axon_core::storage::StorageError;
 use axon_core::storage::disk::Disk;
 use axon_core::testing::{Fault, FaultyDisk};
+use axon_testkit::fill;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -63,7 +64,7 @@ fn moments() -> Vec<Moment> {
 
 /// Opens the state and reads all of it; then applies more entries, and reads all of it again.
 async fn read_and_write(disk: &FaultyDisk, scrub: u64) -> Result<(Moment, Map), StorageError> {
-    let config = Config { scrub_bytes_max: scrub, ..config() };
+    let config = fill!(Config { scrub_bytes_max: scrub, ..config() });
     let mut replica = Replica::open_with(Arc::new(open(disk)?), config.clone())?;
     let found = moment(&replica)?;
     replica.try_apply(&[put("key-3", "changed"), put("key-new", "new")])?;

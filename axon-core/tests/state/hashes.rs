@@ -9,6 +9,7 @@ use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::tamper;
 use axon_core::storage::{RowChange, Space, StateStore, StorageError};
 use axon_core::{Config, LogIndex, NodeId};
+use axon_testkit::fill;
 use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -173,7 +174,7 @@ fn a_scrub_detects_missing_rows_and_changed_ones_with_valid_checksums() {
                 } else {
                     assert!(tamper(&store, space, &key, 3).unwrap());
                 }
-                let unscrubbed = Config { scrub_bytes_max: 0, ..config() };
+                let unscrubbed = fill!(Config { scrub_bytes_max: 0, ..config() });
                 let opened = Replica::open_with(Arc::new(store.clone()), unscrubbed);
                 let found = opened.and_then(|replica| scrub(&replica, 500));
                 let detected = matches!(found, Err(StorageError::Corrupt { .. }));

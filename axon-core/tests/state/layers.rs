@@ -7,6 +7,7 @@ use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::types::{RequestId, SessionId};
 use axon_core::storage::{RowChange, Space, StateStore, StorageError};
 use axon_core::{Config, KeyRange, KeyValue, LogIndex, Revision};
+use axon_testkit::fill;
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -135,7 +136,7 @@ fn a_row_changed_in_the_engine_halts_the_replica() {
         let error = Replica::open(store.clone()).err().unwrap();
         assert!(matches!(error, StorageError::Corrupt { .. }), "scrubbed at open");
 
-        let unscrubbed = Config { scrub_bytes_max: 0, ..config() };
+        let unscrubbed = fill!(Config { scrub_bytes_max: 0, ..config() });
         let mut replica = Replica::open_with(Arc::new(store), unscrubbed).unwrap();
         let view = replica.reader().view();
         assert_eq!(view.get(b"a").unwrap().unwrap().value, "1");

@@ -9,7 +9,8 @@ use axon_core::internals::types::{RequestId, SessionId};
 use axon_core::storage::{
     Replacement, Result, RowChange, Space, StateStore, StateView, StorageError,
 };
-use axon_core::{ClusterId, LogIndex, NodeId};
+use axon_core::{ClusterId, Config, LogIndex, NodeId};
+use axon_testkit::fill;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -88,7 +89,7 @@ pub fn position(index: u64) -> Position {
 }
 
 pub fn config() -> Config {
-    Config { checkpoint_bytes: 64 << 10, overlay_bytes_max: 128 << 10, ..Config::default() }
+    fill!(Config { checkpoint_bytes: 64 << 10, overlay_bytes_max: 128 << 10 })
 }
 
 impl Replica {

@@ -5,6 +5,7 @@ use axon_core::internals::transport::rpc::{self, Hello};
 use axon_core::internals::transport::tcp::TcpTransport;
 use axon_core::transport::{Lane, RefusalCode, TransportError};
 use axon_core::{Cluster, Config, Error, NodeId};
+use axon_testkit::fill;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use std::time::Duration;
 
@@ -15,8 +16,7 @@ const NEW: &str = "d1e0937ab5c2f846";
 async fn start(name: &str, origin: Origin, secret: Secret) -> Cluster {
     let (listen, secret) = (Some("127.0.0.1:0".into()), Some(secret));
     let promotion = if name == "first" { Promotion::Auto } else { Promotion::Manual };
-    let config =
-        Config { name: name.into(), listen, origin, secret, promotion, ..Config::default() };
+    let config = fill!(Config { name: name.into(), listen, origin, secret, promotion });
     Cluster::builder().config(config).start().await.unwrap()
 }
 

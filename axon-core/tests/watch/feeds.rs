@@ -160,11 +160,11 @@ fn the_initial_state_comes_first_at_one_revision() {
                     assert!(changes.len() <= 1_000);
                     batches += 1;
                     for change in changes {
-                        let WatchChange::Put { pair, previous: None } = change else {
+                        let WatchChange::Put { key_value, previous: None } = change else {
                             panic!("an existing pair is a put: {change:?}");
                         };
-                        assert_eq!(pair.value.as_ref(), b"old");
-                        keys.push(pair.key);
+                        assert_eq!(key_value.value.as_ref(), b"old");
+                        keys.push(key_value.key);
                     }
                 }
                 WatchEvent::Progress(revision) => {
@@ -401,8 +401,8 @@ fn a_slow_reader_reads_older_changes_from_the_state() {
                 panic!("a batch");
             };
             assert_eq!(revision.0, number - 8);
-            let WatchChange::Put { pair, .. } = &changes[0] else { panic!("a put") };
-            assert!(pair.value == large(number).as_bytes());
+            let WatchChange::Put { key_value, .. } = &changes[0] else { panic!("a put") };
+            assert!(key_value.value == large(number).as_bytes());
         }
         assert_eq!(soon(&mut feed).await, None);
     });

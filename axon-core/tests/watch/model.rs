@@ -40,16 +40,18 @@ impl Model {
         let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
         let revision = Revision(self.revision() + 1);
         let previous = self.pairs.get(&key).cloned();
-        let pair = KeyValue {
+        let key_value = KeyValue {
             key: key.clone(),
             value,
-            create_revision: previous.as_ref().map_or(revision, |pair| pair.create_revision),
+            create_revision: previous
+                .as_ref()
+                .map_or(revision, |key_value| key_value.create_revision),
             mod_revision: revision,
-            version: previous.as_ref().map_or(1, |pair| pair.version + 1),
+            version: previous.as_ref().map_or(1, |key_value| key_value.version + 1),
             lease: None,
         };
-        self.pairs.insert(key, pair.clone());
-        WatchChange::Put { pair, previous }
+        self.pairs.insert(key, key_value.clone());
+        WatchChange::Put { key_value, previous }
     }
 
     fn delete(&mut self, key: &[u8]) -> Option<WatchChange> {
@@ -93,7 +95,7 @@ impl Watcher {
     fn wanted(&self, change: WatchChange) -> WatchChange {
         match change {
             change if self.with_previous => change,
-            WatchChange::Put { pair, .. } => WatchChange::Put { pair, previous: None },
+            WatchChange::Put { key_value, .. } => WatchChange::Put { key_value, previous: None },
             WatchChange::Delete { key, revision, .. } => {
                 WatchChange::Delete { key, revision, previous: None }
             }
@@ -145,8 +147,8 @@ impl Watcher {
             let mut next = None;
             for _ in 0..12 {
                 let magnitude = rng.below(16);
-                let patience = Duration::from_micros(rng.below(1 << magnitude));
-                next = tokio::time::timeout(patience, self.feed.next()).await.ok();
+                let wait_max = Duration::from_micros(rng.below(1 << magnitude));
+                next = tokio::time::timeout(wait_max, self.feed.next()).await.ok();
                 if next.is_some() {
                     break;
                 }
@@ -285,8 +287,12 @@ impl Scenario {
         let (hub, rng) = (&self.world.hub, &mut self.rng);
         if rng.once_in(4) {
             let next = view.revision().0 + 1;
-            let pairs = self.model.pairs.values().filter(|pair| range.contains(&pair.key));
-            let put = |pair: &KeyValue| WatchChange::Put { pair: pair.clone(), previous: None };
+            let pairs =
+                self.model.pairs.values().filter(|key_value| range.contains(&key_value.key));
+            let put = |key_value: &KeyValue| WatchChange::Put {
+                key_value: key_value.clone(),
+                previous: None,
+            };
             let initial = Some(pairs.map(put).collect());
             let feed = Feed::with_initial_state(hub, interest, view).unwrap();
             self.watchers.push(Watcher { feed, range, with_previous, next, initial });

@@ -23,10 +23,10 @@ async fn next_value(watcher: &mut Watcher) -> (u64, String) {
         match next(watcher).await.unwrap() {
             WatchEvent::Progress(_) => {}
             WatchEvent::Batch { revision, changes, .. } => {
-                let [WatchChange::Put { pair, .. }] = changes.as_slice() else {
+                let [WatchChange::Put { key_value, .. }] = changes.as_slice() else {
                     panic!("{changes:?}");
                 };
-                return (revision.0, String::from_utf8(pair.value.to_vec()).unwrap());
+                return (revision.0, String::from_utf8(key_value.value.to_vec()).unwrap());
             }
             other @ WatchEvent::Resync { .. } => panic!("{other:?}"),
         }

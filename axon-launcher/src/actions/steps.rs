@@ -19,6 +19,7 @@ use crate::supervisor::listing;
 use crate::supervisor::node::{Location, NodeHandle};
 use crate::supervisor::view::View;
 use crate::wire::{DryRun, Node, State};
+use axon_core::NodeId;
 use axon_core::status::{Membership, RaftState};
 use futures_util::future::join_all;
 use hyper::Method;

@@ -12,10 +12,11 @@ use crate::journal::events::EventLog;
 use crate::supervisor::client::Client;
 use crate::wire::{Event, Severity};
 use axon_server::{Token, random_digits};
+use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const SESSIONS_MAX: usize = 4_096;
@@ -48,7 +49,7 @@ impl Credentials {
 
     /// Records that a client at `peer` has sent a wrong token or password.
     pub fn refuse(&self, peer: Option<IpAddr>) {
-        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusals = self.refusals.lock();
         let Some(count) = refusals.count(Instant::now()) else { return };
         drop(refusals);
         let peer = peer.map_or("an unknown address".to_owned(), |peer| peer.to_string());
@@ -77,7 +78,7 @@ impl Credentials {
     }
 
     fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 }
 

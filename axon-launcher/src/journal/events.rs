@@ -12,10 +12,10 @@
 mod store;
 
 use crate::wire::{Event, Severity, millis};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 pub use store::Source;
 use store::{EventStore, FILES_MAX, Record};
@@ -196,7 +196,7 @@ impl EventLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 }
 

@@ -10,9 +10,10 @@
 
 use crate::data_dir::files::replace_file;
 use crate::wire::{AlertSettings, Cluster, Event, Health, Incident, Node, Severity, State};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Incidents that are stored.
 const INCIDENTS_MAX: usize = 100;
@@ -248,7 +249,7 @@ impl Incidents {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

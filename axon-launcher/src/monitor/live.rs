@@ -24,9 +24,10 @@ use axon_core::status::EventKind;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::Method;
+use parking_lot::{Mutex, MutexGuard};
 use ring::{EVENTS_MAX, Ring};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
@@ -179,7 +180,7 @@ impl Live {
 
     /// The metrics of the last 24 hours.
     pub fn metrics(&self) -> MutexGuard<'_, MetricsHistory> {
-        self.metrics.lock().unwrap_or_else(PoisonError::into_inner)
+        self.metrics.lock()
     }
 
     /// Writes the metrics to disk. May block.
@@ -206,7 +207,7 @@ impl Live {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 
     /// Records that the quorum is lost or back, unless a node has reported it. A cluster that is starting has not

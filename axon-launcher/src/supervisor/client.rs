@@ -9,6 +9,7 @@
 use super::secret::AccessToken;
 use crate::data_dir::manifest::NodeName;
 use crate::error::{ControlError, root_cause};
+use axon_core::ClusterId;
 use axon_core::config::Secret;
 use axon_server::FORWARDED_FOR;
 use axon_server::net::Arrival;
@@ -23,10 +24,11 @@ use hyper::{Method, Request, Response, StatusCode, Uri, header};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{self, ResponseFuture, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
+use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use std::iter;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The longest response that is read.
@@ -177,11 +179,11 @@ impl NodeClient {
     /// Connects only to nodes of the cluster with this secret from now on, with HTTPS.
     pub fn trust(&self, secret: &Secret) {
         let http = ("https", connections(client_config(secret)));
-        *self.http.write().unwrap_or_else(PoisonError::into_inner) = http;
+        *self.http.write() = http;
     }
 
     fn http(&self) -> Http {
-        self.http.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.http.read().clone()
     }
 
     /// Sends a request of `client`.
@@ -334,11 +336,10 @@ impl NodeClient {
     }
 
     /// Requests a JSON document from the node at `port`.
-    pub(crate) async fn get<T: DeserializeOwned>(
-        &self,
-        port: u16,
-        path: &str,
-    ) -> Result<T, String> {
+    ///
+    /// # Errors
+    /// When the request fails, the status is not 2xx, or the body is malformed.
+    pub async fn get<T: DeserializeOwned>(&self, port: u16, path: &str) -> Result<T, String> {
         let response = self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT * 2).await?;
         if !response.status.is_success() {
             return Err(response.error());

@@ -29,6 +29,7 @@ use axon_core::status::Membership;
 use client::NodeClient;
 use futures_util::future::join_all;
 use node::{Location, MakeLaunch, NodeHandle};
+use parking_lot::RwLock;
 use process::Launch;
 use report::{NodeReport, report};
 use std::collections::BTreeMap;
@@ -36,8 +37,8 @@ use std::ffi::OsString;
 use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use view::View;
@@ -264,7 +265,7 @@ struct Inner {
 impl Nodes {
     /// Returns all nodes, sorted by name.
     pub fn all(&self) -> Vec<NodeHandle> {
-        let nodes = self.0.nodes.read().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.0.nodes.read();
         nodes.values().cloned().collect()
     }
 
@@ -274,18 +275,18 @@ impl Nodes {
     }
 
     pub fn find(&self, name: &str) -> Result<NodeHandle, ControlError> {
-        let nodes = self.0.nodes.read().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.0.nodes.read();
         nodes.get(name).cloned().ok_or_else(|| ControlError::UnknownNode(name.to_owned()))
     }
 
     pub fn insert(&self, node: NodeHandle) {
-        let mut nodes = self.0.nodes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.0.nodes.write();
         nodes.insert(node.name().to_string(), node);
     }
 
     /// Removes a node. Its task ends with the last handle.
     pub fn remove(&self, name: &str) {
-        self.0.nodes.write().unwrap_or_else(PoisonError::into_inner).remove(name);
+        self.0.nodes.write().remove(name);
     }
 
     /// Notes that the launcher is stopping its nodes.

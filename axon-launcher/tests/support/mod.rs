@@ -3,7 +3,6 @@
 pub mod feed;
 
 use axon_launcher::AccessToken;
-use axon_launcher::Process;
 use axon_launcher::{Answer, NodeClient};
 use axon_server::Token;
 use axon_server::wire::Members;
@@ -181,7 +180,7 @@ impl Drop for Site {
         let nodes = fs::read_dir(self.data().join("nodes")).into_iter().flatten().flatten();
         for node in nodes {
             if let Some(left) =
-                axon_launcher::process::Process::adopt("--data-dir", &node.path().join("data"))
+                axon_launcher::Process::adopt("--data-dir", &node.path().join("data"))
             {
                 left.kill();
             }

@@ -36,7 +36,7 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 const ADDRESSES_MAX: usize = 10_000;
 
 /// Whether the last password from each address was correct.
-type Outcomes = Arc<std::sync::Mutex<HashMap<IpAddr, bool>>>;
+type Outcomes = Arc<parking_lot::Mutex<HashMap<IpAddr, bool>>>;
 
 const PHC_PREFIX: &str = "$argon2id$v=19$";
 const HASH_BYTES: usize = 32;

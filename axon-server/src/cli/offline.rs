@@ -22,7 +22,7 @@ pub fn restore(restore: &Restore) -> Result<(), Error> {
         }
         None => backup::restore(io::stdin().lock(), options)?,
     };
-    let backup::Restored { cluster_id, node_id, revision, keys } = restored;
+    let backup::Restored { cluster_id, node_id, revision, keys, .. } = restored;
     let (name, path) = (&options.name, options.data_dir.display());
     print(&format!(
         "cluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n\
@@ -59,7 +59,8 @@ pub async fn recover(args: &Recover) -> Result<(), Error> {
         document["recovered"] = json!(recovered);
         return print(&format!("{document}\n"));
     }
-    let Some(Recovered { data_dir, kept, cluster_id, node_id, name, revision, keys }) = recovered
+    let Some(Recovered { data_dir, kept, cluster_id, node_id, name, revision, keys, .. }) =
+        recovered
     else {
         return Ok(());
     };

@@ -18,7 +18,7 @@ use hyper::header::CONTENT_LENGTH;
 use parking_lot::Mutex;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -50,7 +50,7 @@ impl Rest {
         let Some(body) = self.0 else { return true };
         // Otherwise the response still reads it, and the connection ends after both.
         let Some(body) = Arc::into_inner(body) else { return false };
-        let body = body.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let body = body.into_inner();
         if body.is_end_stream() {
             return true;
         }

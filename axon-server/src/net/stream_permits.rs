@@ -13,8 +13,9 @@
 use super::Client;
 use crate::wire::problem::Problem;
 use axon_core::Error;
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -77,7 +78,7 @@ impl StreamPermits {
     }
 
     fn streams(&self) -> MutexGuard<'_, Vec<Arc<Progress>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

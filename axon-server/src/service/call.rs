@@ -15,7 +15,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
-use parking_lot::{Mutex, MutexGuard};
 use std::net::IpAddr;
 use std::ops::{Bound, Deref};
 use std::sync::Arc;

@@ -11,6 +11,8 @@ use crate::net::Budget;
 use crate::wire::counters::{Counters, Latencies, UNBOUNDED};
 use axon_core::status::{self, MeasuredValue, Measurement};
 use axum::http::{Method, StatusCode};
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use prometheus::core::Collector;
 use prometheus::proto::{
     Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType,
@@ -136,7 +138,7 @@ fn families(node: &Node) -> Vec<MetricFamily> {
     let mut page = Page(Vec::new());
     let ready = f64::from(node.readiness().is_ok());
     page.gauge("axon_ready", "1 if linearizable reads can be served.", ready);
-    node.cluster.measurements().into_iter().for_each(|measurement| page.add(measurement));
+    node.cluster.metrics().measurements().into_iter().for_each(|measurement| page.add(measurement));
     page.0.extend(node.metrics.collect());
     page.clients(node);
     page.process();
@@ -238,24 +240,19 @@ impl Page {
 
     /// Adds metrics of this process from `/proc`. Other systems than Linux do not have them.
     fn process(&mut self) {
-        if let Ok(stat) = std::fs::read_to_string("/proc/self/stat") {
-            // The second field is the name of the program in parentheses, which may contain anything.
-            let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
-            let fields: Vec<f64> =
-                fields.split(' ').map(|field| field.parse().unwrap_or_default()).collect();
-            let field = |number: usize| fields.get(number - 3).copied().unwrap_or_default();
-            let ticks_per_second = clock_ticks_per_second() as f64;
-            let value = MeasuredValue::Counter((field(14) + field(15)) / ticks_per_second);
+        if let Ok(stat) = Stat::from_file("/proc/self/stat") {
+            let seconds = |ticks: u64| ticks as f64 / clock_ticks_per_second() as f64;
+            let value = MeasuredValue::Counter(seconds(stat.utime + stat.stime));
             let (name, help) = ("process_cpu_seconds_total", "User and system CPU time.");
             self.add(Measurement { name, help, labels: Vec::new(), value });
             if let Some(boot) = boot_time() {
-                let start = boot + field(22) / ticks_per_second;
+                let start = boot + seconds(stat.starttime);
                 self.gauge("process_start_time_seconds", "Start time, as a Unix timestamp.", start);
             }
-            self.gauge("process_threads", "Threads.", field(20));
-            let resident = field(24) * page_size() as f64;
+            self.gauge("process_threads", "Threads.", stat.num_threads as f64);
+            let resident = stat.rss as f64 * page_size() as f64;
             self.gauge("process_resident_memory_bytes", "Resident memory.", resident);
-            self.gauge("process_virtual_memory_bytes", "Virtual memory.", field(23));
+            self.gauge("process_virtual_memory_bytes", "Virtual memory.", stat.vsize as f64);
         }
         if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
             // One of them is this directory.

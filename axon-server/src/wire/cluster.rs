@@ -201,8 +201,8 @@ impl From<status::Status> for Status {
             let status::PeerStatus { id, matched, lag, alive, last_contact, .. } = *peer;
             Peer { id, matched, lag, alive, last_contact_ms: last_contact.map(millis) }
         };
-        let status::Quorum { alive, needed, voters, lost } = status.quorum;
-        let disk = |status::DiskStatus { free, total, low }| Disk { free, total, low };
+        let status::Quorum { alive, needed, voters, lost, .. } = status.quorum;
+        let disk = |status::DiskStatus { free, total, low, .. }| Disk { free, total, low };
         Self {
             cluster_id: status.cluster_id,
             node_id: status.node_id,
@@ -403,19 +403,20 @@ mod tests {
     use crate::wire::tests::assert_json;
     use axon_core::ClusterId;
     use axon_core::status::{Membership, RaftState};
+    use axon_testkit::fill;
 
     fn member() -> Member {
-        Member {
+        fill!(Member {
             name: "node1".into(),
             address: "127.0.0.1:9000".into(),
             peer_address: "127.0.0.1:9001".into(),
             cluster_version: 1,
-        }
+        })
     }
 
     #[test]
     fn status_is_encoded_as_documented() {
-        let status = status::Status {
+        let status = fill!(status::Status {
             cluster_id: ClusterId(0x9f00_0000_0000_0000_0000_0000_0000_0001),
             node_id: NodeId(1),
             name: "node1".into(),
@@ -433,38 +434,38 @@ mod tests {
             vote: Some(NodeId(1)),
             quorum_ack_age: Some(Duration::from_millis(9)),
             joint: false,
-            quorum: status::Quorum { alive: 2, needed: 2, voters: 3, lost: false },
+            quorum: fill!(status::Quorum { alive: 2, needed: 2, voters: 3, lost: false }),
             peers: vec![
-                status::PeerStatus {
+                fill!(status::PeerStatus {
                     id: NodeId(2),
                     matched: Some(LogIndex(40)),
                     lag: Some(0),
                     alive: true,
                     last_contact: Some(Duration::from_millis(12)),
                     clock_offset_millis: Some(0),
-                },
-                status::PeerStatus {
+                }),
+                fill!(status::PeerStatus {
                     id: NodeId(3),
                     matched: None,
                     lag: None,
                     alive: false,
                     last_contact: None,
                     clock_offset_millis: None,
-                },
+                }),
             ],
             voters: vec![NodeId(1), NodeId(2), NodeId(3)],
             learners: Vec::new(),
             state_hash: 0xabcd,
-            integrity: status::Integrity {
+            integrity: fill!(status::Integrity {
                 noted_index: Some(LogIndex(35)),
                 scrubbed_index: Some(LogIndex(30)),
                 scrubbed_age: Some(Duration::from_secs(2)),
                 corruption: None,
-            },
+            }),
             sync_p99: Duration::from_micros(1250),
-            disk: Some(status::DiskStatus { free: 5_000, total: 9_000, low: false }),
+            disk: Some(fill!(status::DiskStatus { free: 5_000, total: 9_000, low: false })),
             halted: None,
-        };
+        });
         let documented = include_str!("../../tests/fixtures/status.json");
         let status = Status::from(status);
         assert_json(&status, documented);
@@ -473,7 +474,7 @@ mod tests {
 
     #[test]
     fn members_are_encoded_as_documented() {
-        let mut members = [status::MemberStatus {
+        let mut members = [fill!(status::MemberStatus {
             id: NodeId(1),
             member: member(),
             membership: Membership::Voter,
@@ -482,8 +483,8 @@ mod tests {
             version: Some("0.1.0".into()),
             applied_index: Some(LogIndex(40)),
             last_contact: None,
-        }];
-        let mut seen = [status::SeenNode {
+        })];
+        let mut seen = [fill!(status::SeenNode {
             id: Some(NodeId(1)),
             name: "node1".into(),
             address: "127.0.0.1:9000".into(),
@@ -493,7 +494,7 @@ mod tests {
             applied_index: Some(LogIndex(40)),
             alive: true,
             last_heard: Some(Duration::from_millis(120)),
-        }];
+        })];
         let documented = include_str!("../../tests/fixtures/members.json");
         assert_json(&Members::new(members.to_vec(), seen.to_vec()), documented);
         members[0].version = None;
@@ -502,7 +503,7 @@ mod tests {
         let unknown = String::from_utf8(encode(&of_members).to_vec()).unwrap();
         let end = r#""version":null,"applied_index":null}],"seen":[]}"#;
         assert!(unknown.ends_with(end), "{unknown}");
-        seen[0] = status::SeenNode {
+        seen[0] = fill!(status::SeenNode {
             id: None,
             version: None,
             raft_state: None,
@@ -510,7 +511,7 @@ mod tests {
             alive: false,
             last_heard: None,
             ..seen[0].clone()
-        };
+        });
         let of_seen = Members::new(Vec::new(), seen.to_vec());
         let unknown = String::from_utf8(encode(&of_seen).to_vec()).unwrap();
         assert!(unknown.starts_with(r#"{"members":[],"seen":[{"id":null,"name""#), "{unknown}");

@@ -57,18 +57,18 @@ pub struct Envelope<'a> {
 impl<'a> Envelope<'a> {
     /// Creates an envelope with the complete value.
     #[must_use]
-    pub fn new(pair: &'a KeyValue) -> Self {
-        Self::with(pair, Values::Full)
+    pub fn new(key_value: &'a KeyValue) -> Self {
+        Self::with(key_value, Values::Full)
     }
 
     /// Creates an envelope with `values` of the value.
     #[must_use]
-    pub fn with(pair: &'a KeyValue, values: Values) -> Self {
-        let key = Text::new(&pair.key);
+    pub fn with(key_value: &'a KeyValue, values: Values) -> Self {
+        let key = Text::new(&key_value.key);
         let (value, value_bytes) = match values {
-            Values::Full => (Some(Text::new(&pair.value)), None),
+            Values::Full => (Some(Text::new(&key_value.value)), None),
             Values::Preview(bytes) => {
-                (Some(Text::new(&pair.value).truncate(bytes)), Some(pair.value.len()))
+                (Some(Text::new(&key_value.value).truncate(bytes)), Some(key_value.value.len()))
             }
             Values::Omitted => (None, None),
         };
@@ -78,10 +78,10 @@ impl<'a> Envelope<'a> {
             value,
             encoding: value.and_then(Text::encoding),
             value_bytes,
-            create_revision: pair.create_revision.0,
-            mod_revision: pair.mod_revision.0,
-            version: pair.version,
-            lease: pair.lease.map(|lease| lease.to_string()),
+            create_revision: key_value.create_revision.0,
+            mod_revision: key_value.mod_revision.0,
+            version: key_value.version,
+            lease: key_value.lease.map(|lease| lease.to_string()),
             user: None,
         }
     }
@@ -204,8 +204,8 @@ impl<'a> HistoryEntry<'a> {
     #[must_use]
     pub fn new(key: &'a [u8], version: &'a KeyVersion) -> Self {
         let user = version.user.as_deref();
-        match &version.pair {
-            Some(pair) => Self::Present(Envelope { user, ..Envelope::new(pair) }),
+        match &version.key_value {
+            Some(key_value) => Self::Present(Envelope { user, ..Envelope::new(key_value) }),
             None => Self::Deleted(Tombstone {
                 key: Text::new(key),
                 key_encoding: Text::new(key).encoding(),
@@ -286,8 +286,8 @@ mod tests {
     #[test]
     fn histories_are_encoded_as_documented() {
         let versions = [
-            KeyVersion { revision: Revision(21), pair: None, user: Some("ada".into()) },
-            KeyVersion { revision: Revision(17), pair: Some(pair(b"a", b"..")), user: None },
+            KeyVersion { revision: Revision(21), key_value: None, user: Some("ada".into()) },
+            KeyVersion { revision: Revision(17), key_value: Some(pair(b"a", b"..")), user: None },
         ];
         let versions = versions.iter().map(|version| HistoryEntry::new(b"a", version));
         let history = History { versions: versions.collect(), next: Some(Revision(17)) };

@@ -17,7 +17,7 @@ pub enum Change<'a> {
     Put {
         /// The new key-value.
         #[serde(flatten)]
-        pair: Envelope<'a>,
+        key_value: Envelope<'a>,
         /// With `previous=true`: the previous key-value, unless the key is new or the key-value was compacted.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
@@ -45,8 +45,8 @@ pub enum Change<'a> {
 impl<'a> From<&'a WatchChange> for Change<'a> {
     fn from(change: &'a WatchChange) -> Self {
         match change {
-            WatchChange::Put { pair, previous } => Self::Put {
-                pair: Envelope::new(pair),
+            WatchChange::Put { key_value, previous } => Self::Put {
+                key_value: Envelope::new(key_value),
                 previous: previous.as_ref().map(Envelope::new),
             },
             WatchChange::Delete { key, revision, previous } => Self::Delete {

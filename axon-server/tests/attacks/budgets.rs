@@ -2,7 +2,7 @@
 
 use super::Site;
 use crate::permissions::PASSWORD;
-use axon_testkit::server::{Client, PATIENCE};
+use axon_testkit::server::{Client, WAIT_MAX};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
@@ -150,7 +150,7 @@ async fn watches(site: &Site) -> Option<(h2::RecvStream, SendStream<Bytes>)> {
     requests.send_data(framed(&create).repeat(WATCHES).into(), false).ok()?;
     let mut responses = response.await.ok()?.into_body();
     loop {
-        let data = timeout(PATIENCE, responses.data()).await.expect("a watch is refused")?.ok()?;
+        let data = timeout(WAIT_MAX, responses.data()).await.expect("a watch is refused")?.ok()?;
         if String::from_utf8_lossy(&data).contains("too many requests") {
             return Some((responses, requests));
         }

@@ -9,7 +9,7 @@ mod unsure;
 use crate::access::private;
 use crate::permissions::PASSWORD;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Answer, Client, PATIENCE};
+use axon_testkit::server::{Answer, Client, WAIT_MAX};
 use axon_testkit::within;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -61,8 +61,8 @@ impl Site {
     /// Starts another node, which joins through the first.
     fn join(&self, name: &str, flags: &[&str]) -> Running {
         let header = format!("authorization: {}\r\n", self.tokens["root"]);
-        let peer = within(PATIENCE, "the first node is a member", || {
-            let (_, body) = self.node.request_with("GET", "/v1/members", &header, "", PATIENCE)?;
+        let peer = within(WAIT_MAX, "the first node is a member", || {
+            let (_, body) = self.node.request_with("GET", "/v1/members", &header, "", WAIT_MAX)?;
             let members: Value = serde_json::from_str(&body).ok()?;
             Some(members["members"][0]["peer_address"].as_str()?.to_owned())
         });

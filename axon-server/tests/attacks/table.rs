@@ -2,7 +2,7 @@
 
 use super::Site;
 use axon_server::{Access, Class, Route, routes, routes_at};
-use axon_testkit::server::{Client, PATIENCE};
+use axon_testkit::server::{Client, WAIT_MAX};
 use axon_testkit::within;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -154,8 +154,8 @@ async fn a_node_without_a_quorum_changes_nothing_and_allows_no_more() {
     let mut site = site().await;
     let node = site.join("n2", &["--request-timeout", "100ms"]);
     let header = format!("authorization: {}\r\n", site.tokens["root"]);
-    within(PATIENCE, "it is a voter", || {
-        let (_, status) = node.request_with("GET", "/v1/status", &header, "", PATIENCE)?;
+    within(WAIT_MAX, "it is a voter", || {
+        let (_, status) = node.request_with("GET", "/v1/status", &header, "", WAIT_MAX)?;
         let status: Value = serde_json::from_str(&status).ok()?;
         (status["membership"] == "voter").then_some(())
     });

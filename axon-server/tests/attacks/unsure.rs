@@ -3,7 +3,7 @@
 use super::Site;
 use crate::permissions::PASSWORD;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Client, PATIENCE};
+use axon_testkit::server::{Client, WAIT_MAX};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -29,7 +29,7 @@ async fn a_joining_node_serves_no_stranger() {
             }
         }
     });
-    timeout(PATIENCE, join_all(attempts)).await.expect("it learns of the users");
+    timeout(WAIT_MAX, join_all(attempts)).await.expect("it learns of the users");
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_cluster_without_a_secret_gets_no_users() {
     let node = Running::start(&[&node[..], &["--listen", "127.0.0.1:0"]].concat());
     node.call("PUT", "/v1/roles/admin", r#"{"permissions":[{"allow":"admin"}]}"#);
     let user = json!({"password": PASSWORD, "roles": ["admin"]}).to_string();
-    let (status, body) = node.request("PUT", "/v1/users/ada", &user, PATIENCE).unwrap();
+    let (status, body) = node.request("PUT", "/v1/users/ada", &user, WAIT_MAX).unwrap();
     assert!(status == 400 && body.contains("secret"), "{status}: {body}");
 }
 

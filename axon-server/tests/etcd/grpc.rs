@@ -2,7 +2,7 @@
 
 use axon_core::LeaseId;
 use axon_server::{Options, Token};
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame, Incoming};
@@ -40,7 +40,7 @@ pub(super) fn framed(message: &[u8]) -> Bytes {
 /// Returns the messages of a response, its status and its text.
 pub(super) async fn outcome(response: Response<Incoming>) -> (Bytes, String, String) {
     let (head, body) = response.into_parts();
-    let body = timeout(PATIENCE, body.collect()).await.unwrap().unwrap();
+    let body = timeout(WAIT_MAX, body.collect()).await.unwrap().unwrap();
     let trailers = body.trailers().cloned().unwrap_or_default();
     let found =
         |headers: &HeaderMap, name: &str| Some(headers.get(name)?.to_str().unwrap().to_owned());
@@ -118,7 +118,7 @@ async fn a_stream_answers_while_requests_arrive_and_ends_with_the_server() {
     // A watch of the key `a`.
     requests.send(framed(&[0x0a, 3, 0x0a, 1, b'a'])).unwrap();
     let mut responses = client.send_request(call).await.unwrap().into_body();
-    let mut next = async || timeout(PATIENCE, responses.frame()).await.unwrap().unwrap().unwrap();
+    let mut next = async || timeout(WAIT_MAX, responses.frame()).await.unwrap().unwrap().unwrap();
     let created = next().await.into_data().unwrap();
     assert!(created.ends_with(&[0x18, 1]), "field 3 is `created`: {created:?}");
     // Asks for progress: the response has no event, and the id -1.
@@ -133,7 +133,7 @@ async fn a_stream_answers_while_requests_arrive_and_ends_with_the_server() {
     let stopped = server.stop();
     let trailers = next().await.into_trailers().unwrap();
     assert_eq!(trailers["grpc-status"], "14");
-    assert_eq!(timeout(PATIENCE, stopped).await.unwrap().unwrap(), 0, "no connection is cut off");
+    assert_eq!(timeout(WAIT_MAX, stopped).await.unwrap().unwrap(), 0, "no connection is cut off");
 }
 
 #[tokio::test]

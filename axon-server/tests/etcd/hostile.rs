@@ -4,7 +4,7 @@ use super::grpc::{connect, framed, outcome, request};
 use axon_server::Options;
 use axon_server::net::Timeouts;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{PATIENCE, Server};
+use axon_testkit::server::{Server, WAIT_MAX};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -54,7 +54,7 @@ async fn idle_watches_need_little_memory() {
     });
     // A server closes a connection with too many small frames that it has not read yet.
     let created = stream::iter(watches).buffer_unordered(WATCHES_AT_ONCE).collect::<Vec<_>>();
-    let mut watches = timeout(3 * PATIENCE, created).await.expect("all are created");
+    let mut watches = timeout(3 * WAIT_MAX, created).await.expect("all are created");
     let bytes = memory_bytes(&node).saturating_sub(before) / WATCHES;
     println!("{bytes} bytes for each watch");
     assert!(bytes < WATCH_BYTES_MAX, "{bytes} bytes for each watch");
@@ -62,7 +62,7 @@ async fn idle_watches_need_little_memory() {
     // All are told of a change.
     node.call("PUT", "/kv/a", r#"{"value":"value"}"#);
     let told = join_all(watches.iter_mut().map(BodyExt::frame));
-    for event in timeout(3 * PATIENCE, told).await.expect("all are told") {
+    for event in timeout(3 * WAIT_MAX, told).await.expect("all are told") {
         let event = event.unwrap().unwrap().into_data().unwrap();
         assert!(event.windows(5).any(|part| part == b"value"), "{event:?}");
     }
@@ -81,7 +81,7 @@ async fn unread(server: &Server) -> Vec<(SendRequest<Full<Bytes>>, Response<Inco
         // All keys.
         let all = Full::new(framed(&[0x0a, 1, 0, 0x12, 1, 0]));
         let answer = client.send_request(request("etcdserverpb.KV/Range", all));
-        let answer = timeout(PATIENCE, answer).await.unwrap().unwrap();
+        let answer = timeout(WAIT_MAX, answer).await.unwrap().unwrap();
         responses.push((client, answer));
     }
     responses
@@ -113,6 +113,6 @@ async fn a_client_that_never_reads_a_response_is_disconnected() {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(PATIENCE, disconnected).await.expect("it is disconnected");
+        timeout(WAIT_MAX, disconnected).await.expect("it is disconnected");
     }
 }

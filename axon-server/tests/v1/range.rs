@@ -4,7 +4,7 @@ use super::{NDJSON, rejects_parameter, request};
 use axon_core::Op;
 use axon_core::config::History;
 use axon_server::Options;
-use axon_testkit::server::{Client, PATIENCE, Server};
+use axon_testkit::server::{Client, Server, WAIT_MAX};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -228,7 +228,7 @@ async fn the_number_of_concurrent_streams_is_limited() {
     drop(stalled);
     let again =
         async { while request(&mut client, "GET", "/v1/kv", &[NDJSON]).await.status != 200 {} };
-    timeout(PATIENCE, again).await.expect("the permits are released");
+    timeout(WAIT_MAX, again).await.expect("the permits are released");
 }
 
 #[tokio::test]
@@ -320,7 +320,7 @@ async fn reads_of_compacted_revisions_are_answered_410() {
     let compacted = async {
         while server.call("GET", "/v1/status", "").await.json()["compacted_revision"] != 5 {}
     };
-    timeout(PATIENCE, compacted).await.expect("the history is compacted");
+    timeout(WAIT_MAX, compacted).await.expect("the history is compacted");
     for (path, headers) in [
         ("/v1/kv/a?revision=2", &[][..]),
         ("/v1/kv?revision=2", &[]),

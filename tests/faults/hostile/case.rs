@@ -20,9 +20,9 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 /// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_MAX: Duration = Duration::from_secs(15);
 /// Longer than a server waits for a head or a body.
-const SLOW_PATIENCE: Duration = Duration::from_secs(45);
+const SLOW_WAIT_MAX: Duration = Duration::from_secs(45);
 
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -58,7 +58,7 @@ pub struct Case {
     pub closes: bool,
     /// Whether the client closes its half before the request is complete. Then the server need not answer.
     pub ends: bool,
-    pub patience: Duration,
+    pub wait_max: Duration,
 }
 
 impl Api {
@@ -76,7 +76,7 @@ impl Api {
             to_head: false,
             closes: false,
             ends: false,
-            patience: PATIENCE,
+            wait_max: WAIT_MAX,
         }
     }
 
@@ -117,7 +117,7 @@ impl Api {
 impl Case {
     /// The same request by a client that sends it slowly or not completely, and waits.
     pub fn slow(self) -> Self {
-        Self { closes: true, patience: SLOW_PATIENCE, ..self }
+        Self { closes: true, wait_max: SLOW_WAIT_MAX, ..self }
     }
 
     /// Sends the request and checks the answer.
@@ -147,7 +147,7 @@ impl Case {
             // hyper must be waiting for an answer before one can arrive.
             tokio::join!(biased; connection.without_shutdown(), send)
         });
-        let answer = timeout(self.patience, answer).await.map_err(|_| "no answer in time")?;
+        let answer = timeout(self.wait_max, answer).await.map_err(|_| "no answer in time")?;
         let (head, body) = match answer {
             Ok(answer) => answer.into_parts(),
             Err(error) if self.ends && !error.is_parse() => return Ok(()),
@@ -161,18 +161,18 @@ impl Case {
         if matches!(kind, "text/event-stream" | "application/x-ndjson") {
             return self.check_answer(head.status.as_u16(), kind, b"");
         }
-        let body = timeout(PATIENCE, body.collect()).await.map_err(|_| "an incomplete answer")?;
+        let body = timeout(WAIT_MAX, body.collect()).await.map_err(|_| "an incomplete answer")?;
         let body = body.map_err(|error| failed(&error))?.to_bytes();
         self.check_answer(head.status.as_u16(), kind, &body)?;
         if self.closes {
             let open = |_| "the connection is left open";
-            let ended = timeout(self.patience, exchange).await.map_err(open)?;
+            let ended = timeout(self.wait_max, exchange).await.map_err(open)?;
             let (ended, _writer) = ended.map_err(|error| failed(&error))?;
             match ended {
                 Ok(ended) => {
                     let mut rest = ended.read_buf.to_vec();
                     let (mut reader, _) = ended.io.into_inner().into_inner();
-                    let read = timeout(self.patience, reader.read_to_end(&mut rest)).await;
+                    let read = timeout(self.wait_max, reader.read_to_end(&mut rest)).await;
                     // A reset is as good as a close.
                     let _ = read.map_err(open)?;
                     ensure!(rest.is_empty(), "received more than the answer: {}", shown(&rest));

@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 /// How long a connection may stay open without a valid message.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_MAX: Duration = Duration::from_secs(15);
 const PREAMBLE: &[u8] = b"AXP\x01";
 /// More connections than may be unauthenticated at a time.
 const SILENT: usize = 300;
@@ -85,8 +85,8 @@ impl PeerPort {
         };
         let mut received = Vec::new();
         let receive = reader.read_to_end(&mut received);
-        let ended = timeout(PATIENCE, async { tokio::join!(send, receive) }).await;
-        ensure!(ended.is_ok(), "still open after {} s", PATIENCE.as_secs());
+        let ended = timeout(WAIT_MAX, async { tokio::join!(send, receive) }).await;
+        ensure!(ended.is_ok(), "still open after {} s", WAIT_MAX.as_secs());
         let contains = |part: &[u8]| received.windows(part.len()).any(|window| window == part);
         let leaks = contains(&self.cluster.0.to_le_bytes()) || contains(b"node1");
         ensure!(!leaks, "an unauthenticated connection learns about the cluster");
@@ -99,7 +99,7 @@ impl PeerPort {
         let id = client.map(|_| NodeId(1));
         let lane = client.unwrap_or(Lane::Control);
         let hello = Hello::new(id.map(|_| self.cluster), id, "attacker", lane);
-        let dialled = rpc::dial(&transport, address, &hello, None, PATIENCE).await;
+        let dialled = rpc::dial(&transport, address, &hello, None, WAIT_MAX).await;
         dialled
             .map(|(_, channel)| channel)
             .map_err(|error| format!("the handshake failed: {error}"))
@@ -115,8 +115,8 @@ impl PeerPort {
             let _ = channel.sink.close().await;
             while let Some(Ok(_)) = channel.stream.next().await {}
         };
-        let ended = timeout(PATIENCE, exchange).await;
-        ensure!(ended.is_ok(), "still open after {} s", PATIENCE.as_secs());
+        let ended = timeout(WAIT_MAX, exchange).await;
+        ensure!(ended.is_ok(), "still open after {} s", WAIT_MAX.as_secs());
         Ok(())
     }
 
@@ -151,7 +151,7 @@ impl PeerPort {
             let _ = channel.sink.send(Bytes::from_static(&[0; 12])).await;
             Check::Ok(())
         };
-        let (talked, relayed) = tokio::join!(talk, timeout(PATIENCE, relay));
+        let (talked, relayed) = tokio::join!(talk, timeout(WAIT_MAX, relay));
         talked?;
         relayed.map_err(|_| "the relay does not end")?.map_err(failed)?;
         Ok(sent)
@@ -165,8 +165,8 @@ impl PeerPort {
         }
         self.dial(&format!("127.0.0.1:{}", self.port), Some(Lane::Control)).await?;
         for stream in &mut silent {
-            let ended = timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await;
-            ensure!(ended.is_ok(), "still open after {} s", PATIENCE.as_secs());
+            let ended = timeout(WAIT_MAX, stream.read_to_end(&mut Vec::new())).await;
+            ensure!(ended.is_ok(), "still open after {} s", WAIT_MAX.as_secs());
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// How long a launcher may take to start its cluster.
-const PATIENCE: Duration = Duration::from_mins(2);
+const WAIT_MAX: Duration = Duration::from_mins(2);
 /// An idle node, and what clients may occupy: mostly bodies and pages in flight, 64 MiB each.
 const MEMORY_MIB_MAX: f64 = 320.0;
 
@@ -53,7 +53,7 @@ impl Target {
         process.terminate_on_drop();
         let (http, pids, kept) = (Http::default(), BTreeMap::new(), BTreeMap::new());
         let mut target = Self { http, process, port, directory, pids, kept };
-        try_until("all nodes are voters", PATIENCE, async || {
+        try_until("all nodes are voters", WAIT_MAX, async || {
             let voters = target.json("/api/v1/status").await?["voters"].as_array().map(Vec::len);
             Ok((voters == Some(NODES)).then_some(()))
         })

@@ -44,3 +44,17 @@ pub fn simulate<F: Future>(seed: u64, test: F) -> F::Output {
 pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
 }
+
+/// A struct expression for a `#[non_exhaustive]` type. Fields that are not named are those of `..base`, or the defaults.
+#[macro_export]
+macro_rules! fill {
+    ($type:path { $($field:ident $(: $value:expr)?),+ $(, ..$base:expr)? $(,)? }) => {{
+        let mut filled: $type = $crate::fill!(@base $($base)?);
+        $(filled.$field = $crate::fill!(@value $field $($value)?);)+
+        filled
+    }};
+    (@value $field:ident) => { $field };
+    (@value $field:ident $value:expr) => { $value };
+    (@base) => { Default::default() };
+    (@base $base:expr) => { $base };
+}

@@ -4,6 +4,7 @@
 //! leaves settings, disks and network to the test, and hands it the replicas: dropping one is a crash.
 //! Replicas are numbered from 1, and replica `number` is at index `number - 1`.
 
+use crate::fill;
 use crate::{DEADLINE, until};
 use axon_core::config::Origin;
 use axon_core::internals::runtime::simulation;
@@ -17,13 +18,12 @@ use std::sync::Arc;
 
 /// Returns the settings of a replica with a directory under `root`, on any TCP port.
 pub fn config(root: &Path, name: &str, origin: Origin) -> Config {
-    Config {
+    fill!(Config {
         name: name.into(),
         data_dir: Some(root.join(name)),
         listen: Some("127.0.0.1:0".into()),
-        origin,
-        ..Config::default()
-    }
+        origin
+    })
 }
 
 /// Describes the replica `node{number}` as [`config`] does.

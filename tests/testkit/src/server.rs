@@ -1,5 +1,6 @@
 //! A server in this process, and an HTTP/1.1 client that can also send malformed requests.
 
+use crate::fill;
 use axon_core::config::{History, Origin};
 use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// The limit for a single response.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// A single replica with a server, in a temporary directory.
 pub struct Server {
@@ -37,18 +38,17 @@ impl Server {
     pub async fn with_history(history: History, options: Options) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster::builder()
-            .config(Config {
+            .config(fill!(Config {
                 data_dir: Some(directory.path().join("data")),
                 origin: Origin::Init(None),
                 limits: options.limits,
                 history,
-                api_address: "127.0.0.1:9000".into(),
-                ..Config::default()
-            })
+                api_address: "127.0.0.1:9000".into()
+            }))
             .start()
             .await
             .expect("a single replica starts");
-        cluster.wait_ready(PATIENCE).await.expect("a single replica becomes ready");
+        cluster.wait_ready(WAIT_MAX).await.expect("a single replica becomes ready");
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
@@ -112,20 +112,20 @@ impl Client {
 
     /// Sends raw bytes. Ignores errors, because the server may stop reading early.
     pub async fn send(&mut self, bytes: &[u8]) {
-        let _ = timeout(PATIENCE, self.stream.write_all(bytes))
+        let _ = timeout(WAIT_MAX, self.stream.write_all(bytes))
             .await
             .expect("the bytes are sent in time");
     }
 
     /// Reads one response; `None` if the connection is closed instead.
     pub async fn answer(&mut self, to_head: bool) -> Option<Answer> {
-        timeout(PATIENCE, self.read_answer(to_head)).await.expect("a response in time")
+        timeout(WAIT_MAX, self.read_answer(to_head)).await.expect("a response in time")
     }
 
     /// Waits until the server closes the connection; returns the remaining bytes.
     pub async fn closed(&mut self) -> Vec<u8> {
         let mut rest = std::mem::take(&mut self.pending);
-        let _ = timeout(PATIENCE, self.stream.read_to_end(&mut rest)).await.expect("it is closed");
+        let _ = timeout(WAIT_MAX, self.stream.read_to_end(&mut rest)).await.expect("it is closed");
         rest
     }
 
@@ -148,7 +148,7 @@ impl Client {
         }
         write!(request, "content-length: {}\r\n\r\n{body}", body.len()).unwrap();
         self.send(request.as_bytes()).await;
-        let head = timeout(PATIENCE, self.read_head()).await.expect("a head in time").unwrap();
+        let head = timeout(WAIT_MAX, self.read_head()).await.expect("a head in time").unwrap();
         (head, Stream { client: self, text: String::new() })
     }
 
@@ -250,7 +250,7 @@ impl Stream {
                 found.truncate(at);
                 return Some(found);
             }
-            let chunk = timeout(PATIENCE, self.client.read_chunk()).await.expect("more in time")?;
+            let chunk = timeout(WAIT_MAX, self.client.read_chunk()).await.expect("more in time")?;
             if chunk.is_empty() {
                 assert_eq!(self.text, "", "the body ends after a complete event");
                 return None;

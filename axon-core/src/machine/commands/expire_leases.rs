@@ -1,6 +1,6 @@
 //! Removes expired leases.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused, revoke_lease};
 use crate::machine::{Context, ReadRows, kv, leases, rows};
 use crate::storage::{Result, Space};
 use crate::types::{LeaseId, Limits};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Keys after which a command ends no further lease. The lessor proposes those again.
-pub const EXPIRED_KEYS_MAX: u64 = 1_000;
+const EXPIRED_KEYS_MAX: u64 = 1_000;
 
 /// Removes these leases and their keys, each lease under its own revision. It does so for the user who has attached the
 /// keys.
@@ -34,7 +34,7 @@ impl ReplicatedCommand for ExpireLeases {
                 break;
             }
             context.batch.author = attached_by(context, lease)?;
-            let ended = leases::end(context, lease);
+            let ended = revoke_lease::end(context, lease);
             context.batch.author = None;
             deleted += ended?.map_or(0, |end| end.deleted);
         }

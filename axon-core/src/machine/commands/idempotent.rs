@@ -1,7 +1,7 @@
 //! Applies another command under an idempotency key.
 
-use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand};
-use crate::machine::{Context, ReadRows, idempotency};
+use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, idempotency};
+use crate::machine::{Context, ReadRows};
 use crate::storage::Result;
 use crate::types::Limits;
 use bytes::Bytes;

@@ -24,6 +24,7 @@ mod edit_access;
 mod expire_leases;
 mod grant_lease;
 mod hashes;
+pub mod idempotency;
 mod idempotent;
 mod open_session;
 mod outcome;
@@ -42,7 +43,7 @@ pub use compact::Compact;
 pub use delete::{Delete, DeleteOutcome};
 pub use delete_range::{DeleteRange, DeleteRangeOutcome};
 pub use edit_access::EditAccess;
-pub use expire_leases::{EXPIRED_KEYS_MAX, ExpireLeases};
+pub use expire_leases::ExpireLeases;
 pub use grant_lease::GrantLease;
 pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
 pub use idempotent::Idempotent;
@@ -51,7 +52,9 @@ pub use outcome::CommandResult;
 pub use put::{Put, PutOutcome};
 pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
 pub use settle_node::SettleNode;
-pub use sweep::{SWEEP_BYTES_MAX, SWEEP_REVISIONS_MAX, SWEEP_ROWS_MAX, Sweep, SweepOutcome};
+#[cfg(feature = "testing")]
+pub use sweep::{SWEEP_BYTES_MAX, SWEEP_ROWS_MAX};
+pub use sweep::{SWEEP_REVISIONS_MAX, Sweep, SweepOutcome};
 pub use txn::{OpOutcome, RangeTooLarge, TxnOutcome};
 
 use super::{Context, ReadRows};

@@ -322,14 +322,14 @@ impl FeedState {
         let (reader, range) = (view.clone(), rest.clone());
         let reading = move || reader.page(&range, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX);
         let size = |pairs: &Vec<KeyValue>| {
-            pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum()
+            pairs.iter().map(|key_value| key_value.key.len() + key_value.value.len()).sum()
         };
         let pairs = self.read_state(reading, size).await?;
         let revision = view.revision();
         let Some(last) = pairs.last() else { return Ok(WatchEvent::Progress(revision)) };
         rest.start = Bound::Excluded(last.key.clone());
         self.initial = Some((view, rest));
-        let put = |pair| WatchChange::Put { pair, previous: None };
+        let put = |key_value| WatchChange::Put { key_value, previous: None };
         let changes = pairs.into_iter().map(put).collect();
         Ok(WatchEvent::Batch { revision, changes, user: None })
     }

@@ -34,7 +34,9 @@ mod recent;
 mod slot;
 
 pub use feed::{Feed, Interest, ProgressRequester, Reservation, WatchBudget};
-pub use hub::{Hub, HubMetrics, WATCHERS_MAX};
+pub use hub::Hub;
+#[cfg(feature = "testing")]
+pub use hub::WATCHERS_MAX;
 
 use crate::types::{KeyValue, Revision};
 use bytes::Bytes;
@@ -70,7 +72,7 @@ pub enum WatchChange {
     /// A value was stored.
     Put {
         /// The key after the change.
-        pair: KeyValue,
+        key_value: KeyValue,
         /// The key before the change; `None` when it is new, was not requested, or is compacted.
         previous: Option<KeyValue>,
     },
@@ -96,9 +98,9 @@ impl WatchChange {
     /// Returns about how much memory it takes, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
-        let of = |pair: &KeyValue| pair.key.len() + pair.value.len();
+        let of = |key_value: &KeyValue| key_value.key.len() + key_value.value.len();
         let own = match self {
-            Self::Put { pair, .. } => of(pair),
+            Self::Put { key_value, .. } => of(key_value),
             Self::Delete { key, .. } => key.len(),
         };
         size_of::<Self>() + 64 + own + self.previous().map_or(0, of)
@@ -108,7 +110,7 @@ impl WatchChange {
     #[must_use]
     pub fn key(&self) -> &Bytes {
         match self {
-            Self::Put { pair, .. } => &pair.key,
+            Self::Put { key_value, .. } => &key_value.key,
             Self::Delete { key, .. } => key,
         }
     }
@@ -124,7 +126,9 @@ impl WatchChange {
     /// Returns a copy without the previous version.
     fn without_previous(&self) -> Self {
         match self {
-            Self::Put { pair, .. } => Self::Put { pair: pair.clone(), previous: None },
+            Self::Put { key_value, .. } => {
+                Self::Put { key_value: key_value.clone(), previous: None }
+            }
             Self::Delete { key, revision, .. } => {
                 Self::Delete { key: key.clone(), revision: *revision, previous: None }
             }

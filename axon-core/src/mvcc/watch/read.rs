@@ -89,7 +89,9 @@ pub(super) fn decode(
         let previous = if with_previous { view.superseded_by(change)? } else { None };
         let previous = previous.as_ref().map(copy);
         let change = match kind {
-            Kind::Put => WatchChange::Put { pair: copy(&view.stored_by(key, revision)?), previous },
+            Kind::Put => {
+                WatchChange::Put { key_value: copy(&view.stored_by(key, revision)?), previous }
+            }
             Kind::Delete => {
                 WatchChange::Delete { key: Bytes::copy_from_slice(key), revision, previous }
             }
@@ -104,12 +106,12 @@ pub(super) fn decode(
 
 /// Copies a key-value into memory of its own: a row shares a chunk with many others, and would keep it
 /// alive.
-fn copy(pair: &KeyValue) -> KeyValue {
-    let mut both = BytesMut::with_capacity(pair.key.len() + pair.value.len());
-    both.extend_from_slice(&pair.key);
+fn copy(key_value: &KeyValue) -> KeyValue {
+    let mut both = BytesMut::with_capacity(key_value.key.len() + key_value.value.len());
+    both.extend_from_slice(&key_value.key);
     let key = both.split().freeze();
-    both.extend_from_slice(&pair.value);
-    KeyValue { key, value: both.freeze(), ..*pair }
+    both.extend_from_slice(&key_value.value);
+    KeyValue { key, value: both.freeze(), ..*key_value }
 }
 
 fn keys_bytes(changes: &[KeyChange]) -> usize {

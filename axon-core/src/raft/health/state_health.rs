@@ -1,13 +1,11 @@
-//! Whether this replica's state is suspected corrupt, and the counters of the checks.
+//! Whether this replica's state is suspected corrupt.
 //!
 //! A replica whose state is suspected corrupt continues to take part in Raft, since its peers learn of the
 //! corruption through the log, but it rejects reads and writes. `tasks/integrity.rs` decides what happens next.
 
 use crate::error::Error;
 use crate::runtime::{self, lock};
-use crate::status::Metrics;
 use crate::types::LogIndex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 use tokio::time::Instant;
 
@@ -17,10 +15,6 @@ pub(crate) struct StateHealth {
     /// Why the state is suspected corrupt.
     pub(crate) corrupt: OnceLock<String>,
     scrubbed: Mutex<Option<(LogIndex, Instant)>>,
-    pub(crate) comparisons: AtomicU64,
-    pub(crate) differences: AtomicU64,
-    pub(crate) scrubs: AtomicU64,
-    pub(crate) scrubbed_bytes: AtomicU64,
 }
 
 impl StateHealth {
@@ -37,21 +31,11 @@ impl StateHealth {
 
     /// Records that the whole base as of `index` was read and is intact.
     pub(crate) fn scrubbed(&self, index: LogIndex) {
-        self.scrubs.fetch_add(1, Ordering::Relaxed);
         *lock(&self.scrubbed) = Some((index, runtime::now()));
     }
 
     /// Returns the log index of the last scrubbed base, and when that scrub ended.
     pub(crate) fn last_scrub(&self) -> Option<(LogIndex, Instant)> {
         *lock(&self.scrubbed)
-    }
-
-    /// Adds the counters to `metrics`.
-    pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        metrics.state_comparisons = read(&self.comparisons);
-        metrics.state_differences = read(&self.differences);
-        metrics.scrubs = read(&self.scrubs);
-        metrics.scrubbed_bytes = read(&self.scrubbed_bytes);
     }
 }

@@ -81,11 +81,11 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         replica.lag();
         let leader = |observation: &Observation| observation.leader.map(|(id, _)| id);
         if now.leader.is_some() && leader(&now) != leader(&event_detector.last) {
-            replica.leader_changes.fetch_add(1, Ordering::Relaxed);
+            replica.counters().leader_changes.fetch_add(1, Ordering::Relaxed);
         }
         for (kind, text) in event_detector.compare(now) {
             if kind == EventKind::ElectionStarted {
-                replica.elections.fetch_add(1, Ordering::Relaxed);
+                replica.counters().elections.fetch_add(1, Ordering::Relaxed);
             }
             replica.events.record(kind, text);
             if kind == EventKind::QuorumLost {

@@ -40,7 +40,7 @@ use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::runtime::{self, lock};
 use crate::status::events::Events;
-use crate::status::{DiskStatus, RaftState};
+use crate::status::{Counters, DiskStatus, RaftState};
 use crate::storage::disk::DiskSpace;
 use crate::storage::{LogMetrics, LogStore, StateStore};
 use crate::transport::Transport;
@@ -49,7 +49,7 @@ use openraft::errors::{InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -102,10 +102,6 @@ pub(crate) struct Replica {
     config: Arc<Config>,
     changes: mpsc::Sender<MembershipChange>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
-    /// Elections that this replica has started.
-    elections: AtomicU64,
-    /// Changes of the leader that this replica has seen.
-    leader_changes: AtomicU64,
     /// Caches [`has_joined`](Self::has_joined).
     joined: AtomicBool,
 }
@@ -130,6 +126,10 @@ impl Replica {
 
     pub(crate) fn events(&self) -> &Events {
         &self.events
+    }
+
+    pub(crate) fn counters(&self) -> &Counters {
+        &self.leader_client.counters
     }
 
     pub(crate) fn state_health(&self) -> &StateHealth {
@@ -350,7 +350,7 @@ impl Replica {
     }
 
     /// Returns the term and log index that messages are checked against.
-    fn known(&self) -> Known {
+    pub(super) fn known(&self) -> Known {
         let term = self.raft.metrics().borrow_watched().current_term;
         Known { term, last_index: self.log.last_index() }
     }
@@ -432,15 +432,7 @@ impl Replica {
         metrics.snapshot_receipts = *lock(&self.snapshots.installed);
         metrics.snapshots_sent = metrics.snapshot_sends.micros.count();
         metrics.snapshots_installed = metrics.snapshot_receipts.micros.count();
-        self.state_health.add_metrics(metrics);
-        metrics.elections = self.elections.load(Ordering::Relaxed);
-        metrics.leader_changes = self.leader_changes.load(Ordering::Relaxed);
-        let counters = &self.leader_client.counters;
-        metrics.proposals = counters.proposals.load(Ordering::Relaxed);
-        metrics.forwarded_out = counters.forwarded_out.load(Ordering::Relaxed);
-        metrics.forwarded_in = counters.forwarded_in.load(Ordering::Relaxed);
-        metrics.read_index_rounds = counters.read_index_rounds.load(Ordering::Relaxed);
-        metrics.linearizable_reads = counters.linearizable_reads.load(Ordering::Relaxed);
+        metrics.counters = self.counters().read();
     }
 
     /// Stops only the Raft core: this replica takes no further part in its cluster.

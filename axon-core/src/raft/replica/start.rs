@@ -14,7 +14,7 @@ use crate::raft::engine::types::without_log;
 use crate::raft::health::admission::SpaceLevel;
 use crate::raft::health::lag::Lag;
 use crate::raft::health::state_health::StateHealth;
-use crate::raft::leader::{LeaderClient, RequestCounters, halted};
+use crate::raft::leader::{LeaderClient, halted};
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
 use crate::raft::peers::claims::Claims;
@@ -24,13 +24,14 @@ use crate::raft::peers::{Myself, Peers};
 use crate::raft::proposer::Proposer;
 use crate::raft::read_index::ReadIndex;
 use crate::runtime;
+use crate::status::Counters;
 use crate::status::events::Events;
 use crate::storage::Storage;
 use crate::transport::Transport;
 use crate::types::LogIndex;
 use openraft::SnapshotPolicy;
 use openraft::rt::WatchReceiver;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -91,7 +92,7 @@ async fn start_tasks(
         limits: config.limits,
         admission: Arc::default(),
         lag: Lag::new(2 * config.election_timeout_max),
-        counters: RequestCounters::default(),
+        counters: Counters::default(),
     });
     let proposer = Proposer::start(leader_client.clone(), config.inflight_bytes_max);
     let read_index = ReadIndex::start(leader_client.clone(), reader.applied());
@@ -120,8 +121,6 @@ async fn start_tasks(
         config,
         changes,
         tasks: Mutex::default(),
-        elections: AtomicU64::new(0),
-        leader_changes: AtomicU64::new(0),
         joined: AtomicBool::new(false),
     });
     spawn_tasks(&replica, waiting_lease_calls);

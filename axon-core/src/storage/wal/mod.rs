@@ -447,7 +447,7 @@ fn closed(directory: &Path) -> StorageError {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::testing::faulty_disk::FaultyDisk;
+    use crate::testing::FaultyDisk;
     use std::sync::mpsc;
     use std::time::Duration;
 

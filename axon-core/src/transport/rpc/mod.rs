@@ -18,8 +18,10 @@ mod hello;
 mod server;
 
 pub use client::Client;
+#[cfg(feature = "testing")]
+pub use hello::PROTOCOL;
 pub(crate) use hello::decode;
-pub use hello::{Hello, PROTOCOL, Refusal, accept, dial};
+pub use hello::{Hello, Refusal, accept, dial};
 pub use server::{Handler, serve};
 
 use super::FRAME_BYTES_MAX;

@@ -12,11 +12,11 @@
 use super::line::{Line, LineFilter};
 use super::{OLD_FILES_MAX, old, part, plain};
 use crate::wire::millis;
+use parking_lot::RwLock;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::{PoisonError, RwLock};
 use std::time::SystemTime;
 
 /// The longest line that is returned completely, in bytes.
@@ -83,7 +83,7 @@ impl Log {
 
     /// Rotates the log if it has grown beyond `bytes_max`.
     pub fn rotate(&self, bytes_max: u64) -> io::Result<()> {
-        let mut generation = self.generation.write().unwrap_or_else(PoisonError::into_inner);
+        let mut generation = self.generation.write();
         if super::rotate(&self.path, bytes_max)? {
             *generation += 1;
         }
@@ -92,7 +92,7 @@ impl Log {
 
     /// Returns up to `count` of the last lines that `filter` accepts, and the position behind them.
     pub fn last(&self, count: usize, filter: &mut LineFilter) -> io::Result<(Vec<Line>, Position)> {
-        let generation = self.generation.read().unwrap_or_else(PoisonError::into_inner);
+        let generation = self.generation.read();
         let from = |length: u64| length.saturating_sub(END_BYTES);
         let (start, bytes) = part(&self.path, from, END_BYTES)?;
         let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -120,7 +120,7 @@ impl Log {
         count: usize,
         filter: &mut LineFilter,
     ) -> io::Result<Batch> {
-        let generation = self.generation.read().unwrap_or_else(PoisonError::into_inner);
+        let generation = self.generation.read();
         let mut batch = Batch::default();
         if at.generation > *generation || *generation - at.generation > u64::from(OLD_FILES_MAX) {
             batch.lost = true;

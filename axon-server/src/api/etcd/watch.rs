@@ -322,9 +322,9 @@ impl Session {
 
 fn convert_change(change: WatchChange) -> Event {
     match change {
-        WatchChange::Put { pair, previous } => Event {
+        WatchChange::Put { key_value, previous } => Event {
             kind: EventType::PUT,
-            kv: Some(convert::pair(pair)),
+            kv: Some(convert::pair(key_value)),
             prev_kv: previous.map(convert::pair),
         },
         WatchChange::Delete { key, revision: at, previous } => Event {

@@ -39,7 +39,7 @@ pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
 /// Creates or changes a user.
 ///
 /// The first user must have a password and a role with the permission `admin`. From then on, every request
-/// except `/livez`, `/readyz` and `/v1/login` needs a token. Changing the password ends the sessions of the user.
+/// needs a token, except health checks, signing in and joining. Changing the password ends the sessions of the user.
 #[utoipa::path(
     put, path = "/v1/users/{name}", tag = "access", operation_id = "put_user",
     params(("name" = String, Path, description = "Up to 64 letters, digits, `-`, `_`, `.` and `@`.")),

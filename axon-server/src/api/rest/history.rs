@@ -78,8 +78,8 @@ fn read(
             break;
         };
         below = Some(last.revision);
-        let values = read.iter().filter_map(|version| version.pair.as_ref());
-        bytes += values.map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
+        let values = read.iter().filter_map(|version| version.key_value.as_ref());
+        bytes += values.map(|key_value| key_value.key.len() + key_value.value.len()).sum::<usize>();
         versions.extend(read);
     }
     if below.is_some() && snapshot.history(key, below, 1)?.is_empty() {

@@ -247,7 +247,7 @@ async fn count(call: &Call, params: ListParams) -> Answer {
     let query = params.query(call)?;
     // A count needs little memory but reads as much as many pages, so it is limited like a page.
     call.reserve_page().await?;
-    let Counted { count, revision, applied_index } = query.count().await?;
+    let Counted { count, revision, applied_index, .. } = query.count().await?;
     let page = kv::Page { items: vec![], prefixes: None, next: None, revision, count: Some(count) };
     Ok(params.freshness.add_headers(revision, applied_index, json(&page)))
 }

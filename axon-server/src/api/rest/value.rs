@@ -11,7 +11,7 @@ use crate::wire::kv;
 use crate::wire::lease::TTL_SECONDS_MAX;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::Permission::{Read, Write};
-use axon_core::{Compare, Deleted, KeyLease, KeyRange, Op, OpResult, Revision, Store, Written};
+use axon_core::{Compare, KeyLease, KeyRange, Op, OpResult, Revision, Store, Written};
 use axum::body::Body;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG, VARY,
@@ -201,15 +201,15 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let condition = conditions::compare_of_write(request.headers(), &key)?;
     authorize(&call, &key, condition.is_some()).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
-    let deleted = match condition {
-        None => store.delete(key).await?,
+    let (revision, existed) = match condition {
+        None => store.delete(key).await.map(|deleted| (deleted.revision, deleted.existed))?,
         Some(compare) => match conditional(&store, compare, Op::delete(key)).await? {
-            (revision, OpResult::Delete { existed }) => Deleted { revision, existed },
+            (revision, OpResult::Delete { existed }) => (revision, existed),
             (_, other) => unreachable!("{other:?} is not the result of a delete"),
         },
     };
-    let document = kv::Delete { deleted: deleted.existed.into(), revision: deleted.revision };
-    Ok(with_revision(deleted.revision, json(&document)))
+    let document = kv::Delete { deleted: existed.into(), revision };
+    Ok(with_revision(revision, json(&document)))
 }
 
 /// Checks that the caller may change `key`. A condition also reads it.

@@ -20,6 +20,7 @@ pub use client::{client_config, trusting};
 use super::Throttle;
 use crate::wire::Base64;
 use axon_core::config::Secret;
+use parking_lot::RwLock;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -29,8 +30,8 @@ use rustls::{AlertDescription, CertificateError, RootCertStore, ServerConfig, ve
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -105,19 +106,18 @@ impl Tls {
     /// One line, if a file cannot be used. Nothing changes then.
     pub fn set(&self, certificates: &Certificates, client_ca: Option<&Path>) -> Result<(), String> {
         let current = Current::load(certificates, client_ca)?;
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = current;
+        *self.current.write() = current;
         Ok(())
     }
 
     /// Returns the cluster's secret, if it has one.
     pub(crate) fn secret(&self) -> Option<Secret> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).secret.clone()
+        self.current.read().secret.clone()
     }
 
     /// Returns when the server's certificate expires, in Unix seconds; `None` if it issues its own.
     pub(crate) fn expires(&self) -> Option<u64> {
-        let given =
-            self.current.read().unwrap_or_else(PoisonError::into_inner).chooser.given.clone()?;
+        let given = self.current.read().chooser.given.clone()?;
         let certificate = webpki::EndEntityCert::try_from(given.cert.first()?).ok()?;
         // webpki tells the date only as the reason for a rejection.
         let never = UnixTime::since_unix_epoch(Duration::MAX);
@@ -137,8 +137,7 @@ impl Tls {
     pub(crate) async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
         let address = stream.local_addr().ok()?.ip().to_canonical();
         let client = stream.peer_addr().ok()?.ip().to_canonical();
-        let Current { mut config, chooser, .. } =
-            self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let Current { mut config, chooser, .. } = self.current.read().clone();
         config.cert_resolver = Arc::new(Chooser { address: Some(address), ..chooser });
         let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
         let report = |error: &std::io::Error| {

@@ -31,14 +31,9 @@ metrics without TLS, the requests of a route before its first one. The `process_
 ";
 
 fn config(directory: &Path, name: &str, origin: Origin) -> Config {
-    Config {
-        name: name.into(),
-        data_dir: Some(directory.join(name)),
-        listen: Some("127.0.0.1:0".into()),
-        origin,
-        scrub_interval: Config::SCRUB_INTERVAL_MIN,
-        ..Config::default()
-    }
+    let mut config = axon_testkit::replicas::config(directory, name, origin);
+    config.scrub_interval = Config::SCRUB_INTERVAL_MIN;
+    config
 }
 
 /// Starts two replicas. Returns them once the first is the leader, has heard from the second, and has scrubbed its state.

@@ -13,7 +13,7 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_secret};
 use axon_testkit::harness::http::{self, Answer, Call};
 use axon_testkit::harness::node::{Node, clear_settings};
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{PATIENCE, binary, ports, proc};
+use axon_testkit::harness::{WAIT_MAX, binary, ports, proc};
 use axon_testkit::try_until;
 use hyper::{Method, StatusCode};
 use std::any::Any;
@@ -112,7 +112,7 @@ impl System {
         let nodes: Vec<SocketAddr> = (0..NODES).map(|at| address(at, 0)).collect();
         let pids = processes.iter().filter_map(Process::id).collect();
         let system = Self::new(Api::Etcd { nodes: nodes.clone(), connections });
-        try_until("every etcd is healthy", PATIENCE, async || {
+        try_until("every etcd is healthy", WAIT_MAX, async || {
             for node in &nodes {
                 let health = system.http.get_json(*node, "/health").await?;
                 ensure!(health["health"] == "true", "health is {health}");

@@ -7,7 +7,7 @@ use crate::report::Figures;
 use crate::system::System;
 use axon_server::etcd::WatchResponse;
 use axon_testkit::ensure;
-use axon_testkit::harness::PATIENCE;
+use axon_testkit::harness::WAIT_MAX;
 use axon_testkit::harness::load::Latencies;
 use futures_util::future::try_join_all;
 use std::time::{Duration, Instant};
@@ -39,7 +39,7 @@ pub async fn measure(
                 try_join_all(streams.iter_mut().map(Responses::next::<WatchResponse>))
             )
         };
-        let notified = tokio::time::timeout(PATIENCE, notified).await;
+        let notified = tokio::time::timeout(WAIT_MAX, notified).await;
         let ((), responses) = notified.map_err(|_| "not every watcher was notified")??;
         latencies.record(begun.elapsed());
         ensure!(responses.iter().all(|one| one.events.len() == 1), "not one event for one put");

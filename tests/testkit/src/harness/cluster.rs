@@ -5,7 +5,7 @@ use super::ledger::Ledger;
 use super::mount::Mount;
 use super::network::Network;
 use super::node::Node;
-use super::{Check, PATIENCE, clocks, ports};
+use super::{Check, WAIT_MAX, clocks, ports};
 use crate::ensure;
 use crate::try_until;
 use hyper::{Method, StatusCode};
@@ -169,7 +169,7 @@ impl Cluster {
     /// Returns a node's `/v1/status`.
     pub async fn status(&self, node: usize) -> Check<Value> {
         let mut call = Call::new(Method::GET, "/v1/status");
-        call.patience = Duration::from_secs(1);
+        call.wait_max = Duration::from_secs(1);
         let answer = self.http.send(self.nodes[node].address(), call).await?;
         ensure!(answer.status == StatusCode::OK, "GET /v1/status: {}", answer.brief());
         answer.json()
@@ -196,11 +196,11 @@ impl Cluster {
 
     /// Waits for a leader.
     pub async fn until_leader(&self) -> Check<usize> {
-        try_until("a node is the leader", PATIENCE, async || Ok(self.leader().await)).await
+        try_until("a node is the leader", WAIT_MAX, async || Ok(self.leader().await)).await
     }
 
     async fn until_voters(&self, count: usize) -> Check {
-        try_until(&format!("{count} nodes are voters"), PATIENCE, async || {
+        try_until(&format!("{count} nodes are voters"), WAIT_MAX, async || {
             for node in 0..count {
                 let status = self.status(node).await?;
                 let voters = status["voters"].as_array().map_or(0, Vec::len);
@@ -214,7 +214,7 @@ impl Cluster {
     /// Waits until every node is a voter and ready.
     pub async fn until_ready(&self) -> Check {
         self.until_voters(self.nodes.len()).await?;
-        try_until("every node is ready", PATIENCE, async || {
+        try_until("every node is ready", WAIT_MAX, async || {
             for node in &self.nodes {
                 let ready = Call::new(Method::GET, "/readyz");
                 let answer = self.http.send(node.address(), ready).await?;
@@ -232,7 +232,7 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             committed = committed.max(self.status_number(node, "committed_index").await?);
         }
-        try_until("every node has caught up", PATIENCE, async || {
+        try_until("every node has caught up", WAIT_MAX, async || {
             for node in 0..self.nodes.len() {
                 let applied = self.status_number(node, "applied_index").await?;
                 ensure!(applied >= committed, "node{} has applied {applied}", node + 1);
@@ -244,7 +244,7 @@ impl Cluster {
 
     /// Waits until every node holds all acknowledged pairs of `ledger`, and no pair that was never sent.
     pub async fn until_complete(&self, ledger: &Ledger) -> Check {
-        try_until("every node holds every pair", PATIENCE, async || {
+        try_until("every node holds every pair", WAIT_MAX, async || {
             for node in &self.nodes {
                 let pairs = self.http.dump(node.address()).await?;
                 ledger.check_complete(&pairs).map_err(|error| format!("{} {error}", node.name))?;
@@ -258,7 +258,7 @@ impl Cluster {
     /// at every index at which two of them were seen.
     pub async fn until_equal(&self) -> Check<String> {
         let mut hashes: BTreeMap<u64, (String, String)> = BTreeMap::new();
-        try_until("every node has applied the same log index", PATIENCE, async || {
+        try_until("every node has applied the same log index", WAIT_MAX, async || {
             let mut last = BTreeSet::new();
             for (at, node) in self.nodes.iter().enumerate() {
                 let status = self.status(at).await?;

@@ -19,9 +19,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Longer than a server lets any call wait, so that the server gives up first.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(10);
 /// For calls that transfer all data.
-const LONG_PATIENCE: Duration = Duration::from_mins(2);
+const LONG_WAIT_MAX: Duration = Duration::from_mins(2);
 
 /// Everything but RFC 3986's unreserved characters; slashes too.
 const KEY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -82,13 +82,13 @@ pub struct Call {
     pub path: String,
     pub headers: Vec<(&'static str, String)>,
     pub body: Bytes,
-    pub patience: Duration,
+    pub wait_max: Duration,
 }
 
 impl Call {
     pub fn new(method: Method, path: impl Into<String>) -> Self {
         let (headers, body) = (Vec::new(), Bytes::new());
-        Self { method, path: path.into(), headers, body, patience: PATIENCE }
+        Self { method, path: path.into(), headers, body, wait_max: WAIT_MAX }
     }
 
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
@@ -142,9 +142,9 @@ impl Http {
         }
         let request = request.body(Full::new(call.body));
         let request = request.map_err(|error| failed(error.to_string(), false))?;
-        match tokio::time::timeout(call.patience, self.0.request(request)).await {
+        match tokio::time::timeout(call.wait_max, self.0.request(request)).await {
             Ok(answer) => answer.map_err(|error| failed(error.to_string(), !error.is_connect())),
-            Err(_) => Err(failed(format!("no answer within {} s", call.patience.as_secs()), true)),
+            Err(_) => Err(failed(format!("no answer within {} s", call.wait_max.as_secs()), true)),
         }
     }
 
@@ -152,14 +152,14 @@ impl Http {
     pub async fn send(&self, node: SocketAddr, call: Call) -> Result<Answer, NoAnswer> {
         let what = format!("{} http://{node}{}", call.method, call.path);
         let failed = |reason: String| NoAnswer { reason: format!("{what}: {reason}"), sent: true };
-        let patience = call.patience;
+        let wait_max = call.wait_max;
         let exchange = async {
             let (head, body) = self.open(node, call).await?.into_parts();
             let body = body.collect().await.map_err(|error| failed(error.to_string()))?;
             Ok(Answer { status: head.status, headers: head.headers, body: body.to_bytes() })
         };
-        let late = |_| Err(failed(format!("no complete answer within {} s", patience.as_secs())));
-        tokio::time::timeout(patience, exchange).await.unwrap_or_else(late)
+        let late = |_| Err(failed(format!("no complete answer within {} s", wait_max.as_secs())));
+        tokio::time::timeout(wait_max, exchange).await.unwrap_or_else(late)
     }
 
     /// `GET path`, which must be answered with 200.
@@ -176,7 +176,7 @@ impl Http {
 
     /// `GET /kv`: all pairs as this node has them, without asking the others.
     pub async fn dump(&self, node: SocketAddr) -> Check<BTreeMap<String, String>> {
-        let call = Call { patience: LONG_PATIENCE, ..Call::new(Method::GET, "/kv") };
+        let call = Call { wait_max: LONG_WAIT_MAX, ..Call::new(Method::GET, "/kv") };
         let answer = self.send(node, call).await?;
         ensure!(answer.status == StatusCode::OK, "GET /kv: {}", answer.brief());
         serde_json::from_slice(&answer.body)

@@ -30,7 +30,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub type Check<T = ()> = Result<T, String>;
 
 /// How long a cluster may take to start, to catch up, to converge.
-pub const PATIENCE: Duration = Duration::from_mins(3);
+pub const WAIT_MAX: Duration = Duration::from_mins(3);
 
 /// Returns an error unless a condition holds.
 #[macro_export]

@@ -55,7 +55,7 @@ impl Node {
     pub async fn init(&self) -> Check {
         let name = format!("{} init", self.name);
         let init = Process::spawn(&name, &mut self.command("init"), &self.output)?;
-        let status = init.wait(super::PATIENCE).await?;
+        let status = init.wait(super::WAIT_MAX).await?;
         ensure!(status.success(), "{name} exited with {status}");
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use super::node::clear_settings;
 use super::process::{Process, wait_blocking};
-use crate::server::PATIENCE;
+use crate::server::WAIT_MAX;
 use crate::within;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -37,7 +37,7 @@ pub fn run_to_end(arguments: &[&str]) -> (i32, String, String) {
 /// Waits for a child to exit. Kills it and fails the test if it does not.
 #[track_caller]
 pub fn wait(child: &mut Child) -> ExitStatus {
-    let Some(status) = wait_blocking(child, PATIENCE) else {
+    let Some(status) = wait_blocking(child, WAIT_MAX) else {
         child.kill().unwrap();
         panic!("the process did not exit in time");
     };
@@ -118,7 +118,7 @@ impl Running {
             let json = line.split_once(r#""api":""#).and_then(|(_, rest)| rest.split('"').next());
             word.or(json)?.parse().ok()
         };
-        let api = within(PATIENCE, "the server logs its address", || {
+        let api = within(WAIT_MAX, "the server logs its address", || {
             log(&process).iter().find_map(address)
         });
         Self { process, api }
@@ -139,7 +139,7 @@ impl Running {
     /// Waits until the log has a line with `part`; returns all lines.
     #[track_caller]
     pub fn logged(&self, part: &str) -> Vec<String> {
-        within(PATIENCE, &format!("a log line with {part:?}"), || {
+        within(WAIT_MAX, &format!("a log line with {part:?}"), || {
             let log = log(&self.process);
             log.iter().any(|line| line.contains(part)).then_some(log)
         })
@@ -153,7 +153,7 @@ impl Running {
     /// Waits until the process exits; returns its exit code.
     #[track_caller]
     pub fn exit_code(&mut self) -> Option<i32> {
-        within(PATIENCE, "the server exits", || self.process.exit_status()).code()
+        within(WAIT_MAX, "the server exits", || self.process.exit_status()).code()
     }
 
     /// Sends one request to this server, like [`request`].
@@ -182,15 +182,15 @@ impl Running {
     /// Repeats a request until it is answered 200, since an election may be in progress; returns the body.
     #[track_caller]
     pub fn call(&self, method: &str, path: &str, body: &str) -> String {
-        within(PATIENCE, &format!("{method} {path} answers 200"), || {
-            let (status, body) = self.request(method, path, body, PATIENCE)?;
+        within(WAIT_MAX, &format!("{method} {path} answers 200"), || {
+            let (status, body) = self.request(method, path, body, WAIT_MAX)?;
             (status == 200).then_some(body)
         })
     }
 
     /// Returns the JSON response of `GET path` if its status is 200.
     pub fn get_json(&self, path: &str) -> Option<Value> {
-        let (status, body) = self.request("GET", path, "", PATIENCE)?;
+        let (status, body) = self.request("GET", path, "", WAIT_MAX)?;
         (status == 200).then(|| serde_json::from_str(&body).unwrap())
     }
 }

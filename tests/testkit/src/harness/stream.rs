@@ -2,7 +2,7 @@
 
 use super::http::Http;
 use super::ledger::Ledger;
-use super::{Check, PATIENCE, v1};
+use super::{Check, WAIT_MAX, v1};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,10 +54,10 @@ impl Stream {
     pub async fn acknowledged_after(&self, moment: Instant) -> Check<Duration> {
         let mut latest = self.latest.clone();
         let later = latest.wait_for(|begun| begun.is_some_and(|begun| begun > moment));
-        match tokio::time::timeout(PATIENCE, later).await {
+        match tokio::time::timeout(WAIT_MAX, later).await {
             Ok(Ok(_)) => Ok(moment.elapsed()),
             Ok(Err(_)) => Err("every writer has stopped".into()),
-            Err(_) => Err(format!("no put was acknowledged for {} s", PATIENCE.as_secs())),
+            Err(_) => Err(format!("no put was acknowledged for {} s", WAIT_MAX.as_secs())),
         }
     }
 

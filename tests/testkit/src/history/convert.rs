@@ -92,12 +92,14 @@ impl From<WatchChange> for Change {
     /// A missing previous value becomes unknown: the key may have been absent, or its value not retained.
     fn from(change: WatchChange) -> Self {
         let before = |previous: Option<KeyValue>| {
-            previous.map_or(Found::Unknown, |pair| Found::Present(pair.into()))
+            previous.map_or(Found::Unknown, |key_value| Found::Present(key_value.into()))
         };
         match change {
-            WatchChange::Put { pair, previous } => {
-                Self { key: pair.key.clone(), after: Some(pair.into()), before: before(previous) }
-            }
+            WatchChange::Put { key_value, previous } => Self {
+                key: key_value.key.clone(),
+                after: Some(key_value.into()),
+                before: before(previous),
+            },
             WatchChange::Delete { key, previous, .. } => {
                 Self { key, after: None, before: before(previous) }
             }

@@ -20,7 +20,7 @@ fn pair(key: &'static str, value: impl Into<Bytes>, revision: u64) -> KeyValue {
 }
 
 fn put(key: &'static str, value: impl Into<Bytes>, revision: u64) -> WatchChange {
-    WatchChange::Put { pair: pair(key, value, revision), previous: None }
+    WatchChange::Put { key_value: pair(key, value, revision), previous: None }
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "the item type of a watch")]

@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 const PUTS: usize = 50;
 
 /// How long a notification may take.
-const PATIENCE: Duration = Duration::from_mins(1);
+const WAIT_MAX: Duration = Duration::from_mins(1);
 
 pub async fn measure(args: &Args, directory: &Path, results: &mut Results) -> Check {
     for count in [0, 1, 10, 100, 1_000, 10_000_u32] {
@@ -49,7 +49,7 @@ pub async fn measure(args: &Args, directory: &Path, results: &mut Results) -> Ch
             let begun = Instant::now();
             let put = stores[0].put(common.clone(), number.to_string());
             put.await.map_err(|error| format!("a put: {error}"))?;
-            let notified = tokio::time::timeout(PATIENCE, all.events.acquire_many(count)).await;
+            let notified = tokio::time::timeout(WAIT_MAX, all.events.acquire_many(count)).await;
             let notified = notified.map_err(|_| "not every watcher was notified")?;
             notified.expect("the semaphore is never closed").forget();
             latencies.push(begun.elapsed().as_secs_f64() * 1e3);

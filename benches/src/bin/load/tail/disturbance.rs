@@ -124,11 +124,9 @@ impl TestCluster {
     pub async fn set_automatic_checkpoints(&mut self, automatic: bool) -> Check {
         let defaults = |builder: Builder| {
             builder.settings(|config| {
-                Config {
-                    checkpoint_interval: config.checkpoint_interval,
-                    checkpoint_bytes: config.checkpoint_bytes,
-                    ..
-                } = Config::default();
+                let defaults = Config::default();
+                config.checkpoint_interval = defaults.checkpoint_interval;
+                config.checkpoint_bytes = defaults.checkpoint_bytes;
             })
         };
         for at in [LEADER, COMPACTING, FOLLOWER] {

@@ -18,7 +18,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Seconds that a lease lives without its client.
 const TTL: i64 = 5;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 const COUNTER: &str = "rust/counter";
 
 /// Repeats a call while the cluster changes its leader.
@@ -76,7 +76,7 @@ async fn work(endpoints: Vec<String>) -> Result<()> {
     client.put("rust/leased", "", Some(PutOptions::new().with_lease(lease))).await?;
 
     let lock = client.lock("rust/lock", Some(LockOptions::new().with_lease(lease))).await?;
-    let next_lease = client.lease_grant(2 * PATIENCE.as_secs() as i64, None).await?.id();
+    let next_lease = client.lease_grant(2 * WAIT_MAX.as_secs() as i64, None).await?.id();
     let mut next = client.lock_client();
     let next = spawn_local(async move {
         let options = LockOptions::new().with_lease(next_lease);
@@ -133,6 +133,6 @@ async fn work(endpoints: Vec<String>) -> Result<()> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let work = timeout(PATIENCE, work(std::env::args().skip(1).collect()));
+    let work = timeout(WAIT_MAX, work(std::env::args().skip(1).collect()));
     LocalSet::new().run_until(work).await?
 }

@@ -4,6 +4,7 @@ use super::generate::Generated;
 use crate::history::{
     Action, Answer, Found, History, Known, Operation, Outcome, Pair, Span, TxnStep,
 };
+use axon_core::Revision;
 use axon_core::internals::Rng;
 use bytes::Bytes;
 use std::collections::BTreeMap;

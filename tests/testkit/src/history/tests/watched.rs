@@ -4,6 +4,7 @@ use super::generate::{Detail, Generated, Params, generate};
 use crate::history::{
     Change, CheckResult, Checker, Event, Found, Known, Span, Start, Watch, WatchId, WatchMessage,
 };
+use axon_core::Revision;
 use axon_core::internals::Rng;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,113 @@
 //! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to `/metrics`.
 
-use super::Cluster;
-use crate::status::{Histogram, MeasuredValue, Measurement, Metrics, PeerStatus, Status};
+use super::{Histogram, PeerStatus, Status, Transfers};
+use crate::types::Revision;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+macro_rules! counters {
+    ($($field:ident: $name:literal, $help:literal;)*) => {
+        /// What the parts of a replica count. To count something else, add a line below and increment its field.
+        #[derive(Default)]
+        pub(crate) struct Counters {
+            $(pub(crate) $field: AtomicU64,)*
+        }
+
+        impl Counters {
+            pub(crate) fn read(&self) -> Vec<Measurement> {
+                let mut list = List(Vec::new());
+                $(list.counter($name, $help, self.$field.load(Ordering::Relaxed));)*
+                list.0
+            }
+        }
+    };
+}
+
+counters! {
+    state_comparisons: "axon_state_comparisons_total", "State comparisons with members.";
+    state_differences: "axon_state_differences_total", "Comparisons that differed.";
+    scrubs: "axon_scrubs_total", "Scrubs completed without an error.";
+    scrubbed_bytes: "axon_scrubbed_bytes_total", "Bytes read by scrubs.";
+    elections: "axon_raft_elections_total", "Elections started.";
+    leader_changes: "axon_raft_leader_changes_total", "Leader changes observed.";
+    proposals: "axon_proposals_total", "Writes proposed by this node.";
+    forwarded_out: "axon_proposals_forwarded_total", "Writes forwarded to the leader.";
+    forwarded_in: "axon_proposals_received_total", "Writes received from other nodes.";
+    read_index_rounds: "axon_read_index_rounds_total", "ReadIndex rounds.";
+    linearizable_reads: "axon_linearizable_reads_total", "Linearizable reads.";
+}
+
+/// Counters and gauges of a replica, for monitoring. Counters start at zero when the replica starts.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Metrics {
+    /// `None` while the replica is joining, and after it has stopped.
+    pub(crate) status: Option<Status>,
+    pub(crate) counters: Vec<Measurement>,
+    /// The log's counters.
+    pub log: crate::storage::LogMetrics,
+    /// Applied entries.
+    pub applied_entries: u64,
+    /// Checkpoints written.
+    pub checkpoints: u64,
+    /// The duration of each checkpoint, in microseconds.
+    pub checkpoint_micros: Histogram,
+    /// Bytes in the overlays.
+    pub overlay_bytes: u64,
+    /// Bytes of the state's base on disk.
+    pub state_disk_bytes: u64,
+    /// Bytes of the state's rows with their keys. The rest of the base is mostly free space.
+    pub state_row_bytes: u64,
+    /// Bytes of the history: superseded versions and change records.
+    pub history_bytes: u64,
+    /// History up to this revision is compacted.
+    pub compacted_revision: Revision,
+    /// The remains of history up to this revision are deleted, too.
+    pub swept_revision: Revision,
+    /// Snapshots sent to other members.
+    pub snapshots_sent: u64,
+    /// Their durations and bytes.
+    pub snapshot_sends: Transfers,
+    /// Snapshots installed on this replica.
+    pub snapshots_installed: u64,
+    /// The durations of receiving and installing them, and their bytes.
+    pub snapshot_receipts: Transfers,
+    /// Current watchers.
+    pub watchers: u64,
+    /// Events delivered to watchers.
+    pub watch_events: u64,
+    /// Watchers that fell behind the compacted history.
+    pub watch_resyncs: u64,
+}
+
+/// A metric with its value now. Returned by [`Metrics::measurements`].
+#[derive(Debug, Clone, PartialEq)]
+pub struct Measurement {
+    /// Its name, such as `axon_log_syncs_total`.
+    pub name: &'static str,
+    /// What it measures.
+    pub help: &'static str,
+    /// The names and values of its labels.
+    pub labels: Vec<(&'static str, String)>,
+    /// Its value.
+    pub value: MeasuredValue,
+}
+
+/// The value of a metric.
+#[derive(Debug, Clone, PartialEq)]
+pub enum MeasuredValue {
+    /// A monotonic counter.
+    Counter(f64),
+    /// A gauge, which may rise and fall.
+    Gauge(f64),
+    /// A histogram.
+    Histogram {
+        /// The values.
+        values: Box<Histogram>,
+        /// How many of their units are one unit of the metric: 1,000,000 for microseconds in a metric in
+        /// seconds.
+        per_unit: f64,
+    },
+}
 
 const MICROS_PER_SECOND: f64 = 1e6;
 
@@ -12,11 +118,11 @@ macro_rules! measure {
     };
 }
 
-impl Cluster {
+impl Metrics {
     /// Returns all metrics with their names, labels and descriptions, in the conventions of Prometheus: seconds,
     /// bytes, and counters that end in `_total`. Measurements with one name are next to each other.
     ///
-    /// [`metrics`](Self::metrics) and [`status`](Self::status) return the same figures as fields.
+    /// They include the figures of the replica's [`Status`], and counters that have no field here.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -24,7 +130,7 @@ impl Cluster {
     /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
     /// use axon_core::status::MeasuredValue;
     ///
-    /// for measurement in cluster.measurements() {
+    /// for measurement in cluster.metrics().measurements() {
     ///     match measurement.value {
     ///         MeasuredValue::Counter(value) | MeasuredValue::Gauge(value) => {
     ///             println!("{} {:?} {value}", measurement.name, measurement.labels);
@@ -39,12 +145,12 @@ impl Cluster {
     #[must_use]
     pub fn measurements(&self) -> Vec<Measurement> {
         let mut list = List(Vec::with_capacity(64));
-        // A replica that is still joining has no identity and no Raft state.
-        if let Ok(status) = self.status() {
-            list.replica(&status);
+        if let Some(status) = &self.status {
+            list.replica(status);
             list.peers(&status.peers);
         }
-        list.log_and_state(&self.metrics());
+        list.log_and_state(self);
+        list.0.extend(self.counters.iter().cloned());
         list.0
     }
 }
@@ -70,7 +176,7 @@ numbers! {
     u64 => |value| value as f64;
     usize => |value| value as f64;
     f64 => |value| value;
-    crate::types::Revision => |value| value.0 as f64;
+    Revision => |value| value.0 as f64;
     crate::types::LogIndex => |value| value.0 as f64;
 }
 
@@ -190,23 +296,12 @@ impl List {
             gauge "axon_state_row_bytes", metrics.state_row_bytes, "Size of the rows of the state, keys included.";
             gauge "axon_history_bytes", metrics.history_bytes, "Size of the stored history.";
             gauge "axon_swept_revision", metrics.swept_revision, "Compacted rows up to this revision are deleted.";
-            counter "axon_state_comparisons_total", metrics.state_comparisons, "State comparisons with members.";
-            counter "axon_state_differences_total", metrics.state_differences, "Comparisons that differed.";
-            counter "axon_scrubs_total", metrics.scrubs, "Scrubs completed without an error.";
-            counter "axon_scrubbed_bytes_total", metrics.scrubbed_bytes, "Bytes read by scrubs.";
-            counter "axon_raft_elections_total", metrics.elections, "Elections started.";
-            counter "axon_raft_leader_changes_total", metrics.leader_changes, "Leader changes observed.";
             counter "axon_snapshots_sent_total", sent.micros.count(), "Snapshots sent.";
             counter "axon_snapshots_sent_bytes_total", sent.bytes, "Bytes of snapshots sent.";
             histogram "axon_snapshots_sent_duration_seconds", (sent.micros, MICROS_PER_SECOND), "Time of each snapshot sent.";
             counter "axon_snapshots_installed_total", installed.micros.count(), "Snapshots installed.";
             counter "axon_snapshots_installed_bytes_total", installed.bytes, "Bytes of snapshots installed.";
             histogram "axon_snapshots_installed_duration_seconds", (installed.micros, MICROS_PER_SECOND), "Time of each snapshot installed.";
-            counter "axon_proposals_total", metrics.proposals, "Writes proposed by this node.";
-            counter "axon_proposals_forwarded_total", metrics.forwarded_out, "Writes forwarded to the leader.";
-            counter "axon_proposals_received_total", metrics.forwarded_in, "Writes received from other nodes.";
-            counter "axon_read_index_rounds_total", metrics.read_index_rounds, "ReadIndex rounds.";
-            counter "axon_linearizable_reads_total", metrics.linearizable_reads, "Linearizable reads.";
             gauge "axon_watchers", metrics.watchers, "Watchers.";
             counter "axon_watch_events_total", metrics.watch_events, "Events sent to watchers.";
             counter "axon_watch_resyncs_total", metrics.watch_resyncs, "Watchers that fell behind the compacted history.";

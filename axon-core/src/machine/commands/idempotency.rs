@@ -16,10 +16,10 @@
 //! The rows, in `sessions`: `ff` and the key to `1`, fingerprint (16 bytes, big endian), number,
 //! cluster time (varints), outcome; `fe` and the number, big endian, to `1` and the key.
 
-use super::clock::ClusterTime;
-use super::commands::{CommandResult, Outcome};
-use super::rows::{Reader, put_varint};
-use super::{Batch, Context, Metadata, ReadRows, corrupt};
+use super::{CommandResult, Outcome};
+use crate::machine::clock::ClusterTime;
+use crate::machine::rows::{Reader, put_varint};
+use crate::machine::{Batch, Context, Metadata, ReadRows, corrupt};
 use crate::storage::{Result, Space};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::time::Duration;

@@ -4,8 +4,9 @@ use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
 use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
+use axon_testkit::fill;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::server::{Answer, Client, PATIENCE, Server};
+use axon_testkit::server::{Answer, Client, Server, WAIT_MAX};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 /// The maximum number of concurrent backups.
 const BACKUPS_MAX: usize = 8;
 
-async fn snapshot(server: &Server) -> Answer {
+async fn backup(server: &Server) -> Answer {
     server.call("GET", "/v1/backup", "").await
 }
 
@@ -33,12 +34,12 @@ fn restore(from: &Path, to: &Path) -> (i32, String, String) {
 }
 
 #[tokio::test]
-async fn restore_creates_a_cluster_from_a_snapshot() {
+async fn restore_creates_a_cluster_from_a_backup() {
     let server = Server::start().await;
     put(&server, "a", 3).await;
     put(&server, "b", 900 << 10).await;
     let status = server.call("GET", "/v1/status", "").await.json();
-    let answer = snapshot(&server).await;
+    let answer = backup(&server).await;
     assert_eq!(answer.status, 200);
     assert_eq!(answer.header("content-type"), Some("application/octet-stream"));
     assert_eq!(answer.header("x-axon-revision"), Some("3"));
@@ -70,7 +71,7 @@ async fn restore_creates_a_cluster_from_a_snapshot() {
 async fn after_a_restore_etags_and_event_ids_of_lost_writes_are_invalid() {
     let server = Server::start().await;
     put(&server, "color", 1).await;
-    let file = snapshot(&server).await.body;
+    let file = backup(&server).await.body;
     put(&server, "color", 2).await;
     let dir = tempfile::tempdir().unwrap();
     let restored = dir.path().join("data");
@@ -99,7 +100,7 @@ async fn after_a_restore_etags_and_event_ids_of_lost_writes_are_invalid() {
 async fn restore_rejects_incomplete_and_invalid_files() {
     let server = Server::start().await;
     put(&server, "a", 3).await;
-    let whole = snapshot(&server).await.body;
+    let whole = backup(&server).await.body;
     let dir = tempfile::tempdir().unwrap();
     let (file, to) = (dir.path().join("file"), dir.path().join("data"));
     for (bad, words) in [
@@ -139,12 +140,12 @@ async fn stalled_backups_are_limited_and_do_not_block_writes() {
         assert_eq!(head.status, 200);
         idle.push(stream);
     }
-    snapshot(&server).await.is_problem(429, "overloaded");
+    backup(&server).await.is_problem(429, "overloaded");
     put(&server, "meanwhile", 3).await;
     assert_eq!(server.call("GET", "/kv/meanwhile", "").await.status, 200);
     drop(idle);
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    while snapshot(&server).await.status != 200 {
+    let deadline = tokio::time::Instant::now() + WAIT_MAX;
+    while backup(&server).await.status != 200 {
         assert!(tokio::time::Instant::now() < deadline, "the permits are released");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -156,15 +157,14 @@ async fn an_error_during_a_backup_leaves_the_body_incomplete() {
     let dir = tempfile::tempdir().unwrap();
     let start = || async {
         let cluster = Cluster::builder()
-            .config(Config {
+            .config(fill!(Config {
                 data_dir: Some(dir.path().into()),
                 origin: Origin::Init(None),
-                state_cache_bytes: 64 << 10,
-                ..Config::default()
-            })
+                state_cache_bytes: 64 << 10
+            }))
             .start();
         let cluster = cluster.await.unwrap();
-        cluster.wait_ready(PATIENCE).await.unwrap();
+        cluster.wait_ready(WAIT_MAX).await.unwrap();
         cluster
     };
     let cluster = start().await;
@@ -187,7 +187,7 @@ async fn an_error_during_a_backup_leaves_the_body_incomplete() {
     stream.write_all(b"GET /v1/backup HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
     let read = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut answer);
-    let _ = tokio::time::timeout(PATIENCE, read).await.expect("it is closed");
+    let _ = tokio::time::timeout(WAIT_MAX, read).await.expect("it is closed");
     assert!(answer.starts_with(b"HTTP/1.1 200 OK\r\n"));
     assert!(!answer.ends_with(b"0\r\n\r\n"), "the body has no terminating chunk");
 }

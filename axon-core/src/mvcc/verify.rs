@@ -1,0 +1,62 @@
+//! Reads every row of a base and compares their totals with the expected ones.
+
+use super::row_checksums::{RowHasher, Totals, unseal};
+use crate::machine::corrupt;
+use crate::runtime;
+use crate::storage::{Result, Space, StateView, all_rows};
+use bytes::Bytes;
+
+/// The totals of the rows that were read so far.
+#[derive(Default)]
+pub(super) struct Sum {
+    pub(super) found: Totals,
+    hasher: RowHasher,
+    /// The last row that was read.
+    last: Option<(Space, Bytes)>,
+}
+
+impl Sum {
+    /// Reads about `bytes` more. Returns `true` at the end.
+    pub(super) fn read_more(&mut self, view: &dyn StateView, bytes: u64) -> Result<bool> {
+        let mut left = bytes;
+        for row in all_rows(view, self.last.take()) {
+            let (space, (key, sealed)) = row?;
+            if space == Space::Meta {
+                break;
+            }
+            runtime::throttle();
+            if view.get(space, &key)?.as_ref() != Some(&sealed) {
+                let place = format!("{space:?} {}", key.escape_ascii());
+                return Err(corrupt("a row cannot be found by its key", place));
+            }
+            let row = unseal(space, &key, sealed)?;
+            self.found.add(&mut self.hasher, space, &key, &row);
+            left = left.saturating_sub((key.len() + row.len()) as u64);
+            if left == 0 {
+                self.last = Some((space, key));
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+pub(super) fn compare(found: Totals, expected: Totals) -> Result<()> {
+    if found == expected {
+        return Ok(());
+    }
+    let reason = format!("found {found:x?}, expected {expected:x?}");
+    Err(corrupt("state hash mismatch", reason))
+}
+
+/// Reads every row of a base, and returns their totals.
+pub fn scrub(view: &dyn StateView) -> Result<Totals> {
+    let mut sum = Sum::default();
+    sum.read_more(view, u64::MAX)?;
+    Ok(sum.found)
+}
+
+/// Reads every row of a base, and fails if their totals are not `expected`.
+pub(super) fn verify(view: &dyn StateView, expected: Totals) -> Result<()> {
+    compare(scrub(view)?, expected)
+}
