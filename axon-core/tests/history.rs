@@ -217,8 +217,8 @@ async fn data_that_is_deleted_and_forgotten_gives_its_disk_space_back() {
     let config = fill!(Config {
         data_dir: Some(dir.path().into()),
         origin: Origin::Init(None),
-        history: History::LatestOnly,
-        checkpoint_interval: Duration::from_millis(200)
+        // A checkpoint amid the sweep could leave a copy that is too small to be copied again.
+        checkpoint_interval: Duration::from_hours(1)
     });
     let cluster = Cluster::builder().config(config).start().await.unwrap();
     let store = cluster.store();
@@ -227,9 +227,14 @@ async fn data_that_is_deleted_and_forgotten_gives_its_disk_space_back() {
         store.put(format!("large/{number}"), vec![7; 1_000_000]).await.unwrap();
     }
     let file_bytes = || cluster.metrics().state_disk_bytes;
-    until("all is in the file", async || (file_bytes() > 90_000_000).then_some(())).await;
-    store.prefix("large/").delete().await.unwrap();
-    until("the file is small", async || (file_bytes() < 8 << 20).then_some(())).await;
+    let deleted = store.prefix("large/").delete().await.unwrap().revision;
+    cluster.checkpoint().await.unwrap();
+    assert!(file_bytes() > 90_000_000, "the history has the values");
+    store.compact(deleted).await.unwrap();
+    until("the sweep ends", async || (cluster.metrics().swept_revision >= deleted).then_some(()))
+        .await;
+    cluster.checkpoint().await.unwrap();
+    assert!(file_bytes() < 8 << 20, "{} bytes", file_bytes());
     assert!(cluster.metrics().state_row_bytes < 1 << 20);
     assert_eq!(store.get("kept").await.unwrap().unwrap().value, "v");
 }

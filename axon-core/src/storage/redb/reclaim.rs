@@ -30,8 +30,18 @@ const CACHE_BYTES: usize = 8 << 20;
 pub(super) struct Reclaim {
     /// The unfinished copy.
     pub copying: Option<FileCopy>,
-    /// The size of the last copy. It prevents endless copies if rows need more space than estimated.
+    /// The size of the last copy, and the estimate of its rows when it began.
     last_bytes: u64,
+    last_live_bytes: u64,
+}
+
+impl Reclaim {
+    /// Returns the expected size of a copy. The last copy corrects an estimate that is too low, which would cause
+    /// endless copies.
+    fn needed(&self, live_bytes: u64) -> u64 {
+        let share = (live_bytes as f64 / self.last_live_bytes.max(1) as f64).min(1.0);
+        live_bytes.max((self.last_bytes as f64 * share) as u64)
+    }
 }
 
 /// An unfinished copy of the file.
@@ -78,10 +88,11 @@ impl RedbState {
     pub(super) fn reclaim_step(&self, live_bytes: u64, file_min: u64, step: u64) -> Result<()> {
         let RedbShared { disk, directory, .. } = &*self.shared;
         let mut reclaim = lock(&self.reclaim);
-        if reclaim.copying.is_none()
-            && !self.should_copy(live_bytes.max(reclaim.last_bytes), file_min)
-        {
-            return Ok(());
+        if reclaim.copying.is_none() {
+            if !self.should_copy(reclaim.needed(live_bytes), file_min) {
+                return Ok(());
+            }
+            reclaim.last_live_bytes = live_bytes;
         }
         let before = self.allocated_bytes();
         match self.copy(&mut reclaim.copying, step) {
@@ -230,6 +241,23 @@ mod tests {
             let live_bytes = model.len() as u64 * 1_000;
             store.reclaim_step(live_bytes, 1 << 20, u64::MAX).unwrap();
             assert_eq!(lock(&store.reclaim).last_bytes, 0, "copied at {live_bytes} bytes");
+        }
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn a_copy_is_copied_again_only_after_more_rows_are_removed() {
+        let (directory, mut model) = (tempfile::tempdir().unwrap(), Model::new());
+        let store = created(directory.path());
+        commit(&store, &mut model, 0..2_000, Some(2_000));
+        for (kept, before) in [(600, 2_000), (60, 600)] {
+            commit(&store, &mut model, kept..before, None);
+            // An estimate that is far too low.
+            let (live_bytes, allocated) = (model.len() as u64 * 200, store.allocated_bytes());
+            store.reclaim_step(live_bytes, 1, u64::MAX).unwrap();
+            assert!(store.allocated_bytes() < allocated / 2, "not copied with {kept} rows");
+            store.reclaim_step(live_bytes, 1, 1).unwrap();
+            assert!(lock(&store.reclaim).copying.is_none(), "copied twice with {kept} rows");
         }
     }
 
