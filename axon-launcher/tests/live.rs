@@ -93,8 +93,8 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
     let numbers: Vec<u64> = seen.iter().map(number).collect();
     assert!(numbers.windows(2).all(|pair| pair[1] == pair[0] + 1), "{numbers:?}");
     assert_eq!(numbers[0], snapshot.data["seq"].as_u64().unwrap() + 1);
-    let garbled = Feed::open(launcher.port, STREAM, Some("no-id")).await.next().await.unwrap();
-    assert_eq!(garbled.event, "snapshot");
+    let malformed = Feed::open(launcher.port, STREAM, Some("no-id")).await.next().await.unwrap();
+    assert_eq!(malformed.event, "snapshot");
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 

@@ -45,7 +45,7 @@ const TEXT_BYTES_MAX: usize =
 /// store.put("a", "1").await?;
 /// store.put("b", "2").await?;
 /// let first = store.prefix("").limit(1).page().await?;
-/// let text = first.next.expect("there is another pair").to_string();
+/// let text = first.next.expect("there is another key").to_string();
 /// let cursor: Cursor = text.parse()?;
 /// let second = store.prefix("").limit(1).cursor(cursor).page().await?;
 /// assert_eq!((&second.items[0].key[..], second.next), (&b"b"[..], None));

@@ -35,11 +35,11 @@ pub struct Query {
     cursor: Option<Cursor>,
 }
 
-/// A page of the pairs of a range, at one revision.
+/// A page of the key-values of a range, at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Page {
-    /// The pairs, in the requested order.
+    /// The key-values, in the requested order.
     pub items: Vec<KeyValue>,
     /// The cursor of the next page; `None` on the last one.
     pub next: Option<Cursor>,
@@ -63,11 +63,11 @@ pub struct Counted {
     pub applied_index: LogIndex,
 }
 
-/// A folder of keys: its own pairs, and the folders in it.
+/// A folder of keys: its own key-values, and the folders in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Listing {
-    /// The pairs whose keys have no further delimiter, in the requested order.
+    /// The key-values whose keys have no further delimiter, in the requested order.
     pub items: Vec<KeyValue>,
     /// The folders, in the requested order.
     pub children: Vec<Child>,
@@ -88,7 +88,7 @@ impl Query {
         Self { store, range, limit, bytes_max, reverse, keys_only, at: None, cursor: None }
     }
 
-    /// Limits a page to `items` pairs: 1 to [`LIMIT_MAX`], default [`LIMIT_DEFAULT`].
+    /// Limits a page to `items` key-values: 1 to [`LIMIT_MAX`], default [`LIMIT_DEFAULT`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -104,7 +104,7 @@ impl Query {
         self
     }
 
-    /// Ends a page before its keys and values exceed `bytes`, though not before the first pair.
+    /// Ends a page before its keys and values exceed `bytes`, though not before the first key-value.
     /// Default, and at most, [`PAGE_BYTES_MAX`].
     ///
     /// ```
@@ -207,7 +207,7 @@ impl Query {
     /// let mut names = Vec::new();
     /// loop {
     ///     let page = query.clone().page().await?;
-    ///     names.extend(page.items.into_iter().map(|pair| pair.value));
+    ///     names.extend(page.items.into_iter().map(|key_value| key_value.value));
     ///     let Some(next) = page.next else { break };
     ///     query = query.cursor(next);
     /// }
@@ -325,8 +325,8 @@ impl Query {
         })
     }
 
-    /// Streams all pairs at one revision, in bounded memory. The limits do not apply; with a
-    /// [`cursor`](Self::cursor), it returns the pairs after it.
+    /// Streams all key-values at one revision, in bounded memory. The limits do not apply; with a
+    /// [`cursor`](Self::cursor), it returns the key-values after it.
     ///
     /// The stream holds a view of the store until it is dropped, as a [`Snapshot`] does.
     ///
@@ -343,10 +343,10 @@ impl Query {
     ///
     /// store.put("a", "1").await?;
     /// store.put("b", "2").await?;
-    /// let mut pairs = store.prefix("").stream().await?;
+    /// let mut key_values = store.prefix("").stream().await?;
     /// let mut bytes = 0;
-    /// while let Some(pair) = pairs.next().await {
-    ///     bytes += pair?.value.len();
+    /// while let Some(key_value) = key_values.next().await {
+    ///     bytes += key_value?.value.len();
     /// }
     /// assert_eq!(bytes, 2);
     /// # Ok(()) }
@@ -381,7 +381,7 @@ impl Query {
         self.store.delete_range(self.range).await
     }
 
-    /// Reads all pairs of the range into a map in memory that follows the store; see [`Live`]. Values are JSON
+    /// Reads all key-values of the range into a map in memory that follows the store; see [`Live`]. Values are JSON
     /// ([`Typed::live`](super::Typed::live) uses another codec), and keys are without the query's prefix.
     /// Other settings of the query do not apply.
     ///

@@ -30,7 +30,7 @@ pub struct Snapshot {
 pub struct KeyVersion {
     /// The revision that made it.
     pub revision: Revision,
-    /// The pair after that revision; `None` when it removed the key.
+    /// The key-value after that revision; `None` when it removed the key.
     pub key_value: Option<KeyValue>,
     /// The user who made it; `None` if that is unknown, or no longer stored.
     pub user: Option<Arc<str>>,
@@ -111,7 +111,7 @@ impl Snapshot {
         self.view.get_at(key.as_ref(), self.at).map_err(Error::from)
     }
 
-    /// Reads the pairs of `range` in key order, at most `items_max` of them and, after the first, none
+    /// Reads the key-values of `range` in key order, at most `items_max` of them and, after the first, none
     /// that would exceed `bytes_max`. May block on the disk. For the next page, start after the last
     /// key (`Bound::Excluded`); an empty page is the end.
     ///

@@ -15,7 +15,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::task::JoinHandle;
 
-/// The pairs of a range at one revision. Created by [`Query::stream`](super::Query::stream).
+/// The key-values of a range at one revision. Created by [`Query::stream`](super::Query::stream).
 ///
 /// It holds a view of the store, and thereby memory and disk space, until it ends or is dropped.
 pub struct KeyValueStream {
@@ -64,7 +64,7 @@ impl KeyValueStream {
         }
     }
 
-    /// Returns the revision of the pairs.
+    /// Returns the revision of the key-values.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

@@ -51,7 +51,7 @@ impl Expect {
 pub enum Swap<T = Written> {
     /// The condition was true, and the write is applied.
     Done(T),
-    /// The condition was false, and nothing changed: this is the current pair.
+    /// The condition was false, and nothing changed: this is the current key-value.
     Conflict(Option<KeyValue>),
 }
 
@@ -69,7 +69,7 @@ pub struct TxnResult {
 /// What one operation of a transaction did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpResult {
-    /// The pair at that moment; `None` when the key was absent.
+    /// The key-value at that moment; `None` when the key was absent.
     Get(Option<KeyValue>),
     /// The value is stored.
     Put {

@@ -103,7 +103,7 @@ impl Watch {
         self
     }
 
-    /// Starts with the existing pairs: batches of puts, all with the current revision, then
+    /// Starts with the existing key-values: batches of puts, all with the current revision, then
     /// [`Progress`](super::WatchEvent::Progress) of that revision, then the changes. Excludes [`from`](Self::from).
     ///
     /// Until that `Progress` the watcher holds a [`Snapshot`](super::Snapshot): read that far without
@@ -125,13 +125,13 @@ impl Watch {
     ///         WatchEvent::Batch { changes, .. } => {
     ///             for change in changes {
     ///                 match change {
-    ///                     WatchChange::Put { pair, .. } => settings.insert(pair.key, pair.value),
+    ///                     WatchChange::Put { key_value, .. } => settings.insert(key_value.key, key_value.value),
     ///                     WatchChange::Delete { key, .. } => settings.remove(&key),
     ///                 };
     ///             }
     ///         }
-    ///         WatchEvent::Progress(_) => break, // All existing pairs are read; the changes follow.
-    ///         // Too slow: start again with the existing pairs.
+    ///         WatchEvent::Progress(_) => break, // All existing keys are read; the changes follow.
+    ///         // Too slow: start again with the existing key-values.
     ///         WatchEvent::Resync { .. } => panic!("nothing is that slow here"),
     ///     }
     /// }

@@ -229,12 +229,12 @@ impl Import {
     async fn apply(&mut self, response: WatchResponse) -> Result<(), Failure> {
         let mut revision = self.revision;
         for event in response.events {
-            let Some(pair) = event.kv else { continue };
-            revision = pair.mod_revision;
-            let has_lease = pair.lease != 0;
+            let Some(key_value) = event.kv else { continue };
+            revision = key_value.mod_revision;
+            let has_lease = key_value.lease != 0;
             self.with_lease += u64::from(has_lease);
             let is_kept = event.kind == EventType::PUT && (self.leased || !has_lease);
-            self.write(pair.key, is_kept.then_some(pair.value)).await?;
+            self.write(key_value.key, is_kept.then_some(key_value.value)).await?;
         }
         self.flush().await?;
         // The other fragments have more of the same revision.
@@ -329,8 +329,8 @@ impl Scan {
             let last = page.kvs.last().filter(|_| page.more);
             self.next = last.map(|last| [&last.key[..], &[0]].concat().into());
             self.page = page.kvs.into();
-            with_lease += self.page.iter().filter(|pair| pair.lease != 0).count() as u64;
-            self.page.retain(|pair| leased || pair.lease == 0);
+            with_lease += self.page.iter().filter(|key_value| key_value.lease != 0).count() as u64;
+            self.page.retain(|key_value| leased || key_value.lease == 0);
         }
         Ok(with_lease)
     }

@@ -216,16 +216,16 @@ pub struct Place<'a> {
 impl<'a> Place<'a> {
     /// Converts a place in the queue of a lock.
     #[must_use]
-    pub fn of_lock(pair: &KeyValue) -> Self {
-        let lease = pair.lease.map_or_else(String::new, |lease| lease.to_string());
-        Self { token: pair.create_revision.0, lease, value: None, encoding: None }
+    pub fn of_lock(key_value: &KeyValue) -> Self {
+        let lease = key_value.lease.map_or_else(String::new, |lease| lease.to_string());
+        Self { token: key_value.create_revision.0, lease, value: None, encoding: None }
     }
 
     /// Converts a candidate of an election.
     #[must_use]
-    pub fn of_election(pair: &'a KeyValue) -> Self {
-        let value = Text::new(&pair.value);
-        Self { value: Some(value), encoding: value.encoding(), ..Self::of_lock(pair) }
+    pub fn of_election(key_value: &'a KeyValue) -> Self {
+        let value = Text::new(&key_value.value);
+        Self { value: Some(value), encoding: value.encoding(), ..Self::of_lock(key_value) }
     }
 }
 

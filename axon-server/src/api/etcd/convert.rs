@@ -50,14 +50,14 @@ pub(super) fn range(key: &Bytes, end: &Bytes) -> KeyRange {
     }
 }
 
-pub(super) fn pair(pair: KeyValue) -> messages::KeyValue {
+pub(super) fn key_value(key_value: KeyValue) -> messages::KeyValue {
     messages::KeyValue {
-        key: pair.key,
-        create_revision: revision(pair.create_revision),
-        mod_revision: revision(pair.mod_revision),
-        version: pair.version.cast_signed(),
-        value: pair.value,
-        lease: pair.lease.map_or(0, |lease| lease.0.cast_signed()),
+        key: key_value.key,
+        create_revision: revision(key_value.create_revision),
+        mod_revision: revision(key_value.mod_revision),
+        version: key_value.version.cast_signed(),
+        value: key_value.value,
+        lease: key_value.lease.map_or(0, |lease| lease.0.cast_signed()),
     }
 }
 

@@ -73,7 +73,7 @@ pub(crate) async fn leader(
 }
 
 async fn respond(call: &Call, leader: KeyValue) -> Result<LeaderResponse, Status> {
-    Ok(LeaderResponse { header: current_header(call).await?, kv: Some(convert::pair(leader)) })
+    Ok(LeaderResponse { header: current_header(call).await?, kv: Some(convert::key_value(leader)) })
 }
 
 /// Returns the leader, then each new one, and each new value.

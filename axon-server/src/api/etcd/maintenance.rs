@@ -97,8 +97,8 @@ fn hash_of(snapshot: &Snapshot) -> Result<u32, Error> {
         let page = snapshot.page(&rest, PAGE_ITEMS, PAGE_BYTES)?;
         let Some(last) = page.last() else { break };
         rest.start = Bound::Excluded(last.key.clone());
-        for pair in page {
-            digest.update(convert::pair(pair).encode_length_delimited_to_vec());
+        for key_value in page {
+            digest.update(convert::key_value(key_value).encode_length_delimited_to_vec());
         }
     }
     let digest: [u8; 32] = digest.finalize().into();

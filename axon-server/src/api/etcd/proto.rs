@@ -223,8 +223,8 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_protocol_buffers() {
-        let pair = KeyValue { key: "k".into(), mod_revision: 300, ..KeyValue::default() };
-        let response = RangeResponse { kvs: vec![pair], count: 1, ..RangeResponse::default() };
+        let key_value = KeyValue { key: "k".into(), mod_revision: 300, ..KeyValue::default() };
+        let response = RangeResponse { kvs: vec![key_value], count: 1, ..RangeResponse::default() };
         let known = [0x12, 6, 0x0a, 1, b'k', 0x18, 0xac, 2, 0x20, 1];
         assert_eq!(response.encode_to_vec(), known);
         // Skips field 99, and keeps an empty variant of a union.

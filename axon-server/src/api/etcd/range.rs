@@ -33,7 +33,7 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Rang
     if let Some(revision) = convert::requested(request.revision) {
         snapshot = Box::pin(call.local.snapshot_at(revision)).await?;
     }
-    let (pairs, count) = if request.range_end.is_empty() && !request.count_only {
+    let (key_values, count) = if request.range_end.is_empty() && !request.count_only {
         let found: Vec<_> = snapshot.get(&request.key)?.into_iter().collect();
         let count = found.len() as u64;
         (found, count)
@@ -41,7 +41,7 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Rang
         // Boxed: reads of one key stay small.
         Box::pin(read_range(&call, &request, snapshot)).await?
     };
-    Ok(request.respond(pairs, count, response_at(&call, newest)))
+    Ok(request.respond(key_values, count, response_at(&call, newest)))
 }
 
 /// Reads the key-values that the response to `request` needs, and counts all keys of its range.
@@ -68,11 +68,11 @@ async fn read_range(
         }
     }
     let count = if scan.has_all() {
-        scan.pairs.len() as u64
+        scan.key_values.len() as u64
     } else {
         call.store.scan(move || snapshot.count(&range)).await?
     };
-    Ok((scan.pairs, count))
+    Ok((scan.key_values, count))
 }
 
 fn response_at(call: &Call, revision: Revision) -> RangeResponse {
@@ -117,11 +117,11 @@ impl RangeRequest {
         Scan { keys_only, reverse: by_key && descending, ..Scan::new(range, items_max) }
     }
 
-    /// Completes `response` with the requested part of `pairs`, in the requested order. `count`: the keys of the whole
+    /// Completes `response` with the requested part of `key_values`, in the requested order. `count`: the keys of the whole
     /// range.
     pub(super) fn respond(
         &self,
-        pairs: Vec<axon_core::KeyValue>,
+        key_values: Vec<axon_core::KeyValue>,
         count: u64,
         mut response: RangeResponse,
     ) -> RangeResponse {
@@ -131,12 +131,13 @@ impl RangeRequest {
         }
         let within =
             |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
-        let mut pairs: Vec<KeyValue> = pairs.into_iter().map(convert::pair).collect();
+        let mut key_values: Vec<KeyValue> =
+            key_values.into_iter().map(convert::key_value).collect();
         if self.has_filter() {
-            pairs.retain(|pair| {
-                within(pair.mod_revision, self.min_mod_revision, self.max_mod_revision)
+            key_values.retain(|key_value| {
+                within(key_value.mod_revision, self.min_mod_revision, self.max_mod_revision)
                     && within(
-                        pair.create_revision,
+                        key_value.create_revision,
                         self.min_create_revision,
                         self.max_create_revision,
                     )
@@ -148,42 +149,44 @@ impl RangeRequest {
             && !self.has_filter()
         {
             // etcd then limits what it reads, and sorts only that.
-            pairs.truncate(limit.saturating_add(1));
+            key_values.truncate(limit.saturating_add(1));
         }
-        self.sort(&mut pairs);
+        self.sort(&mut key_values);
         if let Some(limit) = limit
-            && pairs.len() > limit
+            && key_values.len() > limit
         {
-            pairs.truncate(limit);
+            key_values.truncate(limit);
             response.more = true;
         }
         if self.keys_only {
-            for pair in &mut pairs {
-                pair.value = Bytes::new();
+            for key_value in &mut key_values {
+                key_value.value = Bytes::new();
             }
         }
-        response.kvs = pairs;
+        response.kvs = key_values;
         response
     }
 
-    fn sort(&self, pairs: &mut [KeyValue]) {
+    fn sort(&self, key_values: &mut [KeyValue]) {
         let descending = self.sort_order == SortOrder::DESCEND;
         let number: fn(&KeyValue) -> i64 = match self.sort_target {
-            SortTarget::VERSION => |pair| pair.version,
-            SortTarget::CREATE => |pair| pair.create_revision,
-            SortTarget::MOD => |pair| pair.mod_revision,
+            SortTarget::VERSION => |key_value| key_value.version,
+            SortTarget::CREATE => |key_value| key_value.create_revision,
+            SortTarget::MOD => |key_value| key_value.mod_revision,
             SortTarget::VALUE if descending => {
-                return pairs.sort_by(|one, other| other.value.cmp(&one.value));
+                return key_values.sort_by(|one, other| other.value.cmp(&one.value));
             }
-            SortTarget::VALUE => return pairs.sort_by(|one, other| one.value.cmp(&other.value)),
-            _ if descending => return pairs.sort_by(|one, other| other.key.cmp(&one.key)),
+            SortTarget::VALUE => {
+                return key_values.sort_by(|one, other| one.value.cmp(&other.value));
+            }
+            _ if descending => return key_values.sort_by(|one, other| other.key.cmp(&one.key)),
             // They were read in this order.
             _ => return,
         };
         if descending {
-            pairs.sort_by_key(|pair| Reverse(number(pair)));
+            key_values.sort_by_key(|key_value| Reverse(number(key_value)));
         } else {
-            pairs.sort_by_key(number);
+            key_values.sort_by_key(number);
         }
     }
 }
@@ -196,7 +199,7 @@ pub(super) struct Scan {
     reverse: bool,
     keys_only: bool,
     bytes: usize,
-    pub(super) pairs: Vec<axon_core::KeyValue>,
+    pub(super) key_values: Vec<axon_core::KeyValue>,
     /// Whether there is no more to read.
     pub(super) is_done: bool,
 }
@@ -209,25 +212,25 @@ impl Scan {
             reverse: false,
             keys_only: false,
             bytes: 0,
-            pairs: Vec::new(),
+            key_values: Vec::new(),
             is_done: items_max == 0,
         }
     }
 
     /// Reports whether the range has no more key-values than were read.
     fn has_all(&self) -> bool {
-        self.pairs.len() < self.items_max
+        self.key_values.len() < self.items_max
     }
 
     /// Returns the memory that its key-values take, in bytes.
     pub(super) fn memory(&self) -> usize {
-        self.bytes + self.pairs.len() * PAIR_BYTES
+        self.bytes + self.key_values.len() * PAIR_BYTES
     }
 
     /// Reads until all is done, or it takes `bytes_max` of memory. Blocks on the disk.
     pub(super) fn read(&mut self, snapshot: &Snapshot, bytes_max: usize) -> Result<(), Status> {
         while !self.is_done && self.memory() < bytes_max {
-            let items = (self.items_max - self.pairs.len()).min(PAGE_ITEMS_MAX);
+            let items = (self.items_max - self.key_values.len()).min(PAGE_ITEMS_MAX);
             let bytes = bytes_max - self.memory();
             let page = if self.reverse {
                 snapshot.page_back(&self.rest, items, bytes)?
@@ -240,14 +243,14 @@ impl Scan {
             };
             let next = Bound::Excluded(last.key.clone());
             *(if self.reverse { &mut self.rest.end } else { &mut self.rest.start }) = next;
-            for mut pair in page {
+            for mut key_value in page {
                 if self.keys_only {
-                    pair.value = Bytes::new();
+                    key_value.value = Bytes::new();
                 }
-                self.bytes += pair.key.len() + pair.value.len();
-                self.pairs.push(pair);
+                self.bytes += key_value.key.len() + key_value.value.len();
+                self.key_values.push(key_value);
             }
-            self.is_done = self.pairs.len() >= self.items_max;
+            self.is_done = self.key_values.len() >= self.items_max;
         }
         if self.bytes > RESPONSE_BYTES_MAX {
             let error = format!(

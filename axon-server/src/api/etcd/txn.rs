@@ -295,15 +295,15 @@ impl Reader {
     ) -> Result<ResponseOp, Status> {
         let mut response = ResponseOp::default();
         if let Some(range) = &request.request_range {
-            let pairs = if range.is_get() { found(results)? } else { self.range(range)? };
-            let count = pairs.len() as u64;
+            let key_values = if range.is_get() { found(results)? } else { self.range(range)? };
+            let count = key_values.len() as u64;
             let head = RangeResponse { header: self.header(), ..RangeResponse::default() };
-            response.response_range = Some(range.respond(pairs, count, head));
+            response.response_range = Some(range.respond(key_values, count, head));
         } else if let Some(put) = &request.request_put {
             let prev_kv = if put.prev_kv { found(results)?.pop() } else { None };
             let Some(OpResult::Put { .. }) = results.next() else { return Err(mismatched()) };
             self.record(KeyRange::key(put.key.clone()));
-            let prev_kv = prev_kv.map(convert::pair);
+            let prev_kv = prev_kv.map(convert::key_value);
             response.response_put = Some(PutResponse { header: self.header(), prev_kv });
         } else if let Some(delete) = &request.request_delete_range {
             response.response_delete_range = Some(self.delete(delete, results)?);
@@ -337,7 +337,7 @@ impl Reader {
         if deleted > 0 {
             self.record(range);
         }
-        let prev_kvs = previous.into_iter().map(convert::pair).collect();
+        let prev_kvs = previous.into_iter().map(convert::key_value).collect();
         Ok(DeleteRangeResponse { header: self.header(), deleted, prev_kvs })
     }
 
@@ -367,16 +367,17 @@ impl Reader {
         if self.changes_left == 0 {
             return self.read(self.after, range);
         }
-        let mut pairs = self.read(self.before, range)?;
+        let mut key_values = self.read(self.before, range)?;
         if !self.changed.is_empty() {
             let after = self.read(self.after, range)?;
-            let is_changed =
-                |pair: &KeyValue| self.changed.iter().any(|range| range.contains(&pair.key));
-            pairs.retain(|pair| !is_changed(pair));
-            pairs.extend(after.into_iter().filter(is_changed));
-            pairs.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+            let is_changed = |key_value: &KeyValue| {
+                self.changed.iter().any(|range| range.contains(&key_value.key))
+            };
+            key_values.retain(|key_value| !is_changed(key_value));
+            key_values.extend(after.into_iter().filter(is_changed));
+            key_values.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         }
-        Ok(pairs)
+        Ok(key_values)
     }
 
     fn read(&mut self, revision: Revision, range: &KeyRange) -> Result<Vec<KeyValue>, Status> {
@@ -385,7 +386,7 @@ impl Reader {
         scan.read(snapshot, self.bytes_left)?;
         self.bytes_left = self.bytes_left.saturating_sub(scan.memory());
         if scan.is_done {
-            return Ok(scan.pairs);
+            return Ok(scan.key_values);
         }
         let error =
             format!("etcdserver: a transaction reads at most {RANGE_BYTES_MAX} bytes of ranges");

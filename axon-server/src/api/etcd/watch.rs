@@ -324,13 +324,13 @@ fn convert_change(change: WatchChange) -> Event {
     match change {
         WatchChange::Put { key_value, previous } => Event {
             kind: EventType::PUT,
-            kv: Some(convert::pair(key_value)),
-            prev_kv: previous.map(convert::pair),
+            kv: Some(convert::key_value(key_value)),
+            prev_kv: previous.map(convert::key_value),
         },
         WatchChange::Delete { key, revision: at, previous } => Event {
             kind: EventType::DELETE,
             kv: Some(KeyValue { key, mod_revision: revision(at), ..KeyValue::default() }),
-            prev_kv: previous.map(convert::pair),
+            prev_kv: previous.map(convert::key_value),
         },
     }
 }

@@ -30,8 +30,8 @@ pub(super) trait Encoder: Send + 'static {
     /// Appends the text before the first key-value.
     fn begin(&mut self, _chunk: &mut Vec<u8>) {}
 
-    /// Appends `pair`.
-    fn append(&mut self, pair: &KeyValue, chunk: &mut Vec<u8>);
+    /// Appends `key_value`.
+    fn append(&mut self, key_value: &KeyValue, chunk: &mut Vec<u8>);
 
     /// Appends the text after the last key-value.
     fn end(&mut self, _chunk: &mut Vec<u8>) {}
@@ -77,20 +77,20 @@ impl<E: Encoder> Chunks<E> {
             self.encoder.begin(chunk);
         }
         while chunk.len() < CHUNK_BYTES {
-            let pairs = if self.reverse {
+            let key_values = if self.reverse {
                 self.snapshot.page_back(&self.range, PAGE_ITEMS_MAX, CHUNK_BYTES)?
             } else {
                 self.snapshot.page(&self.range, PAGE_ITEMS_MAX, CHUNK_BYTES)?
             };
-            let Some(last) = pairs.last() else {
+            let Some(last) = key_values.last() else {
                 self.encoder.end(chunk);
                 self.finished = true;
                 break;
             };
             let next = Bound::Excluded(last.key.clone());
             *(if self.reverse { &mut self.range.end } else { &mut self.range.start }) = next;
-            for pair in &pairs {
-                self.encoder.append(pair, chunk);
+            for key_value in &key_values {
+                self.encoder.append(key_value, chunk);
             }
         }
         Ok(())

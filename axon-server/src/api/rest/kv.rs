@@ -50,14 +50,15 @@ pub(crate) async fn get_text(call: Arc<Call>, request: Request) -> Answer {
     let snapshot = call.store.snapshot().await?;
     let revision = snapshot.revision();
     let response = match snapshot.get(key.as_bytes())? {
-        Some(pair) => encode_pair(&call, snapshot, pair, encode).await?,
+        Some(key_value) => encode_pair(&call, snapshot, key_value, encode).await?,
         None => Problem::new(Code::NotFound, "the key does not exist").into_response(),
     };
     Ok(with_revision(revision, response))
 }
 
-fn encode(pair: &KeyValue) -> Response<Body> {
-    if let (Ok(key), Ok(value)) = (str::from_utf8(&pair.key), str::from_utf8(&pair.value)) {
+fn encode(key_value: &KeyValue) -> Response<Body> {
+    if let (Ok(key), Ok(value)) = (str::from_utf8(&key_value.key), str::from_utf8(&key_value.value))
+    {
         return json(&wire::Pair { key, value });
     }
     let error = "the value is not UTF-8 text; GET /v1/kv/{key} returns its bytes";
@@ -164,8 +165,8 @@ impl Encoder for FlatObject {
         chunk.push(b'{');
     }
 
-    fn append(&mut self, pair: &KeyValue, chunk: &mut Vec<u8>) {
-        let text = (std::str::from_utf8(&pair.key), std::str::from_utf8(&pair.value));
+    fn append(&mut self, key_value: &KeyValue, chunk: &mut Vec<u8>) {
+        let text = (std::str::from_utf8(&key_value.key), std::str::from_utf8(&key_value.value));
         let (Ok(key), Ok(value)) = text else {
             self.skipped += 1;
             return;

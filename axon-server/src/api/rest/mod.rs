@@ -86,20 +86,20 @@ fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Prob
     if got > limit { Err(Error::TooLarge { what: "key", limit, got }.into()) } else { Ok(key) }
 }
 
-/// Responds with `pair` of `snapshot` in JSON. That takes long for a large value, which is treated like a page.
+/// Responds with `key_value` of `snapshot` in JSON. That takes long for a large value, which is treated like a page.
 async fn encode_pair(
     call: &Call,
     snapshot: Snapshot,
-    pair: KeyValue,
+    key_value: KeyValue,
     encode: fn(&KeyValue) -> Response<Body>,
 ) -> Answer {
     const IN_PLACE_BYTES_MAX: usize = 64 << 10;
-    if pair.value.len() <= IN_PLACE_BYTES_MAX {
-        return Ok(encode(&pair));
+    if key_value.value.len() <= IN_PLACE_BYTES_MAX {
+        return Ok(encode(&key_value));
     }
     // Whoever waits for memory must hold none.
-    let key = pair.key.to_vec();
-    drop(pair);
+    let key = key_value.key.to_vec();
+    drop(key_value);
     call.reserve_page().await?;
     let read = move || snapshot.get(&key)?.as_ref().map(encode).ok_or(Error::KeyNotFound);
     Ok(Box::pin(call.store.scan(read)).await?)

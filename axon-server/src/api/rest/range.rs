@@ -232,7 +232,7 @@ async fn page(call: &Call, params: ListParams) -> Answer {
     // Encoding megabytes would block the runtime like a slow disk.
     let document = call.store.scan(move || {
         wire::encode(&kv::Page {
-            items: items.iter().map(|pair| kv::Envelope::with(pair, values)).collect(),
+            items: items.iter().map(|key_value| kv::Envelope::with(key_value, values)).collect(),
             prefixes: children.as_ref().map(|all| all.iter().map(kv::Folder::from).collect()),
             next: next.map(|cursor| cursor.to_string()),
             revision,
@@ -272,8 +272,8 @@ async fn ndjson(call: &Call, params: ListParams) -> Answer {
 struct NdJson(kv::Values);
 
 impl Encoder for NdJson {
-    fn append(&mut self, pair: &KeyValue, chunk: &mut Vec<u8>) {
-        wire::append(chunk, &kv::Envelope::with(pair, self.0));
+    fn append(&mut self, key_value: &KeyValue, chunk: &mut Vec<u8>) {
+        wire::append(chunk, &kv::Envelope::with(key_value, self.0));
         chunk.push(b'\n');
     }
 }

@@ -72,7 +72,7 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
         let key = Bytes::copy_from_slice(key);
         call.store.scan(move || snapshot.get(&key).map(|found| (found, snapshot))).await?
     };
-    let current = found.as_ref().map(|pair| pair.mod_revision);
+    let current = found.as_ref().map(|key_value| key_value.mod_revision);
     let mut response = match (conditions::evaluate(request.headers(), current)?, found) {
         (Precondition::Failed, _) => precondition_failed(current).into_response(),
         (Precondition::NotModified, _) => {
@@ -80,12 +80,13 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        (Precondition::Met, Some(pair))
+        (Precondition::Met, Some(key_value))
             if conditions::accepts(request.headers(), "application/json", RAW) =>
         {
-            encode_pair(&call, snapshot, pair, |pair| json(&kv::Envelope::new(pair))).await?
+            encode_pair(&call, snapshot, key_value, |key_value| json(&kv::Envelope::new(key_value)))
+                .await?
         }
-        (Precondition::Met, Some(pair)) => raw(pair.value),
+        (Precondition::Met, Some(key_value)) => raw(key_value.value),
         (Precondition::Met, None) => {
             Problem::new(Code::NotFound, "the key does not exist").into_response()
         }
@@ -231,7 +232,7 @@ async fn conditional(
     let result = done.results.pop().expect("each branch has one operation");
     match result {
         OpResult::Get(found) => {
-            let current = found.map(|pair| pair.mod_revision);
+            let current = found.map(|key_value| key_value.mod_revision);
             let revision = HeaderValue::from(done.revision.0);
             Err(precondition_failed(current).header(REVISION, revision))
         }
