@@ -4,8 +4,10 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile)
 # Cargo chooses its own number of jobs, and these builds are not repeated after each edit.
-unexport MAKEFLAGS
+unexport MAKEFLAGS MFLAGS
 export CARGO_INCREMENTAL ?= 0
+# Many tests mostly wait.
+export NEXTEST_TEST_THREADS ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
 export CHROMIUM ?= $(or $(shell command -v chromium),/usr/bin/chromium)
 
 BUILD ?= quick
@@ -32,7 +34,8 @@ test: tools ## Run the tests and checks
 	cargo fmt --all --check
 	@$(MAKE) -j2 build ui etcd-clients
 	@$(MAKE) -j2 smoke clippy
-	@$(MAKE) -j2 tests ui-test
+	@$(MAKE) -j2 tests ui-check
+	$(NPM) test:unit
 
 test-deep: tools build ui doc torture fuzz sim mutants downstream ## Run what takes long: all browser tests, simulations, fault tests
 	AXON_DEEP=1 $(TEST) --lib --test integration -- golden:: exactly_once:: history::tests::
@@ -118,5 +121,5 @@ ui-svelte/build/index.html: ui-svelte/node_modules/.package-lock.json $(shell fi
 	$(NPM) build
 ui-svelte/node_modules/.package-lock.json: ui-svelte/package-lock.json
 	npm --prefix ui-svelte ci
-ui-test:
-	for script in check lint test:unit size; do nice -n 19 npm --prefix ui-svelte run $$script; done
+ui-check:
+	for script in check lint size; do nice -n 19 npm --prefix ui-svelte run $$script; done
