@@ -197,8 +197,8 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
     }
 
     second.wait_ready(DEADLINE).await.unwrap();
-    assert!(second.metrics().snapshots_installed >= 1, "{:?}", second.metrics());
-    assert!(first.metrics().snapshots_sent >= 1, "{:?}", first.metrics());
+    assert!(second.metrics().snapshot_receipts.micros.count() >= 1, "{:?}", second.metrics());
+    assert!(first.metrics().snapshot_sends.micros.count() >= 1, "{:?}", first.metrics());
     let count_events = |replica: &Cluster, kind| {
         let (events, _) = replica.events(0).unwrap();
         events.iter().filter(|event| event.kind == kind).count()

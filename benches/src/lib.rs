@@ -87,7 +87,7 @@ impl Replicas {
         let Replica { cluster, .. } = self.running.pop().expect("one was added");
         // The counter is updated shortly after the snapshot is installed.
         until("a snapshot is installed", async || {
-            (cluster.metrics().snapshots_installed > 0).then_some(())
+            (cluster.metrics().snapshot_receipts.micros.count() > 0).then_some(())
         })
         .await;
         let status = cluster.status().expect("it was running until now");

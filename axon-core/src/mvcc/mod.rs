@@ -73,9 +73,7 @@ pub struct StateEntry {
 pub struct StateMetrics {
     /// Entries applied.
     pub applied_entries: u64,
-    /// Checkpoints written.
-    pub checkpoints: u64,
-    /// The duration of checkpoints, in microseconds.
+    /// The duration of each checkpoint, in microseconds.
     pub checkpoint_micros: Histogram,
     /// Current bytes of the overlays.
     pub overlay_bytes: u64,

@@ -296,11 +296,9 @@ impl StateReader {
     pub fn metrics(&self) -> StateMetrics {
         let moment = self.inner.moment();
         let frozen_bytes = moment.frozen.as_ref().map_or(0, |frozen| frozen.bytes());
-        let checkpoint_micros = *lock(&self.inner.checkpoint_micros);
         StateMetrics {
             applied_entries: self.inner.applied_entries.load(Ordering::Relaxed),
-            checkpoints: checkpoint_micros.count(),
-            checkpoint_micros,
+            checkpoint_micros: *lock(&self.inner.checkpoint_micros),
             overlay_bytes: (moment.active.bytes() + frozen_bytes) as u64,
             disk_bytes: self.inner.store.disk_bytes(),
         }

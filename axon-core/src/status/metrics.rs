@@ -47,8 +47,6 @@ pub struct Metrics {
     pub log: crate::storage::LogMetrics,
     /// Applied entries.
     pub applied_entries: u64,
-    /// Checkpoints written.
-    pub checkpoints: u64,
     /// The duration of each checkpoint, in microseconds.
     pub checkpoint_micros: Histogram,
     /// Bytes in the overlays.
@@ -64,12 +62,8 @@ pub struct Metrics {
     /// The remains of history up to this revision are deleted, too.
     pub swept_revision: Revision,
     /// Snapshots sent to other members.
-    pub snapshots_sent: u64,
-    /// Their durations and bytes.
     pub snapshot_sends: Transfers,
     /// Snapshots installed on this replica.
-    pub snapshots_installed: u64,
-    /// The durations of receiving and installing them, and their bytes.
     pub snapshot_receipts: Transfers,
     /// Current watchers.
     pub watchers: u64,

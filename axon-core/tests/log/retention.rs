@@ -29,7 +29,7 @@ fn a_log_over_its_retention_is_purged_at_checkpoints_but_triggers_none() {
             }
         };
         fill().await;
-        assert_eq!(replica.metrics().checkpoints, 0);
+        assert_eq!(replica.metrics().checkpoint_micros.count(), 0);
         assert_eq!(replica.status().unwrap().purged_index, LogIndex(0));
 
         let checkpoint = replica.checkpoint().await.unwrap();
@@ -37,6 +37,6 @@ fn a_log_over_its_retention_is_purged_at_checkpoints_but_triggers_none() {
         let purged = replica.status().unwrap().purged_index;
         assert!(purged > LogIndex(200) && purged <= checkpoint, "purged up to {purged}");
         fill().await;
-        assert_eq!(replica.metrics().checkpoints, 1, "only the requested checkpoint");
+        assert_eq!(replica.metrics().checkpoint_micros.count(), 1, "only the requested checkpoint");
     });
 }

@@ -85,7 +85,8 @@ impl Observer {
     fn read_counters(&self, instance: &Instance) {
         let metrics = instance.cluster.metrics();
         let compacted = metrics.compacted_revision.0;
-        let counters = [metrics.snapshots_installed, metrics.checkpoints, compacted];
+        let snapshots = metrics.snapshot_receipts.micros.count();
+        let counters = [snapshots, metrics.checkpoint_micros.count(), compacted];
         self.observations().counters.insert(instance.node, counters);
     }
 

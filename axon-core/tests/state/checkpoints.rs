@@ -186,7 +186,7 @@ fn readers_on_other_threads_never_see_a_partial_checkpoint() {
     // On a busy machine the checkpoint thread may hardly run within 400 rounds.
     let deadline = std::time::Instant::now() + std::time::Duration::from_mins(1);
     let mut round = 0;
-    while round < 400 || replica.reader().metrics().checkpoints <= 3 {
+    while round < 400 || replica.reader().metrics().checkpoint_micros.count() <= 3 {
         assert!(std::time::Instant::now() < deadline, "no checkpoints in {round} rounds");
         let batch: Vec<_> =
             (0..10).map(|key| put(&format!("key-{key}"), &format!("{round}"))).collect();
@@ -196,5 +196,5 @@ fn readers_on_other_threads_never_see_a_partial_checkpoint() {
     runtime.block_on(replica.checkpoint());
     done.store(true, std::sync::atomic::Ordering::Relaxed);
     assert!(watching.join().unwrap() > 0);
-    assert!(replica.reader().metrics().checkpoints > 3);
+    assert!(replica.reader().metrics().checkpoint_micros.count() > 3);
 }

@@ -87,7 +87,7 @@ fn a_view_does_not_change_while_apply_and_checkpoints_continue() {
         for (rows_then, view) in &held {
             assert_eq!(&rows(view).unwrap(), rows_then);
         }
-        assert!(replica.reader().metrics().checkpoints >= 5);
+        assert!(replica.reader().metrics().checkpoint_micros.count() >= 5);
     });
 }
 

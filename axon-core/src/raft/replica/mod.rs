@@ -419,7 +419,6 @@ impl Replica {
         let state = self.reader.metrics();
         metrics.log = self.log_metrics();
         metrics.applied_entries = state.applied_entries;
-        metrics.checkpoints = state.checkpoints;
         metrics.checkpoint_micros = state.checkpoint_micros;
         metrics.overlay_bytes = state.overlay_bytes;
         metrics.state_disk_bytes = state.disk_bytes;
@@ -430,8 +429,6 @@ impl Replica {
         metrics.swept_revision = view.swept_revision();
         metrics.snapshot_sends = *lock(&self.snapshots.sent);
         metrics.snapshot_receipts = *lock(&self.snapshots.installed);
-        metrics.snapshots_sent = metrics.snapshot_sends.micros.count();
-        metrics.snapshots_installed = metrics.snapshot_receipts.micros.count();
         metrics.counters = self.counters().read();
     }
 
