@@ -254,6 +254,16 @@ async fn a_restore_needs_an_empty_directory_and_a_new_cluster_id() {
     assert_eq!(backup::restore(&file[..], &wanted).unwrap().cluster_id, ClusterId(7));
 }
 
+#[tokio::test]
+async fn the_first_backup_of_a_new_cluster_has_its_id() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::open(dir.path().join("old")).await.unwrap();
+    let (_, file) = take_backup(&cluster).await;
+    let cluster_id = Some(cluster.status().unwrap().cluster_id);
+    let same = RestoreOptions { cluster_id, ..options(&dir.path().join("new")) };
+    assert!(backup::restore(&file[..], &same).unwrap_err().to_string().contains("needs a new id"));
+}
+
 /// The file was written by the first version of this format: `a` = `1`, then `2`, and `b` = all byte values.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_of_format_1_can_be_restored() {

@@ -53,16 +53,13 @@ const CACHE_BYTES: usize = 16 << 20;
 /// It holds a view of a checkpoint: until it is dropped, disk space freed by later changes is not reused.
 pub struct Backup {
     cluster_id: ClusterId,
-    stage: BackupStage,
+    /// What precedes the next chunk: the head of the file, until the first part.
+    head: BytesMut,
+    /// `None` after the last part.
+    source: Option<SnapshotSource>,
     revision: Revision,
     /// Dropped last: the backup is read on it.
     runtime: TaskRuntime,
-}
-
-enum BackupStage {
-    Head(SnapshotSource),
-    Chunks(SnapshotSource),
-    Done,
 }
 
 impl fmt::Debug for Backup {
@@ -81,13 +78,14 @@ impl Backup {
         timeout: Duration,
         runtime: TaskRuntime,
     ) -> Result<Self, Error> {
-        replica.linearize(timeout).await?;
+        replica.bootstrap(timeout).await?;
         replica.checkpointer().checkpoint_now().await?;
         let store = replica.state_store().clone();
         let source = runtime::blocking(move || SnapshotSource::open(&*store)).await?;
         let cluster_id = replica.peers().myself().cluster_id;
         let revision = source.revision();
-        Ok(Self { cluster_id, revision, stage: BackupStage::Head(source), runtime })
+        let head = MAGIC.iter().chain(&FORMAT.to_le_bytes()).collect();
+        Ok(Self { cluster_id, head, source: Some(source), revision, runtime })
     }
 
     /// Returns the revision of the backup.
@@ -110,27 +108,18 @@ impl Backup {
     /// # Errors
     /// Errors of the disk. After an error there are no more parts.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let stage = std::mem::replace(&mut self.stage, BackupStage::Done);
-        let (head, mut source) = match stage {
-            BackupStage::Head(source) => (true, source),
-            BackupStage::Chunks(source) => (false, source),
-            BackupStage::Done => return Ok(None),
-        };
+        let Some(mut source) = self.source.take() else { return Ok(None) };
         let reading = runtime::blocking(move || {
             let chunk = source.next_chunk();
             (source, chunk)
         });
         let (source, chunk) = self.runtime.run(reading).await;
-        let mut part = BytesMut::new();
-        if head {
-            part.extend_from_slice(MAGIC);
-            part.put_u16_le(FORMAT);
-        }
+        let mut part = std::mem::take(&mut self.head);
         match chunk? {
             Some(chunk) => {
                 part.put_u32_le(chunk.len() as u32);
                 part.extend_from_slice(&chunk);
-                self.stage = BackupStage::Chunks(source);
+                self.source = Some(source);
             }
             None => part.put_u32_le(0),
         }

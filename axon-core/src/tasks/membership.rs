@@ -34,9 +34,7 @@
 
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
-use crate::machine::commands::{
-    AllocateNode, Bootstrap, CLUSTER_VERSION, LoggedCommand, Outcome, SettleNode,
-};
+use crate::machine::commands::{AllocateNode, CLUSTER_VERSION, LoggedCommand, Outcome, SettleNode};
 use crate::raft::peers::message::{Announcement, JoinRequest, Reply, Request};
 use crate::raft::replica::change::{ChangeMembers, change_membership};
 use crate::raft::replica::{MembershipChange, Replica};
@@ -177,12 +175,7 @@ impl MembershipRepair {
 
     async fn repair_membership(&self, replica: &Replica) -> Result<(), Error> {
         // From here on, this replica has applied everything that its predecessors have done.
-        replica.linearize(REPAIR_DEADLINE).await?;
-        if replica.reader().metadata().cluster_id.is_none() {
-            let myself = replica.peers().myself();
-            let bootstrap = Bootstrap { cluster_id: myself.cluster_id, last_node_id: myself.id };
-            replica.propose(&LoggedCommand::repeatable(bootstrap), REPAIR_DEADLINE).await?;
-        }
+        replica.bootstrap(REPAIR_DEADLINE).await?;
         while let Some(change) = self.next_repair(replica) {
             let leaves = |voters: &BTreeSet<u64>| !voters.contains(&replica.id().0);
             let done = match change {

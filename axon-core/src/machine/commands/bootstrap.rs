@@ -6,7 +6,7 @@ use crate::storage::Result;
 use crate::types::{ClusterId, Limits, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Records the cluster's id: the first command of every cluster.
+/// Records the cluster's id, before the first backup and before a second node joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
     /// The new cluster's id.

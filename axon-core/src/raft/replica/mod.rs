@@ -34,7 +34,7 @@ use super::proposer::Proposer;
 use super::read_index::ReadIndex;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
-use crate::machine::commands::{LoggedCommand, Outcome};
+use crate::machine::commands::{Bootstrap, LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
@@ -237,6 +237,17 @@ impl Replica {
             Err(Error::Timeout { .. } | Error::NoLeader { .. }) => Err(paused),
             answer => answer,
         }
+    }
+
+    /// Like [`linearize`](Self::linearize), and then records the cluster's id if the state is too new to have it.
+    pub(crate) async fn bootstrap(&self, timeout: Duration) -> Result<(), Error> {
+        self.linearize(timeout).await?;
+        if self.reader.metadata().cluster_id.is_none() {
+            let cluster_id = self.peers.myself().cluster_id;
+            let bootstrap = Bootstrap { cluster_id, last_node_id: self.id() };
+            self.propose(&LoggedCommand::repeatable(bootstrap), timeout).await?;
+        }
+        Ok(())
     }
 
     /// Returns an error with the reason if this replica accepts no commands because of its disk.
