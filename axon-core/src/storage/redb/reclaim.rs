@@ -33,6 +33,8 @@ pub(super) struct Reclaim {
     /// The size of the last copy, and the estimate of its rows when it began.
     last_bytes: u64,
     last_live_bytes: u64,
+    /// That estimate for the unfinished copy, which may be aborted.
+    live_bytes: u64,
 }
 
 impl Reclaim {
@@ -92,13 +94,14 @@ impl RedbState {
             if !self.should_copy(reclaim.needed(live_bytes), file_min) {
                 return Ok(());
             }
-            reclaim.last_live_bytes = live_bytes;
+            reclaim.live_bytes = live_bytes;
         }
         let before = self.allocated_bytes();
         match self.copy(&mut reclaim.copying, step) {
             Ok(false) => return Ok(()),
             Ok(true) => {
                 reclaim.last_bytes = self.allocated_bytes();
+                reclaim.last_live_bytes = reclaim.live_bytes;
                 tracing::info!(before, after = reclaim.last_bytes, "shrank the state file");
                 return Ok(());
             }
@@ -254,6 +257,9 @@ mod tests {
             commit(&store, &mut model, kept..before, None);
             // An estimate that is far too low.
             let (live_bytes, allocated) = (model.len() as u64 * 200, store.allocated_bytes());
+            // A snapshot aborts the first attempt.
+            store.reclaim_step(live_bytes, 1, 1).unwrap();
+            drop(store.replace().unwrap());
             store.reclaim_step(live_bytes, 1, u64::MAX).unwrap();
             assert!(store.allocated_bytes() < allocated / 2, "not copied with {kept} rows");
             store.reclaim_step(live_bytes, 1, 1).unwrap();
