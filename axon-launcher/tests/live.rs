@@ -106,7 +106,7 @@ async fn events_survive_the_launcher_and_a_stream_starts_again() {
     assert_eq!(launcher.control("stop/node3", "").await.0, 200);
     let mut feed = Feed::open(launcher.port, STREAM, None).await;
     let first = feed.next().await.unwrap();
-    let stopped = "/api/v1/events?kind=stopped&node=node3&limit=1&until=";
+    let stopped = "/api/v1/events?kind=stopped&node=node3&limit=1";
     let (status, page) = get(launcher.port, stopped).await;
     assert_eq!((status, &page["events"][0]["actor"]), (200, &json!("launcher")), "{page}");
     let before = page["events"][0].clone();
@@ -128,7 +128,7 @@ async fn events_survive_the_launcher_and_a_stream_starts_again() {
     assert!(rest.iter().any(|m| m.event == "node" && m.data["state"] == "stopped"), "{rest:#?}");
 
     let launcher = site.launch().await;
-    let until = format!("{stopped}{}", before["t"]);
+    let until = format!("{stopped}&until={}", before["t"]);
     assert_eq!(get(launcher.port, &until).await.1["events"][0], before, "stored");
     let lines = [("accept", "application/x-ndjson")];
     let (_, _, export) = ask(launcher.port, "GET", "/api/v1/events", &lines, Body::empty()).await;

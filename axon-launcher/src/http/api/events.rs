@@ -1,10 +1,10 @@
 //! `GET /api/v1/events`: what happened, newest first, as a page or as JSON lines.
 
-use super::request::number;
 use crate::journal::events::{EventLog, Filter};
-use crate::wire::Severity;
+use crate::wire::Severity::{Error, Info, Warning};
+use axon_server::params::Params;
 use axon_server::wire::problem::{Code, Problem};
-use axum::extract::{Query, State};
+use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -25,10 +25,10 @@ pub fn routes(events: Arc<EventLog>) -> Router {
 
 async fn list(
     State(events): State<Arc<EventLog>>,
-    Query(query): Query<Vec<(String, String)>>,
+    RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let (filter, limit) = parse(&query).map_err(Problem::bad_request)?;
+    let (filter, limit) = parse(query.as_deref())?;
     let lines = accepts_lines(&headers);
     // An export has all events, which the files bound.
     let limit = limit.unwrap_or(if lines { usize::MAX } else { LIMIT });
@@ -59,34 +59,21 @@ pub fn as_lines(items: &[impl Serialize]) -> Response {
     ([(header::CONTENT_TYPE, NDJSON)], body).into_response()
 }
 
-fn parse(query: &[(String, String)]) -> Result<(Filter, Option<usize>), String> {
-    let (mut filter, mut limit) = (Filter::default(), None);
-    for (name, value) in query.iter().filter(|(_, value)| !value.is_empty()) {
-        let number = || {
-            number::<u64>(value).ok_or_else(|| format!("{name} must be an integer, not {value:?}"))
-        };
-        match name.as_str() {
-            "kind" => filter.kinds.extend(value.split(',').map(|kind| kind.trim().to_owned())),
-            "severity" => {
-                let known = serde_json::from_value::<Severity>(value.clone().into());
-                let severity = known.map_err(|_| {
-                    format!("severity must be info, warning or error, not {value:?}")
-                })?;
-                filter.severity = Some(severity);
-            }
-            "node" => filter.node = Some(value.clone()),
-            "q" => filter.text = Some(value.to_lowercase()),
-            "since" => filter.since = Some(number()?),
-            "until" => filter.until = Some(number()?),
-            "before" => filter.before = Some(number()?),
-            "limit" => match number()? {
-                wanted @ 1.. => limit = Some((wanted as usize).min(LIMIT_MAX)),
-                0 => return Err(format!("limit must be between 1 and {LIMIT_MAX}")),
-            },
-            _ => return Err(format!("unknown parameter {name:?}")),
-        }
-    }
-    Ok((filter, limit))
+fn parse(query: Option<&str>) -> Result<(Filter, Option<usize>), Problem> {
+    let mut params = Params::parse(query)?;
+    let kinds = params.text("kind")?.unwrap_or_default();
+    let severities = [("info", Info), ("warning", Warning), ("error", Error)];
+    let filter = Filter {
+        kinds: kinds.split_terminator(',').map(|kind| kind.trim().to_owned()).collect(),
+        severity: params.choice("severity", &severities)?,
+        node: params.text("node")?,
+        text: params.text("q")?.map(|text| text.to_lowercase()),
+        since: params.number("since")?,
+        until: params.number("until")?,
+        before: params.number("before")?,
+    };
+    let limit = params.count("limit", LIMIT_MAX)?;
+    params.finish().map(|()| (filter, limit))
 }
 
 #[cfg(test)]
@@ -94,34 +81,16 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
-    fn parsed(query: &[(&str, &str)]) -> Result<(Filter, Option<usize>), String> {
-        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        parse(&query.iter().map(owned).collect::<Vec<_>>())
-    }
-
     #[test]
-    fn a_query_is_parsed() {
-        let (filter, limit) = parsed(&[
-            ("kind", "joined,removed"),
-            ("kind", "moved"),
-            ("severity", "warning"),
-            ("q", "Node"),
-            ("since", "5"),
-            ("before", "9"),
-            ("limit", "5000"),
-            ("node", ""),
-        ])
-        .unwrap();
-        assert_eq!(filter.kinds, ["joined", "removed", "moved"]);
-        assert_eq!((filter.severity, filter.node), (Some(Severity::Warning), None));
+    fn a_query_is_parsed_or_rejected() {
+        let query = "kind=joined,removed&severity=warning&q=Node&since=5&before=9&limit=50&node=";
+        let (filter, limit) = parse(Some(query)).unwrap();
+        assert_eq!(filter.kinds, ["joined", "removed"]);
+        assert_eq!((filter.severity, filter.node), (Some(Warning), None));
         assert_eq!((filter.text.as_deref(), filter.since), (Some("node"), Some(5)));
-        assert_eq!((filter.before, limit), (Some(9), Some(LIMIT_MAX)));
-    }
-
-    #[test]
-    fn an_invalid_query_is_rejected() {
-        for query in [("severity", "bad"), ("since", "today"), ("limit", "0"), ("kinds", "x")] {
-            assert!(parsed(&[query]).is_err(), "{query:?}");
+        assert_eq!((filter.before, limit), (Some(9), Some(50)));
+        for query in ["severity=bad", "since=today", "limit=0", "limit=5000", "kinds=x"] {
+            assert!(parse(Some(query)).is_err(), "{query}");
         }
     }
 }

@@ -53,11 +53,6 @@ pub fn body<T: DeserializeOwned>(
         .map_err(|error| Problem::bad_request(format!("the body must be {expected}: {error}")))
 }
 
-/// Reads a number of digits only: `parse` would accept a plus sign.
-pub fn number<T: FromStr>(text: &str) -> Option<T> {
-    text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
-}
-
 /// Runs `work` to its end, also when the client disconnects.
 pub async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, ControlError>> + Send + 'static,

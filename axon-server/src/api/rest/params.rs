@@ -85,7 +85,7 @@ impl<'a> Params<'a> {
     }
 
     /// Takes the parameter `name` as a number in `1..=max`.
-    pub(crate) fn count(&mut self, name: &str, max: usize) -> Result<Option<usize>, Problem> {
+    pub fn count(&mut self, name: &str, max: usize) -> Result<Option<usize>, Problem> {
         let Some(number) = self.number(name)? else { return Ok(None) };
         let number = usize::try_from(number).ok().filter(|number| (1..=max).contains(number));
         number.map(Some).ok_or_else(|| invalid(name, &format!("must be a number from 1 to {max}")))
