@@ -26,6 +26,7 @@ use rand::RngExt;
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::net::IpAddr;
+use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 
 /// The header with which the launcher forwards a request: its token, a space and the address of the client.
@@ -83,7 +84,7 @@ impl Token {
 
     /// Reports whether `digest` is that of the token.
     pub(crate) fn has(&self, digest: &TokenDigest) -> bool {
-        self.current().iter().any(|valid| equal(valid, &digest.0))
+        self.current().iter().any(|valid| valid.ct_eq(&digest.0).into())
     }
 
     /// Returns the hash of a token that a client has sent; `None` if it is too long.
@@ -91,15 +92,6 @@ impl Token {
         let fits = candidate.len() <= Self::BYTES_MAX;
         fits.then(|| TokenDigest(Sha256::digest(candidate).into()))
     }
-}
-
-/// Reports whether two secrets are equal. The time depends only on their length.
-pub(crate) fn equal(ours: &[u8], theirs: &[u8]) -> bool {
-    let differ = ours.iter().zip(theirs).fold(0, |differ, (ours, theirs)| {
-        // Keeps the compiler from ending the loop at the first difference.
-        std::hint::black_box(differ | (ours ^ theirs))
-    });
-    differ == 0 && ours.len() == theirs.len()
 }
 
 /// Returns 256 random bits in hexadecimal digits.
@@ -383,7 +375,6 @@ mod tests {
         ] {
             assert!(!accepts(&wrong), "{wrong}");
         }
-        assert!(equal(b"a", b"a") && !equal(b"a", b"ab") && !equal(b"", b"a"));
     }
 
     #[test]

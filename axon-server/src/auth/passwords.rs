@@ -10,18 +10,16 @@
 //!   fast, and whoever tries does not keep others from signing in.
 //! * An unknown user takes as long as a wrong password.
 
-use crate::auth::guard::equal;
 use crate::net::{Turns, network};
 use crate::wire::problem::Problem;
-use argon2::{Algorithm, Argon2, Params, Version};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use argon2::{Argon2, PasswordHasher, PasswordVerifier};
 use rand::RngExt;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 /// The shortest password, in characters.
@@ -37,9 +35,6 @@ const ADDRESSES_MAX: usize = 10_000;
 
 /// Whether the last password from each address was correct.
 type Outcomes = Arc<parking_lot::Mutex<HashMap<IpAddr, bool>>>;
-
-const PHC_PREFIX: &str = "$argon2id$v=19$";
-const HASH_BYTES: usize = 32;
 
 /// Compared with the password of an unknown user.
 static NOBODY: LazyLock<String> = LazyLock::new(|| hash(b"nobody"));
@@ -77,7 +72,7 @@ impl Turn {
                 let matches = verify(password.as_bytes(), hash.as_deref().unwrap_or(&NOBODY));
                 hash.filter(|_| matches)
             };
-            let matched = blocking(check).await;
+            let matched = spawn_blocking(check).await.ok()?;
             remember(&outcomes, address, matched.is_some());
             drop(hashing);
             if matched.is_none() {
@@ -122,7 +117,7 @@ impl Passwords {
             let _hashing = hashing;
             hash(password.as_bytes())
         };
-        Ok(blocking(compute).await)
+        spawn_blocking(compute).await.map_err(|error| format!("cannot hash the password: {error}"))
     }
 }
 
@@ -136,43 +131,13 @@ fn remember(outcomes: &Outcomes, address: IpAddr, is_correct: bool) {
 
 fn hash(password: &[u8]) -> String {
     let salt: [u8; 16] = rand::rng().random();
-    let params = Params::DEFAULT;
-    let costs = format!("m={},t={},p={}", params.m_cost(), params.t_cost(), params.p_cost());
-    let hash = derive(password, &salt, params).expect("the default parameters are valid");
-    let (salt, hash) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(hash));
-    format!("{PHC_PREFIX}{costs}${salt}${hash}")
+    let hash = Argon2::default().hash_password_with_salt(password, &salt);
+    hash.expect("the salt and the default parameters are valid").to_string()
 }
 
 /// Reports whether `password` belongs to `hash`. A hash that cannot be parsed belongs to none.
 fn verify(password: &[u8], hash: &str) -> bool {
-    let verify = || {
-        let mut fields = hash.strip_prefix(PHC_PREFIX)?.split('$');
-        let costs = fields.next()?.split(',').zip(["m=", "t=", "p="]);
-        let costs = costs.map(|(cost, name)| cost.strip_prefix(name)?.parse().ok());
-        let [memory, time, lanes] = costs.collect::<Option<Vec<u32>>>()?[..] else { return None };
-        let params = Params::new(memory, time, lanes, Some(HASH_BYTES)).ok()?;
-        let salt = STANDARD_NO_PAD.decode(fields.next()?).ok()?;
-        let expected = STANDARD_NO_PAD.decode(fields.next()?).ok()?;
-        Some(equal(&derive(password, &salt, params)?, &expected))
-    };
-    verify().unwrap_or(false)
-}
-
-fn derive(password: &[u8], salt: &[u8], params: Params) -> Option<[u8; HASH_BYTES]> {
-    let mut out = [0; HASH_BYTES];
-    let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-    argon2.hash_password_into(password, salt, &mut out).ok()?;
-    Some(out)
-}
-
-/// Runs `work` on a thread that may block.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(value) => value,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime shuts down, and drops this task.
-        Err(_) => std::future::pending().await,
-    }
+    Argon2::default().verify_password(password, hash).is_ok()
 }
 
 #[cfg(test)]
