@@ -6,8 +6,9 @@ use axon_launcher::AccessToken;
 use axon_launcher::{Answer, NodeClient};
 use axon_server::Token;
 use axon_server::wire::Members;
+use axon_testkit::harness::ports;
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{binary, ports};
+pub use axon_testkit::harness::running::server;
 use axon_testkit::until;
 use hyper::Method;
 use rustix::process::Signal;
@@ -45,12 +46,6 @@ pub struct Launcher<'a> {
     process: Process,
     /// The port of the dashboard, once the launcher is ready.
     pub port: u16,
-}
-
-/// Returns the server program: the one beside the launcher, or that in `AXON_SERVER_BIN`.
-pub fn server() -> PathBuf {
-    let given = std::env::var_os("AXON_SERVER_BIN").map(PathBuf::from);
-    binary(given.as_deref(), "axon-server").unwrap()
 }
 
 impl Site {

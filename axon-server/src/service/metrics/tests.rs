@@ -9,11 +9,9 @@ use crate::tests::assert_current;
 use crate::wire::Base64;
 use axon_core::config::Origin;
 use axon_core::{Cluster, Config};
+use axon_testkit::until;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::time::{sleep, timeout};
-
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 const INTRODUCTION: &str = "\
 # Metrics
@@ -38,38 +36,25 @@ fn config(directory: &Path, name: &str, origin: Origin) -> Config {
 
 /// Starts two replicas. Returns them once the first is the leader, has heard from the second, and has scrubbed its state.
 async fn leader_and_peer(directory: &Path) -> (Cluster, Cluster) {
-    Cluster::builder()
-        .config(config(directory, "n1", Origin::Init(None)))
-        .create_cluster()
-        .await
-        .unwrap();
-    let leader =
-        Cluster::builder().config(config(directory, "n1", Origin::Resume)).start().await.unwrap();
-    leader.wait_ready(TIMEOUT).await.unwrap();
-    let address = || leader.members().unwrap().swap_remove(0).member.peer_address;
-    until(|| !address().is_empty() && !address().ends_with(":0")).await;
-    let mut joining = config(directory, "n2", Origin::Join(vec![address()]));
+    let first = || Cluster::builder().config(config(directory, "n1", Origin::Init(None)));
+    first().create_cluster().await.unwrap();
+    let leader = first().start().await.unwrap();
+    let address = until("the leader has an address", async || {
+        let address = leader.members().ok()?.pop()?.member.peer_address;
+        (!address.is_empty() && !address.ends_with(":0")).then_some(address)
+    })
+    .await;
+    let mut joining = config(directory, "n2", Origin::Join(vec![address]));
     // A learner cannot take over the leadership.
     joining.promotion = axon_core::config::Promotion::Never;
     let peer = Cluster::builder().config(joining).start().await.unwrap();
-    until(|| {
-        let status = leader.status().unwrap();
-        status.integrity.scrubbed_age.is_some()
-            && status.disk.is_some()
-            && status.quorum_ack_age.is_some()
-            && status.peers.iter().any(|it| it.lag.is_some() && it.clock_offset_millis.is_some())
+    until("every metric has a value", async || {
+        let status = leader.status().ok()?;
+        status.integrity.scrubbed_age.and(status.disk).and(status.quorum_ack_age)?;
+        status.peers.iter().find_map(|peer| peer.lag.and(peer.clock_offset_millis))
     })
     .await;
     (leader, peer)
-}
-
-async fn until(holds: impl Fn() -> bool) {
-    let waiting = async {
-        while !holds() {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(TIMEOUT, waiting).await.unwrap();
 }
 
 fn tls() -> Arc<Tls> {

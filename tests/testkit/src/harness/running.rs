@@ -12,8 +12,10 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-fn server() -> PathBuf {
-    super::binary(None, "axon-server").unwrap()
+/// Returns the server program: the one in `AXON_SERVER_BIN`, or the one that was built with the test.
+pub fn server() -> PathBuf {
+    let given = std::env::var_os("AXON_SERVER_BIN").map(PathBuf::from);
+    super::binary(given.as_deref(), "axon-server").unwrap()
 }
 
 /// Prepares the program with `arguments`.
