@@ -18,7 +18,13 @@ TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 PROGRAMS := -p axon-server -p axon-launcher
 # With `--workspace`, all commands enable the same features and share what they have built.
 TEST := cargo test --workspace
+CLIPPY := cargo clippy --workspace --all-targets -- -D warnings
 NPM := AXON_LAUNCHER_BIN=$(TARGET)/debug/axon-launcher npm --prefix ui-svelte run
+PARALLEL = $(MAKE) $(MFLAGS) -j2
+# These take long and find little, so only `test-deep` runs them.
+SLOW := a_seed_replays an_interrupted_deletion copies_the_keys_of_axon large_heads listed_as_dead \
+	responses_that_nobody_reads ten_thousand_leases the_rust_client
+IGNORED = --skip planted_bugs $(if $(wildcard $(TARGET)/etcd-clients/ready),--include-ignored)
 SKIP := { echo 'Tests that need a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
 SIM := --test sim --config profile.dev.package.axon-core.opt-level=1 --config profile.dev.package.validit.debug-assertions=true
 
@@ -26,28 +32,26 @@ help: ## List the targets
 	@awk -F ':.*## ' 'NF == 2 && /^[a-z]/ { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
 
 run: ## Start a cluster of three nodes with its dashboard (DATA=./axon-data NODES=5 BUILD=release)
-	@$(MAKE) -j2 server ui
+	@$(PARALLEL) server ui
 	cargo build --profile $(BUILD) $(PROGRAMS)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
 test: tools ## Run the tests and checks
 	cargo fmt --all --check
-	@$(MAKE) -j2 build ui etcd-clients
-	@$(MAKE) -j2 smoke clippy
-	@$(MAKE) -j2 tests ui-check
+	@$(PARALLEL) build ui etcd-clients
+	@$(PARALLEL) tests lints
 	$(NPM) test:unit
 
-test-deep: tools build ui doc torture fuzz sim mutants downstream ## Run what takes long: all browser tests, simulations, fault tests
-	AXON_DEEP=1 $(TEST) --lib --test integration -- golden:: exactly_once:: history::tests::
-	PROPTEST_CASES=20000 $(TEST) --lib -- any_
-	$(NPM) test:e2e
-	@$(MAKE) faults ARGS="hostile paused removed processes network"
-	@$(MAKE) faults ARGS="--seconds 20 leaders restarts failed-sync blocked-sync overload"
+test-deep: tools ## Run what takes long: all browser tests, simulations, fault tests
+	@$(PARALLEL) build ui etcd-rust
+	@$(PARALLEL) deep-tests deep-builds
+	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 hostile paused removed processes network leaders restarts failed-sync blocked-sync overload"
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
-	AXON_DEEP=1 cargo test --release -p axon-server --test integration -- all_attacks_at_once
+	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
 
-check: clippy doc ## Run the quick checks: format, lints, documentation, layers
+check: doc ## Run the quick checks: format, lints, documentation, layers
 	cargo fmt --all --check
+	$(CLIPPY)
 	$(TEST) --test tidy
 
 bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
@@ -56,9 +60,8 @@ bench-etcd: ## Compare puts and gets with etcd (ARGS=scale and ARGS=tail measure
 	cargo build --release -p axon-server -p axon-benches --bin axon-server --bin load
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
-faults: ui ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
+faults: release ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
 	@tests/need.sh ip=iproute2 iptables strace faketime || $(SKIP)
-	cargo build --release $(PROGRAMS) -p axon-tests
 	$(TARGET)/release/faults $(ARGS)
 sim: ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
 	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster
@@ -97,22 +100,34 @@ server:
 	cargo build --profile $(BUILD) $(PROGRAMS) --bin axon-server
 build:
 	cargo build --workspace --lib --bins --tests --examples
-clippy:
-	nice -n 19 cargo clippy --workspace --all-targets -- -D warnings
+release: ui
+	cargo build --release $(PROGRAMS) -p axon-tests
 doc:
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps
 etcd-clients:
 	@rm -f $(TARGET)/etcd-clients/ready
-	tests/need.sh curl jq openssl etcd=etcd-server etcdctl=etcd-client protoc=protobuf-compiler go=golang-go \
+	tests/need.sh curl jq openssl etcd=etcd-server etcdctl=etcd-client go=golang-go \
 		/usr/share/gocode/src/go.etcd.io/etcd/clientv3=golang-etcd-server-dev && tests/etcd/clients/build.sh $(TARGET)/etcd-clients || $(SKIP)
-smoke:
+etcd-rust: etcd-clients
+	tests/need.sh protoc=protobuf-compiler
+	cargo build --manifest-path tests/etcd/clients/rust/Cargo.toml --target-dir $(TARGET)/etcd-clients/rust
+tests:
+	$(TEST) --doc
+	$(if $(shell command -v cargo-nextest),cargo nextest run --workspace,$(TEST) --tests) -- $(IGNORED) $(addprefix --skip ,$(SLOW))
 	for example in $(filter-out lib feature_flags,$(basename $(notdir $(wildcard examples/*.rs)))); do \
 		data=$$(mktemp -d); timeout 120 $(TARGET)/debug/examples/$$example $$data/data; rm -r $$data; done
 	$(if $(wildcard $(CHROMIUM)),$(NPM) test:e2e -- --grep @smoke,@$(SKIP))
-tests:
-	$(TEST) --doc
-	$(if $(shell command -v cargo-nextest),cargo nextest run --workspace,$(TEST) --tests) -- --skip a_seed_replays --skip planted_bugs \
-		$(if $(wildcard $(TARGET)/etcd-clients/ready),--include-ignored)
+lints:
+	for script in check lint size; do nice -n 19 npm --prefix ui-svelte run $$script; done
+	nice -n 19 $(CLIPPY)
+deep-tests:
+	$(TEST) --tests -- $(IGNORED) $(SLOW)
+	AXON_DEEP=1 $(TEST) --lib --test integration -- golden:: exactly_once:: history::tests::
+	PROPTEST_CASES=20000 $(TEST) --lib -- any_
+	@$(MAKE) $(MFLAGS) -j1 torture fuzz
+	$(NPM) test:e2e
+deep-builds:
+	@nice -n 19 $(MAKE) $(MFLAGS) -j1 release doc downstream sim mutants
 downstream:
 	data=$$(mktemp -d); cargo run --manifest-path tests/downstream/Cargo.toml --target-dir $(TARGET)/downstream -- $$data/data; rm -r $$data
 
@@ -121,5 +136,3 @@ ui-svelte/build/index.html: ui-svelte/node_modules/.package-lock.json $(shell fi
 	$(NPM) build
 ui-svelte/node_modules/.package-lock.json: ui-svelte/package-lock.json
 	npm --prefix ui-svelte ci
-ui-check:
-	for script in check lint size; do nice -n 19 npm --prefix ui-svelte run $$script; done

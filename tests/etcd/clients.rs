@@ -1,6 +1,6 @@
 //! etcd's clients keep working while the leader is killed: locks and elections are not lost, and watches miss nothing.
 //!
-//! `clients/build.sh` builds the clients. Each gets the addresses of the nodes, and asks
+//! `make etcd-clients etcd-rust` builds the clients. Each gets the addresses of the nodes, and asks
 //! for the leader's end with a line on its standard output. A line on its standard input reports it. Then it checks what
 //! the library promises, and exits with 0.
 
@@ -17,7 +17,11 @@ const WAIT_MAX: Duration = Duration::from_secs(90);
 
 async fn works_without_the_first_leader(client: &str) {
     let program = profile_directory().with_file_name("etcd-clients").join(client);
-    assert!(program.is_file(), "{} does not exist: run `clients/build.sh`", program.display());
+    assert!(
+        program.is_file(),
+        "{} does not exist: run `make etcd-clients etcd-rust`",
+        program.display()
+    );
     let server = binary(None, "axon-server").unwrap();
     let mut cluster =
         Cluster::start(&server, &std::env::temp_dir(), &Setup::default()).await.unwrap();
@@ -65,5 +69,5 @@ async fn the_node_client_works_without_the_first_leader() {
 #[tokio::test]
 #[ignore = "needs the Rust client"]
 async fn the_rust_client_works_without_the_first_leader() {
-    works_without_the_first_leader("rust/client").await;
+    works_without_the_first_leader("rust/debug/etcd-client-test").await;
 }

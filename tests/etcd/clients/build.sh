@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the clients in this folder into DIRECTORY, and creates DIRECTORY/ready. Needs Go with etcd's client, and protoc.
+# Builds the clients in this folder, except the Rust one, into DIRECTORY, and creates DIRECTORY/ready. Needs Go with etcd's client.
 #
 #   usage: build.sh DIRECTORY
 set -euo pipefail
@@ -13,6 +13,4 @@ cp -r etcdctl.sh node "$directory"
 [ "$directory/node/node_modules/.package-lock.json" -nt node/package-lock.json ] ||
     npm ci --prefix "$directory/node" --silent --no-audit --no-fund
 GOPATH=/usr/share/gocode GO111MODULE=off go build -o "$directory/go/client" ./go
-cargo build --manifest-path rust/Cargo.toml --target-dir "$directory/rust"
-cp "$directory/rust/debug/etcd-client-test" "$directory/rust/client"
 touch "$directory/ready"

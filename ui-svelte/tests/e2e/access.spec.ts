@@ -22,7 +22,7 @@ test('users without enforced permissions are warned about', async ({ page }) => 
 test.describe('with a user', () => {
 	test.use({ clusterOptions: { nodes: 1, token: 'a-token-of-enough-letters' } });
 
-	test('versions and changes name who made them @smoke', async ({ page, cluster }) => {
+	test('versions and changes name who made them', async ({ page, cluster }) => {
 		const { revision } = await cluster.json<{ revision: number }>(
 			'PUT',
 			'/api/v1/kv/config%2Fa',

@@ -271,7 +271,7 @@ test.describe('@deep', () => {
 	});
 });
 
-test('all keys with a prefix are deleted, and no others @smoke', async ({ page, cluster }) => {
+test('all keys with a prefix are deleted, and no others', async ({ page, cluster }) => {
 	test.setTimeout(120_000);
 	await fill(cluster, 'doomed/', 0, 10_000);
 	await fill(cluster, 'doomed-other/', 0, 300);

@@ -117,7 +117,7 @@ test('charts do not change while paused, and miss nothing afterwards', async ({
 	for (const text of await cells.allTextContents()) expect(text).not.toBe('unknown');
 });
 
-test('the charts have a line per node, or one for all @smoke', async ({ page, cluster }) => {
+test('the charts have a line per node, or one for all', async ({ page, cluster }) => {
 	await page.goto('/metrics');
 	for (const { id } of await cluster.nodes()) {
 		await expect(legend(page, 'Memory', id)).toHaveText(/MB/);

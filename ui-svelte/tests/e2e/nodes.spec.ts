@@ -118,10 +118,7 @@ test('a learner is promoted after its effect was shown', async ({ page, cluster 
 	await expect(page.getByRole('main')).toContainText(/node4 \(id \d+\) was promoted to voter/);
 });
 
-test('a follower is restarted from its menu and keeps its data @smoke', async ({
-	page,
-	cluster
-}) => {
+test('a follower is restarted from its menu and keeps its data', async ({ page, cluster }) => {
 	await cluster.put('kept', 'over the restart');
 	const name = await cluster.follower();
 	const before = await cluster.node(name);
@@ -192,7 +189,7 @@ test('leadership moves before the leader stops, and writes continue', async ({ p
 	await expect(page.locator('main')).toContainText('Online');
 });
 
-test('a node is decommissioned after its name was typed @smoke', async ({ page, cluster }) => {
+test('a node is decommissioned after its name was typed', async ({ page, cluster }) => {
 	const name = await cluster.follower();
 	await open(page);
 	await choose(page, name, 'Decommission');

@@ -127,7 +127,7 @@ test('the first frame has the chosen theme', async ({ page }) => {
 	expect(await page.evaluate(() => sessionStorage.getItem('first-frame'))).toBe('dark');
 });
 
-test('shortcuts open every page, and are ignored in text fields @smoke', async ({ page }) => {
+test('shortcuts open every page, and are ignored in text fields', async ({ page }) => {
 	await page.goto('/');
 	await expect(heading(page)).toBeVisible();
 	await page.keyboard.press('g');

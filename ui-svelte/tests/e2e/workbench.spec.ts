@@ -11,7 +11,7 @@ const menu = async (page: Page, name: string | RegExp) => {
 	await page.getByRole('menuitem', { name }).click();
 };
 
-test('JSON is edited with indentation, and invalid JSON is saved only after a confirmation @smoke', async ({
+test('JSON is edited with indentation, and invalid JSON is saved only after a confirmation', async ({
 	page,
 	cluster
 }) => {
@@ -319,7 +319,7 @@ test('an import shows what it would overwrite', async ({ page, cluster }) => {
 	await expect(dialog.getByRole('list', { name: 'Overwritten keys' })).toHaveText('import/other');
 });
 
-test('the API reference is a page @smoke', async ({ page }) => {
+test('the API reference is a page', async ({ page }) => {
 	await page.goto('/');
 	await page.getByRole('link', { name: 'API reference' }).first().click();
 	await page.getByRole('searchbox', { name: 'Search endpoints' }).fill('put /v1/kv');
