@@ -16,7 +16,7 @@ use std::sync::Arc;
 const INTRODUCTION: &str = "\
 # Metrics
 
-<!-- Generated from axon-server/src/service/metrics.rs and the library's measurements. Do not edit. -->
+<!-- Generated from axon-server/src/service/metrics.rs and axon-core/src/status/metrics.rs. Do not edit. -->
 
 Each node serves its metrics at `GET /metrics`, in Prometheus' text format. If the cluster has users, the request needs
 the `monitor` permission. Times are in seconds and sizes in bytes. Counters start at zero when the node starts.
