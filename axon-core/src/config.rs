@@ -81,23 +81,6 @@ impl History {
     pub const BYTES_DEFAULT: u64 = 1 << 30;
     /// The default of `age`: 1 h.
     pub const AGE_DEFAULT: Duration = Duration::from_hours(1);
-    /// The minimum of `bytes`: with less, a few large values would leave no history.
-    pub const BYTES_MIN: u64 = 1 << 20;
-    /// The minimum of `age`: the ages of revisions have a resolution of about a second.
-    pub const AGE_MIN: Duration = Duration::from_secs(1);
-
-    fn validate(self) -> Result<(), ConfigError> {
-        let invalid = |setting, reason: &str| Err(ConfigError { setting, reason: reason.into() });
-        match self {
-            Self::Keep { bytes, .. } if bytes < Self::BYTES_MIN => {
-                invalid("history_bytes", "must be at least 1048576 (1 MiB)")
-            }
-            Self::Keep { age, .. } if age < Self::AGE_MIN => {
-                invalid("history_age", "must be at least 1s")
-            }
-            _ => Ok(()),
-        }
-    }
 }
 
 impl Default for History {
@@ -257,19 +240,6 @@ impl Config {
 
     /// The longest list of [`Origin::Members`]: a start may ask all of them.
     pub const MEMBERS_MAX: usize = 32;
-    /// The largest reserve: more would waste space.
-    pub const DISK_RESERVE_BYTES_MAX: u64 = 1 << 30;
-    /// The lowest watermark: commands in flight need more than less.
-    pub const DISK_LOW_BYTES_MIN: u64 = 1 << 20;
-    /// The shortest [`scrub_interval`](Self::scrub_interval): with less, the disk would do little else.
-    pub const SCRUB_INTERVAL_MIN: Duration = Duration::from_secs(1);
-    /// The slowest scrub: while it runs, it prevents the reuse of freed pages, so it must end.
-    pub const SCRUB_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
-    /// The shortest [`gossip_interval`](Self::gossip_interval): with less, idle replicas would use noticeable
-    /// CPU time.
-    pub const GOSSIP_INTERVAL_MIN: Duration = Duration::from_millis(100);
-    /// The longest one: with more, a dead replica would be noticed minutes later.
-    pub const GOSSIP_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
     /// Validates the settings and their combinations.
     ///
@@ -280,12 +250,12 @@ impl Config {
             if holds { Ok(()) } else { Err(ConfigError { setting, reason: reason.into() }) }
         };
         validate_name(&self.name)?;
+        self.validate_ranges()?;
         let Limits { key_bytes_max, value_bytes_max } = self.limits;
-        check(key_bytes_max > 0, "key_bytes_max", "must be at least 1")?;
         check(
             key_bytes_max + value_bytes_max <= Limits::COMMAND_BYTES_MAX - 1024,
             "value_bytes_max",
-            "a key and a value together must fit into a command of 16 MiB",
+            "a key and a value together must fit into a command of 16MiB",
         )?;
         check(
             self.heartbeat_interval * 2 < self.election_timeout_min,
@@ -302,42 +272,46 @@ impl Config {
             "overlay_bytes_max",
             "must be greater than checkpoint_bytes, or every checkpoint stops writes",
         )?;
-        let interval = Self::GOSSIP_INTERVAL_MIN..=Self::GOSSIP_INTERVAL_MAX;
-        check(
-            interval.contains(&self.gossip_interval),
-            "gossip_interval",
-            "must be between 100ms and 60s",
-        )?;
-        check(!self.request_timeout.is_zero(), "request_timeout", "must be greater than zero")?;
-        check(
-            self.disk_reserve_bytes <= Self::DISK_RESERVE_BYTES_MAX,
-            "disk_reserve_bytes",
-            "must be at most 1073741824 (1 GiB)",
-        )?;
-        check(
-            self.disk_low_bytes >= Self::DISK_LOW_BYTES_MIN,
-            "disk_low_bytes",
-            "must be at least 1048576 (1 MiB)",
-        )?;
-        check(
-            self.sync_p99_max >= Duration::from_millis(1),
-            "sync_p99_max",
-            "must be at least 1ms",
-        )?;
-        check(
-            self.scrub_interval >= Self::SCRUB_INTERVAL_MIN,
-            "scrub_interval",
-            "must be at least 1s",
-        )?;
-        check(
-            self.scrub_bytes_per_second >= Self::SCRUB_BYTES_PER_SECOND_MIN,
-            "scrub_bytes_per_second",
-            "must be at least 65536 (64 KiB)",
-        )?;
-        self.history.validate()?;
         let joins = matches!(&self.origin, Origin::Join(_));
         check(!joins || self.listen.is_some(), "join", "a joining replica needs `listen`")?;
         self.validate_members()
+    }
+
+    /// Rejects values with which a replica would do little else than housekeeping, or refuse every write.
+    fn validate_ranges(&self) -> Result<(), ConfigError> {
+        let (bytes, age) = match self.history {
+            History::Keep { bytes, age } => (bytes, age),
+            History::LatestOnly => (History::BYTES_DEFAULT, History::AGE_DEFAULT),
+        };
+        let (millis, seconds) = (Duration::from_millis, Duration::from_secs);
+        let durations = [
+            ("request_timeout", self.request_timeout, millis(50), Some(seconds(3_600))),
+            ("heartbeat_interval", self.heartbeat_interval, millis(10), Some(seconds(60))),
+            ("election_timeout_min", self.election_timeout_min, millis(50), Some(seconds(600))),
+            ("election_timeout_max", self.election_timeout_max, millis(50), Some(seconds(600))),
+            ("gossip_interval", self.gossip_interval, millis(100), Some(seconds(60))),
+            ("sync_p99_max", self.sync_p99_max, millis(1), None),
+            ("checkpoint_interval", self.checkpoint_interval, millis(10), None),
+            ("scrub_interval", self.scrub_interval, seconds(1), None),
+            // The ages of revisions have a resolution of about a second.
+            ("history_age", age, seconds(1), None),
+        ];
+        let command = Limits::COMMAND_BYTES_MAX as u64;
+        let sizes = [
+            ("key_bytes_max", self.limits.key_bytes_max as u64, 1, Some(command)),
+            ("value_bytes_max", self.limits.value_bytes_max as u64, 1, Some(command)),
+            ("inflight_bytes_max", self.inflight_bytes_max as u64, command, Some(256 << 30)),
+            ("disk_reserve_bytes", self.disk_reserve_bytes, 0, Some(1 << 30)),
+            ("disk_low_bytes", self.disk_low_bytes, 1 << 20, None),
+            // A scrub prevents the reuse of freed pages, so it must end.
+            ("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 << 10, None),
+            ("history_bytes", bytes, 1 << 20, None),
+        ];
+        check_ranges(&durations, |duration| format!("{duration:?}"))?;
+        check_ranges(&sizes, |bytes| {
+            let unit = (bytes.trailing_zeros() % 64 / 10).min(3) as usize;
+            format!("{}{}", bytes >> (10 * unit), ["", "KiB", "MiB", "GiB"][unit])
+        })
     }
 
     /// Rejects settings with which a replica would start, and never reach or be reached by another one.
@@ -383,6 +357,24 @@ impl Config {
         }
         Ok(())
     }
+}
+
+/// Checks settings, each with its name, its value, its minimum and its maximum.
+fn check_ranges<T: Copy + Ord>(
+    settings: &[(&'static str, T, T, Option<T>)],
+    show: fn(T) -> String,
+) -> Result<(), ConfigError> {
+    for &(setting, value, min, max) in settings {
+        let reason = match max {
+            None if value < min => format!("must be at least {}", show(min)),
+            Some(max) if value < min || value > max => {
+                format!("must be between {} and {}", show(min), show(max))
+            }
+            _ => continue,
+        };
+        return Err(ConfigError { setting, reason });
+    }
+    Ok(())
 }
 
 /// Validates a replica's name: `[a-z0-9][a-z0-9-]{0,31}`.

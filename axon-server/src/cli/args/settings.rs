@@ -332,12 +332,12 @@ impl Settings {
         config
             .validate()
             .map_err(|error| format!("--{}: {}", error.setting.replace('_', "-"), error.reason))?;
-        if options.connections_max == 0 {
-            return Err("--connections-max: must be at least 1".into());
-        }
         if options.client_memory_bytes < CLIENT_MEMORY_BYTES_MIN {
             let min = format_size(CLIENT_MEMORY_BYTES_MIN as u64);
             return Err(format!("--client-memory-bytes: must be at least {min}"));
+        }
+        if options.connections_max == 0 {
+            return Err("--connections-max: must be at least 1".into());
         }
         if init {
             return Ok(());

@@ -120,7 +120,7 @@ fn only_init_accepts_a_cluster_id() {
 }
 
 #[test]
-fn the_gossip_interval_comes_from_any_source_and_is_bounded() {
+fn the_gossip_interval_comes_from_any_source() {
     let interval = |settings: Settings| settings.config(9000).gossip_interval;
     assert_eq!(interval(run(&[])), Duration::from_millis(500));
     assert_eq!(interval(run(&["--gossip-interval", "100ms"])), Duration::from_millis(100));
@@ -131,10 +131,6 @@ fn the_gossip_interval_comes_from_any_source_and_is_bounded() {
         let given = parse_with(&["--config", path], environment);
         let Ok(Command::Run(settings)) = given else { panic!("{given:?}") };
         assert_eq!(interval(settings), Duration::from_secs(wanted));
-    }
-    for wrong in ["99ms", "61s"] {
-        let line = line(&["--name", "n1", "--data-dir", "/d", "--gossip-interval", wrong], &[]);
-        assert!(line.contains("--gossip-interval: must be between 100ms and 60s"), "{line}");
     }
 }
 
@@ -210,13 +206,6 @@ fn integrity_checks_are_configurable() {
     let environment = [("AXON_SCRUB_INTERVAL", "1h"), ("AXON_COMPARE_REVISIONS", "7")];
     assert_eq!(given(&flags, &environment), (0, 64 << 20, (hours(1), 64 << 10)));
     assert_eq!(given(&["--scrub-bytes-max", "0"], &[]).1, 0);
-    for (flag, wrong, expected) in [
-        ("--scrub-interval", "500ms", "--scrub-interval: must be at least 1s"),
-        ("--scrub-bytes-per-second", "1", "must be at least 65536 (64 KiB)"),
-    ] {
-        let line = line(&["--name", "n1", "--data-dir", "/d", flag, wrong], &[]);
-        assert!(line.contains(expected), "{line}");
-    }
 }
 
 #[test]
@@ -351,7 +340,7 @@ fn an_error_is_one_line_that_names_the_option() {
     let here = ["--name", "n1", "--data-dir", "/d"];
     let rejected = |flags: &[&str]| line(&[&here, flags].concat(), &[]);
     let both = ["--history-latest-only", "--history-age", "1h"];
-    let cases: [(String, &[&str]); 27] = [
+    let cases: [(String, &[&str]); _] = [
         (line(&[], &[]), &["--name is missing", "AXON_NAME"]),
         (line(&["--name", "n1"], &[]), &["--data-dir is missing", "AXON_DATA_DIR"]),
         (line(&["--nam", "n1"], &[]), &["'--nam'", "did you mean --name?", "--help"]),
@@ -375,10 +364,21 @@ fn an_error_is_one_line_that_names_the_option() {
         (rejected(&["--request-timeout", "5"]), &["--request-timeout", "500ms"]),
         (line(&here, &[("AXON_JOIN", "a")]), &["AXON_JOIN", "no port"]),
         (rejected(&both), &["--history-latest-only", "remove --history-bytes"]),
-        (rejected(&["--history-bytes", "1000"]), &["--history-bytes", "at least 1048576"]),
+        (rejected(&["--history-bytes", "1000"]), &["--history-bytes", "at least 1MiB"]),
         (rejected(&["--history-age", "999ms"]), &["--history-age", "at least 1s"]),
-        (rejected(&["--disk-low-bytes", "9"]), &["--disk-low-bytes", "at least 1048576"]),
-        (rejected(&["--disk-reserve-bytes", "2000000000"]), &["--disk-reserve-bytes", "1 GiB"]),
+        (rejected(&["--disk-low-bytes", "9"]), &["--disk-low-bytes", "at least 1MiB"]),
+        (
+            rejected(&["--disk-reserve-bytes", "2000000000"]),
+            &["--disk-reserve-bytes", "between 0 and 1GiB"],
+        ),
+        (rejected(&["--scrub-interval", "500ms"]), &["--scrub-interval: must be at least 1s"]),
+        (rejected(&["--scrub-bytes-per-second", "1"]), &["must be at least 64KiB"]),
+        (rejected(&["--gossip-interval", "99ms"]), &["--gossip-interval", "100ms and 60s"]),
+        (rejected(&["--heartbeat-interval", "0s"]), &["--heartbeat-interval", "10ms and 60s"]),
+        (rejected(&["--election-timeout-max", "9999999h"]), &["--election-timeout-max", "600s"]),
+        (rejected(&["--inflight-bytes-max", "64KiB"]), &["--inflight-bytes-max", "16MiB and"]),
+        (rejected(&["--key-bytes-max", "1GiB"]), &["--key-bytes-max: must be between 1 and"]),
+        (rejected(&["--client-memory-bytes", "1"]), &["--client-memory-bytes", "64MiB"]),
         (rejected(&["--sync-p99-max", "0s"]), &["--sync-p99-max", "at least 1ms"]),
         (rejected(&["--history-latest-only=perhaps"]), &["perhaps", "--history-latest-only"]),
         (rejected(&["--config", "/nowhere/axon.toml"]), &["/nowhere/axon.toml", "No such file"]),

@@ -30,7 +30,7 @@ metrics without TLS, the requests of a route before its first one. The `process_
 
 fn config(directory: &Path, name: &str, origin: Origin) -> Config {
     let mut config = axon_testkit::replicas::config(directory, name, origin);
-    config.scrub_interval = Config::SCRUB_INTERVAL_MIN;
+    config.scrub_interval = Duration::from_secs(1);
     config
 }
 
