@@ -40,7 +40,9 @@ fn an_invalid_command_line_is_one_line_and_code_2() {
     fails(&["--nam", "n1"], 2, &["--nam", "--help"]);
     fails(&[], 2, &["--name", "AXON_NAME"]);
     fails(&["--name", "n1"], 2, &["--data-dir"]);
-    fails(&["--name", "n1", "--data-dir", "d", "--log", "a=b=c"], 2, &["--log", "a=b=c"]);
+    for filter in ["a=b=c", "warning"] {
+        fails(&["--name", "n1", "--data-dir", "d", "--log", filter], 2, &["--log", filter]);
+    }
     fails(&["--config", "/nowhere.toml"], 2, &["/nowhere.toml"]);
 }
 
