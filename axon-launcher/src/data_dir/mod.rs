@@ -32,7 +32,7 @@ pub mod manifest;
 pub mod manifest_store;
 
 use crate::error::{FileError, at};
-use axon_core::ClusterId;
+use axon_core::{Cluster, ClusterId};
 use files::{if_exists, private_directory, replace_file, sync_directory};
 use manifest::{Manifest, NodeName};
 use serde::{Deserialize, Serialize};
@@ -63,10 +63,11 @@ struct Marker {
 impl DataDir {
     /// Creates the directory if needed, and locks it for this process. That of an earlier build stays untouched.
     pub fn open(root: &Path) -> Result<Self, FileError> {
-        if let Err(error @ FileError::EarlierBuild { .. }) =
-            Manifest::load(&root.join("cluster.json"))
+        let manifest = Manifest::load(&root.join("cluster.json"));
+        if matches!(manifest, Err(FileError::EarlierBuild { .. }))
+            || Cluster::check_data_dir(root).is_err()
         {
-            return Err(error);
+            return Err(FileError::EarlierBuild { path: root.to_path_buf() });
         }
         private_directory(root).map_err(at(root))?;
         let root = root.canonicalize().map_err(at(root))?;
@@ -325,15 +326,16 @@ mod tests {
 
     #[test]
     fn a_directory_of_an_earlier_build_is_refused_untouched() {
-        let directory = tempfile::tempdir().unwrap();
-        let manifest = directory.path().join("cluster.json");
-        let earlier = r#"{"format":1,"cluster_id":"0123456789abcdef0123456789abcdef","formed":true,"base_port":9000,
+        let manifest = r#"{"format":1,"cluster_id":"0123456789abcdef0123456789abcdef","formed":true,"base_port":9000,
             "nodes":[{"name":"node1","api_port":9000,"peer_port":9001,"desired":"running"}]}"#;
-        fs::write(&manifest, earlier).unwrap();
-        let error = DataDir::open(directory.path()).unwrap_err();
-        assert!(error.to_string().contains("an earlier build of Axon"), "{error}");
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
-        assert_eq!(fs::read_to_string(&manifest).unwrap(), earlier);
+        for (file, earlier) in [("cluster.json", manifest), ("identity", "AXONIDv1")] {
+            let directory = tempfile::tempdir().unwrap();
+            fs::write(directory.path().join(file), earlier).unwrap();
+            let error = DataDir::open(directory.path()).unwrap_err();
+            assert!(error.to_string().contains("an earlier build of Axon"), "{error}");
+            assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+            assert_eq!(fs::read_to_string(directory.path().join(file)).unwrap(), earlier);
+        }
     }
 
     #[test]
