@@ -51,7 +51,7 @@ Exit codes: 0 clean shutdown, 1 startup failure, 2 usage error, 130 killed by a 
     after_help = "See --help for examples, files and exit codes."
 )]
 pub struct Args {
-    /// Data directory; created if missing.
+    /// Directory for the cluster's data and logs.
     #[arg(
         long,
         global = true,

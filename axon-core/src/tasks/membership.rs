@@ -281,10 +281,7 @@ async fn handle_announcement(replica: &Replica, announcement: Announcement) -> D
                 delete_nonce(replica, other).await?;
                 replaced.insert(other.0);
             }
-            tracing::info!(
-                "adding {} (id {id}) as a learner; replaced ids: {replaced:?}",
-                member.name
-            );
+            tracing::info!(?replaced, "adding {} (id {id}) as a learner", member.name);
             ChangeMembers::Batch(vec![
                 ChangeMembers::AddNodes(BTreeMap::from([(id.0, member)])),
                 ChangeMembers::RemoveNodes(replaced),

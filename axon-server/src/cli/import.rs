@@ -155,7 +155,8 @@ impl Import {
                 (None, old) => {
                     let key = old.map(|old| old.key).unwrap_or_default();
                     return Err(Failure::Other(format!(
-                        "Axon has the key {key:?}, which etcd does not have: --delete removes such keys"
+                        "Axon has the key \"{}\", which etcd does not have: --delete removes such keys",
+                        key.escape_ascii()
                     )));
                 }
             }

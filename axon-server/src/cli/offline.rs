@@ -26,7 +26,8 @@ pub fn restore(restore: &Restore) -> Result<(), Error> {
     let (name, path) = (&options.name, options.data_dir.display());
     print(&format!(
         "cluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n\
-         Start it with: axon-server run --name {name} --data-dir {path}\n"
+         Start it with: axon-server run --name {name} --data-dir {path}\n\
+         If the backup has users, add --secret-file.\n"
     ))
 }
 
