@@ -120,6 +120,7 @@ tests:
 lints:
 	for script in check lint size; do nice -n 19 npm --prefix ui-svelte run $$script; done
 	nice -n 19 $(CLIPPY)
+	nice -n 19 cargo check -p axon-core # without the features that the workspace enables
 deep-tests:
 	$(TEST) --tests -- $(IGNORED) $(SLOW)
 	AXON_DEEP=1 $(TEST) --lib --test integration -- golden:: exactly_once:: history::tests::

@@ -223,18 +223,20 @@ impl Default for Config {
 impl Config {
     /// Reports whether it listens for peers, and does not authenticate them.
     pub(crate) fn admits_any_peer(&self) -> bool {
-        self.listen.is_some() && self.secret.is_none()
+        #[cfg(feature = "tcp")]
+        if self.secret.is_some() {
+            return false;
+        }
+        self.listen.is_some()
     }
 
     /// Returns the certificate of a replica that has one instead of the cluster's secret.
-    #[cfg(feature = "tcp")]
+    #[cfg_attr(not(feature = "tcp"), allow(clippy::unused_self, reason = "as with the feature"))]
     pub(crate) fn certificate(&self) -> Option<&Certificate> {
-        self.secret.as_ref()?.certificate()
-    }
-
-    #[cfg(not(feature = "tcp"))]
-    #[allow(clippy::unused_self, reason = "as with the feature")]
-    pub(crate) fn certificate(&self) -> Option<&Certificate> {
+        #[cfg(feature = "tcp")]
+        if let Some(secret) = &self.secret {
+            return secret.certificate();
+        }
         None
     }
 
