@@ -256,12 +256,14 @@ test.describe('@deep', () => {
 	test('a million keys are browsed and searched', async ({ page, cluster }) => {
 		test.setTimeout(1_200_000);
 		await fill(cluster, 'million/', 0, 1_000_000);
-		const began = performance.now();
+		// Only the count reads all keys, and the first rows do not wait for it.
+		await page.route(/count_only/, () => {});
+		const firstPage = page.waitForRequest(/prefix=million%2F&limit=200&/);
 		await page.goto('/data?prefix=million%2F');
+		await firstPage;
 		await expect(row(page, 'million/0000000')).toBeVisible();
-		const shown = performance.now() - began;
-		console.log(`first rows after ${Math.round(shown)} ms`);
-		expect.soft(shown).toBeLessThan(1_000);
+		await page.goto('about:blank');
+		await page.unroute(/count_only/);
 		await browse(page, 'million/', 1_000_000, '1,000,000');
 
 		await page.goto('/data?prefix=million%2F&find=0999999');
