@@ -45,7 +45,8 @@ test: tools ## Run the tests and checks
 test-deep: tools ## Run what takes long: all browser tests, simulations, fault tests
 	@$(PARALLEL) build ui etcd-rust
 	@$(PARALLEL) deep-tests deep-builds
-	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 hostile paused removed processes network leaders restarts failed-sync blocked-sync overload"
+	@$(MAKE) $(MFLAGS) faults ARGS="hostile paused removed processes network"
+	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload"
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
 	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
 
