@@ -1,8 +1,11 @@
-//! Reads files that only their owner may read.
+//! Reads files that other users must not be able to read.
+//!
+//! Only the owner has access, but the group may read a file of root. That is how Kubernetes and systemd
+//! hand a secret to a service that does not run as root.
 
 use std::fs::File;
 use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Reads a secret of `min` to `max` bytes from a file, without a final newline.
@@ -15,10 +18,12 @@ pub fn read_private(file: &Path, min: usize, max: usize) -> Result<Vec<u8>, Stri
     let unreadable = |error: std::io::Error| invalid(format!("cannot be read: {error}"));
     let mut opened = File::open(file).map_err(unreadable)?;
     // The mode of the opened file: the path may point to another one by now.
-    let mode = opened.metadata().map_err(unreadable)?.permissions().mode();
-    if mode & 0o077 != 0 {
+    let metadata = opened.metadata().map_err(unreadable)?;
+    let (mode, is_roots) = (metadata.mode(), metadata.uid() == 0);
+    if mode & if is_roots { 0o037 } else { 0o077 } != 0 {
+        let mounted = if is_roots { ", or mount it with mode 0440" } else { "" };
         return Err(invalid(format!(
-            "is accessible to other users (mode {:03o}): run chmod 600 {path}",
+            "is accessible to other users (mode {:03o}): run chmod 600 {path}{mounted}",
             mode & 0o777
         )));
     }
