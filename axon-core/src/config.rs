@@ -21,7 +21,7 @@ pub enum Promotion {
     Auto,
     /// When an operator promotes it.
     Manual,
-    /// Never: it serves reads, and every request to promote it is rejected.
+    /// Never: it is a read replica. It serves reads and watches, forwards writes, and is not missed when it is gone.
     Never,
 }
 
@@ -37,7 +37,10 @@ pub enum Origin {
     ///
     /// With an empty directory, it joins the cluster of any listed replica that belongs to one. A new cluster
     /// is created only when all others have answered that they have none, by the replica whose address sorts
-    /// first. It waits for replicas that do not answer. Every replica that ever holds data must be listed.
+    /// first. It waits for replicas that do not answer. Every voter must be listed.
+    ///
+    /// A replica that finds another cluster at a listed address is not ready and takes no writes, unless its own
+    /// cluster has several voters.
     Members(Vec<String>),
     /// On an empty directory, it asks these peer addresses to join, until it is accepted.
     Join(Vec<String>),
@@ -122,15 +125,24 @@ pub struct Config {
     pub replace: bool,
     /// When it becomes a voter after joining.
     pub promotion: Promotion,
+    /// Whether it hands leadership to another voter that has caught up: for a small or distant machine. It leads only
+    /// while no other voter can. Default `false`.
+    pub prefer_follower: bool,
+    /// A member that has been unreachable for this long is removed: at least 5 s. The leader's setting applies. Default `None`: no
+    /// member is removed automatically.
+    pub remove_after: Option<Duration>,
+    /// No voter is removed automatically if fewer than this many would be left. Default 3.
+    pub voters_min: usize,
     /// Size limits of keys and values.
     pub limits: Limits,
     /// The timeout of a call. Default 5 s: longer than the slowest election.
     pub request_timeout: Duration,
     /// The interval between a leader's heartbeats. Default 50 ms.
     pub heartbeat_interval: Duration,
-    /// The shortest time without a heartbeat after which a follower starts an election. Default 250 ms.
+    /// The shortest time without a heartbeat after which a follower starts an election. Three round trips to the
+    /// most distant voter are added. Default 750 ms.
     pub election_timeout_min: Duration,
-    /// The longest such time. Default 500 ms.
+    /// The longest such time. Five round trips are added. Default 1 s.
     pub election_timeout_max: Duration,
     /// Bytes of commands in flight, beyond which a put returns `Overloaded`. Default 32 MiB.
     pub inflight_bytes_max: usize,
@@ -192,11 +204,14 @@ impl Default for Config {
             origin: Origin::default(),
             replace: false,
             promotion: Promotion::default(),
+            prefer_follower: false,
+            remove_after: None,
+            voters_min: 3,
             limits: Limits::default(),
             request_timeout: Duration::from_secs(5),
             heartbeat_interval: Duration::from_millis(50),
-            election_timeout_min: Duration::from_millis(250),
-            election_timeout_max: Duration::from_millis(500),
+            election_timeout_min: Duration::from_millis(750),
+            election_timeout_max: Duration::from_secs(1),
             inflight_bytes_max: 32 << 20,
             log_cache_bytes: 4 << 20,
             log_retention_bytes: 1 << 30,
@@ -240,6 +255,11 @@ impl Config {
         None
     }
 
+    /// Reports whether it hands leadership over. A read replica votes only if it did so before it became one.
+    pub(crate) fn prefers_follower(&self) -> bool {
+        self.prefer_follower || self.promotion == Promotion::Never
+    }
+
     /// The longest list of [`Origin::Members`]: a start may ask all of them.
     pub const MEMBERS_MAX: usize = 32;
 
@@ -274,6 +294,12 @@ impl Config {
             "overlay_bytes_max",
             "must be greater than checkpoint_bytes, or every checkpoint stops writes",
         )?;
+        check(self.voters_min > 0, "voters_min", "must be at least 1")?;
+        check(
+            self.promotion != Promotion::Never || !matches!(self.origin, Origin::Init(_)),
+            "promotion",
+            "a read replica cannot create a cluster, whose first member votes",
+        )?;
         let joins = matches!(&self.origin, Origin::Join(_));
         check(!joins || self.listen.is_some(), "join", "a joining replica needs `listen`")?;
         self.validate_members()
@@ -291,6 +317,7 @@ impl Config {
             ("heartbeat_interval", self.heartbeat_interval, millis(10), Some(seconds(60))),
             ("election_timeout_min", self.election_timeout_min, millis(50), Some(seconds(600))),
             ("election_timeout_max", self.election_timeout_max, millis(50), Some(seconds(600))),
+            ("remove_after", self.remove_after.unwrap_or(Duration::MAX), seconds(5), None),
             ("gossip_interval", self.gossip_interval, millis(100), Some(seconds(60))),
             ("sync_p99_max", self.sync_p99_max, millis(1), None),
             ("checkpoint_interval", self.checkpoint_interval, millis(10), None),
@@ -345,17 +372,22 @@ impl Config {
         let Some(own) = self.advertise.as_ref().or(self.listen.as_ref()) else {
             return invalid("a replica with `members` needs `listen`".into());
         };
-        if !members.contains(own) {
+        let is_read_replica = self.promotion == Promotion::Never;
+        if is_read_replica && members.iter().min() == Some(own) {
+            return invalid(format!(
+                "the first address, {own}, creates the cluster, which a read replica cannot: list \
+                 only the voters"
+            ));
+        }
+        if !is_read_replica && !members.contains(own) {
             return invalid(format!(
                 "this replica's own address, {own}, is not listed: add it, or set `advertise` to \
                  a listed address"
             ));
         }
         let distinct = members.iter().collect::<BTreeSet<_>>().len();
-        if !(2..=Self::MEMBERS_MAX).contains(&distinct) {
-            let reason = "must list all replicas, 2 to 32: a single one would create a cluster on any \
-                          empty disk";
-            return invalid(reason.into());
+        if !(1..=Self::MEMBERS_MAX).contains(&distinct) {
+            return invalid(format!("must list 1 to {} replicas", Self::MEMBERS_MAX));
         }
         Ok(())
     }
@@ -379,19 +411,19 @@ fn check_ranges<T: Copy + Ord>(
     Ok(())
 }
 
-/// Validates a replica's name: `[a-z0-9][a-z0-9-]{0,31}`.
+/// Validates a replica's name, which may be any host name: `[A-Za-z0-9][A-Za-z0-9._-]{0,252}`.
 ///
 /// # Errors
 /// If the name does not match.
 pub fn validate_name(name: &str) -> Result<(), ConfigError> {
-    let letters = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let valid = name.len() <= 32
-        && name.starts_with(letters)
-        && name.chars().all(|c| letters(c) || c == '-');
+    let valid = name.len() <= 253
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
     valid.then_some(()).ok_or_else(|| ConfigError {
         setting: "name",
         reason: format!(
-            "must be 1 to 32 characters of a-z, 0-9 and '-', and not begin with '-'; got {name:?}"
+            "must be 1 to 253 letters, digits, '.', '-' and '_', and begin with a letter or digit; \
+             got {name:?}"
         ),
     })
 }

@@ -35,7 +35,12 @@ async fn take_backup(cluster: &Cluster) -> (Revision, Vec<u8>) {
 }
 
 fn options(path: &Path) -> RestoreOptions {
-    RestoreOptions { data_dir: path.into(), name: "node1".into(), cluster_id: None }
+    RestoreOptions {
+        data_dir: path.into(),
+        name: "node1".into(),
+        cluster_id: None,
+        drop_tokens: false,
+    }
 }
 
 /// Returns the files in `path`, if it exists.

@@ -32,7 +32,12 @@ fn contents(path: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime, Permissions)
 }
 
 fn restore(file: &[u8], path: &Path) -> Result<(), Error> {
-    let options = RestoreOptions { data_dir: path.into(), name: "node1".into(), cluster_id: None };
+    let options = RestoreOptions {
+        data_dir: path.into(),
+        name: "node1".into(),
+        cluster_id: None,
+        drop_tokens: false,
+    };
     backup::restore(file, &options).map(drop)
 }
 

@@ -176,8 +176,12 @@ async fn a_restart_keeps_the_size_and_the_limits_of_the_history() {
         }
         let metrics = until("the history is within its budget", async || {
             let metrics = cluster.metrics();
-            let swept = metrics.swept_revision == metrics.compacted_revision;
-            (metrics.history_bytes <= BUDGET && swept).then_some(metrics)
+            // Compaction continues below the budget, and a step may be in flight.
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            let last = cluster.status().unwrap();
+            let is_idle = last.applied_index == last.last_log_index
+                && last.compacted_revision == metrics.swept_revision;
+            (metrics.history_bytes <= BUDGET && is_idle).then_some(metrics)
         })
         .await;
         assert!(metrics.history_bytes > BUDGET * 8 / 10, "{metrics:?}");

@@ -1,5 +1,6 @@
 //! Replicas that lose their disks, on a real file system and over TCP: there is never a second cluster.
 
+use axon_core::config::Promotion;
 use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, ClusterId, Error};
 use axon_testkit::replicas::{self, until_all_vote};
@@ -146,6 +147,7 @@ async fn a_member_list_without_the_replica_itself_is_rejected() {
     let listed = replica(dir.path(), "n1", "0.0.0.0:7000").members(["a:7000", "b:7000"]);
     let Some(Error::Config(error)) = listed.start().await.err() else { panic!("not rejected") };
     assert!(error.to_string().contains("`advertise`"), "{error}");
-    let alone = replica(dir.path(), "n1", "a:7000").members(["a:7000"]);
-    assert!(matches!(alone.start().await.err(), Some(Error::Config(_))));
+    let creator = replica(dir.path(), "n1", "a:7000").members(["a:7000", "b:7000"]);
+    let reader = creator.settings(|config| config.promotion = Promotion::Never);
+    assert!(matches!(reader.start().await.err(), Some(Error::Config(_))));
 }

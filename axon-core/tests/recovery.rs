@@ -214,7 +214,12 @@ async fn recovery_works_without_log_entries_and_repeatedly() {
         file.extend_from_slice(&part);
     }
     let path = root.path().join("node1");
-    let options = RestoreOptions { data_dir: path.clone(), name: "node1".into(), cluster_id: None };
+    let options = RestoreOptions {
+        data_dir: path.clone(),
+        name: "node1".into(),
+        cluster_id: None,
+        drop_tokens: false,
+    };
     let mut lost = backup::restore(&file[..], &options).unwrap().cluster_id;
     for number in 1..=2 {
         let survey = surveyed(std::slice::from_ref(&path)).await;

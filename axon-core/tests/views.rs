@@ -151,3 +151,17 @@ async fn measurements_have_the_conventional_names() {
     let revision = measurements.iter().find(|it| it.name == "axon_revision").unwrap();
     assert_eq!(revision.value, axon_core::status::MeasuredValue::Gauge(2.0));
 }
+
+#[tokio::test]
+async fn a_view_on_a_replica_that_is_cut_off_says_so_and_catches_up() {
+    let cluster = TestCluster::start().await.unwrap();
+    let view = cluster.store(2).prefix("limit/").live::<u32>().await.unwrap();
+    assert_eq!(view.readiness(), Ok(()));
+    cluster.isolate(2);
+    let written = cluster.store(0).put("limit/a", "1").await.unwrap();
+    let cause = axon_testkit::until("the view is stale", async || view.readiness().err()).await;
+    assert!(matches!(cause, Error::NoQuorum { .. }), "{cause}");
+    cluster.heal().await.unwrap();
+    assert_eq!(view.changed(1.into()).await, Ok(written.revision));
+    assert_eq!((view.readiness(), values(&view)), (Ok(()), pairs([("a", 1)])));
+}

@@ -53,7 +53,7 @@ impl Launcher {
         let Shared { secret, own } = secret::share(&data, &manifest, access.token())?;
         let client = NodeClient::new(own.clone());
         client.trust(&secret);
-        let tls = Tls::new(&certificates(secret), None)?;
+        let tls = Tls::new(&certificates(secret), None)?.without_http2();
         let events = EventLog::open(&data.root().join("events"))
             .map_err(|error| format!("cannot open the event log: {error}"))?;
         let has_token = access.token().is_some();
@@ -86,7 +86,7 @@ impl Launcher {
 
 /// Returns where the launcher's certificate comes from.
 pub(crate) fn certificates(secret: Secret) -> Certificates {
-    Certificates::Cluster { secret, advertised_host: None }
+    Certificates::Cluster { secret, hosts: Vec::new() }
 }
 
 /// Reloads the secret when its file changes, as the nodes do.

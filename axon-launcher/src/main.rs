@@ -2,13 +2,14 @@
 
 use axon_launcher::Args;
 use axon_server::cli::args::LogFormat;
+use axon_server::cli::logging;
 use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    if let Err(error) = axon_server::cli::logging::start(&args.log, LogFormat::Text) {
-        eprintln!("axon-launcher: {error}");
+    if let Err(error) = logging::start(&args.log, LogFormat::Text) {
+        logging::print(&format!("axon-launcher: {error}"));
         return ExitCode::from(2);
     }
     axon_server::net::raise_open_files_limit();
@@ -18,8 +19,9 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime.block_on(axon_launcher::run(args)),
         Err(error) => Err(format!("cannot start the runtime: {error}").into()),
     };
+    logging::flush();
     outcome.unwrap_or_else(|error| {
-        eprintln!("axon-launcher: {error}");
+        logging::print(&format!("axon-launcher: {error}"));
         ExitCode::FAILURE
     })
 }

@@ -125,9 +125,9 @@ async fn serve_until(
 async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: Connection) {
     let (options, draining) = (&service.node.options, service.node.draining.subscribe());
     let opened = net::open(stream, options.tls.as_deref(), options.timeouts, draining.clone());
-    let Some(socket) = opened.await else { return };
+    let Some(mut socket) = opened.await else { return };
     let begin = |request| service.begin(request, &connection);
-    match net::http2::version(&socket, options.timeouts, draining.clone()).await {
+    match net::http2::version(&mut socket, options.timeouts, draining.clone()).await {
         None => {}
         // Boxed: a connection takes only the memory of its own protocol.
         Some(Version::HTTP_2) => {

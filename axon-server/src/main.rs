@@ -1,8 +1,8 @@
 //! The `axon-server` program: one replica with signals, exit codes and one line for each fatal error.
 //!
 //! At the start it binds the addresses before it opens the data directory, so that a second start of the same
-//! node, or a typing error, changes nothing on disk. At the end it finishes the requests in flight before the
-//! replica transfers leadership and stops.
+//! node, or a typing error, changes nothing on disk. At the end it transfers leadership while the requests in
+//! flight finish, and then stops the replica.
 
 use axon_core::config::{Origin, Secret};
 use axon_core::status::Status;
@@ -42,9 +42,8 @@ static MALLOC_CONF: &u8 =
 /// How long a replica may take to transfer leadership and write its checkpoint. The log has whatever a
 /// checkpoint misses.
 const REPLICA_SHUTDOWN_MAX: Duration = Duration::from_secs(10);
-/// How long the server still answers requests after the replica has halted. Their errors are immediately
-/// available.
-const HALT_GRACE: Duration = Duration::from_millis(250);
+/// How long a replica may try to leave its cluster.
+const LEAVE_MAX: Duration = Duration::from_secs(10);
 
 /// A fatal error: the exit code and one line of explanation.
 #[derive(Debug)]
@@ -146,11 +145,14 @@ fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failur
 
 /// Prints a fatal error in the format of the log, regardless of its filter.
 fn end(result: Result<(), Failure>, format: LogFormat) -> ExitCode {
-    let Err(failure) = result else { return ExitCode::SUCCESS };
+    let Err(failure) = result else {
+        logging::flush();
+        return ExitCode::SUCCESS;
+    };
     let line = failure.line.replace('\n', " ");
     match format {
-        LogFormat::Text => eprintln!("axon-server: {line}"),
-        LogFormat::Json => eprintln!("{}", json_line(&line, failure.code)),
+        LogFormat::Text => logging::print(&format!("axon-server: {line}")),
+        LogFormat::Json => logging::print(&json_line(&line, failure.code)),
     }
     ExitCode::from(failure.code)
 }
@@ -193,6 +195,7 @@ fn print(text: &str) -> Result<(), Failure> {
 
 async fn run(settings: &Settings) -> Result<(), Failure> {
     let mut settings = settings.clone();
+    let hangups = handle(SignalKind::hangup())?;
     let listener = listen(&settings.listen, "--listen").await?;
     // Core binds this one itself. Trying it first avoids opening the directory if the address is in use.
     drop(listen(&settings.peer_listen, "--peer-listen").await?);
@@ -226,16 +229,19 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
     };
     let server = axon_server::serve(cluster.clone(), listener, settings.options.clone(), shutdown);
     let mut server = tokio::spawn(server);
-    let reloading = reload::follow(settings.clone(), cluster.clone());
+    let reloading = reload::follow(settings.clone(), cluster.clone(), hangups);
     tokio::select! {
         never = reloading => match never {},
         signal = signals.next() => {
             tracing::info!(signal, "stopping: finishing requests in flight");
             let _ = stop.send(());
             let clean_stop = async {
-                let cut_off = server.await.unwrap_or(0);
-                if cut_off > 0 {
+                let (cut_off, ()) = tokio::join!(server, cluster.step_down());
+                if let Ok(cut_off @ 1..) = cut_off {
                     tracing::warn!(connections = cut_off, "closed connections after the shutdown grace period");
+                }
+                if settings.leave_on_stop {
+                    leave(&cluster).await;
                 }
                 shut_down(&cluster).await
             };
@@ -248,7 +254,8 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
         }
         reason = cluster.stopped() => {
             let _ = stop.send(());
-            let _ = timeout(HALT_GRACE, &mut server).await;
+            // One of the requests in flight may be the one that has removed this member.
+            let _ = server.await;
             let mut failure = Failure::from(reason);
             let is_full = |status: Status| status.disk.is_some_and(|disk| disk.low);
             if failure.code == exit_code::HALTED && cluster.status().is_ok_and(is_full) {
@@ -259,6 +266,16 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
         result = &mut server => {
             let reason = result.err().map_or_else(String::new, |error| format!(": {error}"));
             Err(Failure::fault(format!("the HTTP server ended unexpectedly{reason}")))
+        }
+    }
+}
+
+async fn leave(cluster: &Cluster) {
+    let left = timeout(LEAVE_MAX, cluster.leave()).await;
+    match left.map_or(Err("timed out".into()), |left| left.map_err(|error| error.to_string())) {
+        Ok(()) => tracing::info!("left the cluster"),
+        Err(error) => {
+            tracing::warn!("cannot leave the cluster, and may still be a member: {error}");
         }
     }
 }
@@ -307,6 +324,10 @@ fn check_something_to_run(config: &Config) -> Result<(), Failure> {
     }
 }
 
+fn handle(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| Failure::fault(format!("cannot install signal handlers: {error}")))
+}
+
 /// The signals that stop the process.
 struct Signals {
     terminate: Signal,
@@ -315,10 +336,6 @@ struct Signals {
 
 impl Signals {
     fn new() -> Result<Self, Failure> {
-        let handle = |kind| {
-            signal(kind)
-                .map_err(|error| Failure::fault(format!("cannot install signal handlers: {error}")))
-        };
         let terminate = handle(SignalKind::terminate())?;
         Ok(Self { terminate, interrupt: handle(SignalKind::interrupt())? })
     }

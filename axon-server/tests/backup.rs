@@ -75,8 +75,12 @@ async fn after_a_restore_etags_and_event_ids_of_lost_writes_are_invalid() {
     put(&server, "color", 2).await;
     let dir = tempfile::tempdir().unwrap();
     let restored = dir.path().join("data");
-    let options =
-        RestoreOptions { data_dir: restored.clone(), name: "node1".into(), cluster_id: None };
+    let options = RestoreOptions {
+        data_dir: restored.clone(),
+        name: "node1".into(),
+        cluster_id: None,
+        drop_tokens: false,
+    };
     backup::restore(&file[..], &options).unwrap();
     let cluster = Cluster::open(&restored).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

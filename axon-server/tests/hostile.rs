@@ -209,7 +209,7 @@ async fn slow_and_idle_connections_are_closed() {
 #[tokio::test]
 async fn broken_tls_handshakes_are_closed() {
     let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
-    let certificates = Certificates::Cluster { secret, advertised_host: None };
+    let certificates = Certificates::Cluster { secret, hosts: Vec::new() };
     let tls = Some(Arc::new(Tls::new(&certificates, None).unwrap()));
     let server = Server::with(Options { tls, ..short_timeouts() }).await;
     // TLS 1.2, with one cipher suite.

@@ -125,12 +125,14 @@ async fn a_connection_beyond_the_maximum_is_closed_after_a_response() {
 async fn a_client_that_negotiates_http2_and_sends_nothing_is_disconnected() {
     let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
     let mut config = client_config(&secret);
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    let certificates = Certificates::Cluster { secret, advertised_host: None };
+    // As a proxy offers them.
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    let certificates = Certificates::Cluster { secret, hosts: Vec::new() };
     let tls = Some(Arc::new(Tls::new(&certificates, None).unwrap()));
     let timeouts = Timeouts { head: Duration::from_secs(1), ..Timeouts::default() };
     let server = Server::with(Options { tls, timeouts, ..Options::default() }).await;
     let mut client = crate::access::connect(server.address, config).await.unwrap();
+    assert_eq!(client.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     let closed = timeout(WAIT_MAX, client.read_to_end(&mut Vec::new())).await.is_ok();
     assert!(closed);
 }

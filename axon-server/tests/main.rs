@@ -8,6 +8,7 @@ mod cluster;
 mod disk;
 mod etcd;
 mod hostile;
+mod hosts;
 mod http2;
 mod observed;
 mod openapi;

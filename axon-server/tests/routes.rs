@@ -323,9 +323,10 @@ async fn rejects_impossible_changes_of_the_cluster() {
     let server = Server::start().await;
     let mut client = server.client().await;
     client.call("POST", "/v1/members/99/promote", "").await.is_problem(404, "not_found");
+    client.call("DELETE", "/v1/members/node9", "").await.is_problem(404, "not_found");
     client.call("DELETE", "/v1/members/99", "").await.is_problem(404, "not_found");
     client.call("POST", "/v1/leader/transfer", r#"{"to":99}"#).await.is_problem(404, "not_found");
-    for path in ["/v1/members/node1/promote", "/v1/members/-1/promote", "/v1/members/%FF/promote"] {
+    for path in ["/v1/members/-1/promote", "/v1/members/%FF/promote"] {
         client.call("POST", path, "").await.is_problem(400, "bad_request");
     }
     for body in ["[]", "[1]", r#"{"to":"node1"}"#, r#"{"too":1}"#, "x"] {

@@ -175,8 +175,12 @@ async fn etcdctl_watches_and_saves_snapshots() {
     let (succeeded, printed) = run_with(server.address, &arguments, "").await;
     assert!(succeeded, "{printed}");
     let data_dir = directory.path().join("data");
-    let options =
-        RestoreOptions { data_dir: data_dir.clone(), name: "node1".into(), cluster_id: None };
+    let options = RestoreOptions {
+        data_dir: data_dir.clone(),
+        name: "node1".into(),
+        cluster_id: None,
+        drop_tokens: false,
+    };
     restore(File::open(file).unwrap(), &options).unwrap();
     let restored = Cluster::open(data_dir).await.unwrap();
     assert_eq!(restored.store().get("kept").await.unwrap().unwrap().value, "value");

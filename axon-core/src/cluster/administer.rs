@@ -11,7 +11,7 @@ use crate::tasks::membership;
 use crate::types::{LogIndex, NodeId};
 use std::time::Duration;
 
-/// How long a membership change waits until this replica has applied it.
+/// How long a membership change waits until this replica has applied it, on a fast network.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(1);
 
 impl Cluster {
@@ -77,6 +77,56 @@ impl Cluster {
     pub async fn remove(&self, id: NodeId) -> Result<(), Error> {
         self.check_member(id).await?;
         self.ask_leader(Request::Remove(id)).await.map(drop)
+    }
+
+    /// Returns the id of the member called `name`, for [`remove`](Self::remove) and the like.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::UnknownMember`]; [`Error::Conflict`] if two members have the name, because one replaces the other.
+    pub async fn member_id(&self, name: &str) -> Result<NodeId, Error> {
+        let (replica, name) = (self.inner.replica()?, name.to_owned());
+        let finding = async move {
+            // Here the name may still belong to a member that was replaced.
+            catch_up(&replica).await;
+            let named = replica.members().into_iter().filter(|(_, member, _)| member.name == name);
+            match named.map(|(id, ..)| id).collect::<Vec<_>>()[..] {
+                [] => Err(Error::UnknownMember { member: name }),
+                [id] => Ok(id),
+                [one, other, ..] => Err(Error::Conflict {
+                    reason: format!("the ids {one} and {other} are both called {name}: use an id"),
+                }),
+            }
+        };
+        self.inner.run(finding).await
+    }
+
+    /// Removes this replica from its cluster, and shuts it down: for a host that does not come back. Its data
+    /// directory cannot be used again.
+    ///
+    /// Not cancel safe: if the future is dropped, the replica may still be removed.
+    ///
+    /// # Errors
+    /// As [`remove`](Self::remove), also if it is the only voter; it keeps running then. And as
+    /// [`shutdown`](Self::shutdown).
+    pub async fn leave(&self) -> Result<(), Error> {
+        let removing = async { self.remove(self.inner.replica()?.id()).await };
+        match removing.await {
+            Ok(()) | Err(Error::Removed { .. }) => self.shutdown().await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Hands leadership to another voter if this replica is the leader and one can take over.
+    ///
+    /// [`shutdown`](Self::shutdown) does so, too. Call this first if the service has work to finish before.
+    ///
+    /// Cancel safe: leadership moves even if the future is dropped.
+    pub async fn step_down(&self) {
+        let Ok(replica) = self.inner.replica() else { return };
+        let stepping = async move { replica.step_down("shutting down").await };
+        let _ = self.inner.runtime.spawn(stepping).await;
     }
 
     /// Hands leadership to `to`, or to the voter with the shortest lag. Returns the new leader.
@@ -207,7 +257,9 @@ impl Cluster {
                     Reply::Done => {
                         // The next caller must see the change on this replica, too. A removed replica does
                         // not catch up.
-                        catch_up(&replica).await;
+                        if !matches!(request, Request::Remove(id) if id == replica.id()) {
+                            catch_up(&replica).await;
+                        }
                         return Ok(Reply::Done);
                     }
                     reply => return Ok(reply),
@@ -221,10 +273,11 @@ impl Cluster {
 /// Waits until this replica has applied everything that was done before the call, but not for long. Returns
 /// whether it has.
 async fn catch_up(replica: &Replica) -> bool {
+    let deadline = replica.deadline(CATCH_UP_DEADLINE);
     let applied = async {
-        let index = replica.linearize(CATCH_UP_DEADLINE).await.ok()?;
+        let index = replica.linearize(deadline).await.ok()?;
         replica.wait_until_applied(index).await;
         Some(())
     };
-    tokio::time::timeout(CATCH_UP_DEADLINE, applied).await.ok().flatten().is_some()
+    tokio::time::timeout(deadline, applied).await.ok().flatten().is_some()
 }

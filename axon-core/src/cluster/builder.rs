@@ -89,7 +89,7 @@ impl Builder {
         self
     }
 
-    /// Sets its name: `[a-z0-9][a-z0-9-]{0,31}`, default `node1`. The name belongs to the data directory and
+    /// Sets its name: any [host name](crate::config::validate_name), default `node1`. The name belongs to the data directory and
     /// cannot be changed later.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.config.name = name.into();
@@ -124,7 +124,7 @@ impl Builder {
     /// names it.
     ///
     /// This prevents a second cluster as long as every replica with data is in the lists of those without.
-    /// Add a new replica to the lists before you start it.
+    /// Add a new replica to the lists before you start it. A list of one creates a cluster on any empty disk.
     pub fn members<A: Into<String>>(self, members: impl IntoIterator<Item = A>) -> Self {
         self.origin("members", Origin::Members(members.into_iter().map(Into::into).collect()))
     }

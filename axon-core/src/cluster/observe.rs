@@ -114,8 +114,8 @@ impl Cluster {
     ///
     /// It is ready once it has applied what its leader has committed, and votes, unless it shall stay a learner
     /// ([`Config::promotion`](crate::Config::promotion)). It is no longer ready when that takes
-    /// longer than 2 s, when it has not heard from the leader for twice the longest election timeout, or
-    /// while its disk does not answer.
+    /// longer than 2 s, when it has not heard from the leader for an election timeout, while its disk does not
+    /// answer, or while it is the only voter and a [listed](crate::Builder::members) address is in another cluster.
     ///
     /// # Errors
     /// The reason.
@@ -138,6 +138,7 @@ impl Cluster {
         if let Some(paused) = replica.paused() {
             return Err(paused);
         }
+        replica.check_split_brain()?;
         let status = self.status()?;
         // A leader without a quorum, and a follower of it, still know a leader.
         if status.leader.is_none() || replica.peers().quorum().lost {

@@ -336,7 +336,7 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
             let requests = all_requests(id, &leader).into_iter();
             let messages =
                 requests.map(|one| (format!("{one:?}"), one.encode(), senders(&one))).chain([
-                    ("a heartbeat".into(), message::encode_heartbeat(&heartbeat), MEMBERS),
+                    ("a heartbeat".into(), message::encode_heartbeat(&heartbeat, true), MEMBERS),
                     ("commands".into(), message::encode_forward([].iter(), &Vec::new()), MEMBERS),
                 ]);
             for (name, frame, allowed) in messages {

@@ -17,9 +17,11 @@
 //! * A restored store is a new cluster with one member. The replicas of the old cluster are rejected by its
 //!   id, and neither its node ids nor its revisions are reused.
 
+use crate::access::{Access, Token};
 use crate::config;
 use crate::error::{Error, StorageError};
 use crate::machine::commands::CLUSTER_VERSION;
+use crate::mvcc::Summary;
 use crate::mvcc::transfer::{CHUNK_FRAME_BYTES_MAX, SnapshotSink, SnapshotSource};
 use crate::raft::engine::offline::{self, NewCluster};
 use crate::raft::replica::Replica;
@@ -136,10 +138,12 @@ pub struct RestoreOptions {
     pub name: String,
     /// The new cluster's id; `None`: a random one.
     pub cluster_id: Option<ClusterId>,
+    /// Whether to drop all tokens and sessions. Otherwise those that were revoked after the backup are valid again.
+    pub drop_tokens: bool,
 }
 
 /// The result of [`restore`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restored {
     /// The new cluster.
@@ -150,6 +154,10 @@ pub struct Restored {
     pub revision: Revision,
     /// Keys in the store.
     pub keys: u64,
+    /// The names of the users, who have the passwords and roles of the time of the backup.
+    pub users: Vec<String>,
+    /// The tokens and sessions that are valid in the new cluster.
+    pub tokens: Vec<Token>,
 }
 
 /// Creates a new cluster from a backup, in an empty directory, without starting it. Start it with
@@ -177,6 +185,7 @@ pub struct Restored {
 ///     data_dir: two.path().into(),
 ///     name: "node1".into(),
 ///     cluster_id: None,
+///     drop_tokens: false,
 /// };
 /// let restored = backup::restore(&file[..], &options)?;
 /// assert_ne!(restored.cluster_id, cluster.status()?.cluster_id);
@@ -185,7 +194,7 @@ pub struct Restored {
 /// # Ok(()) }
 /// ```
 pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restored, Error> {
-    let RestoreOptions { data_dir, name, cluster_id } = options;
+    let RestoreOptions { data_dir, name, .. } = options;
     config::validate_name(name)?;
     let engine = DiskEngine::new(CACHE_BYTES);
     DataDir::check_build(data_dir)?;
@@ -197,7 +206,7 @@ pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restor
     DataDir::check_vacant(data_dir, &engine)?;
     check_head(&mut source)?;
     let mut restore = PendingRestore::begin(data_dir)?;
-    let restored = restore.load(&mut source, &engine, name, *cluster_id)?;
+    let restored = restore.load(&mut source, &engine, options)?;
     restore.done = true;
     Ok(restored)
 }
@@ -294,9 +303,9 @@ impl PendingRestore {
         &mut self,
         source: &mut impl Read,
         engine: &DiskEngine,
-        name: &str,
-        cluster_id: Option<ClusterId>,
+        options: &RestoreOptions,
     ) -> Result<Restored, Error> {
+        let RestoreOptions { name, cluster_id, drop_tokens, .. } = options;
         let directory =
             self.directory.as_ref().expect("the directory is locked until the restore is dropped");
         let log_id = runtime::random_u128();
@@ -316,10 +325,20 @@ impl PendingRestore {
         }
         let member =
             Member { name: name.into(), cluster_version: CLUSTER_VERSION, ..Member::default() };
+        let Access { users, tokens, .. } = Summary::restore_access(&*storage.state, *drop_tokens)?;
+        let now = runtime::wall_clock_millis() / 1_000;
+        let tokens = tokens.into_values().filter(|token| now < token.expires).collect();
         let used = (NodeId(0), revision);
         let begun = start_new_cluster(directory, storage, cluster_id, member, used, log_id)?;
         let NewCluster { node_id, revision, keys } = begun;
-        Ok(Restored { cluster_id, node_id, revision, keys })
+        Ok(Restored {
+            cluster_id,
+            node_id,
+            revision,
+            keys,
+            users: users.into_keys().collect(),
+            tokens,
+        })
     }
 }
 

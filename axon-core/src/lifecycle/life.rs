@@ -8,7 +8,7 @@
 use super::gossip::{self, GossipHandle};
 use super::resources::Resources;
 use super::startup::{self, OpenedReplica, Plugins};
-use crate::config::{Config, Promotion};
+use crate::config::{Config, Origin, Promotion};
 use crate::error::{ConfigError, Error};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::watch::Hub;
@@ -19,10 +19,11 @@ use crate::raft::{self, Parts};
 use crate::runtime;
 use crate::storage::StorageEngine;
 use crate::storage::identity::DataDir;
-use crate::tasks::compaction;
-use crate::tasks::disk_space;
-use crate::tasks::integrity;
 use crate::tasks::membership::{self, Departure};
+use crate::tasks::{
+    compaction, dead_members, disk_space, integrity, leadership, other_clusters, stale_watches,
+    warnings,
+};
 use crate::transport::Transport;
 use crate::types::Member;
 use futures_util::future::BoxFuture;
@@ -187,6 +188,7 @@ impl Life {
         let orderly = requested(&mut self.stop).await == StopMode::Orderly;
         if orderly {
             running.replica.step_down("shutting down").await;
+            running.replica.finish_commands().await;
         }
         let result = running.replica.stop(orderly).await;
         (cause, result)
@@ -251,7 +253,13 @@ impl Life {
         let parts = Parts { myself, storage, transport, config: config.clone() };
         let (replica, changes) = raft::start(parts).await?;
         let created_cluster = identity.created_cluster();
-        if created_cluster && replica.is_pristine() {
+        let initializes = created_cluster && replica.is_pristine();
+        let directory = directory.map(Arc::new);
+        if let Origin::Members(listed) = &config.origin {
+            let is_alone = initializes || replica.voter_count() == 1;
+            other_clusters::start(&replica, listed, directory.clone(), is_alone).await;
+        }
+        if initializes {
             if directory.is_some() && config.listen.is_some() {
                 let claimed = replica.claimed_elsewhere();
                 if let Ok(cause) = tokio::time::timeout(claims::CLAIMED_WITHIN, claimed).await {
@@ -263,10 +271,11 @@ impl Life {
         }
         replica.spawn(membership::serve(replica.clone(), changes, member.clone()));
         replica.spawn(compaction::run(replica.clone(), config.history));
-        let directory = directory.map(Arc::new);
         integrity::start(&replica, &config, quarantine, directory.as_ref());
         replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
-        replica.spawn(disk_space::yield_leadership(replica.clone(), config.sync_p99_max));
+        replica.spawn(leadership::run(replica.clone(), config.clone()));
+        replica.spawn(dead_members::run(replica.clone(), config.clone()));
+        replica.spawn(warnings::run(replica.clone(), config.clone()));
         let promote = config.promotion == Promotion::Auto;
         let known = config.origin.addresses().iter().filter(|one| **one != member.peer_address);
         let addresses: Vec<String> = known.cloned().chain(addresses).collect();
@@ -275,30 +284,40 @@ impl Life {
         let announced = membership::announce(replica.clone(), nonce, announced, promote, addresses);
         let hub = Hub::new(replica.reader().clone());
         replica.spawn(hub.clone().run());
-        let (watched, quarantined) = (replica.clone(), directory.clone());
-        let ended = Box::pin(async move {
-            tokio::select! {
-                fault = watched.faulted() => fault,
-                departure = announced => match departure {
-                    Departure::Removed => Error::Removed { id: watched.id() },
-                    Departure::Duplicate(other) => watched.halt_as_duplicate(&other).await,
-                },
-                halt_order = integrity::must_halt(&watched) => {
-                    integrity::quarantine(&watched, quarantined, halt_order).await
-                }
-                cause = users_without_secret(&watched), if config.admits_any_peer() => {
-                    watched.stop_core().await;
-                    cause
-                }
-                cause = watched.claimed_elsewhere(), if created_cluster => {
-                    // No other node may join this cluster any more.
-                    watched.stop_core().await;
-                    cause
-                }
-            }
-        });
+        replica.spawn(stale_watches::run(replica.clone(), hub.clone()));
+        let ended =
+            Box::pin(ended(replica.clone(), config, directory.clone(), created_cluster, announced));
         let running = Arc::new(RunningReplica { replica, member, hub, gossip });
         Ok(StartedReplica { running, directory, ended })
+    }
+}
+
+/// Waits until the replica has halted or was removed, and returns the cause.
+async fn ended(
+    replica: Arc<Replica>,
+    config: Arc<Config>,
+    directory: Option<Arc<DataDir>>,
+    created_cluster: bool,
+    departure: impl Future<Output = Departure>,
+) -> Error {
+    tokio::select! {
+        fault = replica.faulted() => fault,
+        departure = departure => match departure {
+            Departure::Removed => Error::Removed { id: replica.id() },
+            Departure::Duplicate(other) => replica.halt_as_duplicate(&other).await,
+        },
+        halt_order = integrity::must_halt(&replica) => {
+            integrity::quarantine(&replica, directory, halt_order).await
+        }
+        cause = users_without_secret(&replica), if config.admits_any_peer() => {
+            replica.stop_core().await;
+            cause
+        }
+        cause = replica.claimed_elsewhere(), if created_cluster => {
+            // No other node may join this cluster any more.
+            replica.stop_core().await;
+            cause
+        }
     }
 }
 

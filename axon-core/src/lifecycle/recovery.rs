@@ -45,8 +45,8 @@ const CACHE_BYTES: usize = 16 << 20;
 /// The directory in which the new replica is built.
 const RECOVERING: &str = "recovering";
 /// The files of a replica besides those of its storage engine.
-const OWN_FILES: [&str; 6] =
-    ["identity", "identity.new", "joining", "joining.new", "making", "quarantine"];
+const OWN_FILES: [&str; 7] =
+    ["identity", "identity.new", "joining", "joining.new", "making", "quarantine", "clusters"];
 
 /// A replica found in a directory.
 #[derive(Debug, Clone, PartialEq)]

@@ -182,7 +182,9 @@ pub(crate) async fn transport(
         (Some(transport), _) => Ok(transport),
         #[cfg(feature = "tcp")]
         (None, Some(listen)) => {
-            Ok(Arc::new(TcpTransport::bind(listen, config.secret.as_ref()).await?))
+            let file = config.data_dir.as_ref().map(|path| path.join(identity::ADDRESSES));
+            let transport = TcpTransport::bind(listen, config.secret.as_ref()).await?;
+            Ok(Arc::new(transport.with_address_file(file)))
         }
         #[cfg(not(feature = "tcp"))]
         (None, Some(_)) => {

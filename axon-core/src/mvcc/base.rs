@@ -4,10 +4,11 @@
 //! committed together with the rows that they describe, and read from the same view. Either all four
 //! exist, or nothing was ever applied and the engine is empty.
 
-use super::row_checksums::{Totals, seal, unseal};
+use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use super::verify::verify;
+use crate::access::{Access, Item};
 use crate::machine::rows::{Reader, put_varint};
-use crate::machine::{Metadata, StateMachine, corrupt, leases, nodes::Joiners};
+use crate::machine::{Metadata, StateMachine, access, corrupt, leases, nodes::Joiners};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
 use crate::types::{LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -135,6 +136,27 @@ impl Summary {
         let result = change(&mut summary)?;
         store.commit(&mut summary.rows().into_iter())?;
         Ok(result)
+    }
+
+    /// Returns the users, roles and tokens of the state in `store`, which no replica has open. With `drop_tokens` it
+    /// removes the tokens first; if that is interrupted, the state must be created again.
+    pub(crate) fn restore_access(store: &dyn StateStore, drop_tokens: bool) -> Result<Access> {
+        let (base, machine) = load(store.view()?, false)?;
+        let mut restored = Access::clone(&machine.access);
+        let Some(mut summary) = Self::read(&*base.view)?.filter(|_| drop_tokens) else {
+            return Ok(restored);
+        };
+        let (space, mut hasher, mut changes) = (Space::Sessions, RowHasher::default(), Vec::new());
+        for digest in std::mem::take(&mut restored.tokens).into_keys() {
+            let key = access::key(&Item::Token(digest));
+            let row =
+                base.get(space, &key)?.ok_or_else(|| corrupt("a token", "its row is missing"))?;
+            summary.totals.remove(&mut hasher, space, &key, &row);
+            changes.push(RowChange { space, key, value: None });
+        }
+        store.commit(&mut changes.into_iter())?;
+        store.commit(&mut summary.rows().into_iter())?;
+        Ok(restored)
     }
 }
 

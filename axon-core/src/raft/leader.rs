@@ -35,6 +35,8 @@ use tokio::time::Instant;
 const REPLY_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// How long the leader waits for the results of a forwarded batch.
 const FORWARDED_DEADLINE: Duration = Duration::from_secs(10);
+/// How often a request to the leader checks that it is still the leader.
+const LEADER_INTERVAL: Duration = Duration::from_millis(50);
 /// A write with a trace id is logged as slow after this time.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(1);
 
@@ -72,6 +74,16 @@ impl LeaderClient {
 
     pub(crate) fn is_leader(&self) -> bool {
         self.leader() == Some(Leader::Here)
+    }
+
+    /// Waits until another replica than `leader` is known to lead.
+    pub(crate) async fn replaced(&self, leader: &Leader) {
+        loop {
+            tokio::time::sleep(LEADER_INTERVAL).await;
+            if self.leader().is_some_and(|current| current != *leader) {
+                return;
+            }
+        }
     }
 
     /// Returns the current term.
@@ -126,6 +138,10 @@ impl LeaderClient {
 
     async fn append(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
         let count = commands.len();
+        // Their callers then learn that they were not applied, instead of getting an unknown outcome.
+        if !self.peers.is_acknowledged() {
+            return vec![Proposed::NotLeader; count];
+        }
         let entries = packed::pack(&commands);
         let counts: Vec<usize> = entries.iter().map(|entry| packed::count(entry)).collect();
         assert_eq!(counts.iter().sum::<usize>(), count, "packing loses or adds commands");

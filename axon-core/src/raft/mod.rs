@@ -10,9 +10,10 @@
 //! * A node id is never used twice.
 //!
 //! Lowest first: [`engine`] adapts openraft to Axon's storage, and [`peers`] to its transport. [`health`] knows whether
-//! this replica can serve. [`leader`], [`proposer`], [`read_index`] and [`lease`] are the paths of requests.
-//! [`replica`] connects them all, and a [`session`] numbers the commands that are proposed through it.
+//! this replica can serve. [`leader`], [`proposer`], [`read_index`] and [`lease`] are the paths of requests,
+//! and [`election`] has the timers. [`replica`] connects them all, and a [`session`] numbers the commands that are proposed through it.
 
+mod election;
 pub(crate) mod engine;
 pub(crate) mod health;
 pub(crate) mod leader;

@@ -9,6 +9,7 @@
 
 use super::leader::{Leader, LeaderClient};
 use super::peers::message::{self, BatchTraces, Proposed};
+use super::peers::timing::Overlap;
 use crate::error::{Error, ErrorOutcome, TransportError};
 use crate::machine::commands::Outcome;
 use crate::runtime;
@@ -26,7 +27,7 @@ use tokio::time::Instant;
 const BATCH_COMMANDS_MAX: usize = message::FORWARDED_MAX;
 /// Bytes of commands in one batch, unless a single command is larger.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Batches in flight. With more, batches are smaller and cost more; with fewer, the next batch waits for a
+/// Batches in flight on a fast network. With more, batches are smaller and cost more; with fewer, the next batch waits for a
 /// round trip that it could share.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 /// The pause before a command that found no leader is sent again.
@@ -39,6 +40,7 @@ pub(crate) struct Proposer {
     queue: mpsc::UnboundedSender<PendingCommand>,
     /// One permit per byte of commands in flight.
     bytes: Arc<Semaphore>,
+    bytes_max: usize,
     leader_client: Arc<LeaderClient>,
 }
 
@@ -60,7 +62,15 @@ impl Proposer {
     pub(crate) fn start(leader_client: Arc<LeaderClient>, inflight_bytes_max: usize) -> Self {
         let (queue, pending) = mpsc::unbounded_channel();
         runtime::spawn(dispatch(leader_client.clone(), pending));
-        Self { queue, bytes: Arc::new(Semaphore::new(inflight_bytes_max)), leader_client }
+        let bytes = Arc::new(Semaphore::new(inflight_bytes_max));
+        Self { queue, bytes, bytes_max: inflight_bytes_max, leader_client }
+    }
+
+    /// Waits until no command is in flight.
+    pub(crate) async fn idle(&self) {
+        while self.bytes.available_permits() < self.bytes_max {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
     }
 
     /// Proposes an encoded command and returns its outcome.
@@ -106,6 +116,7 @@ async fn dispatch(
     // Commands for the next batch.
     let mut next = Vec::new();
     let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT_MAX));
+    let overlap = Overlap::new();
     let mut retry = tokio::time::interval(RETRY_INTERVAL);
     retry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -152,10 +163,13 @@ async fn dispatch(
                 next.extend(batch);
                 continue;
             };
+            let (peers, overlap) = (leader_client.peers.clone(), overlap.clone());
             let (leader_client, retry) = (leader_client.clone(), retry_sender.clone());
-            let sender = BatchSender { leader_client, retry, _slot: slot };
-            let leader = leader.clone();
-            runtime::spawn(async move { sender.send(leader, batch).await });
+            let sending = BatchSender { leader_client, retry }.send(leader.clone(), batch);
+            runtime::spawn(async move {
+                overlap.run(peers.timing(), sending).await;
+                drop(slot);
+            });
         }
     }
 }
@@ -223,11 +237,10 @@ impl PendingCommand {
 struct BatchSender {
     leader_client: Arc<LeaderClient>,
     retry: mpsc::UnboundedSender<PendingCommand>,
-    _slot: OwnedSemaphorePermit,
 }
 
 impl BatchSender {
-    async fn send(&self, leader: Leader, mut batch: Vec<PendingCommand>) {
+    async fn send(self, leader: Leader, mut batch: Vec<PendingCommand>) {
         tracing::trace!(target: "axon_steps", commands = batch.len(), "batch formed");
         assert!(batch.len() <= BATCH_COMMANDS_MAX, "the leader would reject so many commands");
         let deadline = batch.iter().map(|pending| pending.deadline).max();
@@ -246,6 +259,10 @@ impl BatchSender {
                 results = &mut attempt => break results,
                 // Nothing can be committed now, but what was sent may still be committed later.
                 () = self.leader_client.peers.quorum_lost() => break Err(true),
+                // A leader that is cut off never answers.
+                () = self.leader_client.replaced(&leader), if leader != Leader::Here => {
+                    break Err(true);
+                }
                 () = tokio::time::sleep_until(next_deadline) => self.expire(&mut batch),
             }
         };

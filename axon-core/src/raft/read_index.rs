@@ -6,6 +6,7 @@
 
 use super::leader::{Leader, LeaderClient};
 use super::peers::message::{Reply, Request};
+use super::peers::timing::Overlap;
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime;
 use crate::types::LogIndex;
@@ -17,10 +18,8 @@ use tokio::time::Instant;
 
 /// How often a round lets other tasks run before it begins, as long as they add reads.
 const YIELDS_MAX: usize = 4;
-/// How long a round may take before its reads join a new one.
+/// How long a round may take on a fast network before it is repeated.
 const ROUND_DEADLINE: Duration = Duration::from_millis(500);
-/// How often a round checks that the leader has not changed.
-const LEADER_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a round that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -76,41 +75,49 @@ impl ReadIndex {
     }
 }
 
-/// Runs one round at a time: a round costs as much as many reads, and concurrent ones would each serve fewer.
+/// Runs one round at a time on a fast network: a round costs as much as many reads, and concurrent ones would each
+/// serve fewer.
 async fn run_rounds(
     leader_client: Arc<LeaderClient>,
     applied: watch::Receiver<LogIndex>,
     mut reads: mpsc::UnboundedReceiver<PendingRead>,
 ) {
-    let (counters, mut waiting) = (&leader_client.counters, Vec::new());
-    while !waiting.is_empty() || reads.recv_many(&mut waiting, usize::MAX).await > 0 {
+    let (overlap, mut waiting) = (Overlap::new(), Vec::new());
+    while reads.recv_many(&mut waiting, usize::MAX).await > 0 {
         collect(&mut reads, &mut waiting).await;
+        let serving = serve(leader_client.clone(), applied.clone(), std::mem::take(&mut waiting));
+        overlap.run(leader_client.peers.timing(), serving).await;
+    }
+}
+
+/// Repeats a round until each of the `waiting` reads has its index, or has failed.
+async fn serve(
+    leader_client: Arc<LeaderClient>,
+    applied: watch::Receiver<LogIndex>,
+    mut waiting: Vec<PendingRead>,
+) {
+    let counters = &leader_client.counters;
+    let index = loop {
         counters.read_index_rounds.fetch_add(1, Ordering::Relaxed);
         match run_round(&leader_client).await {
-            Ok(index) => {
-                counters.linearizable_reads.fetch_add(waiting.len() as u64, Ordering::Relaxed);
-                let is_applied = *applied.borrow() >= index;
-                for read in waiting.extract_if(.., |read| is_applied || !read.wait_applied) {
-                    read.finish(Ok(index));
-                }
-                if !waiting.is_empty() {
-                    let behind = std::mem::take(&mut waiting);
-                    runtime::spawn(finish_when_applied(
-                        leader_client.clone(),
-                        applied.clone(),
-                        behind,
-                        index,
-                    ));
-                }
-            }
+            Ok(index) => break index,
             Err(RoundError::Fatal(error)) => {
-                waiting.drain(..).for_each(|read| read.finish(Err(error.clone())));
+                return waiting.into_iter().for_each(|read| read.finish(Err(error.clone())));
             }
-            Err(RoundError::Retry) => {
-                fail_expired(&leader_client, &mut waiting);
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
+            Err(RoundError::Retry) => fail_expired(&leader_client, &mut waiting),
         }
+        if waiting.is_empty() {
+            return;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    };
+    counters.linearizable_reads.fetch_add(waiting.len() as u64, Ordering::Relaxed);
+    let is_applied = *applied.borrow() >= index;
+    for read in waiting.extract_if(.., |read| is_applied || !read.wait_applied) {
+        read.finish(Ok(index));
+    }
+    if !waiting.is_empty() {
+        runtime::spawn(finish_when_applied(leader_client, applied, waiting, index));
     }
 }
 
@@ -128,20 +135,13 @@ async fn collect(reads: &mut mpsc::UnboundedReceiver<PendingRead>, waiting: &mut
 /// Asks once for the index that reads must wait for.
 async fn run_round(leader_client: &LeaderClient) -> Result<LogIndex, RoundError> {
     let leader = leader_client.leader().ok_or(RoundError::Retry)?;
-    let deadline = runtime::now() + ROUND_DEADLINE;
-    let given_up = async {
-        loop {
-            tokio::time::sleep(LEADER_INTERVAL).await;
-            if runtime::now() >= deadline || leader_client.leader().as_ref() != Some(&leader) {
-                return;
-            }
-        }
-    };
+    let deadline = leader_client.peers.timing().deadline(ROUND_DEADLINE);
+    let given_up = tokio::time::timeout(deadline, leader_client.replaced(&leader));
     tokio::select! {
         biased;
         index = read_index(leader_client, &leader) => index,
         () = leader_client.peers.quorum_lost() => Err(RoundError::Retry),
-        () = given_up => Err(RoundError::Retry),
+        _ = given_up => Err(RoundError::Retry),
     }
 }
 

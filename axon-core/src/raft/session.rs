@@ -88,6 +88,7 @@ impl Session {
         command: Command,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
+        replica.check_split_brain()?;
         let overloaded = Error::Overloaded { retry_after: OVERLOAD_RETRY };
         let _permit = self.permits.try_acquire().map_err(|_| overloaded)?;
         let mut command = LoggedCommand::repeatable(command);

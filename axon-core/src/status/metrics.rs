@@ -1,6 +1,6 @@
 //! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to `/metrics`.
 
-use super::{Histogram, PeerStatus, Status, Transfers};
+use super::{Histogram, PeerStatus, Status, Transfers, WarningKind};
 use crate::types::Revision;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -141,6 +141,7 @@ impl Metrics {
         let mut list = List(Vec::with_capacity(64));
         if let Some(status) = &self.status {
             list.replica(status);
+            list.warnings(status);
             list.peers(&status.peers);
         }
         list.log_and_state(self);
@@ -251,12 +252,27 @@ impl List {
         }
     }
 
+    fn warnings(&mut self, status: &Status) {
+        for kind in WarningKind::ALL {
+            let help = "1 while the status has a warning of this kind.";
+            let is_raised = status.warnings.iter().any(|warning| warning.kind == kind);
+            let labels = vec![("kind", kind.as_str().to_owned())];
+            self.add("axon_warning", help, labels, MeasuredValue::Gauge(is_raised.number()));
+        }
+    }
+
     fn peers(&mut self, peers: &[PeerStatus]) {
         let label = |peer: &PeerStatus| vec![("peer", peer.id.to_string())];
         for peer in peers {
             let help = "1 if this replica can reach the member.";
             let alive = MeasuredValue::Gauge(peer.alive.number());
             self.add("axon_peer_alive", help, label(peer), alive);
+        }
+        for peer in peers {
+            let Some(round_trip) = peer.round_trip else { continue };
+            let help = "Round trip to the member: the upper quartile of recent pings.";
+            let seconds = MeasuredValue::Gauge(round_trip.as_secs_f64());
+            self.add("axon_peer_round_trip_seconds", help, label(peer), seconds);
         }
         for peer in peers {
             let Some(lag) = peer.lag else { continue };

@@ -123,8 +123,54 @@ pub struct Status {
     pub sync_p99: Duration,
     /// The space on its disk; `None` if it is not monitored, as in memory.
     pub disk: Option<DiskStatus>,
+    /// What an operator should attend to, at most one of each kind.
+    pub warnings: Vec<Warning>,
     /// Why it has halted, if it has.
     pub halted: Option<String>,
+}
+
+/// A condition that an operator should attend to. It lasts until its cause is gone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Warning {
+    /// Its kind.
+    pub kind: WarningKind,
+    /// A description for people, with the remedy.
+    pub text: String,
+}
+
+/// The kind of a [`Warning`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WarningKind {
+    /// Silent leaders were replaced several times within a minute.
+    RepeatedElections,
+    /// The quorum is lost, or will be if one more voter fails.
+    NoFaultTolerance,
+    /// The membership differs from this replica's settings, such as its list of members.
+    MembershipDiffers,
+    /// A listed member belongs to another cluster.
+    OtherCluster,
+}
+
+impl WarningKind {
+    pub(crate) const ALL: [Self; 4] = [
+        Self::RepeatedElections,
+        Self::NoFaultTolerance,
+        Self::MembershipDiffers,
+        Self::OtherCluster,
+    ];
+
+    /// Returns the name shown to people and programs.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::RepeatedElections => "repeated_elections",
+            Self::NoFaultTolerance => "no_fault_tolerance",
+            Self::MembershipDiffers => "membership_differs",
+            Self::OtherCluster => "other_cluster",
+        }
+    }
 }
 
 /// The space on the disk of a replica's data directory.
@@ -185,6 +231,10 @@ pub struct PeerStatus {
     pub last_contact: Option<Duration>,
     /// How far its wall clock was ahead of this replica's then, in milliseconds; negative if it was behind.
     pub clock_offset_millis: Option<i64>,
+    /// The round trip to it: the upper quartile of the latest pings. `None` until it is measured.
+    pub round_trip: Option<Duration>,
+    /// Why it cannot be reached. It may still be alive on a connection that was opened earlier.
+    pub error: Option<String>,
 }
 
 /// A member, as seen by this replica.

@@ -32,8 +32,8 @@ pub struct LeaseStatus {
 
 /// Grants, revokes and keeps leases alive. Created by [`Store::leases`].
 ///
-/// A lease ends when it is revoked, or was not kept alive for its time to live, but never earlier: a change of
-/// leader gives it its full time again. Then the keys that are attached to it are removed under one revision.
+/// A lease ends when it is revoked, or was not kept alive for its time to live, but never earlier: the time
+/// without a leader does not count. Then the keys that are attached to it are removed under one revision.
 /// (Only a lease with more than 10,000 keys, or 16 MiB of them, takes several.)
 ///
 /// ```

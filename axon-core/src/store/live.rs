@@ -31,6 +31,8 @@ type Map<T> = BTreeMap<Bytes, Arc<T>>;
 /// * Reads do not wait and cost nanoseconds. They return what this replica has applied, as
 ///   [`Local`](super::ReadConsistency::Local) reads do; [`barrier`](Self::barrier) waits for a revision.
 /// * A new value that cannot be decoded is logged as a warning, and the former value stays.
+/// * While its replica is cut off, the values remain, and [`readiness`](Self::readiness) says that they may be stale.
+///   The view catches up by itself afterwards.
 /// * It keeps the replica running, like a [`Store`]. When the replica stops, the values remain.
 pub struct Live<T> {
     view: Arc<LiveState<T>>,
@@ -50,8 +52,8 @@ struct LiveProgress {
     revision: Revision,
     /// The last revision that changed the view.
     changed: Revision,
-    /// Why the view is no longer updated.
-    ended: Option<Error>,
+    /// Why the view is not updated: for a while if the error is retryable, otherwise for good.
+    interrupted: Option<Error>,
 }
 
 impl<T> Clone for Live<T> {
@@ -80,7 +82,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     ) -> Result<Self, Error> {
         let source = Source { store: store.clone(), range, prefix, decode };
         let (watcher, map, revision) = source.read(|_, error| Err(error)).await?;
-        let position = LiveProgress { revision, changed: revision, ended: None };
+        let position = LiveProgress { revision, changed: revision, interrupted: None };
         let view =
             Arc::new(LiveState { map: RwLock::new(map), position: watch::Sender::new(position) });
         let following = store.runtime().spawn(source.follow(watcher, view.clone()));
@@ -117,6 +119,14 @@ impl<T> Live<T> {
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.view.position.borrow().revision
+    }
+
+    /// Returns `Ok` while the view follows the store.
+    ///
+    /// # Errors
+    /// Why its values may be stale: the replica has been without a leader for some seconds, or has stopped.
+    pub fn readiness(&self) -> Result<(), Error> {
+        self.view.position.borrow().interrupted.clone().map_or(Ok(()), Err)
     }
 
     /// Waits until the view has everything up to `revision`, such as a write's. That takes up to 100 ms if the
@@ -162,9 +172,10 @@ impl<T> Live<T> {
         reached: impl Fn(&LiveProgress) -> bool,
     ) -> Result<LiveProgress, Error> {
         let mut position = self.view.position.subscribe();
-        let found = position.wait_for(|now| reached(now) || now.ended.is_some()).await;
+        let has_ended = |now: &LiveProgress| now.interrupted.as_ref().is_some_and(is_final);
+        let found = position.wait_for(|now| reached(now) || has_ended(now)).await;
         let found = found.map_err(|_| Error::ShutDown)?.clone();
-        match &found.ended {
+        match &found.interrupted {
             Some(cause) if !reached(&found) => Err(cause.clone()),
             _ => Ok(found),
         }
@@ -180,9 +191,13 @@ impl<T> LiveState<T> {
     fn change(&self, revision: Revision, change: impl FnOnce(&mut Map<T>)) {
         change(&mut self.map.write().unwrap_or_else(PoisonError::into_inner));
         self.position.send_modify(|position| {
-            (position.revision, position.changed) = (revision, revision);
+            *position = LiveProgress { revision, changed: revision, interrupted: None };
         });
     }
+}
+
+fn is_final(cause: &Error) -> bool {
+    !cause.is_retryable()
 }
 
 /// Where a view comes from.
@@ -225,10 +240,15 @@ impl<T: Send + Sync + 'static> Source<T> {
     /// Applies all changes to `view` until the replica stops.
     async fn follow(self, mut watcher: Watcher, view: Arc<LiveState<T>>) {
         loop {
-            let cause = self.apply_all(&mut watcher, &view).await;
+            let mut cause = self.apply_all(&mut watcher, &view).await;
             let (next, map, revision) = loop {
-                if let Some(cause) = cause.as_ref().filter(|cause| !cause.is_retryable()) {
-                    return view.position.send_modify(|now| now.ended = Some(cause.clone()));
+                if let Some(cause) = cause {
+                    let has_ended = is_final(&cause);
+                    view.position.send_modify(|now| now.interrupted = Some(cause));
+                    if has_ended {
+                        return;
+                    }
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 let former = |key: &Bytes, error| {
                     tracing::warn!("{error}; keeping the previous value");
@@ -236,12 +256,7 @@ impl<T: Send + Sync + 'static> Source<T> {
                 };
                 match self.read(former).await {
                     Ok(read) => break read,
-                    Err(error) if error.is_retryable() => {
-                        tokio::time::sleep(RETRY_INTERVAL).await;
-                    }
-                    Err(error) => {
-                        return view.position.send_modify(|now| now.ended = Some(error));
-                    }
+                    Err(error) => cause = Some(error),
                 }
             };
             watcher = next;

@@ -32,6 +32,10 @@ pub struct Watch {
 /// nothing, and gets [`WatchEvent::Resync`] when the history is compacted beyond its position. The
 /// stream ends with an error when the replica stops; it does not keep the replica running. Drop it to
 /// end the watch. `next` is cancel safe: no event is lost.
+///
+/// It also ends, with a [retryable](Error::is_retryable) error, when the replica has been without a leader for three
+/// election timeouts (3 s by default), or takes no writes because of its disk. Resume [`from`](Watch::from) the next
+/// revision, here or on another replica. An ordinary election ends no watch.
 pub struct Watcher {
     feed: Feed,
     /// Dropped last: the feed's timers and reads use it.

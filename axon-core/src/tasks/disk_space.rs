@@ -1,7 +1,7 @@
-//! Reactions of a replica to a full, stalled or slow disk.
+//! Reactions of a replica to a full disk.
 //!
 //! One task checks the free space several times a second, and decides which writes are allowed
-//! (`raft/health/admission.rs` enforces it). Another transfers leadership when the disk is unfit for a leader.
+//! (`raft/health/admission.rs` enforces it). `leadership.rs` transfers leadership away from a full disk.
 //!
 //! * Below the watermark, a replica takes no commands as long as a majority of voters has space without it.
 //!   If there is no such majority, the leader rejects commands before they are in its log.
@@ -15,28 +15,18 @@
 
 use crate::config::Config;
 use crate::raft::health::admission::{SpaceLevel, WritePolicy};
+use crate::raft::peers::is_majority;
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::events::{EventKind, Events};
 use crate::storage::disk::DiskSpace;
 use crate::storage::space::Reserve;
 use crate::types::NodeId;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The interval between checks of the disk and the peers.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The pause before a leader with a full or stalled disk tries again to transfer leadership.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long syncs must be slow before the replica reacts.
-const SLOW_AFTER: Duration = Duration::from_secs(5);
-/// How long a write or sync of the log may take before the disk counts as stalled; or `sync_p99_max`, if it is
-/// longer.
-const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// The pause between two transfers because of slow syncs: leadership must not flap.
-const SLOW_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The thresholds of free space for a disk of one size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,135 +162,14 @@ fn among_voters(replica: &Replica, allowed: WritePolicy) -> WritePolicy {
 }
 
 /// Reports whether another replica answers and has disk space.
-fn has_space(replica: &Replica, id: NodeId) -> bool {
+pub(super) fn has_space(replica: &Replica, id: NodeId) -> bool {
     replica.peers().report(id).is_some_and(|report| report.is_alive() && !report.pong.disk_low)
-}
-
-/// Reports whether the voters for which `holds` is true are a majority; during a membership change, of both
-/// configurations.
-fn is_majority(configs: &[BTreeSet<u64>], holds: impl Fn(NodeId) -> bool) -> bool {
-    configs.iter().all(|voters| {
-        let holding = voters.iter().filter(|id| holds(NodeId(**id))).count();
-        holding > voters.len() / 2
-    })
-}
-
-/// Transfers leadership while this replica is the leader and its disk is full, stalled, or slower than
-/// `sync_p99_max`. Runs until the replica stops.
-pub(crate) async fn yield_leadership(replica: Arc<Replica>, sync_p99_max: Duration) {
-    let mut slow = SlowSyncs::default();
-    let (mut unfit_retry_at, mut slow_retry_at) = (runtime::now(), runtime::now());
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        let log = replica.log_metrics();
-        let is_stalled =
-            check_stall(&replica, Duration::from_micros(log.pending_micros), sync_p99_max);
-        let p99 = Duration::from_micros(log.sync_p99_micros);
-        let (lasts, started) = slow.update(p99 > sync_p99_max);
-        if started && !is_stalled {
-            let text = format!(
-                "slow disk: fsync p99 {} ms, limit {} ms",
-                p99.as_millis(),
-                sync_p99_max.as_millis()
-            );
-            replica.events().record(EventKind::DiskSlow, text);
-        }
-        if !replica.is_leader() {
-            continue;
-        }
-        let allowed = replica.admission().policy();
-        if (is_stalled || allowed.is_low() && !allowed.rejects_writes)
-            && runtime::now() >= unfit_retry_at
-        {
-            unfit_retry_at = runtime::now() + RETRY_INTERVAL;
-            let reason =
-                if is_stalled { "disk I/O is stalled" } else { "leader is low on disk space" };
-            if let Some(target) = most_complete(&replica) {
-                transfer_leadership(&replica, target, reason).await;
-            }
-        } else if lasts && runtime::now() >= slow_retry_at {
-            let Some((target, theirs)) = fastest(&replica, p99 / 2) else { continue };
-            slow_retry_at = runtime::now() + SLOW_RETRY_INTERVAL;
-            let reason = format!(
-                "fsync p99 is {} ms on the old leader, {} ms on the new one",
-                p99.as_millis(),
-                theirs.as_millis()
-            );
-            transfer_leadership(&replica, target, &reason).await;
-        }
-    }
-}
-
-/// Reports whether the disk is stalled, and records when that starts and ends.
-fn check_stall(replica: &Replica, pending: Duration, sync_p99_max: Duration) -> bool {
-    let is_stalled = pending > STALLED_AFTER.max(sync_p99_max);
-    let was_stalled = replica.admission().set_stalled(is_stalled);
-    if is_stalled && !was_stalled {
-        let text = format!(
-            "disk I/O is stalled: a log write has been pending for {} ms",
-            pending.as_millis()
-        );
-        replica.events().record(EventKind::DiskSlow, text);
-    } else if was_stalled && !is_stalled {
-        replica.events().record(EventKind::DiskBack, "disk I/O has resumed");
-    }
-    is_stalled
-}
-
-async fn transfer_leadership(replica: &Replica, target: NodeId, reason: &str) {
-    if let Err(error) = replica.transfer_leadership_to(target, reason).await {
-        tracing::warn!("leadership transfer to id {target} failed ({reason}): {error}");
-    }
-}
-
-/// Returns the other voters with a responsive disk that has space.
-fn candidates(replica: &Replica) -> impl Iterator<Item = NodeId> {
-    let voters = replica.members().into_iter().filter(|(_, _, voter)| *voter);
-    let answers = |id: NodeId| {
-        let sync = replica.peers().report(id).map(|report| report.pong.sync_p99_micros);
-        sync.is_some_and(|micros| Duration::from_micros(micros) < STALLED_AFTER)
-    };
-    let fit = move |id: &NodeId| *id != replica.id() && has_space(replica, *id) && answers(*id);
-    voters.map(|(id, ..)| id).filter(fit)
-}
-
-fn most_complete(replica: &Replica) -> Option<NodeId> {
-    candidates(replica).max_by_key(|id| replica.matched_index(*id))
-}
-
-/// Returns the voter with the shortest syncs, if they are shorter than `below`. Voters without recent syncs
-/// are ignored.
-fn fastest(replica: &Replica, below: Duration) -> Option<(NodeId, Duration)> {
-    let timed = candidates(replica).filter_map(|id| {
-        let micros = replica.peers().report(id)?.pong.sync_p99_micros;
-        Some((id, Duration::from_micros(micros)))
-    });
-    timed.filter(|(_, p99)| !p99.is_zero() && *p99 < below).min_by_key(|(_, p99)| *p99)
-}
-
-/// How long syncs have been slow.
-#[derive(Debug, Default)]
-struct SlowSyncs {
-    since: Option<Instant>,
-    reported: bool,
-}
-
-impl SlowSyncs {
-    /// Returns whether syncs have been slow for long, and whether this is the first time that it is reported.
-    fn update(&mut self, slow: bool) -> (bool, bool) {
-        if !slow {
-            *self = Self::default();
-            return (false, false);
-        }
-        let since = *self.since.get_or_insert_with(runtime::now);
-        let lasts = since.elapsed() >= SLOW_AFTER;
-        (lasts, lasts && !std::mem::replace(&mut self.reported, lasts))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     const MIB: u64 = 1 << 20;
 
@@ -360,18 +229,5 @@ mod tests {
         assert!(!is_majority(&configs, of(&[1, 2, 3])));
         assert!(is_majority(&configs[..1], of(&[1, 2])));
         assert!(!is_majority(&configs[..1], of(&[1, 4])));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_disk_is_slow_once_it_stays_slow() {
-        let mut slow = SlowSyncs::default();
-        assert_eq!(slow.update(true), (false, false));
-        tokio::time::advance(Duration::from_secs(4)).await;
-        assert_eq!(slow.update(true), (false, false));
-        assert_eq!(slow.update(false), (false, false), "a short delay is ignored");
-        assert_eq!(slow.update(true), (false, false));
-        tokio::time::advance(SLOW_AFTER).await;
-        assert_eq!(slow.update(true), (true, true));
-        assert_eq!(slow.update(true), (true, false), "it is reported once");
     }
 }

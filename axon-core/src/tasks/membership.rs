@@ -32,6 +32,7 @@
 //! A nonce is deleted before the change that it could undo, never after it. So no removed member can join
 //! again with its old nonce, and no voter counts as a joining node.
 
+use super::leadership::wants_to_lead;
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{AllocateNode, CLUSTER_VERSION, LoggedCommand, Outcome, SettleNode};
@@ -57,10 +58,8 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(250);
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval at which a leader checks whether the membership needs a repair.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(50);
-/// The timeout of a repair, after which it starts again.
+/// The timeout of a repair on a fast network, after which it starts again.
 const REPAIR_DEADLINE: Duration = Duration::from_secs(2);
-/// The most commands that a learner may lag behind to be promoted.
-const PROMOTION_LAG_MAX: usize = 1_000;
 /// How long a name is reserved for a joining node with a new id, until it announces itself.
 const NAME_RESERVED: Duration = Duration::from_secs(5);
 /// How long a leader waits for members that have not answered yet before it decides that they are dead;
@@ -165,17 +164,16 @@ impl MembershipRepair {
             let outcome = ErrorOutcome::NotApplied;
             return Err(Error::NoQuorum { alive, needed, voters, outcome });
         }
-        let late = Error::Timeout { waited: REPAIR_DEADLINE, outcome: ErrorOutcome::Unknown };
-        tokio::time::timeout(REPAIR_DEADLINE, self.repair_membership(replica))
-            .await
-            .unwrap_or(Err(late))?;
+        let waited = replica.deadline(REPAIR_DEADLINE);
+        let late = Error::Timeout { waited, outcome: ErrorOutcome::Unknown };
+        tokio::time::timeout(waited, self.repair_membership(replica)).await.unwrap_or(Err(late))?;
         self.repaired_term = Some(metrics.current_term);
         Ok(())
     }
 
     async fn repair_membership(&self, replica: &Replica) -> Result<(), Error> {
         // From here on, this replica has applied everything that its predecessors have done.
-        replica.bootstrap(REPAIR_DEADLINE).await?;
+        replica.bootstrap(replica.deadline(REPAIR_DEADLINE)).await?;
         while let Some(change) = self.next_repair(replica) {
             let leaves = |voters: &BTreeSet<u64>| !voters.contains(&replica.id().0);
             let done = match change {
@@ -214,6 +212,8 @@ async fn admit(
     replaces: bool,
 ) -> Decided {
     let JoinRequest { nonce, member } = join;
+    // A second voter would decide which of the clusters survives.
+    replica.check_split_brain().map_err(unavailable)?;
     if member.cluster_version < CLUSTER_VERSION {
         return Err(rejected(format!(
             "{} supports cluster version {}, this cluster uses {CLUSTER_VERSION}: start a newer Axon",
@@ -340,7 +340,8 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
     change_membership(replica, change).await.map(|()| Reply::Done)
 }
 
-/// Rejects the promotion of a learner that must not vote, or is not ready yet.
+/// Rejects the promotion of a learner that must not vote, or is unreachable. Its lag was checked before the request
+/// was queued.
 fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<(), Reply> {
     let name = &member.name;
     let Some(report) = replica.peers().report(id) else {
@@ -348,14 +349,8 @@ fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<()
     };
     if report.pong.promotion == Promotion::Never {
         return Err(rejected(format!(
-            "{name} is configured never to vote: start it with another promotion policy first"
+            "{name} is a read replica and never votes: restart it without that setting first"
         )));
-    }
-    let Some(lag) = replica.commands_behind(id) else {
-        return Err(unavailable(format!("{name} is catching up")));
-    };
-    if lag > PROMOTION_LAG_MAX {
-        return Err(unavailable(format!("{name} is {lag} commands behind and is catching up")));
     }
     if !report.is_alive() {
         return Err(unavailable(format!("{name} is unreachable")));
@@ -417,9 +412,12 @@ async fn check_quorum_without(
     if voters > 0 && alive >= needed {
         return Ok(());
     }
-    let reason = format!(
-        "without {name}, {alive} of {voters} voters are reachable, and {needed} are needed"
-    );
+    let reason = match voters {
+        0 => format!("{name} is the only voter"),
+        _ => format!(
+            "without {name}, {alive} of {voters} voters are reachable, and {needed} are needed"
+        ),
+    };
     Err(Reply::WouldLoseQuorum { reason, alive, needed, voters })
 }
 
@@ -435,7 +433,7 @@ async fn alive_of(replica: &Replica, ids: &[NodeId], enough: usize) -> Vec<NodeI
         let mut asked: FuturesUnordered<_> = silent.map(|id| peers.ping_member(id)).collect();
         loop {
             let alive: Vec<NodeId> = ids.iter().copied().filter(answers).collect();
-            if alive.len() >= enough || began.elapsed() >= ANSWERED_WITHIN {
+            if alive.len() >= enough || began.elapsed() >= replica.deadline(ANSWERED_WITHIN) {
                 return alive;
             }
             if asked.next().await.is_none() {
@@ -457,8 +455,13 @@ async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Decided {
     // During a membership change, the new voters.
     let voters = replica.configs().pop().unwrap_or_default();
     let others = voters.iter().copied().map(NodeId).filter(|id| *id != replica.id());
-    let candidates: Vec<NodeId> = others.filter(|id| to.is_none_or(|to| to == *id)).collect();
-    let candidates = alive_of(replica, &candidates, 1).await;
+    let (willing, reluctant): (Vec<NodeId>, Vec<NodeId>) = others
+        .filter(|id| to.is_none_or(|to| to == *id))
+        .partition(|id| wants_to_lead(replica, *id));
+    let mut candidates = alive_of(replica, &willing, 1).await;
+    if candidates.is_empty() {
+        candidates = alive_of(replica, &reluctant, 1).await;
+    }
     let target = candidates.into_iter().max_by_key(|id| replica.matched_index(*id));
     let target = target.ok_or_else(|| match to {
         Some(to) => rejected(format!("{to} is not a reachable voter")),
@@ -545,7 +548,10 @@ pub(crate) async fn ask_leader(
 async fn ask_peers(replica: &Replica, request: &Request, join_addresses: &[String]) -> Reply {
     let leader = replica.leader().map(|(id, member)| (id, member.peer_address));
     let members = replica.members().into_iter().map(|(id, member, _)| (id, member.peer_address));
-    let named = leader.into_iter().chain(members).chain(replica.join_requests().alive_members());
+    let mut named: Vec<_> = leader.into_iter().chain(members).collect();
+    // A dial to a machine that is gone takes until its deadline.
+    named.sort_by_key(|(id, _)| !replica.peers().is_alive(*id));
+    let named = named.into_iter().chain(replica.join_requests().alive_members());
     let named = named.map(|(id, address)| (Some(id), address));
     let mut targets: Vec<(Option<NodeId>, String)> =
         named.chain(join_addresses.iter().map(|address| (None, address.clone()))).collect();

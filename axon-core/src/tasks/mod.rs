@@ -1,6 +1,11 @@
 //! The background work of a running replica. Each task is started with the replica and ends with it.
 
 pub(crate) mod compaction;
+pub(crate) mod dead_members;
 pub(crate) mod disk_space;
 pub(crate) mod integrity;
+pub(crate) mod leadership;
 pub(crate) mod membership;
+pub(crate) mod other_clusters;
+pub(crate) mod stale_watches;
+pub(crate) mod warnings;

@@ -17,6 +17,8 @@
 pub(crate) mod certificate;
 #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "only tests inject faults"))]
 pub(crate) mod memory;
+#[cfg(feature = "tcp")]
+mod resolver;
 pub(crate) mod rpc;
 #[cfg(feature = "tcp")]
 pub(crate) mod secret;

@@ -14,6 +14,7 @@
 //!
 //! It does not reconnect or detect a silent peer: deadlines belong to the layers above.
 
+use super::resolver::Resolver;
 use super::secret::Secret;
 use super::tls::{self, Keys, Socket, Trust};
 use super::unauthenticated::Unauthenticated;
@@ -26,6 +27,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{Sink, stream};
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -64,6 +66,7 @@ const PREFIX_BYTES: usize = 4;
 /// A transport over TCP. Dropping it stops listening; open channels stay open.
 pub struct TcpTransport {
     local: SocketAddr,
+    resolver: Resolver,
     keys: watch::Sender<Arc<Keys>>,
     accepted: Mutex<mpsc::Receiver<Channel>>,
     /// `None` after `close`.
@@ -100,7 +103,12 @@ impl TcpTransport {
         };
         let listening = AbortOnDrop(runtime::spawn(accept_all(listener, Arc::new(acceptor))));
         let (accepted, listening) = (Mutex::new(accepted), Mutex::new(Some(listening)));
-        Ok(Self { local, keys, accepted, listening })
+        Ok(Self { local, resolver: Resolver::new(None), keys, accepted, listening })
+    }
+
+    /// Keeps the addresses of its peers' names in `file`, for a start while the name server is down.
+    pub(crate) fn with_address_file(self, file: Option<PathBuf>) -> Self {
+        Self { resolver: Resolver::new(file), ..self }
     }
 }
 
@@ -109,13 +117,16 @@ impl Transport for TcpTransport {
     async fn connect(&self, address: &str, _lane: Lane) -> Result<Channel, TransportError> {
         let current = self.keys.borrow().clone();
         let dialled = async {
-            let mut socket = TcpStream::connect(address).await?;
+            let mut socket = TcpStream::connect(&*self.resolver.resolve(address).await?).await?;
+            let resolved = socket.peer_addr()?;
             socket.set_nodelay(true)?;
             socket.write_all(&PREAMBLE).await?;
             let mut theirs = [0; PREAMBLE.len()];
             socket.read_exact(&mut theirs).await?;
             check_preamble(theirs)?;
-            current.connect(socket).await
+            let socket = current.connect(socket).await?;
+            self.resolver.worked(address, resolved).await;
+            Ok(socket)
         };
         match dialled.await.map_err(tls::error) {
             Ok(socket) => Ok(channel(socket, self.keys.subscribe())),

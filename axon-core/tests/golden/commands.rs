@@ -4,7 +4,8 @@
 //! ```text
 //! cluster nodes=3 [disks] [age=60s] [compare=10] [large]  creates a cluster, in memory or on disks; 1 is
 //!                              the leader. age: how long history is retained; compare: after how many
-//!                              revisions states are compared; large: the bases count as large
+//!                              revisions states are compared; large: the bases count as large;
+//!                              [remove_after=10s]: when unreachable members are removed
 //! put N k=v, delete N k        writes through N; [once=key]: with that idempotency key
 //! cas N k=v R                  writes through N if k was last changed by revision R
 //! fill N count                 writes that many keys through N
@@ -27,6 +28,7 @@
 //! members, term                [via=M]
 //! status [N ...]               every replica's own view
 //! events N [kind ...]          the events of N, of these kinds or all
+//! warnings N                   the warnings of N
 //! history [N ...]              how much history every replica retains
 //! wait leader [N ...]          those replicas, or all, agree on the leader
 //! wait any leader [N ...]      the same, without printing the leader
@@ -169,7 +171,7 @@ async fn one(world: &mut World, command: &str, place: &str) -> String {
             world.damage(words.number(1), words.word(2), words.number(3) as u8);
             String::new()
         }
-        "members" | "status" | "term" | "history" | "events" => view(world, &words),
+        "members" | "status" | "term" | "history" | "events" | "warnings" => view(world, &words),
         "wait" => wait(world, &words).await,
         "sleep" => {
             tokio::time::sleep(seconds(words.word(1))).await;
@@ -195,6 +197,7 @@ async fn create_cluster(world: &mut World, words: &Words<'_>) -> String {
     if let Some(revisions) = words.setting("compare") {
         world.compare_revisions = revisions.parse().unwrap();
     }
+    world.remove_after = words.setting("remove_after").map(seconds);
     world.large = words.flag("large");
     for number in 1..=count {
         let origin = if number == 1 { Origin::Init(None) } else { Origin::Join(vec![address(1)]) };
@@ -399,6 +402,11 @@ fn view(world: &World, words: &Words<'_>) -> String {
             let wanted = |kind: &str| words.plain.len() == 2 || words.flag(kind);
             let events = events.iter().filter(|event| wanted(event.kind.as_str()));
             let lines = events.map(|event| format!("{}: {}", event.kind.as_str(), event.text));
+            lines.collect::<Vec<_>>().join("\n")
+        }
+        "warnings" => {
+            let warnings = world.replica(words.number(1)).status().unwrap().warnings;
+            let lines = warnings.iter().map(|it| format!("{}: {}", it.kind.as_str(), it.text));
             lines.collect::<Vec<_>>().join("\n")
         }
         "history" => {

@@ -33,12 +33,14 @@ macro_rules! scripts {
 scripts! {
     a_copied_directory_does_not_run_next_to_the_original
     a_dead_member_is_replaced_under_its_name
+    a_dead_voter_is_removed_after_a_while
     a_deposed_leader_refuses_linearizable_reads
     a_follower_forwards_writes
     a_joining_node_retries_until_there_is_a_leader
     a_killed_replica_resumes_on_its_disks
     a_leader_removed_while_it_is_cut_off_is_notified
     a_leader_with_a_different_state_steps_down_and_halts
+    a_leader_without_a_quorum_does_not_hold_its_followers
     a_learner_is_promoted_when_it_has_caught_up
     a_learner_removed_before_its_promotion_is_notified
     a_lease_takes_its_keys_with_it
@@ -66,6 +68,7 @@ scripts! {
     leadership_is_transferred_on_request
     leases_outlive_their_leader
     quorum_loss_is_reported_immediately
+    repeated_elections_raise_a_warning
     states_without_a_majority_halt_all_replicas
     two_dead_members_with_one_name_are_replaced_together
     writes_continue_while_leadership_moves

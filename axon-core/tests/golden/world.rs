@@ -38,6 +38,8 @@ pub struct World {
     pub history: History,
     /// After how many revisions new replicas compare their states; 0: the default.
     pub compare_revisions: u64,
+    /// After how long new replicas remove a member that is unreachable.
+    pub remove_after: Option<Duration>,
     /// Whether the bases of new replicas count as too large to be scrubbed when they are opened.
     pub large: bool,
     engine: Arc<TrackingEngine>,
@@ -106,6 +108,7 @@ impl World {
             promotion,
             replace,
             history: self.history,
+            remove_after: self.remove_after,
             compare_revisions: match self.compare_revisions {
                 0 => Config::default().compare_revisions,
                 revisions => revisions,

@@ -174,6 +174,10 @@ pub const BUGS: [Bug; 15] = [
         name: "QuorumHalf",
         run,
         edits: &[Edit {
+            file: "raft/election.rs",
+            code: "matches!(reply, Ok(Reply::Vote(response)) if response.vote_granted)",
+            with: "(reply.is_err() && $BUG || $CODE)",
+        }, Edit {
             file: "raft/peers/network.rs",
             code: "self.ask(request, VOTE_DEADLINE).await",
             with: "(match $CODE {

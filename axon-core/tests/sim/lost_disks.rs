@@ -35,8 +35,8 @@ async fn play(seed: u64) -> Report {
     // Heartbeats and elections of idle replicas take most of the time.
     plan.config = fill!(Config {
         heartbeat_interval: Duration::from_millis(200),
-        election_timeout_min: Duration::from_millis(500),
-        election_timeout_max: Duration::from_secs(1)
+        election_timeout_min: Duration::from_millis(1_500),
+        election_timeout_max: Duration::from_secs(2)
     });
     let world = World::new(plan);
     let members: Vec<String> = (1..=REPLICAS).map(address).collect();

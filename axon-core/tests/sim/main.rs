@@ -142,14 +142,14 @@ fn nothing_is_lost_despite_faults() {
     assert!(reports.iter().all(|report| report.faults >= FAULTS_MIN));
 }
 
-#[test]
-fn leases_and_locks_hold_despite_faults() {
-    let (seeds, begun) = (seeds(SEEDS), Instant::now());
-    let reports = run_all(&seeds, run::run_with_lessees);
+/// Runs the requested seeds, or `usual` many, and checks that none has a violation.
+fn check_all(what: &str, usual: u64, run: fn(u64) -> Report) {
+    let begun = Instant::now();
+    let reports = run_all(&seeds(usual), run);
     let violations: Vec<u64> =
         reports.iter().filter(|one| one.failure.is_some()).map(|one| one.seed).collect();
     println!(
-        "{} seeds with leases and locks, {} faults, {} violations; in {:.1} s",
+        "{} seeds {what}, {} faults, {} violations; in {:.1} s",
         reports.len(),
         reports.iter().map(|one| one.faults).sum::<usize>(),
         violations.len(),
@@ -159,19 +159,18 @@ fn leases_and_locks_hold_despite_faults() {
 }
 
 #[test]
+fn leases_and_locks_hold_despite_faults() {
+    check_all("with leases and locks", SEEDS, run::run_with_lessees);
+}
+
+#[test]
 fn there_is_never_a_second_cluster() {
-    let (seeds, begun) = (seeds(LOST_DISKS_SEEDS), Instant::now());
-    let reports = run_all(&seeds, lost_disks::run);
-    let violations: Vec<u64> =
-        reports.iter().filter(|one| one.failure.is_some()).map(|one| one.seed).collect();
-    println!(
-        "{} seeds, {} disks lost, {} second clusters; in {:.1} s",
-        reports.len(),
-        reports.iter().map(|one| one.faults).sum::<usize>(),
-        violations.len(),
-        begun.elapsed().as_secs_f64(),
-    );
-    assert!(violations.is_empty(), "violations with the seeds {violations:?}");
+    check_all("with lost disks", LOST_DISKS_SEEDS, lost_disks::run);
+}
+
+#[test]
+fn a_distant_cluster_keeps_its_leader_and_loses_nothing() {
+    check_all("at a distance", 1, run::run_at_a_distance);
 }
 
 /// Without the flag the scheduler's own choices do not follow from the seed.

@@ -282,7 +282,7 @@ impl Nemesis {
     fn slow_network(&mut self) {
         let usual = self.world.plan.network;
         let faults = Faults {
-            delay_max: Duration::from_millis(1 + self.rng.below(150)),
+            delay_max: usual.delay_min + Duration::from_millis(1 + self.rng.below(200)),
             break_probability: [0.0, 0.01, 0.05][self.rng.below(3) as usize],
             ..usual
         };

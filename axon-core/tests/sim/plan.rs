@@ -96,6 +96,8 @@ pub struct Plan {
     pub config: Config,
     pub wal: WalConfig,
     pub network: Faults,
+    /// How long the clients work before the first fault. The leader must not change meanwhile.
+    pub undisturbed: Duration,
     weights: Vec<(FaultKind, u64)>,
 }
 
@@ -116,12 +118,12 @@ impl Plan {
             _ => History::default(),
         };
         let checkpoint_bytes = one_of(rng, &[2 << 10, 8 << 10, 32 << 10, 128 << 10]);
-        let election_timeout_min = millis(rng, 200, 400);
+        let election_timeout_min = millis(rng, 600, 1_200);
         let config = fill!(Config {
             history,
             request_timeout: millis(rng, 800, 2_500),
             election_timeout_min,
-            election_timeout_max: election_timeout_min * 2,
+            election_timeout_max: election_timeout_min * 4 / 3,
             log_cache_bytes: one_of(rng, &[2 << 10, 32 << 10, 1 << 20]),
             log_retention_bytes: one_of(rng, &[0, 0, 0, 64 << 10, 1 << 30]),
             checkpoint_bytes,
@@ -152,6 +154,7 @@ impl Plan {
                 break_probability: one_of(rng, &[0.0, 0.0, 0.001, 0.01]),
                 ..Faults::default()
             },
+            undisturbed: Duration::ZERO,
             weights: weights.into_iter().filter(|(_, weight)| *weight > 0).collect(),
         }
     }
@@ -159,6 +162,20 @@ impl Plan {
     /// Replaces all clients by some that use leases and locks.
     pub fn with_lessees(self) -> Self {
         Self { clients: 0, watchers: 0, lessees: 4, ..self }
+    }
+
+    /// Puts the replicas up to 400 ms apart, with a tenth of jitter.
+    pub fn at_a_distance(mut self, rng: &mut Rng) -> Self {
+        let any = millis(rng, 10, 400);
+        let round_trip = one_of(rng, &[any, any, Duration::from_millis(400)]);
+        let (delay_min, delay_max) = (round_trip * 9 / 20, round_trip * 11 / 20);
+        self.config.request_timeout += 6 * round_trip;
+        Self {
+            gap_max: self.gap_max + 4 * round_trip,
+            network: Faults { delay_min, delay_max, ..Faults::default() },
+            undisturbed: Duration::from_secs(15),
+            ..self
+        }
     }
 
     /// Returns the next kind of fault.

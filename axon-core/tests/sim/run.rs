@@ -80,12 +80,17 @@ fn runtime(seed: u64) -> tokio::runtime::Runtime {
 
 /// Runs `seed` with clients that read, write and watch.
 pub fn run(seed: u64) -> Report {
-    simulate(seed, |seed| play(seed, |plan| plan))
+    simulate(seed, |seed| play(seed, |plan, _| plan))
 }
 
 /// Runs `seed` with clients that use leases and locks.
 pub fn run_with_lessees(seed: u64) -> Report {
-    simulate(seed, |seed| play(seed, Plan::with_lessees))
+    simulate(seed, |seed| play(seed, |plan, _| plan.with_lessees()))
+}
+
+/// Runs `seed` with replicas that are far apart.
+pub fn run_at_a_distance(seed: u64) -> Report {
+    simulate(seed, |seed| play(seed, Plan::at_a_distance))
 }
 
 /// Runs `play` in a simulation that follows from `seed`.
@@ -109,9 +114,9 @@ pub fn simulate(seed: u64, play: impl AsyncFnOnce(u64) -> Report) -> Report {
     report
 }
 
-async fn play(seed: u64, adapt: fn(Plan) -> Plan) -> Report {
+async fn play(seed: u64, adapt: fn(Plan, &mut Rng) -> Plan) -> Report {
     let mut rng = Rng::new(seed);
-    let world = World::new(adapt(Plan::random(&mut rng)));
+    let world = World::new(adapt(Plan::random(&mut rng), &mut rng));
     let record = Record::new(world.trace.clone());
     let observer = Observer::new(world.clone());
     let mut report = Report { replicas: world.plan.replicas, ..Report::default() };
@@ -187,6 +192,7 @@ async fn drive(
             progress
         })
         .collect();
+    check_undisturbed(world).await;
     let mut nemesis = Nemesis::new(world.clone(), Rng::new(rng.next_u64()), voted);
     nemesis.run().await;
     report.faults = nemesis.faults;
@@ -212,6 +218,20 @@ async fn drive(
     }
     if let Some(revision) = finish::wait_until_equal(world).await {
         finish::wait_for_watchers(world, &final_reader, &watchers, revision).await;
+    }
+}
+
+/// Checks that there is no election before the first fault.
+async fn check_undisturbed(world: &World) {
+    let term = || {
+        let statuses = world.running().into_iter().filter_map(|it| it.cluster.status().ok());
+        statuses.map(|status| status.term).max()
+    };
+    let before = term();
+    tokio::time::sleep(world.plan.undisturbed).await;
+    if term() != before {
+        let text = format!("without a fault, the term rose from {before:?} to {:?}", term());
+        world.fail("stable leader", text);
     }
 }
 

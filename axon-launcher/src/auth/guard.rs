@@ -109,9 +109,9 @@ impl Guard {
     pub fn new(access: &Access, own: &AccessToken, supervisor: Supervisor) -> Self {
         let accepted = access.token().into_iter().chain([own]).map(|it| it.token.clone()).collect();
         let hosts = match access {
-            Access::Loopback => Hosts::Loopback(None),
+            Access::Loopback => Hosts::Loopback(Vec::new()),
             Access::Token(_) => Hosts::Any,
-            Access::Anyone => Hosts::Addresses(None),
+            Access::Anyone => Hosts::Addresses(Vec::new()),
         };
         Self {
             hosts,

@@ -271,7 +271,7 @@ pub(crate) mod tests {
             change(site.1.get_mut("node1").unwrap(), |status| {
                 let (id, last_contact_ms) = (NodeId(9), None);
                 status.voters.push(id);
-                status.peers = vec![Peer { id, matched: None, lag: None, alive, last_contact_ms }];
+                status.peers = vec![Peer { id, alive, last_contact_ms, ..Peer::default() }];
             });
             let got = of(&site);
             assert_eq!((got.health, got.voters[3].as_str()), (health, "#9"));

@@ -7,7 +7,7 @@
 //!   `Origin` one for which `Sec-Fetch-Site` reports another site. A link may still be followed: the other page cannot
 //!   read where it leads.
 //! * It can point its own host name to the node's address (DNS rebinding) and thereby become the same origin.
-//!   So without a token `Host` must be an address, `localhost` or the advertised host; if only this machine can
+//!   So without a token `Host` must be an address, `localhost` or one of its public hosts; if only this machine can
 //!   connect, an address of this machine. With a token any name is accepted, because such a page does not know the
 //!   token; a proxy may be in front.
 //! * It can display what it receives. Values are arbitrary bytes, so every response forbids the browser to
@@ -121,19 +121,19 @@ impl fmt::Debug for Token {
 pub enum Hosts {
     /// Any: a token protects the server.
     Any,
-    /// IP addresses, `localhost` and this name, if there is one.
-    Addresses(Option<String>),
-    /// Loopback addresses, `localhost` and this name, if there is one.
-    Loopback(Option<String>),
+    /// IP addresses, `localhost` and these names.
+    Addresses(Vec<String>),
+    /// Loopback addresses, `localhost` and these names.
+    Loopback(Vec<String>),
 }
 
 impl Hosts {
     /// Returns the rule of a node. `local`: whether only this machine can connect.
-    pub(crate) fn of_node(has_token: bool, local: bool, advertised_host: Option<String>) -> Self {
+    pub(crate) fn of_node(has_token: bool, local: bool, public_hosts: Vec<String>) -> Self {
         match (has_token, local) {
             (true, _) => Self::Any,
-            (false, true) => Self::Loopback(advertised_host),
-            (false, false) => Self::Addresses(advertised_host),
+            (false, true) => Self::Loopback(public_hosts),
+            (false, false) => Self::Addresses(public_hosts),
         }
     }
 
@@ -161,11 +161,11 @@ impl Hosts {
             let sentence = match self {
                 Self::Loopback(_) => {
                     "the `Host` header does not name this machine: use localhost, or give the node \
-                     this name with --advertise"
+                     this name with --public-hosts"
                 }
                 _ => {
-                    "without a token, the `Host` header must be an IP address, localhost or the host of \
-                     --advertise"
+                    "without a token, the `Host` header must be an IP address, localhost, or a host of \
+                     --advertise or --public-hosts"
                 }
             };
             return Err(Problem::new(Code::Forbidden, sentence));
@@ -197,13 +197,13 @@ impl Hosts {
         let name = without_port(host);
         let bare = name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(name);
         let (loopback_only, own) = match self {
-            Self::Loopback(own) => (true, own.as_deref()),
-            Self::Addresses(own) => (false, own.as_deref()),
-            Self::Any => (false, None),
+            Self::Loopback(own) => (true, &own[..]),
+            Self::Addresses(own) => (false, &own[..]),
+            Self::Any => (false, &[][..]),
         };
         name.eq_ignore_ascii_case("localhost")
             || bare.parse::<IpAddr>().is_ok_and(|address| !loopback_only || address.is_loopback())
-            || own.is_some_and(|own| own.eq_ignore_ascii_case(name))
+            || own.iter().any(|own| own.eq_ignore_ascii_case(name))
     }
 }
 
@@ -242,7 +242,7 @@ mod tests {
     const TOKEN: &str = "0123456789abcdef";
 
     fn guard(token: bool, local: bool) -> Hosts {
-        Hosts::of_node(token, local, Some("node1.example".into()))
+        Hosts::of_node(token, local, vec!["node1.example".into()])
     }
 
     fn ask(guard: &Hosts, method: &str, path: &str, headers: &[(&str, &str)]) -> u16 {

@@ -78,6 +78,8 @@ clients must trust the cluster's CA:
   curl --cacert ca.pem -H \"Authorization: Bearer $(cat token)\" \\
       https://10.0.0.1:9000/v1/status
 
+SIGHUP reloads the secret, the token and the certificates.
+
 Exit codes:
   0  stopped by SIGTERM or SIGINT
   1  failed to start, or to stop cleanly

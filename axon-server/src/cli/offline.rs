@@ -1,14 +1,16 @@
 //! Runs `restore` and `recover` of core and prints the results.
 
 use crate::cli::args::{Recover, Restore};
+use axon_core::access::Token;
 use axon_core::recovery::{self, OfflineStatus, Recovered, Replica, Survey};
 use axon_core::storage::StorageError;
 use axon_core::{Error, backup};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, Write};
 
-/// Creates a new cluster from a backup and prints its id, revision and size.
+/// Creates a new cluster from a backup and prints its id, revision and size, and who has access.
 ///
 /// # Errors
 /// As [`backup::restore`].
@@ -23,12 +25,36 @@ pub fn restore(restore: &Restore) -> Result<(), Error> {
         None => backup::restore(io::stdin().lock(), options)?,
     };
     let backup::Restored { cluster_id, node_id, revision, keys, .. } = restored;
+    let access = restored_access(&restored, options.drop_tokens);
     let (name, path) = (&options.name, options.data_dir.display());
+    let secret = if restored.users.is_empty() { "" } else { " --secret-file FILE" };
     print(&format!(
-        "cluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n\
-         Start it with: axon-server run --name {name} --data-dir {path}\n\
-         If the backup has users, add --secret-file.\n"
+        "cluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n{access}\
+         Start it with: axon-server run --name {name} --data-dir {path}{secret}\n"
     ))
+}
+
+/// Describes the users and tokens that a restore has brought back; empty if there are none.
+fn restored_access(restored: &backup::Restored, dropped_tokens: bool) -> String {
+    if restored.users.is_empty() {
+        return String::new();
+    }
+    let (tokens, sessions): (Vec<_>, Vec<_>) =
+        restored.tokens.iter().partition(|token| token.name.is_some());
+    let name = |token: &&Token| Some(format!("{}/{}", token.user, token.name.as_ref()?));
+    let names = Vec::from_iter(tokens.iter().filter_map(name).collect::<BTreeSet<_>>());
+    let notice = if dropped_tokens {
+        "All tokens and sessions were dropped."
+    } else {
+        "So are tokens and sessions, even if they were revoked since: --drop-tokens drops them."
+    };
+    format!(
+        "users: {}\ntokens: {}\nsessions: {}\n\
+         Users, passwords and roles are those of the backup.\n{notice}\n",
+        restored.users.join(", "),
+        if names.is_empty() { "none".into() } else { names.join(", ") },
+        sessions.len()
+    )
 }
 
 /// Shows the surviving replicas of a cluster and, if confirmed, creates a new cluster from the best one.

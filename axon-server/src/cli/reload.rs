@@ -9,6 +9,7 @@ use crate::cli::args::{ArgsError, Settings, access};
 use axon_core::Cluster;
 use std::convert::Infallible;
 use std::time::Duration;
+use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -19,13 +20,14 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// Certificates that are overdue are logged this often.
 const WARN_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Reloads the changed files and certificates of a node, until the future is dropped.
-pub async fn follow(settings: Settings, cluster: Cluster) -> Infallible {
+/// Reloads the changed files and certificates of a node, and all files at each of the `hangups`, until the future is
+/// dropped.
+pub async fn follow(settings: Settings, cluster: Cluster, hangups: Signal) -> Infallible {
     let (sender, renewed) = mpsc::channel(1);
     let credentials = settings.credentials.clone();
     tokio::select! {
         never = renew(credentials, &cluster, sender) => never,
-        never = check(settings, &cluster, renewed) => never,
+        never = check(settings, &cluster, renewed, hangups) => never,
     }
 }
 
@@ -63,6 +65,7 @@ async fn check(
     mut settings: Settings,
     cluster: &Cluster,
     mut renewed: mpsc::Receiver<Credentials>,
+    mut hangups: Signal,
 ) -> Infallible {
     // Credentials that are not stored yet, and whether that was reported.
     let mut pending = None;
@@ -74,6 +77,10 @@ async fn check(
         tokio::select! {
             () = sleep(INTERVAL) => {}
             Some(credentials) = renewed.recv() => pending = Some((credentials, false)),
+            Some(()) = hangups.recv() => {
+                tracing::info!("SIGHUP: reloading the secret, the tokens and the certificates");
+                settings.files.forget();
+            }
         }
         let cluster = cluster.clone();
         // The disk may hang, and deriving keys takes a while.

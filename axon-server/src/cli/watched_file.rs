@@ -27,6 +27,11 @@ impl WatchedFile {
         &self.path
     }
 
+    /// Lets the file count as changed at the next check.
+    pub fn forget(&mut self) {
+        self.seen = None;
+    }
+
     /// Reports whether the file exists and has changed since the last call.
     pub fn has_changed(&mut self) -> bool {
         let found = fs::metadata(&self.path).ok();

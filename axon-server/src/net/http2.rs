@@ -29,9 +29,10 @@ use hyper::body::Body;
 use hyper::header::CONNECTION;
 use hyper::{Method, Request, Response, Version};
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use stream::{SendError, send_body, send_head, unless_reset};
+use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -55,24 +56,34 @@ const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// their responses are queued in the `h2` crate, where no budget counts them.
 const BACKLOG_MAX: usize = 1_024;
 const STRANGER_BACKLOG_MAX: usize = 32;
+/// How long a stream stays open after an error response, for a client that still sends its body. If it is reset at once,
+/// curl drops the response.
+const LINGER: Duration = Duration::from_secs(1);
+/// Such streams of a connection.
+const LINGERING_MAX: usize = 4;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the version of HTTP that a new connection begins with; `None` if nothing arrives in time.
 pub(crate) async fn version(
-    socket: &Socket,
+    socket: &mut Socket,
     timeouts: Timeouts,
     draining: watch::Receiver<bool>,
 ) -> Option<Version> {
-    let stream = match socket {
-        Either::Left(stream) => stream,
-        Either::Right(stream) => {
-            let is_h2 = stream.get_ref().1.alpn_protocol() == Some(HTTP_2);
-            return Some(if is_h2 { Version::HTTP_2 } else { Version::HTTP_11 });
+    let looking = async {
+        match socket {
+            Either::Left(stream) => peek(stream).await,
+            // haproxy sends its health checks in HTTP/1.1 even after it has negotiated HTTP/2.
+            Either::Right(stream) if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) => {
+                let start = stream.fill_buf().await.ok()?;
+                let is_preface = start.iter().zip(PREFACE).all(|(got, expected)| got == expected);
+                Some(if is_preface { Version::HTTP_2 } else { Version::HTTP_11 })
+            }
+            Either::Right(_) => Some(Version::HTTP_11),
         }
     };
     tokio::select! {
-        version = peek(stream) => version,
+        version = looking => version,
         () = sleep(timeouts.head) => None,
         () = drained(draining) => None,
     }
@@ -128,6 +139,8 @@ pub(crate) async fn serve<F, B>(
     let signals = Arc::new(Signals::default());
     // Each request without a response holds a reference.
     let unanswered = Arc::new(());
+    // The same for each stream that lingers.
+    let lingering = Arc::new(());
     let serving = async {
         let handshake = Builder::new()
             .max_concurrent_streams(STREAMS_MAX)
@@ -174,6 +187,7 @@ pub(crate) async fn serve<F, B>(
                         stall: timeouts.stall,
                         signals: signals.clone(),
                         unanswered: unanswered.clone(),
+                        lingering: (!body.is_end_stream()).then(|| Arc::downgrade(&lingering)),
                     };
                     let body = RecvBody::new(&head.headers, body).into();
                     exchange.start(handle(Request::from_parts(head, body)));
@@ -199,6 +213,8 @@ struct Exchange {
     stall: Duration,
     signals: Arc<Signals>,
     unanswered: Arc<()>,
+    /// `None` if the request has no body.
+    lingering: Option<Weak<()>>,
 }
 
 impl Exchange {
@@ -227,6 +243,7 @@ impl Exchange {
                 if response.headers_mut().remove(CONNECTION).is_some() {
                     self.signals.closing.notify_one();
                 }
+                self.lingering.take_if(|_| response.status().is_success());
                 send_head(&mut self.reply, response, self.is_head_only)
             });
         drop(self.unanswered);
@@ -234,6 +251,11 @@ impl Exchange {
             && send_body(stream, body, self.stall).await == Err(SendError::Stalled)
         {
             self.signals.stalled.notify_one();
+        }
+        let place = self.lingering.filter(|all| all.strong_count() <= LINGERING_MAX);
+        if let Some(place) = place.and_then(|all| all.upgrade()) {
+            let reply = self.reply;
+            tokio::spawn(sleep(LINGER).map(move |()| drop((reply, place))));
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
 use axon_core::Trace;
 use axum::body::{Body, HttpBody};
-use axum::http::header::{CONNECTION, CONTENT_TYPE};
+use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
 use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 use futures_util::FutureExt;
 use std::any::Any;
@@ -20,6 +20,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 const SERVED_BY: HeaderName = HeaderName::from_static("x-axon-served-by");
+/// With `no`, nginx forwards each part of a response at once, instead of filling its buffer first.
+const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// The most headers of a request: hyper's limit for HTTP/1.1.
 const HEADERS_MAX: usize = 100;
 /// What a header takes besides its name and its value.
@@ -45,7 +47,7 @@ impl Service {
     /// `local`: whether only this machine can connect.
     pub(crate) fn new(node: Node, local: bool) -> Self {
         let options = &node.options;
-        let hosts = Hosts::of_node(options.token.is_some(), local, options.advertised_host.clone());
+        let hosts = Hosts::of_node(options.token.is_some(), local, options.public_hosts.clone());
         let served_by = HeaderValue::from_str(&options.name)
             .unwrap_or_else(|_| HeaderValue::from_static("unnamed"));
         Self { node: Arc::new(node), hosts, served_by, ids: RequestIds::new() }
@@ -63,8 +65,9 @@ impl Service {
         let route = node.router.find(request.method(), request.uri().path());
         let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
         let is_grpc = route.api.has_grpc && media_type.starts_with(b"application/grpc");
-        // Browsers speak HTTP/1.1 here: see `tls`. And gRPC clients name hosts that only they know.
-        let is_browser = !is_grpc || request.version() != Version::HTTP_2;
+        // gRPC clients name hosts that only they know. A browser sends `Origin` with every POST.
+        let is_browser =
+            !is_grpc || request.version() != Version::HTTP_2 || headers.contains_key(ORIGIN);
         let checked = if is_browser { self.hosts.check(&request) } else { Ok(()) };
         let caller = node.authenticator.identify(&request).unwrap_or(Caller::Stranger);
         let address = node.authenticator.address(headers, connection.address());
@@ -185,6 +188,9 @@ impl Exchange {
         if let Some(name) = self.served_by.take() {
             headers.insert(SERVED_BY, name);
             add_security_headers(headers);
+            if call.route.waits {
+                headers.insert(BUFFERING, HeaderValue::from_static("no"));
+            }
         }
         if !call.caller.is_stranger() && !call.connection.is_admitted() {
             // Otherwise its client would keep it, and be rejected even when there is room again.

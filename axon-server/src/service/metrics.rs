@@ -19,6 +19,7 @@ use prometheus::proto::{
 };
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntGauge, Registry, TextEncoder};
 use rustix::param::{clock_ticks_per_second, page_size};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The media type of the page.
@@ -27,6 +28,9 @@ pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Upper bounds of the latency buckets.
 const BOUNDS: [f64; 14] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
+
+/// The lines that the log of this process has dropped.
+pub(crate) static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// What the server counts.
 pub(crate) struct Metrics {
@@ -141,6 +145,12 @@ fn families(node: &Node) -> Vec<MetricFamily> {
     node.cluster.metrics().measurements().into_iter().for_each(|measurement| page.add(measurement));
     page.0.extend(node.metrics.collect());
     page.clients(node);
+    page.add(Measurement {
+        name: "axon_logging_dropped_lines_total",
+        help: "Log lines dropped because standard error was closed, or was not read.",
+        labels: Vec::new(),
+        value: MeasuredValue::Counter(DROPPED_LOG_LINES.load(Ordering::Relaxed) as f64),
+    });
     page.process();
     page.0.retain(|family| !family.get_metric().is_empty());
     page.0

@@ -29,8 +29,8 @@ pub struct Options {
     pub launcher_token: Option<Token>,
     /// Encrypts connections. Without it, only clients on this machine are served. Default none.
     pub tls: Option<Arc<Tls>>,
-    /// The host that the node advertises. `Host` may name it as well as this machine.
-    pub advertised_host: Option<String>,
+    /// The hosts by which clients reach the node. `Host` may name them as well as this machine.
+    pub public_hosts: Vec<String>,
     /// How long a client may take to send a request head, between two requests, and to read a response.
     pub timeouts: Timeouts,
     /// How long the body of a request may take to arrive. Default 30 s.
@@ -39,7 +39,7 @@ pub struct Options {
     pub slow_request: Duration,
     /// Whether every request is logged. Default no.
     pub access_log: bool,
-    /// How long a shutdown waits for requests in flight. Default 10 s.
+    /// How long a shutdown waits for requests in flight. Default 1 s.
     pub shutdown_grace: Duration,
 }
 
@@ -53,12 +53,12 @@ impl Default for Options {
             token: None,
             launcher_token: None,
             tls: None,
-            advertised_host: None,
+            public_hosts: Vec::new(),
             timeouts: Timeouts::default(),
             body_timeout: Duration::from_secs(30),
             slow_request: Duration::from_secs(1),
             access_log: false,
-            shutdown_grace: Duration::from_secs(10),
+            shutdown_grace: Duration::from_secs(1),
         }
     }
 }

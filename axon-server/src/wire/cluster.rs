@@ -99,8 +99,19 @@ pub struct Status {
     /// The free disk space; null if it is not monitored.
     #[schema(required = true)]
     pub disk: Option<Disk>,
+    /// What an operator should attend to.
+    pub warnings: Vec<Warning>,
     /// The version of the server.
     pub version: String,
+}
+
+/// A condition that lasts until its cause is gone.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Warning {
+    /// `repeated_elections`, `no_fault_tolerance`, `membership_differs` or `other_cluster`.
+    pub kind: String,
+    /// A description, with the remedy.
+    pub text: String,
 }
 
 /// The disk with a node's data directory.
@@ -140,7 +151,7 @@ pub struct Quorum {
 }
 
 /// Another member, as a node sees it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Peer {
     /// Its id.
     #[schema(value_type = u64)]
@@ -156,6 +167,12 @@ pub struct Peer {
     /// The time since its last response; null if there was none since this node started.
     #[schema(required = true)]
     pub last_contact_ms: Option<u64>,
+    /// The round trip to it: the upper quartile of recent pings; null until it is measured.
+    #[schema(required = true)]
+    pub round_trip_ms: Option<f64>,
+    /// Why it cannot be reached; null if it can. It may still be alive on an earlier connection.
+    #[schema(required = true)]
+    pub error: Option<String>,
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -199,8 +216,12 @@ impl From<status::Status> for Status {
         };
         let peer = |peer: &status::PeerStatus| {
             let status::PeerStatus { id, matched, lag, alive, last_contact, .. } = *peer;
-            Peer { id, matched, lag, alive, last_contact_ms: last_contact.map(millis) }
+            let (last_contact_ms, error) = (last_contact.map(millis), peer.error.clone());
+            let round_trip_ms = peer.round_trip.map(|time| time.as_micros() as f64 / 1e3);
+            Peer { id, matched, lag, alive, last_contact_ms, round_trip_ms, error }
         };
+        let warning =
+            |status::Warning { kind, text, .. }| Warning { kind: kind.as_str().into(), text };
         let status::Quorum { alive, needed, voters, lost, .. } = status.quorum;
         let disk = |status::DiskStatus { free, total, low, .. }| Disk { free, total, low };
         Self {
@@ -237,6 +258,7 @@ impl From<status::Status> for Status {
                 corruption: status.integrity.corruption,
             },
             disk: status.disk.map(disk),
+            warnings: status.warnings.into_iter().map(warning).collect(),
             version: VERSION.into(),
         }
     }
@@ -442,7 +464,7 @@ mod tests {
                     lag: Some(0),
                     alive: true,
                     last_contact: Some(Duration::from_millis(12)),
-                    clock_offset_millis: Some(0),
+                    round_trip: Some(Duration::from_micros(250)),
                 }),
                 fill!(status::PeerStatus {
                     id: NodeId(3),
@@ -450,7 +472,7 @@ mod tests {
                     lag: None,
                     alive: false,
                     last_contact: None,
-                    clock_offset_millis: None,
+                    error: Some("connection refused".into()),
                 }),
             ],
             voters: vec![NodeId(1), NodeId(2), NodeId(3)],

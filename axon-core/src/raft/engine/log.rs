@@ -15,14 +15,12 @@
 use super::entry;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
-use crate::machine::commands::packed;
 use crate::mvcc::StateReader;
 use crate::runtime::{codec, lock};
 use crate::storage::{Completion, LogRecord, LogStore, PurgeMark};
 use crate::types::LogIndex;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
-use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -116,23 +114,6 @@ impl Log {
     /// Returns the index of the last entry; 0 when there is none.
     pub(crate) fn last_index(&self) -> u64 {
         self.tail().last.as_ref().map_or(0, |last| last.index)
-    }
-
-    /// Counts the commands after `index`, and the entries without one. Beyond the cache it extrapolates; `None` if
-    /// too little is cached for that.
-    pub(crate) fn commands_after(&self, index: u64) -> Option<usize> {
-        let tail = self.tail();
-        let entries = tail.last.map_or(0, |last| last.index.saturating_sub(index));
-        let cached = tail.cache.len().min(entries as usize);
-        if cached < entries as usize && tail.cache_bytes <= self.shared.cache_bytes_max / 2 {
-            return None;
-        }
-        let first = tail.cache.len() - cached;
-        let counts = tail.cache.range(first..).map(|cached| match &cached.entry.payload {
-            EntryPayload::Normal(proposal) => packed::count(&proposal.command),
-            _ => 1,
-        });
-        Some(counts.sum::<usize>().saturating_mul(entries as usize) / cached.max(1))
     }
 
     /// Returns the highest index whose purge leaves about `bytes` of log; 0 when there are no more. A purge

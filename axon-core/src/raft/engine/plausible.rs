@@ -123,7 +123,7 @@ mod tests {
             Request::Vote(VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX)))).encode(),
             Request::PreVote(VoteRequest::new(vote, None)).encode(),
             Request::TransferLeader(TransferLeaderRequest::new(vote, 1, None)).encode(),
-            encode_heartbeat(&append),
+            encode_heartbeat(&append, true),
         ] {
             let reply: Reply = codec::decode(&replica.handle(&peer, message).await).unwrap();
             assert!(matches!(reply, Reply::Refused { .. }), "{reply:?}");

@@ -25,8 +25,8 @@ const BEHIND_AFTER: Duration = Duration::from_secs(2);
 const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
 /// How far this replica is behind its leader.
+#[derive(Default)]
 pub(crate) struct Lag {
-    heartbeat_valid: Duration,
     heartbeat: Mutex<Option<Heartbeat>>,
     progress: Mutex<Progress>,
 }
@@ -50,11 +50,6 @@ struct Progress {
 }
 
 impl Lag {
-    /// Creates it; `heartbeat_valid` is how long a heartbeat counts.
-    pub(crate) fn new(heartbeat_valid: Duration) -> Self {
-        Self { heartbeat_valid, heartbeat: Mutex::default(), progress: Mutex::default() }
-    }
-
     /// Records a heartbeat, whether or not the Raft core can process it.
     pub(crate) fn record_heartbeat(&self, append: &AppendEntriesRequest<TypeConfig>) {
         let vote = &append.vote.leader_id;
@@ -74,10 +69,10 @@ impl Lag {
         Some((heartbeat.leader, heartbeat.term))
     }
 
-    /// Returns the commit index of the leader of `term` or later, if its last heartbeat still counts.
-    pub(crate) fn committed(&self, term: u64) -> Option<u64> {
+    /// Returns the commit index of the leader of `term` or later, if its last heartbeat is at most `age_max` old.
+    pub(crate) fn committed(&self, term: u64, age_max: Duration) -> Option<u64> {
         let valid = |heartbeat: &Heartbeat| {
-            heartbeat.term >= term && heartbeat.received.elapsed() <= self.heartbeat_valid
+            heartbeat.term >= term && heartbeat.received.elapsed() <= age_max
         };
         lock(&self.heartbeat).filter(valid)?.committed
     }
@@ -187,7 +182,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_heartbeat_expires_and_counts_only_in_its_term() {
-        let lag = Lag::new(Duration::from_secs(1));
+        let lag = Lag::default();
+        let committed = |term| lag.committed(term, Duration::from_secs(1));
         let heartbeat = |term, committed: (u64, u64)| AppendEntriesRequest {
             vote: Vote::new(term, 7),
             prev_log_id: None,
@@ -195,12 +191,12 @@ mod tests {
             entries: vec![],
         };
         lag.record_heartbeat(&heartbeat(3, (2, 90)));
-        assert_eq!(lag.committed(3), None, "a new leader does not know yet what is committed");
+        assert_eq!(committed(3), None, "a new leader does not know yet what is committed");
         lag.record_heartbeat(&heartbeat(3, (3, 91)));
         lag.record_heartbeat(&heartbeat(2, (2, 90)));
-        assert_eq!((lag.committed(3), lag.committed(4)), (Some(91), None));
+        assert_eq!((committed(3), committed(4)), (Some(91), None));
         assert_eq!((lag.leader_after(2), lag.leader_after(3)), (Some((7, 3)), None));
         after(1_001).await;
-        assert_eq!(lag.committed(3), None);
+        assert_eq!(committed(3), None);
     }
 }

@@ -1,12 +1,13 @@
 //! Sends lease queries to the leader, in batches. A query may keep its lease alive.
 //!
-//! Only the leader knows how much time a lease has left. One batch is in flight at a time, and the next one
-//! has everything that arrived meanwhile. A batch without an answer is sent again: to keep a lease alive twice
+//! Only the leader knows how much time a lease has left. On a fast network one batch is in flight at a time,
+//! and the next one has everything that arrived meanwhile. A batch without an answer is sent again: to keep a lease alive twice
 //! is harmless.
 
 use crate::error::{Error, ErrorOutcome};
 use crate::raft::leader::{Leader, LeaderClient};
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes, Reply, Request};
+use crate::raft::peers::timing::Overlap;
 use crate::runtime;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ pub(crate) const CALL_QUERIES_MAX: usize = 256;
 const WAITING_MAX: usize = 4 * QUERIES_MAX;
 /// The `retry_after` for further callers.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
-/// How long the leader may take to answer a batch.
+/// How long the leader may take to answer a batch on a fast network.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
 /// The pause before a batch without an answer is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -76,7 +77,7 @@ impl LeaseClient {
         if queries.len() > QUERIES_MAX {
             return None;
         }
-        ask_lessor(&self.lessor, queries).await
+        ask_lessor(&self.leader_client, &self.lessor, queries).await
     }
 }
 
@@ -85,33 +86,42 @@ async fn run(
     lessor: mpsc::Sender<LeaseCall>,
     mut queue: mpsc::Receiver<PendingQuery>,
 ) {
-    let mut waiting: Vec<PendingQuery> = Vec::new();
-    loop {
-        if waiting.is_empty() && queue.recv_many(&mut waiting, 1).await == 0 {
-            return;
-        }
-        let mut count: usize = waiting.iter().map(|pending| pending.queries.len()).sum();
+    let overlap = Overlap::new();
+    while let Some(first) = queue.recv().await {
+        let (mut count, mut batch) = (first.queries.len(), vec![first]);
         while count + CALL_QUERIES_MAX <= QUERIES_MAX
             && let Ok(pending) = queue.try_recv()
         {
             count += pending.queries.len();
-            waiting.push(pending);
+            batch.push(pending);
         }
-        waiting.retain(|pending| !pending.done.is_closed());
-        if waiting.is_empty() {
-            continue;
+        let serving = serve(leader_client.clone(), lessor.clone(), batch);
+        overlap.run(leader_client.peers.timing(), serving).await;
+    }
+}
+
+/// Sends a batch until it is answered, or nobody waits for it.
+async fn serve(
+    leader_client: Arc<LeaderClient>,
+    lessor: mpsc::Sender<LeaseCall>,
+    mut batch: Vec<PendingQuery>,
+) {
+    loop {
+        batch.retain(|pending| !pending.done.is_closed());
+        if batch.is_empty() {
+            return;
         }
         let queries: Vec<LeaseQuery> =
-            waiting.iter().flat_map(|pending| &pending.queries).copied().collect();
+            batch.iter().flat_map(|pending| &pending.queries).copied().collect();
         let count = queries.len();
         let answers = ask_leader(&leader_client, &lessor, queries).await;
         if let Some(answers) = answers.filter(|answers| answers.len() == count) {
             let mut answers = answers.into_iter();
-            for PendingQuery { queries, done } in waiting.drain(..) {
+            for PendingQuery { queries, done } in batch.drain(..) {
                 let _ = done.send(Ok(answers.by_ref().take(queries.len()).collect()));
             }
         } else if leader_client.peers.quorum().lost {
-            for pending in waiting.drain(..) {
+            for pending in batch.drain(..) {
                 let error = leader_client.unavailable(runtime::now(), ErrorOutcome::NotApplied);
                 let _ = pending.done.send(Err(error));
             }
@@ -126,23 +136,28 @@ async fn ask_leader(
     lessor: &mpsc::Sender<LeaseCall>,
     queries: Vec<LeaseQuery>,
 ) -> Option<Vec<Option<LeaseTimes>>> {
-    match leader_client.leader()? {
-        Leader::Here => ask_lessor(lessor, queries).await,
-        Leader::At(id, address) => {
-            let request = Request::Leases(queries);
-            match leader_client.peers.ask(id, &address, &request, ANSWER_DEADLINE).await {
-                Ok(Reply::Leases(answers)) => Some(answers),
-                _ => None,
-            }
-        }
+    let leader = leader_client.leader()?;
+    let Leader::At(id, address) = &leader else {
+        return ask_lessor(leader_client, lessor, queries).await;
+    };
+    let request = Request::Leases(queries);
+    tokio::select! {
+        biased;
+        reply = leader_client.peers.ask(*id, address, &request, ANSWER_DEADLINE) => match reply {
+            Ok(Reply::Leases(answers)) => Some(answers),
+            _ => None,
+        },
+        () = leader_client.replaced(&leader) => None,
     }
 }
 
 async fn ask_lessor(
+    leader_client: &LeaderClient,
     lessor: &mpsc::Sender<LeaseCall>,
     queries: Vec<LeaseQuery>,
 ) -> Option<Vec<Option<LeaseTimes>>> {
     let (reply, answers) = oneshot::channel();
     lessor.try_send(LeaseCall { queries, reply }).ok()?;
-    tokio::time::timeout(ANSWER_DEADLINE, answers).await.ok()?.ok()
+    let deadline = leader_client.peers.timing().deadline(ANSWER_DEADLINE);
+    tokio::time::timeout(deadline, answers).await.ok()?.ok()
 }

@@ -15,6 +15,8 @@ use tokio::time::Instant;
 /// How much longer a lease may last according to the log than according to the leader, before the log is
 /// corrected.
 const CHECKPOINT_MILLIS: u64 = 5 * 60 * 1_000;
+/// Inherited leases in one checkpoint: keepalives wait while it is written.
+const INHERITED_MAX: usize = 1_000;
 /// After this time an expired lease is returned again, if it still exists.
 const RETRY_MILLIS: u64 = 1_000;
 /// Obsolete positions in the queue that are tolerated, besides one for each lease.
@@ -61,11 +63,19 @@ struct LeaseDeadline {
     logged: u64,
     /// It was returned as expired, and cannot be kept alive any more.
     expired: bool,
+    /// It is from an earlier term, and was not kept alive in this one.
+    inherited: bool,
 }
 
 impl LeaseDeadlines {
     pub(crate) fn with_capacity(leases: usize) -> Self {
         Self { leases: HashMap::with_capacity(leases), queue: BinaryHeap::with_capacity(leases) }
+    }
+
+    /// Adopts a lease of an earlier term, at the start of the [`LeaseClock`].
+    pub(crate) fn inherit(&mut self, lease: LeaseId, row: LeaseRow) {
+        self.update(lease, Some(row), 0);
+        self.leases.entry(lease).and_modify(|known| known.inherited = true);
     }
 
     /// Adopts the row of a lease; `None`: it does not exist any more. A known deadline stays: only the leader
@@ -93,6 +103,7 @@ impl LeaseDeadlines {
             queued: ends,
             logged: row.remaining_millis,
             expired: row.is_ending(),
+            inherited: false,
         };
         self.leases.insert(lease, deadline);
         self.queue.push(Reverse((ends, lease)));
@@ -122,6 +133,7 @@ impl LeaseDeadlines {
     pub(crate) fn renew(&mut self, lease: LeaseId, at: u64) {
         if let Some(known) = self.leases.get_mut(&lease).filter(|known| !known.expired) {
             known.ends = known.ends.max(at.saturating_add(known.ttl));
+            known.inherited = false;
         }
     }
 
@@ -155,16 +167,25 @@ impl LeaseDeadlines {
 
     /// Returns the leases whose time in the log is out of date, each with its remaining time, which the caller
     /// must write to the log.
+    ///
+    /// A young term may end soon, like the one before. Then these are the inherited leases that end first.
     pub(crate) fn take_checkpoint(&mut self, now: u64) -> Vec<(LeaseId, u64)> {
-        let leases = self.leases.iter_mut().filter(|(_, known)| !known.expired);
+        let is_young = now < CHECKPOINT_MILLIS;
+        let leases = self.leases.iter().filter(|(_, known)| !known.expired);
         let outdated = leases.filter_map(|(lease, known)| {
             let remaining = known.ends.saturating_sub(now).max(1);
-            (known.logged.saturating_sub(remaining) >= CHECKPOINT_MILLIS).then(|| {
-                known.logged = remaining;
-                (*lease, remaining)
-            })
+            let excess = known.logged.saturating_sub(remaining);
+            let is_due = if is_young { known.inherited } else { excess >= CHECKPOINT_MILLIS };
+            is_due.then_some((*lease, remaining))
         });
         let mut outdated: Vec<_> = outdated.collect();
+        if is_young && outdated.len() > INHERITED_MAX {
+            outdated.select_nth_unstable_by_key(INHERITED_MAX, |&(lease, left)| (left, lease));
+            outdated.truncate(INHERITED_MAX);
+        }
+        for (lease, remaining) in &outdated {
+            self.leases.entry(*lease).and_modify(|known| known.logged = *remaining);
+        }
         outdated.sort_unstable();
         outdated
     }
@@ -220,6 +241,20 @@ mod tests {
         leases.update(A, Some(lease(60_000, 0)), 5);
         assert_eq!(leases.times(A, 5), None);
         assert_eq!(leases.take_expired(5, 9), [A]);
+    }
+
+    #[test]
+    fn a_young_term_checkpoints_the_inherited_leases_that_end_first() {
+        let mut leases = LeaseDeadlines::default();
+        leases.inherit(A, lease(5_000, 4_000));
+        leases.inherit(B, lease(5_000, 5_000));
+        leases.update(LeaseId(3), Some(lease(1_000, 1_000)), 0);
+        leases.renew(B, 100);
+        assert_eq!(leases.take_checkpoint(250), [(A, 3_750)]);
+        assert!(leases.is_checkpointed(A));
+        (4..5_000).for_each(|id| leases.inherit(LeaseId(id), lease(9_000, 9_000)));
+        let many = leases.take_checkpoint(500);
+        assert_eq!((many.len(), many[0]), (INHERITED_MAX, (A, 3_500)));
     }
 
     #[test]

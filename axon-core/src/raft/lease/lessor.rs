@@ -3,10 +3,10 @@
 //! * **Never early.** A lease lasts at least its time to live, counted from the last time that somebody was told
 //!   that it is kept alive, whichever replicas lead meanwhile.
 //!   - To keep a lease alive needs no log entry. But before the lessor says so, it confirms with a quorum that it
-//!     is still the leader of its term. So the next leader begins later, and gives each lease its full time.
+//!     is still the leader of its term. So the next leader begins later, and gives each lease its time in the log.
 //!   - A decision to end a lease is written in the term in which it was made, or never.
-//! * **Long leases end** however often leaders change: every few minutes the log gets the remaining time of those
-//!   that are not kept alive. Before such a lease is kept alive again, the log gets its full time.
+//! * **Leases end** however often leaders change: the log gets the remaining time of those that are not kept alive,
+//!   each time that the age of the term has doubled, and later every few minutes. Before such a lease is kept alive again, the log gets its full time.
 //! * Time is [`LeaseClock`]'s: the leader's monotonic clock, without the time in which its process was stopped.
 //! * Many leases that end together are removed in steps, with other writes in between.
 
@@ -21,6 +21,7 @@ use crate::raft::peers::message::LeaseQuery;
 use crate::runtime;
 use crate::storage::{self, Space};
 use crate::types::LeaseId;
+use openraft::rt::WatchReceiver;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,20 +30,22 @@ use tokio::time::Instant;
 
 /// Batches of queries that wait for the lessor.
 pub(crate) const CALLS_MAX: usize = 256;
-/// How often a replica checks whether it is the leader, and a leader checks for expired leases.
+/// How often a leader checks for expired leases, and another replica drops the calls that it cannot answer.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a round of answers, for each query in it. A few queries are answered at once, and many share
 /// one confirmation by a quorum.
 const PAUSE_PER_QUERY: Duration = Duration::from_millis(1);
 /// The longest such pause.
 const PAUSE_MAX: Duration = Duration::from_millis(25);
-/// How long a quorum may take to confirm the leader.
+/// How long a quorum may take to confirm the leader on a fast network.
 const CONFIRM_DEADLINE: Duration = Duration::from_millis(500);
 /// How long a new leader may take to apply what its predecessors wrote, before it tries again.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(5);
 /// Leases in one command: a put behind it in the log waits for all of them.
 const EXPIRED_PER_COMMAND: usize = 100;
-/// How often the remaining times in the log are checked.
+/// When a new leader first checks the remaining times in the log.
+const FIRST_CHECKPOINT_MILLIS: u64 = 20;
+/// The longest time between two such checks.
 const CHECKPOINT_INTERVAL_MILLIS: u64 = 60_000;
 /// Leases in one checkpoint.
 const CHECKPOINTED_PER_COMMAND: usize = 1_000;
@@ -56,6 +59,7 @@ pub(crate) async fn run(
     reader: StateReader,
     mut calls: mpsc::Receiver<LeaseCall>,
 ) {
+    let mut role = leader_client.raft.server_metrics();
     loop {
         if leader_client.is_leader()
             && let Ok(Some(mut lessor)) = Lessor::start(&leader_client, &reader).await
@@ -65,7 +69,10 @@ pub(crate) async fn run(
         }
         // Dropping a call tells its sender to ask again.
         while calls.try_recv().is_ok() {}
-        tokio::time::sleep(INTERVAL).await;
+        // A short term must count, too.
+        if matches!(tokio::time::timeout(INTERVAL, role.changed()).await, Ok(Err(_))) {
+            return;
+        }
     }
 }
 
@@ -89,8 +96,8 @@ impl<'a> Lessor<'a> {
         leader_client: &'a LeaderClient,
         reader: &'a StateReader,
     ) -> Result<Option<Self>, Error> {
-        let confirming = leader_client.confirm();
-        let Ok(confirmed) = tokio::time::timeout(CONFIRM_DEADLINE, confirming).await else {
+        let deadline = leader_client.peers.timing().deadline(CONFIRM_DEADLINE);
+        let Ok(confirmed) = tokio::time::timeout(deadline, leader_client.confirm()).await else {
             return Ok(None);
         };
         let Some((term, index)) = confirmed? else { return Ok(None) };
@@ -102,7 +109,7 @@ impl<'a> Lessor<'a> {
         let view = reader.follow_leases();
         let deadlines = runtime::blocking(move || read_leases(&view)).await?;
         let clock = LeaseClock::start();
-        let checkpoint_at = CHECKPOINT_INTERVAL_MILLIS;
+        let checkpoint_at = FIRST_CHECKPOINT_MILLIS;
         Ok(Some(Self {
             leader_client,
             reader,
@@ -119,7 +126,13 @@ impl<'a> Lessor<'a> {
         let rejects_writes = self.leader_client.admission.policy().rejects_writes;
         // With more to do, the next calls are only answered in between.
         let has_expired = !rejects_writes && self.deadlines.has_expired(self.clock.now());
-        let idle = if has_expired { Duration::ZERO } else { INTERVAL };
+        let until_checkpoint =
+            Duration::from_millis(self.checkpoint_at.saturating_sub(self.clock.now()));
+        let idle = match () {
+            () if has_expired => Duration::ZERO,
+            () if rejects_writes => INTERVAL,
+            () => INTERVAL.min(until_checkpoint),
+        };
         let pauses = has_expired && runtime::now() < self.answer_at;
         if !pauses && let Ok(Some(first)) = tokio::time::timeout(idle, calls.recv()).await {
             tokio::time::sleep_until(self.answer_at).await;
@@ -144,9 +157,10 @@ impl<'a> Lessor<'a> {
             self.write(ExpireLeases { leases }).await?;
         }
         if now >= self.checkpoint_at {
-            self.checkpoint_at = now + CHECKPOINT_INTERVAL_MILLIS;
             let remaining = self.deadlines.take_checkpoint(now);
             self.checkpoint(&remaining).await?;
+            let now = self.clock.now();
+            self.checkpoint_at = now + now.min(CHECKPOINT_INTERVAL_MILLIS);
         }
         Ok(())
     }
@@ -154,8 +168,8 @@ impl<'a> Lessor<'a> {
     async fn answer(&mut self, calls: Vec<LeaseCall>) -> Result<(), TermEnded> {
         // A lease that is kept alive lasts from here: the next leader cannot have begun earlier.
         let received = self.clock.now();
-        let confirming = self.leader_client.confirm();
-        match tokio::time::timeout(CONFIRM_DEADLINE, confirming).await {
+        let deadline = self.leader_client.peers.timing().deadline(CONFIRM_DEADLINE);
+        match tokio::time::timeout(deadline, self.leader_client.confirm()).await {
             Ok(Ok(Some((term, _)))) if term == self.term => {}
             Ok(Ok(Some(_)) | Err(_)) => return Err(TermEnded),
             // The senders ask again.
@@ -236,7 +250,7 @@ fn read_leases(view: &View) -> storage::Result<LeaseDeadlines> {
     for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
         if let Some(lease) = leases::lease_of(&key) {
-            deadlines.update(lease, Some(LeaseRow::decode(&row)?), 0);
+            deadlines.inherit(lease, LeaseRow::decode(&row)?);
         }
     }
     Ok(deadlines)

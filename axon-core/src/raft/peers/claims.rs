@@ -15,15 +15,13 @@ use super::Peers;
 use super::message::{Claim, Request};
 use crate::error::Error;
 use crate::transport::Lane;
-use crate::transport::rpc::Hello;
+use crate::transport::rpc::{DIAL_TIMEOUT, Hello};
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// How long the first node waits for claims before its cluster starts: longer than members take to dial
 /// again.
 pub(crate) const CLAIMED_WITHIN: Duration = Duration::from_millis(750);
-/// How long delivering a claim may take.
-const DELIVERY_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The latest claim, with the name of its sender.
 pub(crate) type Claims = watch::Sender<Option<(Claim, String)>>;
@@ -37,8 +35,7 @@ impl Peers {
         let request = Request::Claim(Claim { cluster_id: myself.cluster_id, name, quorum });
         // The other cluster rejects members of this one, so the hello names neither cluster nor id.
         let hello = Hello::new(None, None, myself.name.clone(), Lane::Control);
-        let delivery =
-            super::ask_address(&self.transport, address, hello, &request, DELIVERY_DEADLINE);
+        let delivery = super::ask_address(&self.transport, address, hello, &request, DIAL_TIMEOUT);
         // An undelivered claim is sent again at the next ping.
         let _ = delivery.await;
     }

@@ -30,6 +30,7 @@ const TAG_REQUEST: u8 = 0;
 const TAG_FORWARD: u8 = 1;
 const TAG_HEARTBEAT: u8 = 2;
 const TAG_FORWARD_TRACED: u8 = 3;
+const TAG_HEARTBEAT_WITHOUT_QUORUM: u8 = 4;
 
 /// A request over the control lane. Append only.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -176,6 +177,8 @@ pub(crate) struct Pong {
     pub(crate) applied_index: u64,
     /// When it asks for promotion to voter.
     pub(crate) promotion: Promotion,
+    /// It would rather not be the leader.
+    pub(crate) prefers_follower: bool,
     /// Its disk has too little space left for writes.
     pub(crate) disk_low: bool,
     /// The 99th percentile of its log's latest syncs, in microseconds.
@@ -207,7 +210,8 @@ pub(crate) type BatchTraces = Vec<(usize, Trace)>;
 pub(crate) enum Control {
     Request(Box<Request>),
     Forward(Vec<Bytes>, BatchTraces),
-    Heartbeat(AppendEntriesRequest<TypeConfig>),
+    /// With whether a quorum has recently acknowledged its sender.
+    Heartbeat(AppendEntriesRequest<TypeConfig>, bool),
 }
 
 impl Request {
@@ -233,7 +237,9 @@ impl Control {
                 let traces = decode_traces(&take_part(&mut frame)?)?;
                 split(frame, FORWARDED_MAX).map(|commands| Self::Forward(commands, traces))
             }
-            TAG_HEARTBEAT => decode_append(frame).map(Self::Heartbeat),
+            tag @ (TAG_HEARTBEAT | TAG_HEARTBEAT_WITHOUT_QUORUM) => {
+                decode_append(frame).map(|append| Self::Heartbeat(append, tag == TAG_HEARTBEAT))
+            }
             tag => {
                 Err(format!("request tag {tag} is unknown to Axon {}", env!("CARGO_PKG_VERSION")))
             }
@@ -318,8 +324,11 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes
 }
 
 /// Encodes an append without entries for the control lane.
-pub(crate) fn encode_heartbeat(request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
-    let mut out = vec![TAG_HEARTBEAT];
+pub(crate) fn encode_heartbeat(
+    request: &AppendEntriesRequest<TypeConfig>,
+    has_quorum: bool,
+) -> Bytes {
+    let mut out = vec![if has_quorum { TAG_HEARTBEAT } else { TAG_HEARTBEAT_WITHOUT_QUORUM }];
     put_append(request, &mut out);
     out.into()
 }

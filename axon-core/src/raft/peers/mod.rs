@@ -2,15 +2,18 @@
 //!
 //! Each peer has one multiplexed client on the control lane, which is created on first use and replaced
 //! when the peer's address changes, and dedicated channels on the other lanes. Four pings a second tell
-//! whether a peer is alive. A lost quorum is reported only after [`QUORUM_GRACE`], so that a restart or an
+//! whether a peer is alive, and how far away. A lost quorum is reported only after [`QUORUM_GRACE`], so that a restart or an
 //! election does not count as one.
 
 mod addresses;
 pub(crate) mod claims;
+mod contact;
 pub(crate) mod join_requests;
 pub(crate) mod message;
 pub(crate) mod network;
+pub(crate) mod timing;
 
+use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::peers::message::{Pong, Reply, Request};
 use crate::runtime::{self, lock};
@@ -19,22 +22,26 @@ use crate::transport::rpc::{self, Client, Hello};
 use crate::transport::{Channel, Lane, Transport};
 use crate::types::{ClusterId, Member, NodeId};
 use addresses::PeerAddresses;
+use contact::LeaderContact;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use timing::{REQUEST_ROUND_TRIPS, RoundTrips, Timing};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The pause between two pings of a peer.
 const PING_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a peer counts as alive after its last reply.
+/// How long a peer counts as alive after its last reply, at least; or the election timeout, if that is longer.
 const ALIVE_WITHIN: Duration = Duration::from_secs(1);
 /// How long too few voters must be alive before the quorum counts as lost.
 const QUORUM_GRACE: Duration = Duration::from_millis(750);
 /// Clients for addresses of no member: joining nodes, and members at unexpected addresses.
 const OTHER_CLIENTS_MAX: usize = 32;
-/// How long dialling a peer may take.
-const DIAL_DEADLINE: Duration = Duration::from_secs(1);
+/// How long the reason why a peer was unreachable stays valid: longer than the next attempt takes.
+const FAILURE_VALID: Duration = Duration::from_secs(10);
+/// The shortest time between two log lines about an unreachable peer.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The identity of this replica.
 #[derive(Debug, Clone)]
@@ -56,8 +63,8 @@ impl Myself {
 #[derive(Debug, Clone)]
 pub(crate) struct PeerReport {
     pub(crate) received: Instant,
-    /// False once a later ping was rejected or could not be delivered.
-    pub(crate) alive: bool,
+    /// Until when it counts as alive; `None` once a later ping was rejected or could not be delivered.
+    pub(crate) alive_until: Option<Instant>,
     /// How far the peer's wall clock is ahead of this one, at least; negative if it is behind.
     pub(crate) clock_offset_millis: i64,
     pub(crate) pong: Pong,
@@ -72,18 +79,55 @@ pub(crate) struct Peers {
     /// Clients by address, for addresses of no member.
     other_clients: Mutex<BTreeMap<String, Arc<Client>>>,
     quorum: watch::Sender<Quorum>,
+    timing: Timing,
+    contact: LeaderContact,
 }
 
 struct Peer {
     address: String,
     client: Arc<Client>,
     report: Option<PeerReport>,
-    /// Why it last rejected this replica.
-    rejection: Option<String>,
+    round_trips: RoundTrips,
+    /// Why it could not be reached on a lane, and when; removed once it is reached there.
+    failures: BTreeMap<Lane, (TransportError, Instant)>,
+    /// The last failure that was logged, and when.
+    logged: Option<(TransportError, Instant)>,
+}
+
+impl Peer {
+    /// Records the result of a ping or a dial.
+    fn record(&mut self, lane: Lane, error: Option<&TransportError>) {
+        match error {
+            Some(error) => self.failures.insert(lane, (error.clone(), runtime::now())),
+            None => self.failures.remove(&lane),
+        };
+    }
+
+    fn failure(&self) -> Option<&TransportError> {
+        let mut failures = self.failures.values();
+        failures.find(|(_, at)| at.elapsed() < FAILURE_VALID).map(|(error, _)| error)
+    }
+
+    /// Logs a failure once, not at every attempt. Dials cannot: they run in openraft's tasks, which do not log.
+    fn log_failure(&mut self, id: NodeId) {
+        let Some(error) = self.failure().cloned() else {
+            self.logged = None;
+            return;
+        };
+        match (&error, &self.logged) {
+            (_, Some((logged, _))) if *logged == error => return,
+            (TransportError::Refused { reason, .. }, _) => {
+                tracing::warn!("id {id} at {} rejects this replica: {reason}", self.address);
+            }
+            (_, Some((_, at))) if at.elapsed() < FAILURE_LOG_INTERVAL => return,
+            _ => tracing::warn!(id = id.0, "a member is unreachable: {error}"),
+        }
+        self.logged = Some((error, runtime::now()));
+    }
 }
 
 impl Peers {
-    pub(crate) fn new(myself: Myself, transport: Arc<dyn Transport>) -> Self {
+    pub(crate) fn new(myself: Myself, transport: Arc<dyn Transport>, config: &Config) -> Self {
         let quorum = Quorum { alive: 1, needed: 1, voters: 1, lost: false };
         Self {
             myself,
@@ -92,11 +136,31 @@ impl Peers {
             addresses: Mutex::default(),
             other_clients: Mutex::default(),
             quorum: watch::channel(quorum).0,
+            timing: Timing::new(config),
+            contact: LeaderContact::default(),
         }
     }
 
     pub(crate) fn myself(&self) -> &Myself {
         &self.myself
+    }
+
+    pub(crate) fn timing(&self) -> &Timing {
+        &self.timing
+    }
+
+    pub(crate) fn contact(&self) -> &LeaderContact {
+        &self.contact
+    }
+
+    /// Reports whether a leader with a quorum, which may be this replica, was heard from a moment ago.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.contact.is_within(self.timing.leader_stickiness())
+    }
+
+    /// Reports whether a quorum has acknowledged this leader within an election timeout.
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.contact.is_within(self.timing.election_timeout().end)
     }
 
     pub(crate) fn quorum(&self) -> Quorum {
@@ -140,8 +204,9 @@ impl Peers {
             return peer.client.clone();
         }
         let client = self.new_client(&address, Some(id));
-        let (report, rejection) = (None, None);
-        table.insert(id, Peer { address, client: client.clone(), report, rejection });
+        let (report, round_trips, failures, logged) = Default::default();
+        let peer = Peer { address, client: client.clone(), report, round_trips, failures, logged };
+        table.insert(id, peer);
         client
     }
 
@@ -179,11 +244,23 @@ impl Peers {
     ) -> Result<Channel, TransportError> {
         let address = self.resolve(id, address);
         let hello = self.myself.hello(lane);
-        let dialled = rpc::dial(&*self.transport, &address, &hello, Some(id), DIAL_DEADLINE).await;
+        let dialled =
+            rpc::dial(&*self.transport, &address, &hello, Some(id), rpc::DIAL_TIMEOUT).await;
+        if let Some(peer) = lock(&self.table).get_mut(&id) {
+            peer.record(lane, dialled.as_ref().err());
+        }
         dialled.map(|(_, channel)| channel)
     }
 
-    /// Sends `request` to the peer and decodes its reply.
+    /// Returns the handshake of the replica at `address`, whichever cluster it belongs to.
+    pub(crate) async fn hello_at(&self, address: &str) -> Result<Hello, TransportError> {
+        // Another cluster rejects members of this one, so the hello names neither cluster nor id.
+        let hello = Hello::new(None, None, self.myself.name.clone(), Lane::Control);
+        let dialled = rpc::dial(&*self.transport, address, &hello, None, rpc::DIAL_TIMEOUT).await;
+        dialled.map(|(peer, _)| peer)
+    }
+
+    /// Sends `request` to the peer and decodes its reply. `timeout` is that for a fast network.
     pub(crate) async fn ask(
         &self,
         id: NodeId,
@@ -192,7 +269,23 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Reply, TransportError> {
         let client = self.client(id, address);
-        rpc::decode(&client.request(request.encode(), timeout).await?)
+        rpc::decode(&client.request(request.encode(), self.deadline_for(id, timeout)).await?)
+    }
+
+    /// Like [`Timing::deadline`], for a request to `id`, which may be a learner that is farther away than any voter.
+    pub(crate) fn deadline_for(&self, id: NodeId, base: Duration) -> Duration {
+        let own = REQUEST_ROUND_TRIPS * self.round_trip(id).unwrap_or_default();
+        self.timing.deadline(base).max(base + own)
+    }
+
+    /// Returns the round trip to `id`, once it is measured.
+    pub(crate) fn round_trip(&self, id: NodeId) -> Option<Duration> {
+        lock(&self.table).get(&id)?.round_trips.estimate()
+    }
+
+    /// Returns why `id` cannot be reached, if it cannot. A new connection may fail while an old one works.
+    pub(crate) fn failure(&self, id: NodeId) -> Option<String> {
+        lock(&self.table).get(&id)?.failure().map(ToString::to_string)
     }
 
     /// Returns the last reply of `id` to a ping.
@@ -227,10 +320,18 @@ impl Peers {
                 }
             }
             tokio::time::sleep(PING_INTERVAL).await;
+            let voters = listed.iter().filter(|(id, _, voter)| *voter && self.is_alive(*id));
+            // While no voter answers, the last estimate is the best.
+            if let Some(longest) = voters.filter_map(|(id, ..)| self.round_trip(*id)).max() {
+                self.timing.set_round_trip(longest);
+            } else if configs.iter().all(|voters| voters.len() < 2) {
+                self.timing.set_round_trip(Duration::ZERO);
+            }
             let mut quorum = self.weakest_quorum(&configs);
             let missing = quorum.alive < quorum.needed;
             missing_since = missing.then(|| missing_since.unwrap_or_else(runtime::now));
-            quorum.lost = missing_since.is_some_and(|since| since.elapsed() >= QUORUM_GRACE);
+            let grace = self.timing.deadline(QUORUM_GRACE);
+            quorum.lost = missing_since.is_some_and(|since| since.elapsed() >= grace);
             self.quorum.send_if_modified(|known| std::mem::replace(known, quorum) != quorum);
         }
     }
@@ -257,39 +358,44 @@ impl Peers {
 
     /// Reports whether a peer has replied since `then` and is still reachable.
     pub(crate) fn has_answered_since(&self, id: NodeId, then: Instant) -> bool {
-        self.report(id).is_some_and(|report| report.alive && report.received >= then)
+        self.report(id)
+            .is_some_and(|report| report.alive_until.is_some() && report.received >= then)
     }
 
     /// Returns the reason if the peer rejects this replica.
     async fn ping(&self, id: NodeId, address: String) -> Option<RefusalCode> {
-        let sent = runtime::wall_clock_millis();
-        let reply = self.ask(id, &address, &Request::Ping, ALIVE_WITHIN).await;
+        let within = ALIVE_WITHIN.max(self.timing.election_timeout().end);
+        let (begun, sent) = (runtime::now(), runtime::wall_clock_millis());
+        // Otherwise the ping waits for a dial, which takes several round trips.
+        let is_connected = self.client(id, &address).is_connected();
+        let reply = self.ask(id, &address, &Request::Ping, within).await;
         let mut table = lock(&self.table);
         let peer = table.get_mut(&id).filter(|peer| peer.address == address)?;
+        peer.record(Lane::Control, reply.as_ref().err());
+        peer.log_failure(id);
         match reply {
             Ok(Reply::Pong(pong)) if pong.id == id => {
                 // The peer has read its clock at some moment of the round trip.
                 let nearest = pong.clock_millis.max(sent).min(runtime::wall_clock_millis());
                 let clock_offset_millis = pong.clock_millis.wrapping_sub(nearest).cast_signed();
                 let received = runtime::now();
-                peer.report = Some(PeerReport { received, alive: true, clock_offset_millis, pong });
-                peer.rejection = None;
-            }
-            // The peer runs but rejects this replica, so no retry helps. Logged once, not at every ping.
-            Err(TransportError::Refused { reason, code }) => {
-                if let Some(report) = &mut peer.report {
-                    report.alive = false;
+                let alive_until = Some(received + within + PING_INTERVAL);
+                peer.report = Some(PeerReport { received, alive_until, clock_offset_millis, pong });
+                if is_connected {
+                    peer.round_trips.record(received - begun);
                 }
-                if peer.rejection.as_ref() != Some(&reason) {
-                    tracing::warn!("id {id} at {address} rejects this replica: {reason}");
-                    peer.rejection = Some(reason);
-                }
-                return Some(code);
             }
-            // A timeout alone means nothing before `ALIVE_WITHIN`; a failed connection means that it is down.
-            Err(TransportError::Unreachable { .. } | TransportError::Closed { .. }) => {
+            // A timeout alone means nothing yet; a failed or rejected connection means that it is down.
+            Err(
+                error @ (TransportError::Unreachable { .. }
+                | TransportError::Closed { .. }
+                | TransportError::Refused { .. }),
+            ) => {
                 if let Some(report) = &mut peer.report {
-                    report.alive = false;
+                    report.alive_until = None;
+                }
+                if let TransportError::Refused { code, .. } = error {
+                    return Some(code);
                 }
             }
             _ => {}
@@ -307,8 +413,17 @@ impl Peers {
 
 impl PeerReport {
     pub(crate) fn is_alive(&self) -> bool {
-        self.alive && self.received.elapsed() <= ALIVE_WITHIN + PING_INTERVAL
+        self.alive_until.is_some_and(|until| runtime::now() <= until)
     }
+}
+
+/// Reports whether the voters for which `holds` is true are a majority; during a membership change, of both
+/// configurations.
+pub(crate) fn is_majority(configs: &[BTreeSet<u64>], holds: impl Fn(NodeId) -> bool) -> bool {
+    configs.iter().all(|voters| {
+        let holding = voters.iter().filter(|id| holds(NodeId(**id))).count();
+        holding > voters.len() / 2
+    })
 }
 
 /// Sends one request to the replica at `address`, whichever it is, on a new connection.

@@ -31,12 +31,12 @@ use std::time::Duration;
 
 /// Bytes of unacknowledged appends to one follower.
 const PIPELINE_BYTES_MAX: usize = 8 << 20;
-/// Unacknowledged appends to one follower; the receiver queues as many.
-const PIPELINE_APPENDS_MAX: usize = 64;
+/// Unacknowledged appends to one follower: more than are sent within a long round trip.
+const PIPELINE_APPENDS_MAX: usize = 256;
 /// How long the oldest append may stay unacknowledged. It has to cover the sync of a slow disk.
 const APPEND_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a vote request may take; an election is over by then.
-const VOTE_DEADLINE: Duration = Duration::from_millis(500);
+/// How long a vote request may take on a fast network.
+pub(crate) const VOTE_DEADLINE: Duration = Duration::from_millis(500);
 
 type Result<T> = std::result::Result<T, RPCError<TypeConfig>>;
 type Appends<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>>>;
@@ -97,27 +97,13 @@ impl PeerConnection {
         self.peers.ask(self.id, &self.address(), request, deadline).await.map_err(rpc_error)
     }
 
-    async fn ask_for_vote(
-        &self,
-        vote: Vote,
-        request: &Request,
-    ) -> Result<VoteResponse<TypeConfig>> {
-        match self.ask(request, VOTE_DEADLINE).await? {
-            Reply::Vote(response) => {
-                check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
-                Ok(response)
-            }
-            other => Err(unexpected(&other)),
-        }
-    }
-
     async fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-        deadline: Duration,
     ) -> Result<StreamAppendResult<TypeConfig>> {
         let client = self.peers.client(self.id, &self.address());
-        let frame = message::encode_heartbeat(&request);
+        let frame = message::encode_heartbeat(&request, self.peers.is_acknowledged());
+        let deadline = self.peers.deadline_for(self.id, self.peers.timing().heartbeat_deadline());
         let reply = client.request(frame, deadline).await.map_err(rpc_error)?;
         match rpc::decode(&reply).map_err(rpc_error)? {
             Reply::Appended(bytes) => appended(request.vote.leader_id.term, &bytes),
@@ -254,7 +240,7 @@ impl NetStreamAppend<TypeConfig> for PeerConnection {
     fn stream_append<S>(
         &mut self,
         mut input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'_, Result<Appends<'_>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -262,7 +248,7 @@ impl NetStreamAppend<TypeConfig> for PeerConnection {
         async move {
             if self.lane == Lane::Control {
                 let Some(request) = input.next().await else { return Ok(stream::empty().boxed()) };
-                let answer = self.heartbeat(request, option.hard_ttl()).await?;
+                let answer = self.heartbeat(request).await?;
                 return Ok(stream::once(async { Ok(answer) }).boxed());
             }
             let pipeline = Pipeline {
@@ -289,15 +275,14 @@ impl NetVote<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>> {
-        self.ask_for_vote(rpc.vote, &Request::Vote(rpc)).await
-    }
-
-    async fn pre_vote(
-        &mut self,
-        rpc: VoteRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>> {
-        self.ask_for_vote(rpc.vote, &Request::PreVote(rpc)).await
+        let (vote, request) = (rpc.vote, &Request::Vote(rpc));
+        match self.ask(request, VOTE_DEADLINE).await? {
+            Reply::Vote(response) => {
+                check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
+                Ok(response)
+            }
+            other => Err(unexpected(&other)),
+        }
     }
 }
 
@@ -324,6 +309,8 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> std::result::Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let index = snapshot.meta.last_log_id.map_or(0, |last| last.index);
+        runtime::lock(&self.snapshots.receivers).insert(self.id, index);
         let channel = self
             .peers
             .dial(self.id, &self.address(), Lane::Snapshot)

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// How long a peer may take to answer; a change of membership syncs on a majority.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(10);
-/// How long a leadership transfer may take.
+/// How long a leadership transfer may take on a fast network.
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(3);
 /// How often a leadership transfer checks whether its target is still alive.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
@@ -67,9 +67,16 @@ impl Replica {
         Some(metrics.replication.as_ref()?.get(&id.0)?.as_ref()?.index)
     }
 
-    /// Counts the commands in this leader's log that `id` is not known to have; `None` if it is far behind.
-    pub(crate) fn commands_behind(&self, id: NodeId) -> Option<usize> {
-        self.log.commands_after(self.matched_index(id)?)
+    /// Reports whether `id` has caught up with this leader: it gets the current log within an election timeout (Raft
+    /// thesis, section 4.2.1). A count of entries would not tell how long they take.
+    pub(crate) async fn has_caught_up(&self, id: NodeId) -> bool {
+        let (last, mut metrics) = (self.log.last_index(), self.raft.metrics());
+        let round_trip = self.peers.round_trip(id).unwrap_or_default();
+        let deadline = self.config.election_timeout_min + 2 * round_trip;
+        let has_log = || self.matched_index(id) >= Some(last);
+        let replicating = async { while !has_log() && metrics.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(deadline, replicating).await;
+        has_log()
     }
 
     /// Transfers leadership to `target`, waits until another replica is the leader, and records `why`.
@@ -99,8 +106,9 @@ impl Replica {
                 }
             }
         };
-        let late = Error::Timeout { waited: TRANSFER_DEADLINE, outcome: ErrorOutcome::Unknown };
-        let moved = tokio::time::timeout(TRANSFER_DEADLINE, moving).await.unwrap_or(Err(late))?;
+        let waited = self.deadline(TRANSFER_DEADLINE);
+        let late = Error::Timeout { waited, outcome: ErrorOutcome::Unknown };
+        let moved = tokio::time::timeout(waited, moving).await.unwrap_or(Err(late))?;
         let name = self.member(moved).map_or_else(String::new, |(member, _)| member.name);
         let text = format!("this replica transferred leadership to {name} (id {moved}): {why}");
         self.events.record(EventKind::LeadershipHandedOver, text);

@@ -22,8 +22,8 @@ use crate::types::{Member, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the process at the old address may take to answer.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
+/// How long the process at the old address may take to answer. That includes a dial: five round trips in all.
+const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 
 /// Fails if another process with this replica's id answers at the address `registered`.
 pub(super) async fn check_single(

@@ -71,9 +71,13 @@ struct EventDetector {
     purge_recorded: Option<Instant>,
 }
 
-/// Detects and records events until the replica stops.
-pub(crate) async fn run(replica: Arc<Replica>) {
-    let mut event_detector = EventDetector::new(observe(&replica));
+/// Detects and records the events from this call on, until the replica stops.
+pub(crate) fn run(replica: Arc<Replica>) -> impl Future<Output = ()> {
+    let event_detector = EventDetector::new(observe(&replica));
+    detect(replica, event_detector)
+}
+
+async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
     loop {
         tokio::time::sleep(OBSERVE_INTERVAL).await;
         let now = observe(&replica);

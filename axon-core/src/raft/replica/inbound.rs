@@ -11,10 +11,11 @@
 use super::Replica;
 use super::receive_snapshot::receive;
 use crate::error::{RefusalCode, TransportError};
+use crate::raft::election;
 use crate::raft::engine::types::{TypeConfig, without_log};
 use crate::raft::health::admission::HoldBypass;
 use crate::raft::peers::message::{self, Control, Reply, Request};
-use crate::runtime::codec;
+use crate::runtime::{self, codec};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
 use crate::transport::{Channel, Lane};
@@ -34,7 +35,7 @@ const UNAUTHENTICATED_MAX: usize = 128;
 const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
 /// How long the Raft core may take to process a heartbeat. The sender gives up sooner.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
-/// How long the leader may take to determine a read index. The peer then asks again.
+/// How long the leader may take to determine a read index on a fast network. The peer then asks again.
 const READ_INDEX_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Addresses of members in the reply to a join request.
@@ -133,6 +134,7 @@ async fn append_entries(
             let append = checked
                 .inspect_err(|reason| tracing::warn!("rejected an append from a peer: {reason}"))
                 .ok()?;
+            replica.record_contact(&append);
             let admission = &replica.leader_client.admission;
             let admitted = admission.wait_to_append(&append, &mut bypass).await;
             admitted.then_some((append, (stream, bypass)))
@@ -166,9 +168,9 @@ impl Handler for Replica {
             Control::Forward(commands, traces) => {
                 self.leader_client.serve_forwarded(commands, &traces, &peer.name).await
             }
-            Control::Heartbeat(append) => {
+            Control::Heartbeat(append, has_quorum) => {
                 codec::encode(&match self.check_append(peer.node_id, append) {
-                    Ok(append) => self.heartbeat(append).await,
+                    Ok(append) => self.heartbeat(append, has_quorum).await,
                     Err(reason) => implausible(peer, reason),
                 })
             }
@@ -212,7 +214,7 @@ impl Replica {
     /// Returns the refusal of a join request with the certificate for `id`, unless that is unused. A member that
     /// has lost its log must not get its id again, and a certificate is valid for no other.
     async fn refuse_certified_join(&self, id: NodeId, nonce: u128) -> Option<Reply> {
-        if let Err(error) = self.linearize(READ_INDEX_DEADLINE).await {
+        if let Err(error) = self.linearize(self.deadline(READ_INDEX_DEADLINE)).await {
             return Some(Reply::Unavailable(error.to_string()));
         }
         let is_unused = self.reader.joined_with(id, nonce) && self.member(id).is_none();
@@ -229,7 +231,17 @@ impl Replica {
         self.known().check_append(leader, &append).map(|()| append)
     }
 
-    async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>) -> Reply {
+    /// Restarts the election timer, unless the sender of `append` was deposed.
+    fn record_contact(&self, append: &AppendEntriesRequest<TypeConfig>) {
+        if append.vote.leader_id.term >= self.leader_client.term() {
+            self.peers.contact().record(runtime::now());
+        }
+    }
+
+    async fn heartbeat(&self, append: AppendEntriesRequest<TypeConfig>, has_quorum: bool) -> Reply {
+        if has_quorum {
+            self.record_contact(&append);
+        }
         self.leader_client.admission.record_heartbeat(&append);
         self.leader_client.lag.record_heartbeat(&append);
         let previous = append.prev_log_id;
@@ -265,17 +277,15 @@ impl Replica {
         }
         match request {
             Request::Vote(vote) => {
-                without_log(self.raft.vote(vote)).await.map_or_else(halted, Reply::Vote)
+                election::vote(&self.leader_client, vote).await.map_or_else(halted, Reply::Vote)
             }
-            Request::PreVote(vote) => {
-                without_log(self.raft.pre_vote(vote)).await.map_or_else(halted, Reply::Vote)
-            }
+            Request::PreVote(vote) => Reply::Vote(election::pre_vote(&self.leader_client, &vote)),
             Request::TransferLeader(transfer) => {
                 let transferred = without_log(self.raft.handle_transfer_leader(transfer)).await;
                 transferred.map_or_else(halted, Reply::Transferred)
             }
             Request::ReadIndex if self.is_leader() => {
-                let index = self.read_index.index(READ_INDEX_DEADLINE).await;
+                let index = self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await;
                 index.map_or_else(
                     |error| Reply::Unavailable(error.to_string()),
                     |index| Reply::ReadIndex(index.0),

@@ -40,7 +40,7 @@ use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::runtime::{self, lock};
 use crate::status::events::Events;
-use crate::status::{Counters, DiskStatus, RaftState};
+use crate::status::{Counters, DiskStatus, RaftState, Warning};
 use crate::storage::disk::DiskSpace;
 use crate::storage::{LogMetrics, LogStore, StateStore};
 use crate::transport::Transport;
@@ -67,6 +67,8 @@ const LAST_CHECKPOINT_DEADLINE: Duration = Duration::from_secs(10);
 const PAUSED_READ_DEADLINE: Duration = Duration::from_secs(1);
 /// How long a leader may take to transfer leadership before it stops.
 const STEP_DOWN_DEADLINE: Duration = Duration::from_secs(3);
+/// How long the commands in flight may take before a replica stops.
+const COMMANDS_DEADLINE: Duration = Duration::from_millis(250);
 /// How often the Raft core is checked for a fault.
 const FAULT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -96,6 +98,9 @@ pub(crate) struct Replica {
     claims: Claims,
     events: Arc<Events>,
     state_health: StateHealth,
+    warnings: Mutex<Vec<Warning>>,
+    /// Describes the other clusters at listed addresses, if there are any.
+    other_clusters: Mutex<Option<String>>,
     proposer: Proposer,
     log: Log,
     log_store: Arc<dyn LogStore>,
@@ -155,6 +160,16 @@ impl Replica {
     /// Reports whether this replica follows a leader closely, or leads.
     pub(crate) fn is_current(&self) -> bool {
         self.leader_client.lag.is_current()
+    }
+
+    /// Returns how long a request to the voters may take, if it may take `base` on a fast network.
+    pub(crate) fn deadline(&self, base: Duration) -> Duration {
+        self.peers.timing().deadline(base)
+    }
+
+    /// Replaces the warnings in the status, and returns the previous ones.
+    pub(crate) fn set_warnings(&self, warnings: Vec<Warning>) -> Vec<Warning> {
+        std::mem::replace(&mut lock(&self.warnings), warnings)
     }
 
     /// Returns the reason why no leader has answered a call that began at `begun`.
@@ -233,7 +248,7 @@ impl Replica {
     /// that the caller can use another replica.
     pub(crate) async fn linearize(&self, timeout: Duration) -> Result<LogIndex, Error> {
         let Some(paused) = self.paused() else { return self.read_index.linearize(timeout).await };
-        match self.read_index.linearize(timeout.min(PAUSED_READ_DEADLINE)).await {
+        match self.read_index.linearize(timeout.min(self.deadline(PAUSED_READ_DEADLINE))).await {
             Err(Error::Timeout { .. } | Error::NoLeader { .. }) => Err(paused),
             answer => answer,
         }
@@ -264,18 +279,54 @@ impl Replica {
         Some(Error::NotReady { reason: reason.into() })
     }
 
+    pub(crate) fn other_clusters(&self) -> Option<String> {
+        lock(&self.other_clusters).clone()
+    }
+
+    pub(crate) fn set_other_clusters(&self, description: Option<String>) {
+        *lock(&self.other_clusters) = description;
+    }
+
+    /// Fails if this replica is the only voter, and another cluster is at a listed address. Both would take writes.
+    pub(crate) fn check_split_brain(&self) -> Result<(), Error> {
+        match self.other_clusters() {
+            Some(reason) if self.voter_count() < 2 => Err(Error::NotReady { reason }),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn voter_count(&self) -> usize {
+        self.raft.metrics().borrow_watched().membership_config.membership().voter_ids().count()
+    }
+
     /// Queues a change of membership and waits for the reply.
     pub(crate) async fn submit_change(&self, request: Request) -> Reply {
+        // Before the queue, so that other changes do not wait for it.
+        if let Request::Promote(id) = request
+            && let Some((learner, false)) = self.member(id)
+            && self.is_leader()
+            && !self.has_caught_up(id).await
+        {
+            return Reply::Unavailable(format!("{} is catching up", learner.name));
+        }
         self.queue(request, None).await
     }
 
     /// Transfers leadership to the voter with the shortest lag, if this replica is the leader and there is
     /// another one; `why` is the reason in the event.
     pub(crate) async fn step_down(&self, why: &str) {
-        if self.is_leader() && self.members().len() > 1 {
+        let can_lead = |(id, _, voter): &(NodeId, Member, bool)| {
+            *voter && *id != self.id() && self.peers.report(*id).is_none_or(|it| it.is_alive())
+        };
+        if self.is_leader() && self.members().iter().any(can_lead) {
             let handed = self.queue(Request::Transfer(None), Some(why.into()));
-            let _ = tokio::time::timeout(STEP_DOWN_DEADLINE, handed).await;
+            let _ = tokio::time::timeout(self.deadline(STEP_DOWN_DEADLINE), handed).await;
         }
+    }
+
+    /// Waits a moment for the commands in flight, such as those that release locks.
+    pub(crate) async fn finish_commands(&self) {
+        let _ = tokio::time::timeout(self.deadline(COMMANDS_DEADLINE), self.proposer.idle()).await;
     }
 
     async fn queue(&self, request: Request, why: Option<String>) -> Reply {

@@ -5,6 +5,7 @@ use super::{duplicate, event_detector, inbound};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::mvcc::{State, StateReader};
+use crate::raft::election;
 use crate::raft::engine::apply::{Applier, Raft};
 use crate::raft::engine::clock::ClusterClock;
 use crate::raft::engine::log::Log;
@@ -38,6 +39,8 @@ use tokio::sync::{mpsc, watch};
 
 /// Queued changes of membership.
 const CHANGES_MAX: usize = 256;
+/// What the longest round trip may add to a timeout.
+const ROUND_TRIPS_MAX: Duration = Duration::from_secs(10);
 /// How often the size of the log is checked.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -79,19 +82,20 @@ async fn start_tasks(
     if let Some(registered) = machine.peer_address_of(myself.id) {
         duplicate::check_single(&transport, &myself, &registered).await?;
     }
-    let peers = Arc::new(Peers::new(myself.clone(), transport.clone()));
+    let peers = Arc::new(Peers::new(myself.clone(), transport.clone(), &config));
     let network = NetworkFactory { peers: peers.clone(), snapshots: snapshots.clone() };
     let raft_config = Arc::new(openraft_config(&config));
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), machine)
         .await
         .map_err(|fatal| halted(&fatal))?;
+    let is_alone = election::is_only_voter(&raft, myself.id).await?;
     let leader_client = Arc::new(LeaderClient {
         raft: raft.clone(),
         peers: peers.clone(),
         clock,
         limits: config.limits,
         admission: Arc::default(),
-        lag: Lag::new(2 * config.election_timeout_max),
+        lag: Lag::default(),
         counters: Counters::default(),
     });
     let proposer = Proposer::start(leader_client.clone(), config.inflight_bytes_max);
@@ -115,6 +119,8 @@ async fn start_tasks(
         join_requests: JoinRequests::default(),
         claims: Claims::default(),
         state_health: StateHealth::default(),
+        warnings: Mutex::default(),
+        other_clusters: Mutex::default(),
         proposer,
         log,
         log_store: storage.log,
@@ -123,30 +129,30 @@ async fn start_tasks(
         tasks: Mutex::default(),
         joined: AtomicBool::new(false),
     });
-    spawn_tasks(&replica, waiting_lease_calls);
+    spawn_tasks(&replica, waiting_lease_calls, is_alone);
     Ok((replica, queue))
 }
 
-fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>) {
+fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>, is_alone: bool) {
     replica.spawn(inbound::accept(replica.clone()));
     let members = replica.clone();
     replica.spawn(replica.peers.clone().monitor(move || (members.members(), members.configs())));
     replica.spawn(purge_log(replica.clone()));
     replica.spawn(lessor::run(replica.leader_client.clone(), replica.reader.clone(), lease_calls));
     replica.spawn(event_detector::run(replica.clone()));
+    let heartbeat_interval = replica.config.heartbeat_interval;
+    replica.spawn(election::run(replica.leader_client.clone(), heartbeat_interval, is_alone));
 }
 
 fn openraft_config(config: &Config) -> openraft::Config {
-    let millis = |duration: Duration| duration.as_millis() as u64;
-    let election_max = millis(config.election_timeout_max);
+    // The timers are those of `election.rs`. openraft still uses these times as deadlines, which must not end first.
+    let longest = (config.election_timeout_max + ROUND_TRIPS_MAX).as_millis() as u64;
     openraft::Config {
         cluster_name: "axon".into(),
-        heartbeat_interval: millis(config.heartbeat_interval),
-        election_timeout_min: millis(config.election_timeout_min),
-        election_timeout_max: election_max,
-        enable_pre_vote: Some(true),
-        // Without it, a partial partition can leave a leader that no follower can reach.
-        quorum_loss_probe_interval: Some(2 * election_max),
+        enable_tick: false,
+        heartbeat_interval: longest,
+        election_timeout_min: longest + 1,
+        election_timeout_max: longest + 2,
         // A restarted leader must win an election first: it could serve reads older than what it
         // acknowledged.
         enable_leader_restore: Some(false),
@@ -186,11 +192,12 @@ fn check_state_reaches_log(log: &Log, reader: &StateReader) -> Result<(), Storag
 async fn purge_log(replica: Arc<Replica>) {
     loop {
         tokio::time::sleep(PURGE_INTERVAL).await;
-        let mut retention = replica.config.log_retention_bytes;
-        if replica.leader_client.admission.policy().level >= SpaceLevel::Scarce {
-            retention = retention.min(replica.config.checkpoint_bytes as u64);
-        }
-        let upto = replica.log.purgeable(retention);
+        let retention = replica.config.log_retention_bytes;
+        let upto = if replica.leader_client.admission.policy().level >= SpaceLevel::Scarce {
+            replica.log.purgeable(retention.min(replica.config.checkpoint_bytes as u64))
+        } else {
+            spare_snapshot_receivers(&replica, replica.log.purgeable(retention))
+        };
         // Does not make a checkpoint for this: the next one is soon enough, and each costs as much as many
         // writes.
         let upto = upto.min(replica.reader.checkpoint_position().index.0);
@@ -205,6 +212,23 @@ async fn purge_log(replica: Arc<Replica>) {
             return;
         }
     }
+}
+
+/// Lowers the index `upto` of a purge so that members can continue with the log after their snapshots. Otherwise a
+/// member with a slow link would get one snapshot after the other.
+fn spare_snapshot_receivers(replica: &Replica, upto: u64) -> u64 {
+    let mut spared = upto;
+    runtime::lock(&replica.snapshots.receivers).retain(|id, snapshot| {
+        let matched = replica.matched_index(*id).unwrap_or(0);
+        let is_behind =
+            replica.is_leader() && replica.member(*id).is_some() && matched < upto.max(*snapshot);
+        let report = replica.peers.report(*id);
+        if is_behind && report.is_none_or(|report| report.is_alive() && !report.pong.disk_low) {
+            spared = spared.min(matched.max(*snapshot));
+        }
+        is_behind
+    });
+    spared
 }
 
 #[cfg(test)]

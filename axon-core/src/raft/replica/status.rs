@@ -58,6 +58,7 @@ impl Replica {
             integrity: self.integrity(),
             sync_p99: Duration::from_micros(self.log_metrics().sync_p99_micros),
             disk: self.disk_status(),
+            warnings: runtime::lock(&self.warnings).clone(),
             halted: self.fault().map(|fault| fault.to_string()),
         }
     }
@@ -74,6 +75,8 @@ impl Replica {
             matched: matched.map(LogIndex),
             lag: matched.map(|matched| last.saturating_sub(matched)),
             alive: report.as_ref().is_some_and(PeerReport::is_alive),
+            round_trip: self.peers.round_trip(id),
+            error: self.peers.failure(id),
             clock_offset_millis: report.as_ref().map(|report| report.clock_offset_millis),
             last_contact: report.map(|report| report.received.elapsed()),
         }
@@ -105,7 +108,7 @@ impl Replica {
         }
         Some(PeerReport {
             received: runtime::now(),
-            alive: true,
+            alive_until: Some(runtime::now() + self.config.election_timeout_max),
             clock_offset_millis: 0,
             pong: self.pong(),
         })
@@ -118,6 +121,7 @@ impl Replica {
             version: env!("CARGO_PKG_VERSION").into(),
             applied_index: self.reader.applied().borrow().0,
             promotion: self.config.promotion,
+            prefers_follower: self.config.prefers_follower(),
             disk_low: self.leader_client.admission.policy().is_low(),
             sync_p99_micros: self.log_metrics().sync_p99_micros,
             clock_millis: runtime::wall_clock_millis(),
@@ -160,7 +164,7 @@ impl Replica {
             let own = own.filter(|id| *id.leader_id == term && quorum.alive >= quorum.needed);
             own.map(|id| id.index)
         } else {
-            lag.committed(term)
+            lag.committed(term, self.peers.timing().election_timeout().end)
         };
         lag.reason_behind(committed, *self.reader.applied().borrow())
     }

@@ -5,6 +5,8 @@
 //! joining    the nonce of a joining node, from before its first join request until it has an id
 //! making     exists while log and state are being created, until the identity is written
 //! identity   cluster id, node id, name, log id, origin
+//! addresses  the last addresses of the peers' names, as a hint (see `transport/resolver.rs`)
+//! clusters   the listed addresses at which another cluster was found (see `tasks/other_clusters.rs`)
 //! reserve    bytes reserved on the disk, without meaning (see `storage/space.rs`)
 //! recovery   exists while a recovery swaps the files of the old replica for those of the new one
 //! quarantine says that the other files must not be used (see `quarantine.rs`)
@@ -31,12 +33,14 @@ use crate::storage::disk;
 use crate::storage::space::RESERVE_NAME;
 use crate::types::{ClusterId, NodeId, Revision};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDEN";
 const JOINING_MAGIC: [u8; 8] = *b"AXONJOIN";
+const CLUSTERS_MAGIC: [u8; 8] = *b"AXONCLUS";
 const RECOVERY_MAGIC: [u8; 8] = *b"AXONRECO";
 /// How these files began in builds before format 1, whose data this Axon cannot read.
 const EARLIER_BUILD: [(&str, &[u8; 8]); 4] = [
@@ -45,9 +49,13 @@ const EARLIER_BUILD: [(&str, &[u8; 8]); 4] = [
     ("recovery", b"AXONREv1"),
     (quarantine::NAME, b"AXONQUv1"),
 ];
+/// The file in which the transport keeps the addresses of names.
+pub(crate) const ADDRESSES: &str = "addresses";
 /// The files that a directory without a replica may contain.
-const VACANT_FILES: [&str; 8] = [
+const VACANT_FILES: [&str; 10] = [
     "lock",
+    ADDRESSES,
+    "addresses.new",
     "joining",
     "joining.new",
     "identity.new",
@@ -248,6 +256,19 @@ impl DataDir {
             }
         }
         Ok(())
+    }
+
+    /// Reads the listed addresses at which another cluster was found.
+    pub(crate) fn other_clusters(&self) -> Result<BTreeSet<String>, StorageError> {
+        self.read("clusters", CLUSTERS_MAGIC).map(Option::unwrap_or_default)
+    }
+
+    /// Replaces those addresses. Durable when it returns.
+    pub(crate) fn write_other_clusters(
+        &self,
+        found: &BTreeSet<String>,
+    ) -> Result<(), StorageError> {
+        self.write("clusters", CLUSTERS_MAGIC, found)
     }
 
     /// Returns the nonce for join requests: the stored one, or `fresh`, which it stores.

@@ -10,7 +10,7 @@
 //! * After a failed dial, or a connection without any response, it backs off. The backoff
 //!   grows with each failure, and half of it is jitter, so that clients do not dial at the same moment.
 
-use super::{BODY_BYTES_MAX, Hello, dial, frame, unframe};
+use super::{BODY_BYTES_MAX, DIAL_TIMEOUT, Hello, dial, frame, unframe};
 use crate::error::TransportError;
 use crate::runtime::{self, AbortOnDrop, lock};
 use crate::transport::{FrameSink, FrameStream, Transport};
@@ -27,8 +27,6 @@ use tokio::time::{Instant, timeout_at};
 const IN_FLIGHT_MAX: usize = 4096;
 /// Each full block of so many bytes in a body counts as another request.
 const UNIT_BYTES: usize = 16 << 10;
-/// The timeout of a dial, including TLS and the handshake.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The initial backoff.
 const BACK_OFF_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff: a restarted peer is found within it.
@@ -176,6 +174,12 @@ impl Client {
     fn expire(&self, number: u64, submitted: Instant, waited: Duration) -> TransportError {
         let mut state = lock(&self.shared.state);
         if number >= state.written {
+            // The previous dial says more than the one that is still in progress.
+            if let Some((_, error @ TransportError::Unreachable { .. })) = &state.back_off
+                && state.failures > 1
+            {
+                return error.clone();
+            }
             let reason = format!("request not sent within {} ms", waited.as_millis());
             return self.shared.unreachable(reason);
         }

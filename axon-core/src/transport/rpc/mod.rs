@@ -27,10 +27,13 @@ pub use server::{Handler, serve};
 use super::FRAME_BYTES_MAX;
 use crate::error::TransportError;
 use bytes::{Buf, BufMut, Bytes};
+use std::time::Duration;
 
 /// The longest body of a request or response, in bytes.
 pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - NUMBER_BYTES;
 
+/// The timeout of a dial. With TLS and the handshake it takes four round trips, and none is measured before.
+pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 const NUMBER_BYTES: usize = 8;
 
 /// Prefixes a body with its number.

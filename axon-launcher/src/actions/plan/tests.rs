@@ -255,8 +255,7 @@ fn the_cluster_state_is_what_the_best_informed_node_reports() {
     manifest.nodes[1].node_id = None;
     let mut leader = view("node1", 1, "leader", 4);
     if let Observation::Responding { status, .. } = &mut leader.observed {
-        let peer =
-            Peer { id: NodeId(2), matched: None, lag: None, alive: true, last_contact_ms: None };
+        let peer = Peer { id: NodeId(2), alive: true, ..Peer::default() };
         status.peers = vec![peer];
     }
     let down = View { phase: Phase::Stopped, pid: None, ..view("node2", 2, "follower", 4) };

@@ -26,8 +26,11 @@ pub(crate) async fn remove(
     request: MemberRequest,
 ) -> Result<MembersResponse, Status> {
     call.acts_on(request.id.to_string());
+    // Before the removal, which stops this replica if it is the one.
+    let mut remaining = members(&call).await?;
     call.cluster.remove(NodeId(request.id)).await?;
-    members(&call).await
+    remaining.members.retain(|member| member.id != request.id);
+    Ok(remaining)
 }
 
 /// Promotes a learner to voter.

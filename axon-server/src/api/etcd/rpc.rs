@@ -13,7 +13,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::pending;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -107,6 +107,13 @@ where
     let no_leader = async move {
         if requires_leader { leaderless(|| has_leader(&node)).await } else { pending().await }
     };
+    let node = call.clone();
+    // The replica may end the stream first, for the same reason.
+    let data = data.map_err(move |status| {
+        let is_leaderless =
+            requires_leader && status.code == Code::Unavailable && !has_leader(&node);
+        if is_leaderless { Status::NO_LEADER } else { status }
+    });
     let running = (call.guard(data), Box::pin(no_leader));
     let frames = stream::unfold(Some(running), move |running| async move {
         let (mut data, mut no_leader) = running?;

@@ -29,6 +29,8 @@ const NEVER: Duration = Duration::from_hours(24);
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 /// The memory of a watch, besides its range.
 const WATCH_BYTES: usize = 8 << 10;
+/// How long a replica that cannot serve a watch waits before it says so. Older clients try again without a pause.
+const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(500);
 /// The id in responses that belong to no watch.
 const NO_WATCH: i64 = -1;
 
@@ -200,7 +202,10 @@ impl Session {
         let (events, compacted) = match watch.start().await {
             Ok(events) => (Some(events), None),
             Err(Error::Compacted { oldest, .. }) => (None, Some(oldest)),
-            Err(error) if error.is_retryable() => return Err(error.into()),
+            Err(error) if error.is_retryable() => {
+                tokio::time::sleep(UNAVAILABLE_PAUSE).await;
+                return Err(error.into());
+            }
             Err(error) => {
                 self.reject(newest, Status::from(error).message);
                 return Ok(());

@@ -8,6 +8,7 @@ use crate::service::Call;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::NodeId;
+use axon_core::config::validate_name;
 use std::sync::Arc;
 
 /// The largest body of an administrative request.
@@ -42,11 +43,12 @@ pub(crate) async fn members(call: Arc<Call>, _: Request) -> Answer {
 /// Promotes a learner to voter.
 #[utoipa::path(
     post, path = "/v1/members/{id}/promote", tag = "cluster",
-    params(("id" = u64, Path, description = "The id of a member.")),
+    params(("id" = String, Path, min_length = 1, description = "The id or the name of a member.")),
     responses((status = 200, description = "The member is a voter.", body = wire::Success), ChangeProblems),
 )]
 pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
-    call.cluster.promote(member_id(&call, &request)?).await?;
+    let member = parameter(&call, &request).to_owned();
+    call.cluster.promote(member_id(&call, &member).await?).await?;
     Ok(json(&wire::Success::PLAIN))
 }
 
@@ -55,11 +57,12 @@ pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
 /// Rejected if the remaining voters would have no quorum.
 #[utoipa::path(
     delete, path = "/v1/members/{id}", tag = "cluster",
-    params(("id" = u64, Path, description = "The id of a member.")),
+    params(("id" = String, Path, min_length = 1, description = "The id or the name of a member.")),
     responses((status = 200, description = "The member is removed.", body = wire::Success), ChangeProblems),
 )]
 pub(crate) async fn remove(call: Arc<Call>, request: Request) -> Answer {
-    call.cluster.remove(member_id(&call, &request)?).await?;
+    let member = parameter(&call, &request).to_owned();
+    call.cluster.remove(member_id(&call, &member).await?).await?;
     Ok(json(&wire::Success::PLAIN))
 }
 
@@ -78,8 +81,23 @@ pub(crate) async fn transfer(call: Arc<Call>, request: Request) -> Answer {
 }
 
 /// Returns the id of the member in the path.
-fn member_id(call: &Call, request: &Request) -> Result<NodeId, Problem> {
-    let error = "a member id must be a number; GET /v1/members lists them";
-    let id = parse_digits(parameter(call, request).as_bytes());
-    id.map(NodeId).ok_or_else(|| Problem::bad_request(error))
+async fn member_id(call: &Call, member: &str) -> Result<NodeId, Problem> {
+    if let Some(id) = parse_digits(member.as_bytes()).map(NodeId) {
+        let members = call.cluster.members()?;
+        let named = members.iter().find(|it| it.member.name == member && it.id != id);
+        return match (named, members.iter().find(|it| it.id == id)) {
+            (None, _) => Ok(id),
+            (Some(named), None) => Ok(named.id),
+            (Some(named), Some(numbered)) => Err(Problem::new(
+                Code::Conflict,
+                format!(
+                    "{member} is the name of id {}, and the id of {}: use one of these",
+                    named.id, numbered.member.name
+                ),
+            )),
+        };
+    }
+    let error = "a member is an id or a name; GET /v1/members lists them";
+    validate_name(member).map_err(|_| Problem::bad_request(error))?;
+    Ok(call.cluster.member_id(member).await?)
 }

@@ -15,7 +15,7 @@ use axon_core::KeyValue;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Response};
-use futures_util::{StreamExt, future, stream};
+use futures_util::{StreamExt, stream};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ problems! {
 const ENVELOPE_BYTES_MAX: usize = 1 << 10;
 
 /// Returns the leader and the other candidates; with `Accept: text/event-stream` the leader, and then each new
-/// one, as `leader` events.
+/// one, as `leader` events, until an `error` event.
 #[utoipa::path(
     get, path = "/v1/elections/{*name}", tag = "coordination", operation_id = "get_election",
     params(("name" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes.")),
@@ -54,8 +54,8 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
             };
             Some((event, leaders))
         });
-        // It ends at the first error, so that the client connects to another node.
-        let events = call.guard(events).scan((), |(), event| future::ready(event.ok()));
+        // An error is the last event, so that the client connects to another node.
+        let events = call.guard(events).map(|event| event.unwrap_or_else(|it| error_event(&it)));
         let events = events.map(Ok::<_, Infallible>);
         let mut response = Response::new(Body::from_stream(events));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
@@ -76,6 +76,10 @@ fn event(leader: Option<&KeyValue>) -> Vec<u8> {
     wire::append(&mut event, &lease::Election { leader, candidates: None });
     event.extend_from_slice(b"\n\n");
     event
+}
+
+fn error_event(problem: &Problem) -> Vec<u8> {
+    [b"event: error\ndata: ", &problem.document()[..], b"\n\n"].concat()
 }
 
 /// Campaigns for leadership, waiting in a fair queue.

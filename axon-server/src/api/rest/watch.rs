@@ -11,8 +11,8 @@
 //!   event, which is the last one.
 //! * The stream is never silent for longer than [`KEEP_ALIVE`], or as NDJSON for longer than its progress
 //!   interval, which is bounded too. So a disconnected client is noticed.
-//! * A shutdown ends it immediately, with a retryable `error`, and so does the end of the client's token or
-//!   permission.
+//! * A shutdown ends it immediately, with a retryable `error`, and so do a few seconds without a leader, and the end of
+//!   the client's token or permission.
 
 use super::conditions;
 use super::openapi::responses::{QUORUM, problems};

@@ -1,6 +1,6 @@
 //! Reads the cluster's secret and the token.
 //!
-//! Both come from files that only their owner can read, never from the command line, which every user of the
+//! Both come from files that other users cannot read, never from the command line, which every user of the
 //! machine can read. Errors contain a remedy but never the content of a file.
 
 use super::ArgsError;

@@ -6,7 +6,7 @@
 use super::{ArgsError, Environment, args_error, missing, only, read_only};
 use axon_core::ClusterId;
 use axon_core::backup::RestoreOptions;
-use clap::{Arg, ArgMatches, Args, Command as Parser, FromArgMatches, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command as Parser, FromArgMatches, value_parser};
 use std::path::PathBuf;
 
 const RESTORE_HELP: &str = "\
@@ -19,7 +19,8 @@ cannot join it.
   axon-server restore --name node1 --data-dir ./data --from monday.axon
 
 Exit codes:
-  0  success: prints the new cluster's id, its revision and the number of keys
+  0  success: prints the new cluster's id, its revision, the number of keys,
+     and the users and tokens that are valid again
   1  failed with one line of explanation; nothing was changed
   2  invalid command line";
 
@@ -82,9 +83,13 @@ impl Restore {
             .value_parser(value_parser!(PathBuf))
             .default_value("-")
             .help("Backup file, or `-` for standard input");
+        let drop_tokens =
+            Arg::new("drop-tokens").long("drop-tokens").action(ArgAction::SetTrue).help(
+                "Drop all tokens and sessions, so that none that was revoked since is valid again",
+            );
         Parser::new("restore")
             .about("Create a new cluster from a backup")
-            .arg(from)
+            .args([from, drop_tokens])
             .args(only(RESTORE_FLAGS))
             .after_help(RESTORE_HELP)
     }
@@ -98,6 +103,7 @@ impl Restore {
             data_dir: values.config.data_dir.ok_or_else(|| missing("data-dir"))?,
             name: values.name.ok_or_else(|| missing("name"))?,
             cluster_id: values.cluster_id,
+            drop_tokens: flags.get_flag("drop-tokens"),
         };
         let from = flags.get_one::<PathBuf>("from").filter(|from| from.as_os_str() != "-");
         Ok(Self { options, from: from.cloned() })

@@ -9,7 +9,7 @@ use crate::cli::watched_file::WatchedFile;
 use crate::net::tls::{Certificates, Tls};
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
-use axon_core::config::{History, Origin, RuntimeChoice, Secret};
+use axon_core::config::{History, Origin, Promotion, RuntimeChoice, Secret};
 use axon_core::{Cluster, Config};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -30,6 +30,8 @@ pub struct Settings {
     advertise: Option<Advertise>,
     /// Whether other machines may connect without a token.
     pub insecure: bool,
+    /// Whether the replica leaves its cluster when the node is stopped.
+    pub leave_on_stop: bool,
     /// The filter of the log.
     pub log: String,
     /// The format of the log.
@@ -68,6 +70,13 @@ impl Files {
             key: watched(&values.tls_key),
             client_ca: watched(&values.tls_client_ca),
         }
+    }
+
+    /// Lets all of them count as changed.
+    pub(crate) fn forget(&mut self) {
+        let Self { secret, token, launcher_token, certificate, key, client_ca } = self;
+        let files = [secret, token, launcher_token, certificate, key, client_ca];
+        files.into_iter().flatten().for_each(WatchedFile::forget);
     }
 }
 
@@ -147,6 +156,9 @@ fn replica_config(
     config.advertise = peer_advertise(values, peer_listen).map(|address| address.to_string());
     config.origin = origin(values, init);
     config.history = history(values)?;
+    if values.read_replica {
+        config.promotion = Promotion::Never;
+    }
     config.secret = secret;
     config.runtime = RuntimeChoice::Callers;
     Ok(config)
@@ -157,10 +169,11 @@ fn server_options(values: &Values, config: &Config) -> Options {
     /// The memory of an idle connection with TLS.
     const CONNECTION_BYTES: usize = 48 << 10;
 
+    let advertised = values.advertise.iter().map(|advertise| &advertise.host);
     let mut options = Options {
         name: config.name.clone(),
         limits: config.limits,
-        advertised_host: values.advertise.as_ref().map(|advertise| advertise.host.clone()),
+        public_hosts: advertised.chain(&values.options.public_hosts).cloned().collect(),
         ..values.options.clone()
     };
     if !values.given.contains("client-memory-bytes") {
@@ -208,6 +221,7 @@ impl Settings {
             peer_listen,
             advertise: values.advertise,
             insecure: values.insecure,
+            leave_on_stop: values.leave_on_stop,
             log: values.log,
             log_format: values.log_format,
             options,
@@ -230,8 +244,7 @@ impl Settings {
                 secret,
             }),
             (.., Some(secret)) => {
-                let advertised_host = self.options.advertised_host.clone();
-                Some(Certificates::Cluster { secret, advertised_host })
+                Some(Certificates::Cluster { secret, hosts: self.options.public_hosts.clone() })
             }
             _ => self.credentials.clone().map(|credentials| Certificates::Invited {
                 certificate: credentials.certificates.https.0,

@@ -1,7 +1,7 @@
 //! How the values of settings are written. Flags, variables and the settings file use the same syntax.
 
 use super::values::LogFormat;
-use crate::wire::HostPort;
+use crate::wire::{Advertise, HostPort};
 use axon_core::config::Promotion;
 use bytesize::{ByteSize, GIB, KIB, MIB};
 use clap::{Arg, ArgAction};
@@ -59,6 +59,18 @@ pub(super) fn addresses() -> Syntax<Vec<HostPort>> {
     }
 }
 
+/// Comma-separated hosts without ports. The flag may be repeated.
+pub(super) fn hosts() -> Syntax<Vec<String>> {
+    let parse = |text: &OsStr| {
+        let host = |text: &str| match text.parse()? {
+            Advertise { host, port: None } => Ok(host),
+            _ => Err(format!("expected a host without a port, got {text:?}")),
+        };
+        text.to_string_lossy().split_terminator(',').map(host).collect()
+    };
+    Syntax { arg: takes("HOST,...").action(ArgAction::Append), parse, show: |_| None }
+}
+
 /// A number of bytes, with or without a unit.
 pub(super) fn size<T: Copy + TryFrom<u64> + TryInto<u64>>() -> Syntax<T> {
     let parse = |text: &OsStr| {
@@ -83,6 +95,12 @@ pub(super) fn duration() -> Syntax<Duration> {
         parse: |text| parse_duration(&text.to_string_lossy()),
         show: |duration| Some(format_duration(*duration)),
     }
+}
+
+/// A [`duration`] without a default.
+pub(super) fn optional_duration() -> Syntax<Option<Duration>> {
+    let parse = |text: &OsStr| parse_duration(&text.to_string_lossy()).map(Some);
+    Syntax { arg: takes("DURATION"), parse, show: |_| None }
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {

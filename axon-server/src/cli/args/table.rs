@@ -8,7 +8,9 @@
 //! [`Values`]: super::values::Values
 
 use super::sources::Setting;
-use super::syntax::{addresses, choice, duration, optional, path, size, switch, text};
+use super::syntax::{
+    addresses, choice, duration, hosts, optional, optional_duration, path, size, switch, text,
+};
 use std::sync::LazyLock;
 
 macro_rules! settings {
@@ -26,8 +28,8 @@ macro_rules! settings {
 
 settings! {
     "Node" {
-        /// Replica name: 1 to 32 characters of a-z, 0-9 and '-'.
-        /// Required. Cannot be changed later.
+        /// Replica name, such as the host name.
+        /// Up to 253 letters, digits, '.', '-' and '_'. Required. Cannot be changed later.
         "name": optional("NAME") => name, common();
         /// Directory for the replica's identity, log and state.
         /// Required. Each replica needs its own.
@@ -48,6 +50,9 @@ settings! {
         "advertise": optional("HOST[:PORT]") => advertise, common();
         /// Address that peers connect to; by default derived from --advertise.
         "peer-advertise": optional("HOST:PORT") => peer_advertise;
+        /// Further names and addresses by which clients reach this node, such as a load balancer's.
+        /// They are accepted in `Host`, and are in the certificate that a node with --secret-file issues.
+        "public-hosts": hosts() => options.public_hosts;
     }
 
     "Cluster" {
@@ -56,7 +61,8 @@ settings! {
         "join": addresses() => join, common();
         /// Peer addresses of all replicas, instead of `init` and --join.
         /// Use the same list on every node. With an empty directory, the replica joins the existing cluster. If all
-        /// replicas report that there is none, the one whose address sorts first creates it.
+        /// replicas report that there is none, the one whose address sorts first creates it. A single node lists
+        /// itself.
         "members": addresses() => members, common(), conflicts_with(&["join"]);
         /// Invitation printed by `axon-server invite`.
         /// A node with an empty directory uses it to get certificates for its own key, and joins. Ignored once the node
@@ -67,18 +73,31 @@ settings! {
         "replace": switch() => config.replace;
         /// When a learner is promoted to voter: `auto` (once it has caught up), `manual` or `never`.
         "promotion": choice("WHEN") => config.promotion;
+        /// Serve reads and watches and forward writes, but never vote: `--promotion never`.
+        /// The cluster does not wait for a read replica, and does not miss it. It need not be in --members.
+        "read-replica": switch() => read_replica, conflicts_with(&["promotion", "prefer-follower"]);
+        /// Vote, but hand leadership to another voter once that has caught up: for a small or distant machine.
+        "prefer-follower": switch() => config.prefer_follower;
+        /// Leave the cluster on SIGTERM and SIGINT.
+        /// For hosts that do not come back: the data directory cannot be used again. Stopping takes up to 10s longer.
+        "leave-on-stop": switch() => leave_on_stop;
+        /// Remove a member that has been unreachable for this long, at least 5s; by default none is removed.
+        /// The leader's setting applies.
+        "remove-after": optional_duration() => config.remove_after;
+        /// Number of voters that --remove-after always leaves.
+        "voters-min": text("N") => config.voters_min;
         /// Id of the new cluster, 32 hexadecimal digits; random by default.
         "cluster-id": optional("ID") => cluster_id, hidden();
     }
 
     "Security" {
         /// Cluster secret, which authenticates and encrypts peer traffic.
-        /// 16 to 1024 random characters, the same on every member, in a file that only its owner can read. A second
+        /// 16 to 1024 random characters, the same on every member, in a file that other users cannot read. A second
         /// line holds the other secret during a rotation. Required with a token or users, and if --peer-listen is not a
         /// loopback address. Reloaded on change.
         "secret-file": path("FILE") => secret_file, common();
         /// Bearer token that clients must send.
-        /// 16 to 1024 printable ASCII characters without spaces, in a file that only its owner can read. A second line
+        /// 16 to 1024 printable ASCII characters without spaces, in a file that other users cannot read. A second line
         /// holds the other token during a rotation. Required if --listen is not a loopback address. Reloaded on change.
         "token-file": path("FILE") => token_file, common();
         /// Token of the launcher that manages this node.
@@ -138,9 +157,9 @@ settings! {
     "Timing" {
         /// Interval between the leader's heartbeats. Must be less than half of --election-timeout-min.
         "heartbeat-interval": duration() => config.heartbeat_interval;
-        /// Lower bound of the randomized election timeout.
+        /// Lower bound of the randomized election timeout. Three round trips to the most distant voter are added.
         "election-timeout-min": duration() => config.election_timeout_min;
-        /// Upper bound of the randomized election timeout.
+        /// Upper bound of the randomized election timeout. Five round trips are added.
         "election-timeout-max": duration() => config.election_timeout_max;
         /// Interval between gossip rounds.
         "gossip-interval": duration() => config.gossip_interval;

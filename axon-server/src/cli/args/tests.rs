@@ -290,7 +290,7 @@ fn the_token_can_come_from_the_environment_but_not_from_a_flag_or_the_config_fil
 fn rejects_secret_files_that_are_accessible_to_others_or_have_a_wrong_length() {
     let long = RANDOM;
     for (content, mode, part) in [
-        (long.to_owned(), 0o640, "chmod 600"),
+        (long.to_owned(), 0o644, "chmod 600"),
         (long.to_owned(), 0o604, "chmod 600"),
         (long.to_owned(), 0o620, "mode 620"),
         (String::new(), 0o600, "is empty: generate a value with openssl"),
@@ -345,7 +345,7 @@ fn an_error_is_one_line_that_names_the_option() {
         (line(&["--name", "n1"], &[]), &["--data-dir is missing", "AXON_DATA_DIR"]),
         (line(&["--nam", "n1"], &[]), &["'--nam'", "did you mean --name?", "--help"]),
         (line(&["ini"], &[]), &["'ini'", "did you mean init?"]),
-        (line(&["--name", "No", "--data-dir", "/d"], &[]), &["--name", "a-z"]),
+        (line(&["--name", "a/b", "--data-dir", "/d"], &[]), &["--name", "letters"]),
         (rejected(&["--listen", "nonsense"]), &["nonsense", "--listen", "no port"]),
         (rejected(&["--listen", "h:99999"]), &["99999", "--listen"]),
         (rejected(&["--listen", "0.0.0.0:9000"]), &["0.0.0.0:9000", "--advertise HOST"]),

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The fields that the entries of the [table](super::table) set.
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct Values {
     /// The settings of the library.
     pub(super) config: Config,
@@ -24,6 +25,8 @@ pub(super) struct Values {
     pub(super) join: Vec<HostPort>,
     pub(super) members: Vec<HostPort>,
     pub(super) join_token: Option<Invitation>,
+    pub(super) read_replica: bool,
+    pub(super) leave_on_stop: bool,
     pub(super) cluster_id: Option<ClusterId>,
     pub(super) secret_file: Option<PathBuf>,
     pub(super) token_file: Option<PathBuf>,
@@ -55,6 +58,8 @@ impl Default for Values {
             join: Vec::new(),
             members: Vec::new(),
             join_token: None,
+            read_replica: false,
+            leave_on_stop: false,
             cluster_id: None,
             secret_file: None,
             token_file: None,

@@ -42,6 +42,7 @@ pub(crate) const MEMBER: &str = "member.axon.internal";
 
 /// The name of HTTP/2 in a handshake.
 pub(crate) const HTTP_2: &[u8] = b"h2";
+const HTTP_11: &[u8] = b"http/1.1";
 
 /// Where a server's certificate comes from.
 #[derive(Debug, Clone)]
@@ -50,8 +51,8 @@ pub enum Certificates {
     Cluster {
         /// The cluster's secret.
         secret: Secret,
-        /// The name or address that clients use, if the server does not listen on it itself.
-        advertised_host: Option<String>,
+        /// The names and addresses that clients use, besides the address that the server listens on.
+        hosts: Vec<String>,
     },
     /// From another member, for the key of an invited node.
     Invited {
@@ -74,6 +75,8 @@ pub enum Certificates {
 /// Encrypts the connections of a server.
 pub struct Tls {
     current: RwLock<Current>,
+    /// The protocols that it offers, by preference.
+    protocols: &'static [&'static [u8]],
     /// Failed handshakes, by [`FAILURES`].
     failures: [AtomicU64; FAILURES.len()],
     logged: Throttle<usize>,
@@ -97,7 +100,15 @@ impl Tls {
     /// One line, if a file cannot be used.
     pub fn new(certificates: &Certificates, client_ca: Option<&Path>) -> Result<Self, String> {
         let current = RwLock::new(Current::load(certificates, client_ca)?);
-        Ok(Self { current, failures: Default::default(), logged: Throttle::default() })
+        // A proxy offers both, and can forward gRPC only over HTTP/2.
+        let protocols = &[HTTP_2, HTTP_11];
+        Ok(Self { current, protocols, failures: Default::default(), logged: Throttle::default() })
+    }
+
+    /// Offers only HTTP/1.1, for a server that speaks nothing else.
+    #[must_use]
+    pub fn without_http2(self) -> Self {
+        Self { protocols: &[HTTP_11], ..self }
     }
 
     /// Uses other certificates from the next connection on, or the same files again.
@@ -139,6 +150,7 @@ impl Tls {
         let client = stream.peer_addr().ok()?.ip().to_canonical();
         let Current { mut config, chooser, .. } = self.current.read().clone();
         config.cert_resolver = Arc::new(Chooser { address: Some(address), ..chooser });
+        config.alpn_protocols = self.protocols.iter().map(|name| name.to_vec()).collect();
         let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
         let report = |error: &std::io::Error| {
             let failure = failure(error.get_ref().and_then(|error| error.downcast_ref()));
@@ -194,14 +206,15 @@ impl Current {
         };
         let authority = |secret: &Secret| Arc::new(Authority::all_of(secret).swap_remove(0));
         let (secret, chooser) = match certificates {
-            Certificates::Cluster { secret, advertised_host } => (
+            Certificates::Cluster { secret, hosts } => (
                 Some(secret),
                 Chooser {
                     authority: Some(authority(secret)),
                     // An IPv6 address has brackets.
-                    advertised: advertised_host
-                        .as_ref()
-                        .map(|host| host.trim_matches(['[', ']']).to_owned()),
+                    hosts: hosts
+                        .iter()
+                        .map(|host| host.trim_matches(['[', ']']).to_owned())
+                        .collect(),
                     ..Chooser::default()
                 },
             ),
@@ -223,8 +236,6 @@ impl Current {
             }
         };
         let mut config = builder.with_cert_resolver(Arc::new(chooser.clone()));
-        // By preference: only gRPC clients offer nothing but HTTP/2.
-        config.alpn_protocols = vec![b"http/1.1".to_vec(), HTTP_2.to_vec()];
         // A ticket that a client never reads would have its system reset the connection when it closes it.
         config.send_tls13_tickets = 0;
         Ok(Self { config, chooser, secret: secret.cloned() })
@@ -265,7 +276,7 @@ fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String
 struct Chooser {
     authority: Option<Arc<Authority>>,
     given: Option<Arc<CertifiedKey>>,
-    advertised: Option<String>,
+    hosts: Vec<String>,
     address: Option<IpAddr>,
 }
 
@@ -279,7 +290,7 @@ impl ResolvesServerCert for Chooser {
         }
         let address = self.address.map(|address| address.to_string());
         let names = asked.map(str::to_owned).into_iter().chain(address);
-        let names = names.chain(self.advertised.clone()).collect();
+        let names = names.chain(self.hosts.clone()).collect();
         Some(Arc::new(self.authority.as_ref()?.issue(names)))
     }
 }

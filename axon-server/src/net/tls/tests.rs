@@ -15,7 +15,7 @@ const NEW: &str = "d1e0937ab5c2f846";
 
 fn cluster(text: &str) -> Certificates {
     let secret = Secret::new(text).unwrap();
-    Certificates::Cluster { secret, advertised_host: Some("node1.example".into()) }
+    Certificates::Cluster { secret, hosts: vec!["node1.example".into()] }
 }
 
 /// Connects to `tls` as `name`; returns whether the client accepts the certificate, and its own common name as the

@@ -51,7 +51,10 @@ async fn leader_and_peer(directory: &Path) -> (Cluster, Cluster) {
     until("every metric has a value", async || {
         let status = leader.status().ok()?;
         status.integrity.scrubbed_age.and(status.disk).and(status.quorum_ack_age)?;
-        status.peers.iter().find_map(|peer| peer.lag.and(peer.clock_offset_millis))
+        status
+            .peers
+            .iter()
+            .find_map(|peer| peer.lag.and(peer.clock_offset_millis).and(peer.round_trip))
     })
     .await;
     (leader, peer)

@@ -5,6 +5,7 @@ use super::ledger::Ledger;
 use super::mount::Mount;
 use super::network::Network;
 use super::node::Node;
+use super::relay::Relay;
 use super::{Check, WAIT_MAX, clocks, ports};
 use crate::ensure;
 use crate::try_until;
@@ -38,6 +39,8 @@ pub struct Setup {
     pub clocks: Option<PathBuf>,
     /// Whether one node has a small disk.
     pub small_disk: bool,
+    /// With it, nodes reach each other through relays, which begin with this round trip.
+    pub round_trip: Option<Duration>,
 }
 
 impl Setup {
@@ -53,6 +56,7 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     pub small_disk: Option<Mount>,
     pub network: Option<Network>,
+    relays: Vec<Relay>,
     binary: PathBuf,
     directory: TempDir,
 }
@@ -74,12 +78,15 @@ impl Cluster {
         }
         // One more, for a node that is added.
         let base = ports::find(NODES + 1)?;
-        let (http, nodes) = (Http::default(), Vec::new());
-        let mut cluster = Self { http, nodes, small_disk: None, network, binary, directory };
+        let (http, nodes, relays) = Default::default();
+        let mut cluster =
+            Self { http, nodes, small_disk: None, network, relays, binary, directory };
         for at in 0..NODES {
-            let node = cluster.describe(at, base + at as u16 * ports::STEP, &setup.args);
+            let mut node = cluster.describe(at, base + at as u16 * ports::STEP, &setup.args);
+            cluster.relays.extend(setup.round_trip.map(|_| node.relay()).transpose()?);
             cluster.nodes.push(node);
         }
+        cluster.set_round_trip(setup.round_trip.unwrap_or_default());
         if setup.small_disk {
             let directory = &cluster.nodes[SMALL_DISK].directory;
             fs::create_dir(directory)
@@ -114,6 +121,11 @@ impl Cluster {
         self.nodes.push(self.describe(at, port, &[]));
         self.start_node(at)?;
         self.until_ready().await
+    }
+
+    /// Sets the round trip between the nodes, if they have [relays](Setup::round_trip).
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.relays.iter().for_each(|relay| relay.set_round_trip(round_trip));
     }
 
     /// Returns the directory of the data and the output of all nodes.

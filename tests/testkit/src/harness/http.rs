@@ -1,7 +1,7 @@
 //! An HTTP client for nodes and launchers: connections are kept alive, and every call has a deadline.
 
 use super::Check;
-use crate::ensure;
+use crate::{ensure, try_until};
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use bytes::Bytes;
@@ -172,6 +172,12 @@ impl Http {
     /// `GET path`, which must be answered with 200 and JSON.
     pub async fn get_json(&self, node: SocketAddr, path: &str) -> Check<Value> {
         self.get(node, path).await?.json()
+    }
+
+    /// Waits until `node` is ready.
+    pub async fn until_ready(&self, node: SocketAddr) -> Check {
+        let is_ready = async || self.get(node, "/readyz").await.map(|_| Some(()));
+        try_until(&format!("{node} is ready"), super::WAIT_MAX, is_ready).await
     }
 
     /// `GET /kv`: all pairs as this node has them, without asking the others.

@@ -4,7 +4,7 @@
 //! * [`running`]: one `axon-server` with the arguments of a test; [`cluster`]: a cluster of them;
 //! * [`http`], [`v1`], [`events`]: clients of the API;
 //! * [`load`], [`stream`], [`ledger`]: writers, and the check that no acknowledged write is lost;
-//! * [`network`], [`mount`], [`clocks`]: what surrounds a node, so that it can fail.
+//! * [`network`], [`relay`], [`mount`], [`clocks`]: what surrounds a node, so that it can fail.
 
 pub mod clocks;
 pub mod cluster;
@@ -18,6 +18,7 @@ pub mod node;
 pub mod ports;
 pub mod proc;
 pub mod process;
+pub mod relay;
 pub mod running;
 pub mod stream;
 pub mod v1;

@@ -2,6 +2,7 @@
 
 use super::Check;
 use super::process::Process;
+use super::relay::Relay;
 use crate::ensure;
 use rustix::process::Signal;
 use std::ffi::OsString;
@@ -49,6 +50,13 @@ impl Node {
     /// Returns the address for its peers.
     pub fn peer_address(&self) -> SocketAddr {
         SocketAddr::new(self.host, self.port + 1)
+    }
+
+    /// Lets its peers connect through a relay, from its next start on.
+    pub fn relay(&mut self) -> Check<Relay> {
+        let address = SocketAddr::new(self.host, self.port + 2);
+        self.args.extend(["--peer-advertise".into(), address.to_string().into()]);
+        Relay::start(address, self.peer_address())
     }
 
     /// Creates a cluster of this node alone.

@@ -48,6 +48,8 @@ struct HubState {
     reader: Option<StateReader>,
     /// Why the hub is closed.
     closed: Option<Error>,
+    /// Why the replica does not learn of changes at present.
+    stale: Option<Error>,
     slots: BTreeMap<WatcherId, Slot>,
     index: Index,
     last_id: u64,
@@ -97,6 +99,7 @@ impl Hub {
         let shared = HubState {
             reader: Some(reader),
             closed: None,
+            stale: None,
             slots: BTreeMap::new(),
             index: Index::default(),
             last_id: 0,
@@ -154,6 +157,18 @@ impl Hub {
         self.wake(wakers);
     }
 
+    /// While there is a `cause`, rejects new feeds, and ends the others once they have delivered their changes.
+    pub fn set_stale(&self, cause: Option<Error>) {
+        let mut shared = self.shared();
+        let begins = cause.is_some() && shared.stale.is_none();
+        shared.stale = cause;
+        if begins {
+            let wakers = shared.slots.values_mut().filter_map(|slot| slot.waker.take()).collect();
+            drop(shared);
+            self.wake(wakers);
+        }
+    }
+
     /// Returns the metrics.
     pub fn metrics(&self) -> HubMetrics {
         HubMetrics {
@@ -175,6 +190,9 @@ impl Hub {
         let mut shared = self.shared();
         let shared = &mut *shared;
         let reader = shared.reader()?;
+        if let Some(cause) = &shared.stale {
+            return Err(cause.clone());
+        }
         if shared.slots.len() >= WATCHERS_MAX {
             return Err(Error::Overloaded { retry_after: RETRY_AFTER });
         }
@@ -219,12 +237,15 @@ impl Hub {
         waker: &Waker,
     ) -> NextAction {
         let mut shared = self.shared();
-        let HubState { slots, recent, position, closed, .. } = &mut *shared;
+        let HubState { slots, recent, position, closed, stale, .. } = &mut *shared;
         if let Some(cause) = closed {
             return NextAction::Closed(cause.clone());
         }
         let slot = slots.get_mut(&id).expect("a feed has a slot until it is unregistered");
         if !slot.has_unread() {
+            if let Some(cause) = stale {
+                return NextAction::Closed(cause.clone());
+            }
             slot.advance(*position);
             slot.park(waker);
             return NextAction::Wait(Revision(slot.next.0 - 1));

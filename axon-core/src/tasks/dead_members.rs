@@ -1,0 +1,44 @@
+//! Removes members that have been unreachable for [`Config::remove_after`].
+//!
+//! Every replica counts, so that a new leader continues where the last one stopped. Only the time in which it runs and
+//! has a leader counts: after a partition or a suspension, every other member would look dead.
+
+use crate::config::Config;
+use crate::raft::peers::message::{Reply, Request};
+use crate::raft::replica::Replica;
+use crate::types::NodeId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval between checks.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the replica stops.
+pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
+    let Some(limit) = config.remove_after else { return };
+    let mut unreachable: BTreeMap<NodeId, Duration> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let (members, peers) = (replica.members(), replica.peers());
+        unreachable.retain(|id, _| !peers.is_alive(*id) && replica.member(*id).is_some());
+        if !peers.has_leader() {
+            continue;
+        }
+        for (id, member, is_voter) in members {
+            if peers.is_alive(id) {
+                continue;
+            }
+            let time = unreachable.entry(id).and_modify(|time| *time += INTERVAL).or_default();
+            let is_spare = !is_voter || replica.voter_count() > config.voters_min;
+            if *time >= limit
+                && is_spare
+                && replica.is_leader()
+                && matches!(replica.submit_change(Request::Remove(id)).await, Reply::Done)
+            {
+                let (name, seconds) = (member.name, time.as_secs());
+                tracing::warn!("removed {name} (id {id}): it was unreachable for {seconds} s");
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Finds other clusters at the addresses of [`Origin::Members`](crate::config::Origin::Members).
+//!
+//! They are the result of creating or restoring a cluster on each of the listed nodes, and clients take them for one.
+//! A finding lasts, also across restarts, until the address answers for no other cluster or is no longer listed:
+//! silence does not show that the mistake was corrected.
+
+use crate::error::StorageError;
+use crate::raft::replica::Replica;
+use crate::runtime;
+use crate::storage::identity::DataDir;
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two checks.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Compares the `listed` addresses with reality until the replica stops. With `is_alone` the first check is complete
+/// when this returns: the only voter would take writes at once.
+pub(crate) async fn start(
+    replica: &Arc<Replica>,
+    listed: &[String],
+    directory: Option<Arc<DataDir>>,
+    is_alone: bool,
+) {
+    // A damaged file must not prevent the start: the next check finds those that run.
+    let stored = directory.as_ref().and_then(|directory| directory.other_clusters().ok());
+    let mut found = stored.unwrap_or_default();
+    found.retain(|address| listed.contains(address));
+    let mut search = Search { replica: replica.clone(), listed: listed.into(), directory, found };
+    search.publish();
+    if is_alone {
+        search.check().await;
+    }
+    replica.spawn(async move {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            search.check().await;
+        }
+    });
+}
+
+struct Search {
+    replica: Arc<Replica>,
+    listed: Vec<String>,
+    directory: Option<Arc<DataDir>>,
+    /// The addresses of other clusters.
+    found: BTreeSet<String>,
+}
+
+impl Search {
+    async fn check(&mut self) {
+        let answers = join_all(self.listed.iter().map(|address| self.is_other(address))).await;
+        let others = self.listed.iter().zip(answers);
+        let others = others.filter(|(address, is)| is.unwrap_or(self.found.contains(*address)));
+        let found: BTreeSet<String> = others.map(|(address, _)| address.clone()).collect();
+        if found == self.found {
+            return;
+        }
+        self.found = found;
+        self.publish();
+        if let Err(error) = self.store().await {
+            tracing::warn!("{error}");
+        }
+    }
+
+    /// Reports whether the replica at `address` is in another cluster; `None` if none answers.
+    async fn is_other(&self, address: &str) -> Option<bool> {
+        let (peers, members) = (self.replica.peers(), self.replica.members());
+        let myself = peers.myself();
+        let is_member = members
+            .iter()
+            .any(|(id, member, _)| peers.is_alive(*id) && peers.address_of(*id, member) == address);
+        if is_member || address == myself.peer_address {
+            return Some(false);
+        }
+        let peer = peers.hello_at(address).await.ok()?;
+        // Clusters that were given the same id begin with the same node id, too.
+        let is_twin = peer.node_id == Some(myself.id);
+        Some(is_twin || peer.cluster_id.is_some_and(|cluster| cluster != myself.cluster_id))
+    }
+
+    fn publish(&self) {
+        let addresses: Vec<_> = self.found.iter().map(String::as_str).collect();
+        let addresses = addresses.join(", ");
+        self.replica.set_other_clusters((!self.found.is_empty()).then(|| {
+            format!(
+                "the listed members belong to different clusters: another one was found at {addresses}. \
+                 Keep the cluster with the right data; stop the nodes of the others, empty their \
+                 directories and start them again, or take them out of the list"
+            )
+        }));
+    }
+
+    async fn store(&self) -> Result<(), StorageError> {
+        let (Some(directory), found) = (self.directory.clone(), self.found.clone()) else {
+            return Ok(());
+        };
+        runtime::blocking(move || directory.write_other_clusters(&found)).await
+    }
+}

@@ -1,0 +1,127 @@
+//! Raises and clears the [`Warning`]s of a replica.
+//!
+//! A warning is raised once its condition has lasted for [`RAISED_AFTER`] checks, so that a start or a join raises
+//! none. It is logged when it is raised, and when it is cleared.
+
+use crate::config::{Config, Origin, Promotion};
+use crate::raft::replica::Replica;
+use crate::runtime;
+use crate::status::{Quorum, Warning, WarningKind};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The interval between checks.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// See the module documentation.
+const RAISED_AFTER: u32 = 4;
+/// So many elections within [`ELECTIONS_WITHIN`] are too many.
+const ELECTIONS_MAX: usize = 3;
+const ELECTIONS_WITHIN: Duration = Duration::from_mins(1);
+
+/// Runs until the replica stops.
+pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
+    let mut lasted = WarningKind::ALL.map(|_| 0);
+    // The longest recent time for which this task was late, and when.
+    let mut stall = (Duration::ZERO, runtime::now());
+    loop {
+        let due = runtime::now() + INTERVAL;
+        tokio::time::sleep_until(due).await;
+        if due.elapsed() >= stall.0 || stall.1.elapsed() > ELECTIONS_WITHIN {
+            stall = (due.elapsed(), runtime::now());
+        }
+        let mut raised = Vec::new();
+        for (kind, lasted) in WarningKind::ALL.into_iter().zip(&mut lasted) {
+            let text = match kind {
+                WarningKind::RepeatedElections => repeated_elections(&replica, &config, stall.0),
+                WarningKind::NoFaultTolerance => no_fault_tolerance(&replica),
+                WarningKind::MembershipDiffers => membership_differs(&replica, &config),
+                WarningKind::OtherCluster => replica.other_clusters(),
+            };
+            *lasted = if text.is_some() { RAISED_AFTER.min(*lasted + 1) } else { 0 };
+            let text = text.filter(|_| *lasted == RAISED_AFTER);
+            raised.extend(text.map(|text| Warning { kind, text }));
+        }
+        log_changes(&replica.set_warnings(raised.clone()), &raised);
+    }
+}
+
+fn log_changes(before: &[Warning], after: &[Warning]) {
+    let lacks = |list: &[Warning], kind| list.iter().all(|warning| warning.kind != kind);
+    for Warning { kind, text } in after.iter().filter(|it| lacks(before, it.kind)) {
+        tracing::warn!(warning = kind.as_str(), "{text}");
+    }
+    for Warning { kind, .. } in before.iter().filter(|it| lacks(after, it.kind)) {
+        tracing::info!(warning = kind.as_str(), "the warning is cleared");
+    }
+}
+
+fn repeated_elections(replica: &Replica, config: &Config, stall: Duration) -> Option<String> {
+    let since: Option<Instant> = runtime::now().checked_sub(ELECTIONS_WITHIN);
+    let count = replica.peers().contact().elections_since(since);
+    if count < ELECTIONS_MAX {
+        return None;
+    }
+    let members = replica.members().into_iter();
+    let syncs = members.filter_map(|(id, ..)| Some(replica.report(id)?.pong.sync_p99_micros));
+    let sync = Duration::from_micros(syncs.max().unwrap_or(0));
+    let (round_trip, long) =
+        (replica.peers().timing().round_trip(), config.election_timeout_min / 3);
+    let cause = if stall >= long {
+        format!("this process did not run for {} ms: check CPU limits and swap", stall.as_millis())
+    } else if sync >= long {
+        format!("log syncs take up to {} ms: check the disks", sync.as_millis())
+    } else if round_trip >= long {
+        format!("round trips take {} ms: check the network and CPU limits", round_trip.as_millis())
+    } else {
+        "leaders fall silent: check them for restarts and CPU limits, and the network for packet loss"
+            .into()
+    };
+    Some(format!("{count} elections in the last minute; {cause}, or raise the election timeout"))
+}
+
+fn no_fault_tolerance(replica: &Replica) -> Option<String> {
+    let Quorum { alive, needed, voters, .. } = replica.peers().quorum();
+    if voters < 2 || alive > needed {
+        return None;
+    }
+    let members = replica.members().into_iter();
+    let dead = members.filter(|(id, _, voter)| *voter && !replica.peers().is_alive(*id));
+    let dead: Vec<String> = dead.map(|(_, member, _)| member.name).collect();
+    let remedy = if dead.is_empty() {
+        "add a voter".into()
+    } else {
+        format!("start, replace or remove {}", dead.join(", "))
+    };
+    let state = if alive < needed { "the quorum is lost" } else { "no further voter may fail" };
+    Some(format!("{state}: {alive} of {voters} are reachable, {needed} are needed; {remedy}"))
+}
+
+fn membership_differs(replica: &Replica, config: &Config) -> Option<String> {
+    let members = replica.members();
+    let mut differences = Vec::new();
+    let votes = members.iter().any(|(id, _, voter)| *voter && *id == replica.id());
+    if votes && config.promotion == Promotion::Never {
+        let text =
+            "this read replica is a voter: remove it, and let it join with an empty directory";
+        differences.push(text.to_owned());
+    }
+    if let Origin::Members(listed) = &config.origin
+        && !members.is_empty()
+    {
+        for (_, member, _) in members.iter().filter(|(.., voter)| *voter) {
+            if !listed.contains(&member.peer_address) {
+                differences.push(format!(
+                    "{} at {} votes, but is not in the list of members: list it, or remove it",
+                    member.name, member.peer_address
+                ));
+            }
+        }
+        for address in listed {
+            if members.iter().all(|(_, member, _)| member.peer_address != *address) {
+                differences.push(format!("{address} is listed, but is not a member"));
+            }
+        }
+    }
+    (!differences.is_empty()).then(|| differences.join("; "))
+}

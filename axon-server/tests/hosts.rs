@@ -1,0 +1,361 @@
+//! Tests what operators meet on real hosts: orchestrators, changing members, and neighbours that fail.
+
+use axon_testkit::harness::cluster::write_secret;
+use axon_testkit::harness::ports;
+use axon_testkit::harness::running::{Running, program, request, run_to_end, wait};
+use axon_testkit::server::WAIT_MAX;
+use axon_testkit::within;
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use serde_json::{Value, json};
+use std::fs::{self, Permissions};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, Instant};
+
+/// The directories and ports of up to five nodes, numbered from 1.
+struct Site {
+    root: tempfile::TempDir,
+    base: u16,
+}
+
+impl Site {
+    fn new() -> Self {
+        Self { root: tempfile::tempdir().unwrap(), base: ports::find(5).unwrap() }
+    }
+
+    fn address(&self, node: u16, offset: u16) -> String {
+        format!("127.0.0.1:{}", self.base + (node - 1) * ports::STEP + offset)
+    }
+
+    fn path(&self, name: impl std::fmt::Display) -> String {
+        format!("{}/{name}", self.root.path().display())
+    }
+
+    /// Returns the flag that lists the nodes 1 to `count`.
+    fn members(&self, count: u16) -> String {
+        let peers: Vec<String> = (1..=count).map(|node| self.address(node, 1)).collect();
+        format!("--members {}", peers.join(","))
+    }
+
+    fn line(&self, verb: &str, node: u16, flags: &str) -> String {
+        let (directory, listen) = (self.path(node), self.address(node, 0));
+        format!("{verb} --name node{node} --data-dir {directory} --listen {listen} {flags}")
+    }
+
+    fn init(&self, node: u16, flags: &str) {
+        assert_eq!(run_to_end(&words(&self.line("init", node, flags))).0, 0);
+    }
+
+    fn run(&self, node: u16, flags: &str) -> Running {
+        Running::start(&words(&self.line("run", node, flags)))
+    }
+
+    /// Starts the nodes 1 to 3 with further `flags`, and waits until they vote. The first one leads.
+    fn three(&self, flags: &str) -> [Running; 3] {
+        let nodes = [1, 2, 3].map(|node| self.run(node, &format!("{} {flags}", self.members(3))));
+        for node in &nodes {
+            until_voters(node, 3);
+        }
+        nodes
+    }
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// Waits until the status of `node` is as `wanted`, and returns it.
+#[track_caller]
+fn until_status(node: &Running, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    within(WAIT_MAX, what, || node.get_json("/v1/status").filter(&wanted))
+}
+
+#[track_caller]
+fn until_voters(node: &Running, count: usize) -> Value {
+    node.call("GET", "/readyz", "");
+    until_status(node, &format!("{count} voters"), |status| {
+        status["voters"].as_array().unwrap().len() == count && status["joint"] == false
+    })
+}
+
+#[track_caller]
+fn until_warning(node: &Running, kind: &str, part: &str) {
+    until_status(node, &format!("the warning {kind} with {part:?}"), |status| {
+        let mut warnings = status["warnings"].as_array().into_iter().flatten();
+        warnings.any(|it| it["kind"] == kind && it["text"].as_str().unwrap().contains(part))
+    });
+    assert!(node.call("GET", "/metrics", "").contains(&format!("{{kind=\"{kind}\"}} 1")));
+    node.logged(kind);
+}
+
+/// The lines of a streamed response.
+struct Lines(BufReader<TcpStream>, Instant);
+
+impl Lines {
+    fn open(node: &Running, path: &str) -> Self {
+        let mut stream = TcpStream::connect(node.api).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        write!(stream, "GET {path} HTTP/1.0\r\naccept: text/event-stream\r\n\r\n").unwrap();
+        let mut lines = Self(BufReader::new(stream), Instant::now());
+        lines.until("200 OK");
+        lines
+    }
+
+    /// Reads up to the line with `part`, and returns all that was read.
+    #[track_caller]
+    fn until(&mut self, part: &str) -> String {
+        let mut text = String::new();
+        while !text.contains(part) {
+            let is_open = self.0.read_line(&mut text).unwrap() > 0;
+            assert!(is_open && self.1.elapsed() < WAIT_MAX, "no {part:?} in {text}");
+        }
+        text
+    }
+}
+
+#[test]
+fn a_log_that_is_closed_or_not_read_drops_lines_and_stops_nothing() {
+    for is_closed in [true, false] {
+        let site = Site::new();
+        site.init(1, "");
+        let mut node = program(&words(&site.line("run", 1, "--access-log"))).spawn().unwrap();
+        let _reader = node.stderr.take().filter(|_| !is_closed);
+        let api = site.address(1, 0).parse().unwrap();
+        let call = |method, path| request(api, method, path, "v", Duration::from_secs(5));
+        let outcome = std::panic::catch_unwind(|| {
+            within(WAIT_MAX, "a put", || call("PUT", "/v1/kv/k").filter(|it| it.0 < 300));
+            within(WAIT_MAX, "dropped lines", || {
+                (0..200).for_each(|_| assert_eq!(call("GET", "/readyz").unwrap().0, 200));
+                let (_, metrics) = call("GET", "/metrics").unwrap();
+                let mut counts = metrics
+                    .lines()
+                    .filter_map(|line| line.strip_prefix("axon_logging_dropped_lines_total "));
+                (counts.next()? != "0").then_some(())
+            });
+            assert_eq!(call("PUT", "/v1/kv/k").unwrap().0, 200);
+        });
+        kill_process(Pid::from_child(&node), Signal::TERM).unwrap();
+        assert!(wait(&mut node).success() && outcome.is_ok(), "closed: {is_closed}");
+    }
+}
+
+#[test]
+fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
+    let site = Site::new();
+    let mut nodes = [1, 2, 3].map(|node| {
+        // As from a template, for two of them.
+        site.init(node, &format!("--cluster-id {:032}", node.min(2)));
+        site.run(node, &site.members(3))
+    });
+    for node in &nodes {
+        let (_, reason) = within(WAIT_MAX, "the node is not ready", || {
+            let answer = node.request("GET", "/readyz", "", WAIT_MAX);
+            answer.filter(|(_, reason)| reason.contains("different clusters"))
+        });
+        assert!(reason.contains("empty their directories"), "{reason}");
+        assert_eq!(node.request("PUT", "/v1/kv/k", "v", WAIT_MAX).unwrap().0, 503);
+    }
+    // A node does not forget it while the others are down.
+    nodes.iter_mut().for_each(Running::kill);
+    nodes[2] = site.run(3, &site.members(3));
+    assert_eq!(nodes[2].request("PUT", "/v1/kv/k", "v", WAIT_MAX).unwrap().0, 503);
+    nodes[0] = site.run(1, &site.members(3));
+    let kept = until_status(&nodes[2], "a status", |_| true)["cluster_id"].clone();
+    until_warning(&nodes[2], "other_cluster", &site.address(2, 1));
+    // The second must not join the first, which it asks first.
+    for node in [2, 1] {
+        nodes[usize::from(node) - 1].kill();
+        fs::remove_dir_all(site.path(node)).unwrap();
+        nodes[usize::from(node) - 1] = site.run(node, &site.members(3));
+        nodes[usize::from(node) - 1].logged("not a member yet");
+    }
+    for node in &nodes {
+        assert_eq!(until_voters(node, 3)["cluster_id"], kept);
+        node.call("PUT", "/v1/kv/k", "v");
+    }
+}
+
+#[test]
+fn members_leave_are_removed_by_name_and_are_missed() {
+    let site = Site::new();
+    let [first, mut second, mut third] = site.three("");
+    let join = format!("--join {}", site.address(1, 1));
+    let mut fourth = site.run(4, &join);
+    until_voters(&first, 4);
+    until_warning(&first, "membership_differs", "node4 at");
+    fourth.kill();
+    until_warning(&first, "no_fault_tolerance", "remove node4");
+    second.call("DELETE", "/v1/members/node4", "");
+    until_status(&first, "no warnings", |status| status["warnings"] == json!([]));
+
+    let mut fifth = site.run(5, &format!("{join} --leave-on-stop"));
+    until_voters(&fifth, 4);
+    fifth.call("POST", "/v1/leader/transfer", r#"{"to":5}"#);
+    fifth.signal(Signal::TERM);
+    assert_eq!(fifth.exit_code(), Some(0));
+    until_voters(&first, 3);
+
+    // A member that is removed through itself answers first, in both APIs.
+    let id = |node: &Running| until_status(node, "a status", |_| true)["node_id"].clone();
+    let (path, body) = (format!("/v1/members/{}", id(&third)), json!({ "ID": id(&second) }));
+    assert_eq!(third.request("DELETE", &path, "", WAIT_MAX).unwrap().0, 200);
+    let removed = second.request("POST", "/v3/cluster/member/remove", &body.to_string(), WAIT_MAX);
+    assert_eq!(removed.unwrap().0, 200);
+    assert_eq!((third.exit_code(), second.exit_code()), (Some(4), Some(4)));
+    until_warning(&first, "membership_differs", "is listed, but is not a member");
+}
+
+#[test]
+fn a_number_that_is_an_id_and_another_name_removes_nobody() {
+    let site = Site::new();
+    let first = site.line("run", 1, &site.members(1)).replace("node1", "2");
+    let first = Running::start(&words(&first));
+    let second = site.run(2, &format!("--join {}", site.address(1, 1)));
+    until_voters(&second, 2);
+    assert_eq!(first.request("DELETE", "/v1/members/2", "", WAIT_MAX).unwrap().0, 409);
+}
+
+#[test]
+fn a_lease_ends_while_leadership_keeps_moving() {
+    let site = Site::new();
+    let nodes = site.three("");
+    let begun = Instant::now();
+    nodes[0].call("PUT", "/v1/kv/k?ttl=3", "v");
+    within(WAIT_MAX, "the key is gone", || {
+        nodes[0].call("POST", "/v1/leader/transfer", "");
+        // The length of a term.
+        std::thread::sleep(Duration::from_millis(150));
+        nodes[0].request("GET", "/v1/kv/k", "", WAIT_MAX).filter(|(status, _)| *status == 404)
+    });
+    assert!(begun.elapsed() >= Duration::from_secs(3));
+}
+
+#[test]
+fn streams_outlast_an_election_and_end_without_a_quorum() {
+    let site = Site::new();
+    let [mut first, mut second, third] = site.three("");
+    let mut watch = Lines::open(&third, "/v1/watch?progress=1");
+    let mut leaders = Lines::open(&third, "/v1/elections/e");
+    let head = watch.until("\r\n\r\n");
+    first.kill();
+    third.call("PUT", "/v1/kv/k", "after an election");
+    assert!(!watch.until("event: change").contains("event: error"));
+    second.kill();
+    for stream in [&mut watch, &mut leaders] {
+        stream.until("event: error");
+        assert!(stream.until("}").contains("no_quorum"));
+    }
+    assert!(head.contains("x-accel-buffering: no"), "nginx would hold the events back");
+}
+
+#[test]
+fn a_stopping_node_does_not_wait_for_its_clients() {
+    let site = Site::new();
+    let [mut leader, other, _third] = site.three("");
+    other.call("POST", "/v1/locks/l", r#"{"ttl":60}"#);
+    let mut silent = TcpStream::connect(leader.api).unwrap();
+    write!(silent, "PUT /v1/kv/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n")
+        .unwrap();
+    let api = leader.api;
+    let wait = move || request(api, "POST", "/v1/locks/l", r#"{"ttl":60,"wait":50}"#, WAIT_MAX);
+    let waiter = std::thread::spawn(wait);
+    let queue = || other.get_json("/v1/locks/l").map(|lock| lock["queue"].clone());
+    within(WAIT_MAX, "the client waits", || queue().filter(|queue| *queue != json!([])));
+    let begun = Instant::now();
+    leader.signal(Signal::TERM);
+    assert_eq!(leader.exit_code(), Some(0));
+    // About a second. The bound allows for a busy machine.
+    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    assert_eq!(waiter.join().unwrap().unwrap().0, 503);
+    within(WAIT_MAX, "the waiter has left", || queue().filter(|queue| *queue == json!([])));
+}
+
+#[test]
+fn a_single_node_runs_as_an_orchestrator_starts_it() {
+    let site = Site::new();
+    let secret = site.path("secret");
+    write_secret(secret.as_ref()).unwrap();
+    // Only root can create a file of root.
+    let mode = if geteuid().is_root() { 0o440 } else { 0o400 };
+    fs::set_permissions(&secret, Permissions::from_mode(mode)).unwrap();
+    let flags = format!("{} --secret-file {secret} --public-hosts axon.example", site.members(1));
+    let line =
+        site.line("run", 1, &flags).replace("node1", "axon-0.axon.production.svc.cluster.local");
+    let mut node = Running::start(&words(&line));
+    node.call("PUT", "/v1/kv/k", "v");
+    node.signal(Signal::HUP);
+    node.logged("reloaded --secret-file");
+    node.kill();
+    let node = Running::start(&words(&line));
+    assert_eq!(node.call("GET", "/v1/kv/k", ""), "v");
+    for (host, status) in [("axon.example", 200), ("other.example", 403)] {
+        let answer = node.request("GET", &format!("http://{host}/livez"), "", WAIT_MAX);
+        assert_eq!(answer.unwrap().0, status, "{host}");
+    }
+}
+
+#[test]
+fn a_restore_lists_the_tokens_that_it_brings_back_and_can_drop_them() {
+    let site = Site::new();
+    let (secret, backup) = (site.path("secret"), site.path("backup"));
+    write_secret(secret.as_ref()).unwrap();
+    site.init(1, "");
+    let flags = format!("--secret-file {secret}");
+    let node = site.run(1, &flags);
+    // Returns the header for the token in the response, if there is one.
+    let send = |node: &Running, method, path, bearer: &str, body: Value| {
+        let headers = format!("content-type: application/json\r\n{bearer}");
+        let (_, body) = within(WAIT_MAX, path, || {
+            let answer = node.request_with(method, path, &headers, &body.to_string(), WAIT_MAX);
+            answer.filter(|(status, _)| *status < 300)
+        });
+        let token = &serde_json::from_str::<Value>(&body).unwrap()["token"];
+        format!("authorization: Bearer {}\r\n", token.as_str().unwrap_or_default())
+    };
+    let permissions =
+        json!([{ "allow": "admin" }, { "allow": "operator" }, { "allow": "read", "prefix": "" }]);
+    send(&node, "PUT", "/v1/roles/backup", "", json!({ "permissions": permissions }));
+    let password = "a long password";
+    send(&node, "PUT", "/v1/users/ann", "", json!({ "password": password, "roles": ["backup"] }));
+    let login = json!({ "user": "ann", "password": password });
+    let session = send(&node, "POST", "/v1/login", "", login.clone());
+    let ci = send(&node, "POST", "/v1/tokens", &session, json!({ "name": "ci" }));
+    let mut stream = TcpStream::connect(node.api).unwrap();
+    write!(stream, "GET /v1/backup HTTP/1.0\r\n{ci}\r\n").unwrap();
+    let mut response = Lines(BufReader::new(stream), Instant::now());
+    response.until("\r\n\r\n");
+    std::io::copy(&mut response.0, &mut fs::File::create(&backup).unwrap()).unwrap();
+
+    for (node, flag, listed, status) in
+        [(2, "", "tokens: ann/ci\nsessions: 1", 200), (3, "--drop-tokens", "tokens: none", 401)]
+    {
+        let directory = site.path(node);
+        let line =
+            format!("restore --name node{node} --data-dir {directory} --from {backup} {flag}");
+        let (_, out, err) = run_to_end(&words(&line));
+        assert!(out.contains("users: ann") && out.contains(listed), "{out}{err}");
+        let restored = site.run(node, &flags);
+        send(&restored, "POST", "/v1/login", "", login.clone());
+        assert_eq!(restored.request_with("GET", "/v1/me", &ci, "", WAIT_MAX).unwrap().0, status);
+    }
+}
+
+#[test]
+fn a_read_replica_never_votes_a_reluctant_voter_follows_and_the_dead_are_removed() {
+    let site = Site::new();
+    let flags = format!("{} --remove-after 5s", site.members(3));
+    let first = site.run(1, &format!("{flags} --prefer-follower"));
+    let [second, mut third] = [2, 3].map(|node| site.run(node, &flags));
+    let mut reader = site.run(4, &format!("{flags} --read-replica"));
+    until_voters(&second, 3);
+    until_status(&first, "another leader", |status| {
+        status["leader"]["name"].as_str().is_some_and(|leader| leader != "node1")
+    });
+    reader.call("PUT", "/v1/kv/k", "v");
+    assert_eq!(until_voters(&reader, 3)["membership"], "learner");
+    third.kill();
+    reader.kill();
+    let status = until_status(&second, "the learner is removed", |it| it["learners"] == json!([]));
+    assert_eq!(status["voters"].as_array().unwrap().len(), 3, "no fewer than --voters-min");
+}
