@@ -46,7 +46,7 @@ test-deep: tools ## Run what takes long: all browser tests, simulations, fault t
 	@$(PARALLEL) build ui etcd-rust
 	@$(PARALLEL) deep-tests deep-builds
 	@$(MAKE) $(MFLAGS) faults ARGS="hostile paused removed processes network"
-	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload"
+	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies"
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
 	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
 
@@ -62,10 +62,10 @@ bench-etcd: ## Compare puts and gets with etcd (ARGS=scale and ARGS=tail measure
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
 faults: release ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
-	@tests/need.sh ip=iproute2 iptables strace faketime || $(SKIP)
+	@tests/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy curl etcdctl=etcd-client || $(SKIP)
 	$(TARGET)/release/faults $(ARGS)
 sim: ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
-	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster
+	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster distant_cluster
 	$(if $(SEED),,SIM_TWICE=20 $(TEST) $(SIM) -- --nocapture replays)
 mutants: ## Plant known bugs in a copy of the source, and check that the simulation finds each
 	$(TEST) --test sim every_bug_can_be_planted

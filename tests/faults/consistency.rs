@@ -12,9 +12,9 @@ use axon_testkit::history::{CheckResult, Checker, History, Outcome};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-/// Processes are killed and paused, data is wiped, a disk is full.
+/// Processes are killed and paused, data is wiped, a disk is full, the network is slow.
 pub async fn processes(run: &Run) -> Check<String> {
     let mounted = tempfile::tempdir()
         .map_err(|error| error.to_string())
@@ -25,7 +25,8 @@ pub async fn processes(run: &Run) -> Check<String> {
     let small_disk = mounted.is_ok();
     let mut kinds = PROCESS_FAULTS.to_vec();
     kinds.retain(|fault| small_disk || *fault != Fault::DiskFull);
-    with_faults(run, kinds, Setup { small_disk, ..Setup::default() }).await
+    let round_trip = Some(Duration::ZERO);
+    with_faults(run, kinds, Setup { small_disk, round_trip, ..Setup::default() }).await
 }
 
 /// Links are cut or lossy, wall clocks jump, leaders are killed and paused.

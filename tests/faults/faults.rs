@@ -15,6 +15,9 @@ use std::time::Duration;
 /// Longer than the retention of history, sessions and idempotency keys by time, where it is set to an hour.
 const JUMP_SECONDS: i64 = 3_700;
 
+/// The other faults that happen during a delay.
+const DELAYED_FAULTS: usize = 3;
+
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -27,6 +30,7 @@ pub enum Fault {
     PauseMajority,
     Wipe,
     DiskFull,
+    Delay,
     Isolate,
     IsolateLeader,
     ReceivesNothing,
@@ -36,8 +40,8 @@ pub enum Fault {
     ClocksJump,
 }
 
-/// Faults of processes and disks.
-pub const PROCESS_FAULTS: [Fault; 9] = [
+/// Faults of processes and disks, and the one of the network that needs no namespace.
+pub const PROCESS_FAULTS: [Fault; 10] = [
     Fault::KillLeader,
     Fault::KillFollower,
     Fault::KillMajority,
@@ -47,6 +51,7 @@ pub const PROCESS_FAULTS: [Fault; 9] = [
     Fault::PauseMajority,
     Fault::Wipe,
     Fault::DiskFull,
+    Fault::Delay,
 ];
 /// Faults of the network.
 pub const NETWORK_FAULTS: [Fault; 5] = [
@@ -65,12 +70,14 @@ pub struct Faults {
     kinds: Vec<Fault>,
     /// The kinds that are still to come in this round.
     left: Vec<Fault>,
+    /// The faults until the network is fast again.
+    delayed: usize,
     rng: StdRng,
 }
 
 impl Faults {
     pub fn new(kinds: Vec<Fault>, rng: StdRng) -> Self {
-        Self { count: BTreeMap::new(), left: Vec::new(), kinds, rng }
+        Self { count: BTreeMap::new(), left: Vec::new(), delayed: 0, kinds, rng }
     }
 
     /// Causes one fault and repairs it. Each kind comes once before any comes again.
@@ -82,6 +89,10 @@ impl Faults {
         let fault = self.left.swap_remove(at);
         println!("  {fault:?}");
         self.cause(fault, cluster).await.map_err(|error| format!("{fault:?}: {error}"))?;
+        match self.delayed.checked_sub(1) {
+            Some(left) => self.delayed = left,
+            None => cluster.set_round_trip(Duration::ZERO),
+        }
         *self.count.entry(fault).or_default() += 1;
         tokio::time::sleep(self.time(300, 1_500)).await;
         Ok(())
@@ -120,6 +131,13 @@ impl Faults {
                 if cluster.nodes[SMALL_DISK].pid().is_none() {
                     cluster.start_node(SMALL_DISK)?;
                 }
+                Ok(())
+            }
+            Fault::Delay => {
+                cluster.set_round_trip(self.time(20, 400));
+                self.delayed = DELAYED_FAULTS;
+                let time = self.time(2_000, 5_000);
+                tokio::time::sleep(time).await;
                 Ok(())
             }
             Fault::Isolate => self.cut(cluster, |from, to| from == any || to == any).await,

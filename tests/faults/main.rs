@@ -9,15 +9,18 @@ mod clients;
 mod clocks;
 mod consistency;
 mod disks;
+mod distance;
 mod faults;
 mod flips;
 mod hostile;
 mod kills;
 mod lessees;
 mod members;
+mod names;
 mod overload;
 mod pages;
 mod pairs;
+mod proxies;
 mod resources;
 mod steady;
 mod transactions;
@@ -25,11 +28,13 @@ mod watches;
 
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, Setup};
-use axon_testkit::harness::{Check, binary, interrupted};
+use axon_testkit::harness::node::Node;
+use axon_testkit::harness::{Check, binary, interrupted, ports};
 use clap::{Parser, ValueEnum};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 
 /// The prefix of the error of a test that cannot run here.
 const SKIPPED: &str = "SKIPPED: ";
@@ -40,10 +45,11 @@ struct Args {
     /// The tests to run, in this order; by default all but `upgrade`
     #[arg(value_enum)]
     tests: Vec<Test>,
-    /// How long `processes`, `network`, `leases`, `overload` and `steady` take, each
+    /// How long `processes`, `network`, `leases`, `distance`, `overload` and `steady` take, each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`
+    /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`, megabytes of
+    /// `slow-join`; the one round trip of `distance`, in milliseconds
     #[arg(long)]
     count: Option<usize>,
     /// Run only the requests of `hostile` whose names contain this
@@ -68,7 +74,8 @@ struct Args {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Test {
-    /// Clients read and write while processes are killed and paused, data is wiped, a disk is full
+    /// Clients read and write while processes are killed and paused, data is wiped, a disk is full, the network
+    /// is slow
     Processes,
     /// The same while links are cut or lossy and wall clocks jump
     Network,
@@ -108,6 +115,14 @@ enum Test {
     Pages,
     /// Wall clocks that jump expire neither history nor idempotency keys
     Clocks,
+    /// Nodes that are 20, 80 and 300 ms apart keep their leader, and a put takes one round trip
+    Distance,
+    /// A node that joins over a slow link needs one snapshot, and does not pause writes
+    SlowJoin,
+    /// Members find each other while the name server is down, also after a restart
+    Names,
+    /// Watches pass through nginx, and gRPC through haproxy
+    Proxies,
 }
 
 /// What the tests of a run share.
@@ -133,6 +148,18 @@ impl Run {
         let outcome = outcome?;
         cluster.stop().await?;
         Ok(outcome)
+    }
+
+    /// Describes `count` nodes for a test that starts them itself, and returns their directory.
+    fn nodes(&self, count: u16) -> Check<(TempDir, Vec<Node>)> {
+        let root = tempfile::tempdir_in(self.directory()).map_err(|error| error.to_string())?;
+        let base = ports::find(count.into())?;
+        let node = |at: u16| {
+            let name = format!("node{}", at + 1);
+            Node::new(&self.server, root.path(), &name, base + at * ports::STEP)
+        };
+        let nodes = (0..count).map(node).collect();
+        Ok((root, nodes))
     }
 
     fn directory(&self) -> PathBuf {
@@ -169,6 +196,10 @@ impl Run {
             Test::Watches => watches::run(self).await,
             Test::Pages => pages::run(self).await,
             Test::Clocks => clocks::run(self).await,
+            Test::Distance => distance::run(self).await,
+            Test::SlowJoin => distance::slow_join(self).await,
+            Test::Names => names::run(self).await,
+            Test::Proxies => proxies::run(self).await,
         }
     }
 }
