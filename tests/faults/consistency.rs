@@ -83,18 +83,17 @@ async fn finish(cluster: &mut Cluster, clients: Clients, faults: &Faults) -> Che
 }
 
 fn check(root: &Path, history: &History) -> Check<String> {
-    match Checker::new().check(history) {
-        CheckResult::Valid(stats) => Ok(format!(
-            "linearizable, no acknowledged write lost ({} of {} open ones were applied)",
-            stats.happened, stats.unknown
-        )),
-        CheckResult::Undecided(stats) => {
-            Err(format!("the checker could not decide, after {} states", stats.states))
+    let problem = match Checker::new().check(history) {
+        CheckResult::Valid(stats) => {
+            return Ok(format!(
+                "linearizable, no acknowledged write lost ({} of {} open ones were applied)",
+                stats.happened, stats.unknown
+            ));
         }
-        CheckResult::Violation(violation) => {
-            let file = root.join("history.json");
-            let _ = std::fs::write(&file, &violation.json);
-            Err(format!("{violation}the whole history: {}", file.display()))
-        }
-    }
+        CheckResult::Undecided(stats) => format!("the checker could not decide: {stats:?}\n"),
+        CheckResult::Violation(violation) => violation.to_string(),
+    };
+    let file = root.join("history.json");
+    let _ = std::fs::write(&file, history.to_json().unwrap_or_default());
+    Err(format!("{problem}the whole history: {}", file.display()))
 }

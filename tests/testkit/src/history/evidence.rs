@@ -1,7 +1,7 @@
 //! What the answers prove about the order of writes, before the search: which operation made a revision, what
 //! was observed of it, and between which revisions a key did not change.
 
-use super::compile::{Compiled, Effect, Key, Observed, Op, RangeRead, Value};
+use super::compile::{Compared, Compiled, Effect, Key, Observed, Op, RangeRead, Value};
 use super::record::{History, Start, WatchMessage};
 use std::collections::HashMap;
 
@@ -64,6 +64,8 @@ pub(super) struct Evidence {
     present: Vec<Vec<(u64, u64)>>,
     /// The only revision that an operation can have made, if known.
     unique: HashMap<u32, u64>,
+    /// By value: whether the history can tell it from other values.
+    distinct: Vec<bool>,
     /// The highest revision that was reported.
     pub last_revision: u64,
 }
@@ -77,6 +79,7 @@ impl Evidence {
             unchanged: vec![Vec::new(); history.keys.len()],
             present: vec![Vec::new(); history.keys.len()],
             unique: HashMap::new(),
+            distinct: distinct_values(history),
             last_revision: history.revision,
         };
         for (place, op) in history.ops.iter().enumerate() {
@@ -170,6 +173,7 @@ impl Evidence {
 
     /// Adds what watches delivered.
     pub fn add_watches(&mut self, history: &History, compiled: &Compiled) {
+        self.distinct.fill(true);
         // Revisions in the far future are a violation that the check of the watch's events finds.
         let future = self.last_revision + compiled.ops.len() as u64;
         for watch in &history.watches {
@@ -233,6 +237,17 @@ impl Evidence {
         }
     }
 
+    /// Reports whether two operations without an answer do the same, except for values that nobody has seen.
+    pub fn are_interchangeable(&self, one: &Op, other: &Op) -> bool {
+        let visible = |&(key, effect): &(Key, Effect)| match effect {
+            Effect::Put(value) if !self.distinct[value as usize] => (key, None),
+            effect => (key, Some(effect)),
+        };
+        one.when == other.when
+            && one.or_else == other.or_else
+            && one.then.iter().map(visible).eq(other.then.iter().map(visible))
+    }
+
     /// Reports whether `op` may have made `revision`, given the revisions that only it can have made.
     pub fn may_make(&self, op: u32, revision: u64) -> bool {
         self.unique.get(&op).is_none_or(|unique| *unique == revision)
@@ -255,6 +270,19 @@ impl Evidence {
         let first = unchanged.partition_point(|unchanged| unchanged.from < from);
         unchanged[first].to < revision
     }
+}
+
+/// Returns for each value whether it was observed. A comparison of values may tell any two apart.
+fn distinct_values(history: &Compiled) -> Vec<bool> {
+    let mut checks = history.ops.iter().flat_map(|op| &op.when);
+    let compares = checks.any(|check| matches!(check.operand, Compared::Value(_)));
+    let mut distinct = vec![compares; history.values.len()];
+    for (_, observed) in history.ops.iter().flat_map(Op::observations) {
+        if let Observed::Present { value: Some(value), .. } = observed {
+            distinct[value as usize] = true;
+        }
+    }
+    distinct
 }
 
 /// Returns, for each operation, the highest revision reported by an operation that ended before it began.

@@ -3,13 +3,15 @@
 //! The algorithm of Wing and Gong ("Testing and verifying concurrent objects", 1993) places one operation
 //! after the other, choosing among those that began before any other one ended, and backtracks if none fits.
 //! Lowe ("Testing for linearizability", 2017) adds memoization of the sets of operations that were tried in
-//! each state. This search adds two rules:
+//! each state. This search adds three rules:
 //!
 //! * an operation whose answer proves that it changed nothing is placed as soon as it fits: wherever it
 //!   stands in a valid order, it can also stand here;
 //! * with revisions ([`Precision::Everything`]) the next write is the one that reported the next revision.
 //!   There is a choice only if no operation reported it, and then the observations of that revision and of
-//!   its keys leave few candidates.
+//!   its keys leave few candidates;
+//! * of the operations without an answer that do the same, only one is tried. They can happen at any later time, so
+//!   a long run collects hundreds of them.
 //!
 //! Sets and states are remembered by a hash of 128 bits: a collision is less likely than a memory error.
 
@@ -283,8 +285,15 @@ impl<'a> Search<'a> {
         if self.evidence.is_none() {
             choices.sort_by_key(|placed| self.history.ops[placed.op as usize].end);
         }
-        for at in 0..prefix.maybe.len() {
-            self.offer(prefix, prefix.maybe[at], horizon, &mut choices);
+        let (history, certain) = (self.history, choices.len());
+        for &id in &prefix.maybe {
+            let is_same = |placed: &Placed| {
+                let (one, other) = (&history.ops[id as usize], &history.ops[placed.op as usize]);
+                self.evidence.is_some_and(|evidence| evidence.are_interchangeable(one, other))
+            };
+            if !choices[certain..].iter().any(is_same) {
+                self.offer(prefix, id, horizon, &mut choices);
+            }
         }
         choices
     }

@@ -1,7 +1,8 @@
 //! Measures how long the checker takes for the history of a long run.
 
 use super::generate::{Detail, Params, generate};
-use crate::history::{CheckResult, Checker};
+use crate::history::{Action, Answer, CheckResult, Checker, Found, History};
+use axon_core::Revision;
 use axon_core::internals::Rng;
 use std::time::Instant;
 
@@ -32,4 +33,32 @@ fn checks_100_000_operations_with_revisions() {
 #[test]
 fn checks_100_000_operations_without_revisions() {
     measure(Detail::ValuesOnly, 2_000);
+}
+
+/// Three deletes without an answer made the revisions 5 to 7. Any three of the puts before them fit there at first.
+#[test]
+fn many_writes_without_an_answer_do_not_multiply_the_search() {
+    let mut history = History::new();
+    let put = |key: &'static str, value: u64| Action::Put {
+        key: key.into(),
+        value: value.to_string().into(),
+    };
+    let created =
+        |revision| Answer::Done { revision: Some(Revision(revision)), before: Found::Absent };
+    for (revision, key) in (2..).zip(["a", "b", "c"]) {
+        let put = history.begin(0, 2 * revision, put(key, 0));
+        history.answer(put, 2 * revision + 1, created(revision));
+    }
+    for value in 0..100 {
+        history.begin(0, 10, put("other", value));
+    }
+    for key in ["a", "b", "c"] {
+        history.begin(0, 11, Action::Delete { key: key.into() });
+    }
+    for (revision, key) in (8..).zip(["a", "b", "c"]) {
+        let put = history.begin(0, 2 * revision, put(key, 1));
+        history.answer(put, 2 * revision + 1, created(revision));
+    }
+    let result = Checker::new().budget(1_000).check(&history);
+    assert!(matches!(result, CheckResult::Valid(_)), "{result:?}");
 }
