@@ -80,7 +80,7 @@ mod tests {
     async fn flags_can_be_changed_without_the_first_replica() -> Result<(), Error> {
         let cluster = TestCluster::start().await?;
         let (one, two) =
-            (Flags::open(cluster.replica(1)).await?, Flags::open(cluster.replica(2)).await?);
+            (Flags::open(&cluster.replica(1)).await?, Flags::open(&cluster.replica(2)).await?);
         cluster.isolate(0);
         let written = one.stored.put("dark", &Flag { percent: 50 }).await?;
         two.live.barrier(written.revision).await?;

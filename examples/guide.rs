@@ -2,29 +2,31 @@
 //! exactly. Run it with `cargo run --example guide [directory]`.
 
 use axon_core::{
-    Cluster, Compare, Error, ErrorOutcome, Expect, Op, ReadConsistency, Relation, Store, Swap,
-    WatchChange, WatchEvent,
+    Cluster, Compare, Error, ErrorOutcome, Expect, KeyLease, Op, ReadConsistency, Store, Swap,
+    Undo, WatchChange, WatchEvent,
 };
 use futures_util::StreamExt;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let scratch = tempfile::tempdir()?;
     let root = std::env::args().nth(1).map_or_else(|| scratch.path().to_owned(), PathBuf::from);
     let replicas = start_three(&root).await?;
     let store = replicas[1].store();
     data_model(&store).await?;
     consistency(&store).await?;
-    compare_and_swap(&store).await?;
     transaction(&store).await?;
+    counters(&store).await?;
+    compare_and_swap(&store).await?;
     outcomes(&store).await?;
     idempotency(&store).await?;
     ranges(&store).await?;
     watching(&store).await?;
     coordination(&store).await?;
+    undo(&store).await?;
     println!("all examples of the guide work");
     for replica in replicas {
         replica.shutdown().await?;
@@ -88,41 +90,53 @@ async fn consistency(store: &Store) -> Result<(), Error> {
     Ok(())
 }
 
-async fn compare_and_swap(store: &Store) -> Result<(), Error> {
-    let mut found = store.get("visits").await?;
-    loop {
-        let (count, expected) = match &found {
-            None => (0, Expect::Absent),
-            Some(found) => (parse(&found.value), Expect::ModRevision(found.mod_revision)),
-        };
-        match store.put_if("visits", expected, (count + 1).to_string()).await? {
-            Swap::Done(_) => break,
-            Swap::Conflict(now) => found = now,
-        }
-    }
-    assert_eq!(store.get("visits").await?.expect("just counted").value, "1");
+async fn transaction(store: &Store) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    store.put("account/ann", "100").await?;
+
+    let accounts = store.typed::<u64>("account/");
+    let left = store
+        .transact(async |tx| {
+            let accounts = tx.typed(&accounts);
+            let ann = accounts.get("ann").await?.unwrap_or(0);
+            let bob = accounts.get("bob").await?.unwrap_or(0);
+            let left = ann.checked_sub(30).ok_or("insufficient funds")?;
+            accounts.put("ann", &left)?;
+            accounts.put("bob", &(bob + 30))?;
+            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(left)
+        })
+        .await?;
+    assert_eq!(left, 70);
     Ok(())
 }
 
-fn parse(value: &[u8]) -> u64 {
-    std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
+async fn counters(store: &Store) -> Result<(), Error> {
+    assert_eq!(store.add("visits", 1).await?, 1);
+    Ok(())
 }
 
-async fn transaction(store: &Store) -> Result<(), Error> {
-    let ann = store.put("account/ann", "100").await?.revision;
-    let bob = store.put("account/bob", "50").await?.revision;
+async fn compare_and_swap(store: &Store) -> Result<(), Error> {
+    match store.put_if("name/ann", Expect::Absent, "user 17").await? {
+        Swap::Done(written) => println!("taken at revision {}", written.revision),
+        Swap::Conflict(current) => println!("somebody was faster: {current:?}"),
+    }
 
     let result = store
         .txn()
-        .when([
-            Compare::mod_revision("account/ann", Relation::Equal, ann),
-            Compare::mod_revision("account/bob", Relation::Equal, bob),
-        ])
-        .then([Op::put("account/ann", "70"), Op::put("account/bob", "80")])
-        .or_else([Op::get("account/ann"), Op::get("account/bob")])
+        .when([Compare::absent("rate/ann")])
+        .then([Op::put_leased("rate/ann", "1", KeyLease::New { ttl_millis: 60_000 })])
+        .or_else([Op::add("rate/ann", 1)])
         .commit()
         .await?;
     assert!(result.succeeded);
+    Ok(())
+}
+
+async fn undo(store: &Store) -> Result<(), Error> {
+    let since = SystemTime::now() - Duration::from_mins(10);
+    let plan = store.undo(Undo::since(since).prefix("config/")).await?;
+    println!("{} keys to restore; skipped: {:?}", plan.restore.len(), plan.skipped);
+    plan.apply().await?;
+    assert_eq!(store.get("config/limit").await?, None);
     Ok(())
 }
 
@@ -175,8 +189,13 @@ async fn coordination(store: &Store) -> Result<(), Error> {
     store.put("cache/42", "rendered").ttl(Duration::from_mins(1)).await?;
 
     let lock = store.lock("jobs/nightly").await?;
-    let done = lock.txn().then([Op::put("report", "done")]).commit().await?;
-    assert!(done.succeeded, "otherwise the lock was lost, and nothing was written");
+    store
+        .transact(async |tx| {
+            lock.fence(tx).await?; // Fails with `NotHeld` if the lock was lost.
+            tx.put("report", "done");
+            Ok::<_, Error>(())
+        })
+        .await?;
     lock.release().await?;
 
     let leadership = store.election("scheduler").campaign("10.0.0.7:80").await?;

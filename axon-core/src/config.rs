@@ -109,8 +109,10 @@ pub enum RuntimeChoice {
 pub struct Config {
     /// Its name. Default `node1`.
     pub name: String,
-    /// Its data directory; `None` stores everything in memory, for tests.
+    /// Its data directory. Required, unless it is [`in_memory`](Self::in_memory).
     pub data_dir: Option<PathBuf>,
+    /// Whether it stores everything in memory, for tests: acknowledged writes are lost when it stops.
+    pub in_memory: bool,
     /// The address it listens on for peers (`host:port`); `None` for a single replica without a network.
     pub listen: Option<String>,
     /// The address for its peers, if it differs from `listen` (port 0, a wildcard, NAT).
@@ -198,6 +200,7 @@ impl Default for Config {
         Self {
             name: "node1".into(),
             data_dir: None,
+            in_memory: false,
             listen: None,
             advertise: None,
             api_address: String::new(),
@@ -346,7 +349,16 @@ impl Config {
     /// Rejects settings with which a replica would start, and never reach or be reached by another one.
     pub(crate) fn validate_start(&self) -> Result<(), ConfigError> {
         let invalid = |setting, reason: &str| Err(ConfigError { setting, reason: reason.into() });
-        if self.data_dir.is_none() && self.origin == Origin::Resume {
+        match (&self.data_dir, self.in_memory) {
+            (None, false) => {
+                let reason = "is required; a replica in a test may set `in_memory` instead, and \
+                              loses acknowledged writes when it stops";
+                return invalid("data_dir", reason);
+            }
+            (Some(_), true) => return invalid("in_memory", "cannot be combined with `data_dir`"),
+            _ => {}
+        }
+        if self.in_memory && self.origin == Origin::Resume {
             return invalid(
                 "data_dir",
                 "an in-memory replica has nothing to resume: set `data_dir`, or create a cluster \

@@ -165,6 +165,12 @@ pub enum Error {
     /// The write keeps the value or the lease of a key that does not exist.
     #[error("key not found: there is no value or lease to keep")]
     KeyNotFound,
+    /// An add found a value that is not a decimal integer.
+    #[error("cannot add: the value is not a decimal integer")]
+    NotANumber,
+    /// The result of an add would not fit into an `i64`.
+    #[error("cannot add: the sum does not fit into a signed 64-bit integer")]
+    Overflow,
     /// The state machine rejects the write.
     #[error("rejected: {reason}")]
     Refused {
@@ -293,6 +299,8 @@ impl Error {
             | Self::LeaseExists { .. }
             | Self::Held { .. }
             | Self::NotHeld { .. }
+            | Self::NotANumber
+            | Self::Overflow
             | Self::Refused { .. }
             | Self::WouldLoseQuorum { .. }
             | Self::Conflict { .. } => ErrorKind::Conflict,

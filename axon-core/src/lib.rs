@@ -109,9 +109,10 @@ pub use runtime::trace::Trace;
 pub use store::{
     Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Expect, Json, KeyValueStream,
     KeyVersion, Leadership, Lease, LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest,
-    OpResult, Page, ProgressRequester, PutRequest, Query, ReadConsistency, Reservation, Snapshot,
-    Store, Swap, TxnRequest, TxnResult, Typed, Watch, WatchBudget, WatchChange, WatchEvent,
-    Watcher, Written,
+    OpResult, Page, PendingPut, ProgressRequester, PutRequest, Query, ReadConsistency, Reservation,
+    Restore, SkipReason, Skipped, Snapshot, Store, Swap, Transaction, TxnRequest, TxnResult, Typed,
+    TypedTransaction, Undo, UndoPlan, Watch, WatchBudget, WatchChange, WatchEvent, Watcher,
+    Written,
 };
 pub use txn::{Compare, KeyLease, Op, Relation, Target, Txn};
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
@@ -120,6 +121,7 @@ pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revisi
 pub mod limits {
     pub use crate::store::{
         IDEMPOTENCY_KEY_BYTES_MAX, LEASE_LIMIT_MAX, LIMIT_DEFAULT, LIMIT_MAX, PAGE_BYTES_MAX,
+        RESULT_BYTES_MAX, UNDO_BYTES_MAX,
     };
     pub use crate::txn::{
         ANSWER_BYTES_MAX, COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX, RANGE_BYTES_MAX, RANGE_KEYS_MAX,

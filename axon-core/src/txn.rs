@@ -16,6 +16,7 @@ use crate::types::{KeyRange, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::num::IntErrorKind;
 use std::ops::Bound;
 
 /// The most operations of a transaction, in all its branches.
@@ -163,6 +164,13 @@ pub enum Op {
         /// The lease.
         lease: KeyLease,
     },
+    /// Adds `amount` to the number under `key`; see [`Store::add`](crate::Store::add).
+    Add {
+        /// The key.
+        key: Bytes,
+        /// What to add; may be negative.
+        amount: i64,
+    },
 }
 
 /// The lease that a key has after it was stored.
@@ -171,7 +179,7 @@ pub enum KeyLease {
     /// None.
     #[default]
     None,
-    /// The same as before. The transaction fails if the key is absent.
+    /// The same as before; none if the key is new.
     Keep,
     /// This one. The transaction fails if it does not exist.
     Attached(LeaseId),
@@ -180,6 +188,8 @@ pub enum KeyLease {
         /// Its time to live.
         ttl_millis: u64,
     },
+    /// The same as before. The transaction fails if the key is absent, as with etcd's `ignore_lease`.
+    KeepExisting,
 }
 
 impl From<LeaseId> for KeyLease {
@@ -208,6 +218,11 @@ impl Op {
         Self::PutLeased { key: key_bytes(key), value: Some(value.into()), lease: lease.into() }
     }
 
+    /// Adds `amount` to the number under `key`.
+    pub fn add(key: impl AsRef<[u8]>, amount: i64) -> Self {
+        Self::Add { key: key_bytes(key), amount }
+    }
+
     /// Removes `key`, if it is there.
     pub fn delete(key: impl AsRef<[u8]>) -> Self {
         Self::Delete { key: key_bytes(key) }
@@ -222,6 +237,17 @@ impl Op {
     pub fn txn(txn: Txn) -> Self {
         Self::Txn(Box::new(txn))
     }
+}
+
+/// Returns the sum of `amount` and the decimal number in `value`, which is 0 if there is no value.
+pub(crate) fn sum(value: Option<&Bytes>, amount: i64) -> Result<i64, Error> {
+    let text = value.map_or(Ok("0"), |value| std::str::from_utf8(value));
+    let number = text.map_err(|_| Error::NotANumber)?.parse::<i64>();
+    let number = number.map_err(|error| match error.kind() {
+        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => Error::Overflow,
+        _ => Error::NotANumber,
+    })?;
+    number.checked_add(amount).ok_or(Error::Overflow)
 }
 
 /// A transaction: applies `then` if all compares hold, and `or_else` otherwise.
@@ -281,7 +307,7 @@ fn changed_by(ops: &[Op]) -> Result<ChangedKeys<'_>, Error> {
     for op in ops {
         match op {
             Op::Get { .. } | Op::Txn(_) => {}
-            Op::Put { key, .. } | Op::PutLeased { key, .. } => {
+            Op::Put { key, .. } | Op::PutLeased { key, .. } | Op::Add { key, .. } => {
                 if !all.stored.insert(key) {
                     return Err(duplicate(key));
                 }

@@ -128,13 +128,13 @@ pub struct Member {
     pub cluster_version: u16,
 }
 
-/// A key with its value and its versions.
+/// A key with its value and its versions. [`Typed`](crate::Typed) returns it with a decoded value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyValue {
+pub struct KeyValue<V = Bytes> {
     /// The key.
     pub key: Bytes,
     /// The value.
-    pub value: Bytes,
+    pub value: V,
     /// The revision at which the key was created.
     pub create_revision: Revision,
     /// The revision of its last change.

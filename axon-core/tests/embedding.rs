@@ -337,7 +337,8 @@ async fn an_absent_replica_and_a_clean_stop_are_not_logged_again_and_again() {
         .init();
     let network = MemNetwork::new();
     let start = async |name: &str| {
-        let builder = Cluster::builder().name(name).transport(Arc::new(network.transport(name)));
+        let builder =
+            Cluster::builder().name(name).in_memory().transport(Arc::new(network.transport(name)));
         let builder = if name == "one" { builder.init() } else { builder.join(["one"]) };
         let builder = builder.settings(|config| config.promotion = Promotion::Auto);
         let replica = builder.start().await.unwrap();
@@ -375,7 +376,10 @@ async fn settings_that_cannot_work_are_rejected_by_name() {
     assert!(rejected(wildcard).await.contains("`advertise`"));
     let wildcard = Cluster::builder().data_dir(dir.path()).listen("[::]:7000").join(["a:7000"]);
     assert!(rejected(wildcard).await.contains("`advertise`"));
-    assert!(rejected(Cluster::builder()).await.contains("`init`"), "in memory, without an origin");
+    assert!(
+        rejected(Cluster::builder().in_memory()).await.contains("`init`"),
+        "in memory, without an origin"
+    );
     let both =
         Cluster::builder().data_dir(dir.path()).listen("127.0.0.1:0").init().join(["a:7000"]);
     let text = rejected(both).await;

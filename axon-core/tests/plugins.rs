@@ -183,8 +183,9 @@ async fn an_engine_without_a_directory_is_rejected() {
 async fn a_replica_listens_on_the_plugged_in_transport() {
     let network = MemNetwork::new();
     let transport = |name| -> Arc<dyn Transport> { Arc::new(network.transport(name)) };
-    let first = Cluster::builder().init().transport(transport("a")).start().await.unwrap();
-    let second = Cluster::builder().name("node2").join(["a"]).transport(transport("b"));
+    let first =
+        Cluster::builder().in_memory().init().transport(transport("a")).start().await.unwrap();
+    let second = Cluster::builder().in_memory().name("node2").join(["a"]).transport(transport("b"));
     let second = second.start().await.unwrap();
     second.wait_ready(DEADLINE).await.unwrap();
     first.store().put("k", "v").await.unwrap();

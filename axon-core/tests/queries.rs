@@ -22,7 +22,7 @@ const IN_FLIGHT: usize = 1_000;
 
 /// A single replica in memory.
 async fn alone() -> (Cluster, Store) {
-    let config = fill!(Config { data_dir: None, origin: Origin::Init(None) });
+    let config = fill!(Config { in_memory: true, origin: Origin::Init(None) });
     let cluster = Cluster::builder().config(config).start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     let store = cluster.store().with_timeout(DEADLINE);
@@ -400,7 +400,11 @@ fn simulate<F: Future>(test: F) -> F::Output {
 #[test]
 fn a_compacted_listing_fails_and_open_streams_continue() {
     simulate(async {
-        let config = fill!(Config { origin: Origin::Init(None), history: History::LatestOnly });
+        let config = fill!(Config {
+            in_memory: true,
+            origin: Origin::Init(None),
+            history: History::LatestOnly
+        });
         let cluster = Cluster::builder().config(config).start().await.unwrap();
         cluster.wait_ready(DEADLINE).await.unwrap();
         let store = cluster.store();

@@ -1,15 +1,16 @@
 //! Typed values, live views and the cluster for tests of services.
 
 use axon_core::testing::TestCluster;
-use axon_core::{Cluster, Error, Live};
+use axon_core::{Cluster, Error, Live, Op};
+use futures_util::StreamExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
 fn values(view: &Live<u32>) -> BTreeMap<String, u32> {
-    let map = view.to_map().into_iter();
-    map.map(|(key, value)| (String::from_utf8(key.to_vec()).unwrap(), *value)).collect()
+    let map = view.entries();
+    map.iter().map(|(key, value)| (String::from_utf8(key.to_vec()).unwrap(), **value)).collect()
 }
 
 fn pairs<const N: usize>(pairs: [(&str, u32); N]) -> BTreeMap<String, u32> {
@@ -41,7 +42,7 @@ async fn an_invalid_value_is_reported_with_its_key() {
     };
     named(store.typed::<u32>("count/").get("b").await.unwrap_err());
     named(store.typed::<u32>("count/").update("b", |_| {}).await.unwrap_err());
-    named(store.prefix("count/").live::<u32>().await.unwrap_err());
+    named(store.prefix("count/").live::<u32>().await.unwrap().invalid().pop_first().unwrap().1);
     // `?` works next to serde's errors.
     let mixed = || -> Result<u32, Error> { Ok(serde_json::from_str("three")?) };
     assert!(matches!(mixed(), Err(Error::Value { .. })));
@@ -62,18 +63,20 @@ async fn a_live_view_follows_puts_deletes_and_transactions() {
     view.barrier(written.revision).await.unwrap();
     assert_eq!(values(&view), pairs([("a", 1)]));
 
-    // A revision that changes nothing in the view, and a value that is not a number.
+    // A slow reader gets each key once, and none that has come and gone.
+    let (held, mut changes) = (view.entries(), view.changes());
+    for (key, value) in [("n/b", "1"), ("n/b", "2"), ("n/gone", "1"), ("n/bad", "x")] {
+        store.put(key, value).await.unwrap();
+    }
+    store.txn().then([Op::delete("n/a"), Op::delete("n/gone")]).commit().await.unwrap();
     let elsewhere = store.put("other", "x").await.unwrap();
     view.barrier(elsewhere.revision).await.unwrap();
-    let seen = view.changed(0.into()).await.unwrap();
-    assert_eq!(seen, written.revision);
-    let invalid = store.put("n/a", "x").await.unwrap();
-    assert_eq!(view.changed(seen).await, Ok(invalid.revision));
-    assert_eq!(values(&view), pairs([("a", 1)]), "the former value stays");
+    assert_eq!(changes.next().await.unwrap().unwrap(), ["a", "b", "bad"]);
+    assert!(held.keys().eq(["a"]), "a map that is held does not change");
 
     cluster.shutdown().await.unwrap();
-    assert_eq!(view.changed(invalid.revision).await, Err(Error::ShutDown));
-    assert_eq!(values(&view), pairs([("a", 1)]));
+    assert_eq!(changes.next().await, Some(Err(Error::ShutDown)));
+    assert_eq!(values(&view), pairs([("b", 2)]));
 }
 
 #[tokio::test]
@@ -104,7 +107,7 @@ async fn a_live_view_is_complete_again_after_it_missed_compacted_history() {
 
 #[tokio::test]
 async fn a_test_cluster_survives_partitions_and_restarts() {
-    let mut cluster = TestCluster::start().await.unwrap();
+    let cluster = TestCluster::start().await.unwrap();
     let view = cluster.store(1).prefix("n/").live::<u32>().await.unwrap();
     cluster.isolate(0);
     cluster.store(1).put("n/a", "1").await.unwrap();
@@ -125,13 +128,35 @@ async fn a_test_cluster_can_advance_cluster_time() {
     let cluster = TestCluster::start().await.unwrap();
     let old = cluster.store(0).put("k", "old").await.unwrap().revision;
     cluster.store(0).put("k", "new").await.unwrap();
-    cluster.advance(Duration::from_hours(3));
+    cluster.advance(Duration::from_hours(3)).await.unwrap();
     let expired = async {
         while cluster.store(0).snapshot_at(old).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     tokio::time::timeout(DEADLINE, expired).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_test_cluster_takes_settings_expires_leases_and_survives_crashes() {
+    let cluster =
+        TestCluster::start_with(|config| config.limits.value_bytes_max = 4).await.unwrap();
+    let store = cluster.store(1);
+    assert!(matches!(store.put("k", "large").await, Err(Error::TooLarge { limit: 4, .. })));
+    store.put("short", "1").ttl(Duration::from_mins(30)).await.unwrap();
+    store.put("long", "1").ttl(Duration::from_mins(50)).await.unwrap();
+    for left in [2, 1, 0] {
+        cluster.advance(Duration::from_mins(20)).await.unwrap();
+        assert_eq!(store.prefix("").count().await.unwrap().count, left);
+    }
+
+    store.put("kept", "1").await.unwrap();
+    for number in 0..3 {
+        cluster.crash(number).await;
+    }
+    assert_eq!(store.get("kept").await.unwrap_err().kind(), axon_core::ErrorKind::Stopped);
+    tokio::try_join!(cluster.restart(0), cluster.restart(1), cluster.restart(2)).unwrap();
+    assert!(cluster.store(1).get("kept").await.unwrap().is_some());
 }
 
 #[tokio::test]
@@ -162,6 +187,6 @@ async fn a_view_on_a_replica_that_is_cut_off_says_so_and_catches_up() {
     let cause = axon_testkit::until("the view is stale", async || view.readiness().err()).await;
     assert!(matches!(cause, Error::NoQuorum { .. }), "{cause}");
     cluster.heal().await.unwrap();
-    assert_eq!(view.changed(1.into()).await, Ok(written.revision));
+    view.barrier(written.revision).await.unwrap();
     assert_eq!((view.readiness(), values(&view)), (Ok(()), pairs([("a", 1)])));
 }

@@ -195,6 +195,23 @@ async fn a_lease_is_revoked_by_those_who_may_change_its_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_does_not_attach_a_key_to_the_lease_of_another_user() {
+    let mut guarded = Guarded::start().await;
+    let user = json!({"password": PASSWORD, "roles": ["reader", "writer"]}).to_string();
+    guarded.call("root", "PUT", "/v1/users/both", &user).await;
+    guarded.log_in("both").await;
+    let store = guarded.server.cluster.store();
+    let lease = store.as_user("bob").lease(std::time::Duration::from_mins(1)).await.unwrap();
+    store.put("a/q", "1").lease(&lease).await.unwrap();
+    let undo = async |revision| {
+        guarded.call("both", "POST", &format!("/v1/undo?revision={revision}&prefix=a/"), "").await
+    };
+    let added = guarded.call("both", "POST", "/v1/add/a/q?amount=1", "").await.json();
+    assert_eq!(undo(added["revision"].as_u64().unwrap()).await.json()["restore_count"], 1);
+    undo(store.delete("a/q").await.unwrap().revision.0).await.is_problem(403, "forbidden");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_history_names_the_user_who_made_a_change() {
     let guarded = Guarded::start().await;
     assert_eq!(guarded.call("writer", "PUT", "/v1/kv/a/1", "1").await.status, 201);

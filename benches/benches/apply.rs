@@ -2,6 +2,7 @@
 //!
 //! Checkpoints are written to memory on their own thread. Times are per batch; throughput counts puts.
 
+use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{Command, LoggedCommand, OpenSession, Put, packed};
 use axon_core::internals::mvcc::{Position, State, StateEntry};
 use axon_core::internals::storage::memory::MemState;
@@ -52,7 +53,11 @@ impl Source {
         for command in commands {
             let index = LogIndex(self.next);
             let command = Some(packed::single(&command));
-            entries.push(StateEntry { index, stamp_millis: self.next / 64, command });
+            entries.push(StateEntry {
+                index,
+                stamp: Stamp { cluster_millis: self.next / 64, wall_millis: 0 },
+                command,
+            });
             self.next += 1;
         }
         let index = LogIndex(self.next - 1);

@@ -8,6 +8,7 @@
 //! Data is stored in the build directory or in `AXON_BENCH_DIR`.
 
 use axon_benches::{Replicas, bench};
+use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{Command, LoggedCommand, Put, packed};
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::{Position, State, StateEntry};
@@ -177,7 +178,11 @@ impl Values {
     fn entry(&self, index: u64) -> StateEntry {
         let op = Command::Put(Put { key: key(index), value: self.of(index) });
         let command = Some(packed::single(&LoggedCommand::repeatable(op)));
-        StateEntry { index: LogIndex(index), stamp_millis: index / 64, command }
+        StateEntry {
+            index: LogIndex(index),
+            stamp: Stamp { cluster_millis: index / 64, wall_millis: 0 },
+            command,
+        }
     }
 }
 

@@ -96,9 +96,15 @@ impl Builder {
         self
     }
 
-    /// Sets its data directory. Without one, everything is in memory, for tests.
+    /// Sets its data directory. Required, unless the replica is [in memory](Self::in_memory).
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.config.data_dir = Some(path.into());
+        self
+    }
+
+    /// Stores everything in memory, for tests: acknowledged writes are lost when the replica stops.
+    pub fn in_memory(mut self) -> Self {
+        self.config.in_memory = true;
         self
     }
 

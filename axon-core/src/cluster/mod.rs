@@ -144,16 +144,17 @@ impl Cluster {
 
 #[cfg(feature = "testing")]
 impl Cluster {
-    pub(crate) fn runtime(&self) -> &crate::runtime::TaskRuntime {
-        &self.inner.runtime
+    /// Lets the replica's clocks of cluster time and of leases jump ahead. The cluster follows if it is the leader.
+    pub(crate) fn skip_time(&self, time: Duration) {
+        if let Ok(running) = self.inner.running() {
+            running.replica.cluster_clock().skip(time);
+        }
     }
 
-    /// Lets the replica's clock of cluster time jump ahead. The cluster follows if it is the leader.
-    pub(crate) fn advance_cluster_time(&self, time: Duration) {
-        if let Ok(running) = self.inner.running() {
-            let clock = running.replica.cluster_clock();
-            clock.advance(clock.now_millis() + time.as_millis() as u64);
-        }
+    /// Stops the replica without handing anything over, and waits until its directory is free.
+    pub(crate) async fn kill(&self) {
+        self.inner.request_stop(StopMode::Immediate);
+        let _ = self.shutdown().await;
     }
 }
 

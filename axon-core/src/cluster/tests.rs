@@ -44,6 +44,7 @@ impl TestCluster {
             origin: if number == 1 { Origin::Init(None) } else { join },
             promotion,
             replace: true,
+            in_memory: true,
             election_timeout_min: shortest,
             election_timeout_max: shortest + Duration::from_millis(50),
             ..Config::default()

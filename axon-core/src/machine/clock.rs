@@ -3,7 +3,17 @@
 //! Leaders stamp entries, and the highest stamp so far is the time. It never decreases, does not follow
 //! jumps of a wall clock, and does not advance without a leader. Expiry uses no other time.
 
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
+
+/// The leader's clocks when it proposed an entry. Zero in entries without commands.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// Cluster time.
+    pub cluster_millis: u64,
+    /// The wall clock, in milliseconds since 1970. It is shown to people, and decides nothing.
+    pub wall_millis: u64,
+}
 
 /// A moment of cluster time, in milliseconds since the cluster began.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

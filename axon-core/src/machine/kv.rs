@@ -127,7 +127,7 @@ where
     let inlines = edits.as_ref().len() <= INLINED_KEYS_MAX;
     let mut copies = [const { None }; INLINED_KEYS_MAX];
     let changes = batch.row(|out| {
-        rows::put_author(out, author.as_deref());
+        rows::put_header(out, metadata.wall_millis, author.as_deref());
         for (position, edit) in edits.as_ref().iter().enumerate() {
             let kind = if edit.value.is_some() { Kind::Put } else { Kind::Delete };
             let superseded = edit.inlinable().filter(|_| inlines);

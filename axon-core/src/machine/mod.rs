@@ -1,7 +1,7 @@
 //! Applies committed commands to the rows of the store.
 //!
 //! This module has what commands share: rows, edits of keys, leases, sessions. What a command
-//! does is in [`commands`](crate::machine::commands). Nothing here knows of Raft, wall clocks or disks. Given
+//! does is in [`commands`](crate::machine::commands). Nothing here knows of Raft or disks. Given
 //! the same rows and commands, every replica makes the same changes:
 //!
 //! * Commands read only through [`ReadRows`] and write only into the [`Batch`].
@@ -30,7 +30,7 @@ use crate::runtime::codec;
 use crate::storage::{Result, Row, Space};
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
 use bytes::{Bytes, BytesMut};
-use clock::ClusterTime;
+use clock::{ClusterTime, Stamp};
 use invariants::Before;
 use nodes::Joiners;
 use revision_times::RevisionTimes;
@@ -121,12 +121,16 @@ pub struct Metadata {
     pub compacted_revision: Revision,
     /// Cluster time.
     pub clock: ClusterTime,
+    /// The time of the next revision: the highest wall clock in the log, in milliseconds since 1970.
+    pub wall_millis: u64,
     /// The cluster's id; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
     pub cluster_id: Option<ClusterId>,
     /// The highest node id handed out.
     pub last_node_id: NodeId,
     /// The rows of history up to this revision are deleted; at most the compacted revision.
     pub swept_revision: Revision,
+    /// The time of the swept revision, whose row is deleted.
+    pub swept_millis: u64,
     /// The number of the oldest stored idempotency key.
     pub idempotency_first: u64,
     /// The number of the next idempotency key.
@@ -148,9 +152,11 @@ impl Default for Metadata {
             revision: Revision::INITIAL,
             compacted_revision: Revision::INITIAL,
             clock: ClusterTime::default(),
+            wall_millis: 0,
             cluster_id: None,
             last_node_id: NodeId::default(),
             swept_revision: Revision::INITIAL,
+            swept_millis: 0,
             idempotency_first: 0,
             idempotency_next: 0,
             revision_times: RevisionTimes::default(),
@@ -180,6 +186,8 @@ impl Metadata {
         self.revision_times.encode(&mut out);
         put_varint(&mut out, self.leases);
         put_varint(&mut out, self.leased_keys);
+        put_varint(&mut out, self.wall_millis);
+        put_varint(&mut out, self.swept_millis);
         if let Some(ClusterId(id)) = self.cluster_id {
             out.extend_from_slice(&id.to_be_bytes());
         }
@@ -200,6 +208,8 @@ impl Metadata {
             revision_times: RevisionTimes::decode(&mut reader)?,
             leases: reader.varint()?,
             leased_keys: reader.varint()?,
+            wall_millis: reader.varint()?,
+            swept_millis: reader.varint()?,
             cluster_id: None,
         };
         if reader.remaining() > 0 {
@@ -283,10 +293,11 @@ impl StateMachine {
         rows: &impl ReadRows,
         batch: &mut Batch,
         index: LogIndex,
-        stamp_millis: u64,
+        stamp: Stamp,
         command: Option<&[u8]>,
     ) -> Result<Outcome> {
-        self.metadata.clock.advance(stamp_millis);
+        self.metadata.clock.advance(stamp.cluster_millis);
+        self.metadata.wall_millis = self.metadata.wall_millis.max(stamp.wall_millis);
         let Some(command) = command else { return Ok(Outcome::Done) };
         let LoggedCommand { request, command } = decode(index, command)?;
         let now = self.metadata.clock;

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | kv | the key | version row: `1`, create, mod - create, version, lease or 0 (varints), value |
 //! | history | escaped key, mod revision (big endian) | the version row, or only `1` for a tombstone |
-//! | changes | revision (big endian) | `1`, the user's name after its length (varint; 0 if unknown); then for each key, in order: kind, revision it superseded or 0, length (varints), key; kind `3` is a put, followed by length (varint) and row of the version that it superseded |
+//! | changes | revision (big endian) | `1`, milliseconds since 1970 (varint), the user's name after its length (varint; 0 if unknown); then for each key, in order: kind, revision it superseded or 0, length (varints), key; kind `3` is a put, followed by length (varint) and row of the version that it superseded |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
 //! | sessions | `fb`, kind, name | see [`access`](super::access) |
 //! | sessions | `fc`, lease; `fd`, lease (big endian), key | see [`leases`](super::leases) |
@@ -19,6 +19,7 @@ use crate::storage::Result;
 use crate::types::{KeyValue, LeaseId, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const FORMAT: u8 = 1;
 /// Stored instead of [`Kind::Put`] if the superseded version follows.
@@ -240,10 +241,11 @@ pub struct KeyChange {
     pub superseded: Option<Bytes>,
 }
 
-/// Starts a changes row with the user, if known.
-pub fn put_author(out: &mut BytesMut, author: Option<&[u8]>) {
+/// Starts a changes row with the time of its revision, and the user, if known.
+pub fn put_header(out: &mut BytesMut, millis: u64, author: Option<&[u8]>) {
     let author = author.unwrap_or_default();
     out.put_u8(FORMAT);
+    put_varint(out, millis);
     put_varint(out, author.len() as u64);
     out.extend_from_slice(author);
 }
@@ -264,23 +266,39 @@ pub fn put_change(
     }
 }
 
-/// Starts to decode a changes row: reads the user who made the changes, if known.
-fn author_and_rest(row: &Bytes) -> Result<(Option<Bytes>, Reader)> {
-    let mut reader = Reader::new("a changes row", row, FORMAT)?;
-    let len = reader.varint()?;
-    Ok(((len > 0).then(|| reader.bytes(len)).transpose()?, reader))
+/// When and by whom a revision was made.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Header {
+    /// Milliseconds since 1970.
+    pub millis: u64,
+    /// The user, if known.
+    pub author: Option<Arc<str>>,
 }
 
-/// Reads the user who made the changes of a changes row, if known.
-pub fn author(row: &Bytes) -> Result<Option<Arc<str>>> {
-    let (Some(author), _) = author_and_rest(row)? else { return Ok(None) };
-    let text = std::str::from_utf8(&author).map_err(|error| corrupt("a changes row", error))?;
-    Ok(Some(text.into()))
+impl Header {
+    /// Returns the time of the revision.
+    pub fn time(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_millis(self.millis)
+    }
+}
+
+/// Starts to decode a changes row: reads its time and its user, who may be empty.
+fn split_header(row: &Bytes) -> Result<(u64, Bytes, Reader)> {
+    let mut reader = Reader::new("a changes row", row, FORMAT)?;
+    let (millis, len) = (reader.varint()?, reader.varint()?);
+    Ok((millis, reader.bytes(len)?, reader))
+}
+
+/// Decodes the header of a changes row.
+pub fn header(row: &Bytes) -> Result<Header> {
+    let (millis, author, _) = split_header(row)?;
+    let author = std::str::from_utf8(&author).map_err(|error| corrupt("a changes row", error))?;
+    Ok(Header { millis, author: (!author.is_empty()).then(|| author.into()) })
 }
 
 /// Decodes the changes of a changes row.
 pub fn changes(row: &Bytes) -> Result<Vec<KeyChange>> {
-    let (_, mut reader) = author_and_rest(row)?;
+    let (_, _, mut reader) = split_header(row)?;
     let mut changes = Vec::with_capacity(1);
     while reader.remaining() > 0 {
         let [tag] = reader.array()?;

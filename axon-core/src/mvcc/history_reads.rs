@@ -375,6 +375,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::machine::Change;
+    use crate::machine::clock::Stamp;
     use crate::machine::commands::packed;
     use crate::machine::commands::{Command, Delete, LoggedCommand, Put};
     use crate::machine::rows::{KeyChange, Kind};
@@ -409,7 +410,7 @@ mod tests {
                     None => Command::Delete(Delete { key }),
                 };
                 let command = Some(packed::single(&LoggedCommand::repeatable(op)));
-                StateEntry { index: LogIndex(index), stamp_millis: index, command }
+                StateEntry { index: LogIndex(index), stamp: Stamp::default(), command }
             })
             .collect();
         let index = LogIndex(entries.len() as u64);

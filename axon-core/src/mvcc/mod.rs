@@ -41,6 +41,7 @@ pub use view::{Note, StateReader, View};
 use crate::access::Access;
 use crate::config::Config;
 use crate::error::StorageError;
+use crate::machine::clock::Stamp;
 use crate::machine::commands::{Comparison, Outcome, packed};
 use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, leases};
 use crate::runtime::histogram::Histogram;
@@ -62,8 +63,8 @@ use view::Moment;
 pub struct StateEntry {
     /// Its log index.
     pub index: LogIndex,
-    /// The cluster time that the leader stamped it with.
-    pub stamp_millis: u64,
+    /// When the leader proposed it.
+    pub stamp: Stamp,
     /// Its [`packed`] commands; `None` for a blank or membership entry.
     pub command: Option<Bytes>,
 }
@@ -148,7 +149,7 @@ impl Core {
     }
 
     fn apply_entry(&mut self, entry: &StateEntry, outcomes: &mut Vec<Outcome>) -> Result<()> {
-        let StateEntry { index, stamp_millis, command } = entry;
+        let StateEntry { index, stamp, command } = entry;
         let commands = command.iter().flat_map(|entry| packed::unpack(entry)).map(Some);
         let blank = command.is_none().then_some(None);
         let mut notes_hash = false;
@@ -156,7 +157,7 @@ impl Core {
             let Self { machine, batch, moment, .. } = self;
             let rows = moment.layers();
             batch.position = position;
-            outcomes.push(machine.apply(&rows, batch, *index, *stamp_millis, command)?);
+            outcomes.push(machine.apply(&rows, batch, *index, *stamp, command)?);
             assert!(batch.author.is_none(), "the author of a command is kept for the next one");
             self.take_changes();
             match self.batch.hash_request.take() {

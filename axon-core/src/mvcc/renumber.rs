@@ -44,6 +44,8 @@ impl Summary {
         metadata.revision = first;
         Compact::raise(metadata, first);
         metadata.swept_revision = first;
+        metadata.wall_millis = runtime::wall_clock_millis();
+        metadata.swept_millis = metadata.wall_millis;
 
         let view = store.view()?;
         let mut hasher = RowHasher::default();

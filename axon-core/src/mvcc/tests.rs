@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
+use crate::machine::clock::Stamp;
 use crate::machine::commands::{Delete, LoggedCommand, packed};
 use crate::storage::memory::MemState;
 use crate::storage::{Replacement, RowChange, Rows};
@@ -45,7 +46,7 @@ fn apply(command: Option<Bytes>) -> (State, Result<Vec<Outcome>>) {
     let durable = Sender::new(index).subscribe();
     let mut state = State::open(Arc::new(Broken), durable, Config::default()).unwrap();
     let position = Position { index, log_id: "1".into(), membership: Bytes::new() };
-    let applied = state.apply(&[StateEntry { index, stamp_millis: 0, command }], position);
+    let applied = state.apply(&[StateEntry { index, stamp: Stamp::default(), command }], position);
     (state, applied)
 }
 

@@ -14,7 +14,7 @@ use super::{LeaseChange, SharedState, StateMetrics};
 use crate::access::Access;
 use crate::error::StorageError;
 use crate::machine::commands::Comparison;
-use crate::machine::rows::{self, KeyChange};
+use crate::machine::rows::{self, Header, KeyChange};
 use crate::machine::{Metadata, corrupt};
 use crate::runtime::{FaultLatch, lock};
 use crate::storage::{Result, Row, Space};
@@ -130,11 +130,32 @@ impl View {
         }))
     }
 
-    /// Returns the user who made the changes of `revision`; `None` if that is unknown, or swept.
-    pub fn author(&self, revision: Revision) -> Result<Option<Arc<str>>> {
+    /// Returns when and by whom `revision` was made; `None` if that is not stored any more.
+    pub fn header(&self, revision: Revision) -> Result<Option<Header>> {
+        if revision == self.swept_revision() {
+            let millis = self.moment.metadata.swept_millis;
+            return Ok((revision > Revision::INITIAL).then_some(Header { millis, author: None }));
+        }
         let row = self.row(Space::Changes, &rows::number_key(revision.0))?;
-        let author = row.map_or(Ok(None), |row| rows::author(&row));
-        author.inspect_err(|error| self.faults.latch(error))
+        let header = row.map(|row| rows::header(&row)).transpose();
+        header.inspect_err(|error| self.faults.latch(error))
+    }
+
+    /// Returns the last revision that was made at or before `millis`; `None` if it is older than the swept one.
+    pub fn revision_at(&self, millis: u64) -> Result<Option<Revision>> {
+        if millis < self.moment.metadata.swept_millis {
+            return Ok(None);
+        }
+        let (mut low, mut high) = (self.swept_revision().0, self.revision().0);
+        while low < high {
+            let middle = high - (high - low) / 2;
+            if self.header(Revision(middle))?.is_some_and(|header| header.millis <= millis) {
+                low = middle;
+            } else {
+                high = middle - 1;
+            }
+        }
+        Ok(Some(Revision(low)))
     }
 
     /// Reads the version that `change` superseded; `None` if the key was absent, or the change is swept.

@@ -11,6 +11,7 @@ use super::health::lag::Lag;
 use super::peers::Peers;
 use super::peers::message::{BatchTraces, Proposed};
 use crate::error::{Error, ErrorOutcome};
+use crate::machine::clock::Stamp;
 use crate::machine::commands;
 use crate::machine::commands::{LoggedCommand, Outcome, packed};
 use crate::runtime;
@@ -145,8 +146,8 @@ impl LeaderClient {
         let entries = packed::pack(&commands);
         let counts: Vec<usize> = entries.iter().map(|entry| packed::count(entry)).collect();
         assert_eq!(counts.iter().sum::<usize>(), count, "packing loses or adds commands");
-        let stamp_millis = self.clock.now_millis();
-        let proposals = entries.into_iter().map(|command| Proposal { stamp_millis, command });
+        let stamp = self.stamp();
+        let proposals = entries.into_iter().map(|command| Proposal { stamp, command });
         let Ok(written) = without_log(self.raft.client_write_many(proposals)).await else {
             return vec![Proposed::Stopped; count];
         };
@@ -167,6 +168,13 @@ impl LeaderClient {
             results.extend(std::iter::repeat_n(failure, count));
         }
         results
+    }
+
+    fn stamp(&self) -> Stamp {
+        Stamp {
+            cluster_millis: self.clock.now_millis(),
+            wall_millis: self.peers.wall_clock_millis(),
+        }
     }
 
     /// Confirms with a quorum that this replica is the leader. Returns its term, and the index that a
@@ -192,8 +200,7 @@ impl LeaderClient {
         term: u64,
         command: &LoggedCommand,
     ) -> Result<Option<Outcome>, Error> {
-        let proposal =
-            Proposal { stamp_millis: self.clock.now_millis(), command: packed::single(command) };
+        let proposal = Proposal { stamp: self.stamp(), command: packed::single(command) };
         let (responder, written) = OneshotResponder::new_pair();
         let write = self.raft.write(proposal).with_leader(term).responder(responder);
         without_log(write.into_future()).await.map_err(|fatal| halted(&fatal))?;

@@ -1,7 +1,7 @@
 //! Elections: one of several processes leads.
 
 use super::queue::{self, Place, QueueRequest};
-use super::{Lease, Store, TxnRequest, WatchEvent, Watcher};
+use super::{Lease, Store, Transaction, TxnRequest, WatchEvent, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision};
 use bytes::Bytes;
@@ -50,6 +50,14 @@ impl Election {
     pub fn lease(mut self, lease: &Lease) -> Self {
         self.0.lease = Some(lease.clone());
         self
+    }
+
+    /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one place in the queue, and
+    /// do not exclude each other.
+    #[must_use]
+    pub fn reentrant(mut self, lease: &Lease) -> Self {
+        self.0.reentrant = true;
+        self.lease(lease)
     }
 
     /// Waits until this process leads. Everybody who observes the election gets `value`, such as an address.
@@ -193,6 +201,16 @@ impl Leadership {
     /// instead, and `succeeded` is false.
     pub fn txn(&self) -> TxnRequest {
         self.0.txn()
+    }
+
+    /// Lets `transaction` commit only while this process leads.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::NotHeld`] once the leadership is lost: return it from the transaction. And as [`Transaction::get`].
+    pub async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
+        self.0.fence(transaction).await
     }
 
     /// Changes the value that observers get.

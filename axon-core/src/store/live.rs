@@ -1,17 +1,19 @@
 //! Live views: the typed values of a range in memory, which follow the store.
 //!
 //! A task watches the range. It applies each revision as a whole, before it publishes that the view has it.
-//! After a resync it reads the whole range again, and replaces the map in one step.
+//! After a resync it reads the whole range again, and replaces the map in one step. The content of a view depends only
+//! on its revision, not on when it started.
 
 use super::{Store, WatchChange, WatchEvent, Watcher};
 use crate::error::{Error, ErrorOutcome};
-use crate::runtime::AbortOnDrop;
+use crate::runtime::{AbortOnDrop, catch_panic, lock, read_lock, write_lock};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -21,7 +23,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 type Decode<T> = fn(&KeyValue) -> Result<T, Error>;
-type Map<T> = BTreeMap<Bytes, Arc<T>>;
+/// A key with its new value, or why that is invalid; `None` if the key is removed.
+type Change<T> = (Bytes, Option<Result<Arc<T>, Error>>);
+/// The keys that have changed since a subscriber last looked, and whether each existed then.
+type ChangedKeys = Mutex<BTreeMap<Bytes, bool>>;
 
 /// The typed values under a prefix, in memory. Created by [`Query::live`](super::Query::live) and
 /// [`Typed::live`](super::Typed::live). Cheap to clone.
@@ -30,7 +35,8 @@ type Map<T> = BTreeMap<Bytes, Arc<T>>;
 ///   replica has applied it.
 /// * Reads do not wait and cost nanoseconds. They return what this replica has applied, as
 ///   [`Local`](super::ReadConsistency::Local) reads do; [`barrier`](Self::barrier) waits for a revision.
-/// * A new value that cannot be decoded is logged as a warning, and the former value stays.
+/// * A key whose value cannot be decoded, or makes the decoder panic, is left out: [`invalid`](Self::invalid) lists
+///   it, and a warning is logged.
 /// * While its replica is cut off, the values remain, and [`readiness`](Self::readiness) says that they may be stale.
 ///   The view catches up by itself afterwards.
 /// * It keeps the replica running, like a [`Store`]. When the replica stops, the values remain.
@@ -41,8 +47,40 @@ pub struct Live<T> {
 }
 
 struct LiveState<T> {
-    map: RwLock<Map<T>>,
+    content: RwLock<Content<T>>,
     position: watch::Sender<LiveProgress>,
+    subscribers: Mutex<Vec<Weak<ChangedKeys>>>,
+}
+
+struct Content<T> {
+    /// Copied on write while a reader has it.
+    values: Arc<BTreeMap<Bytes, Arc<T>>>,
+    invalid: BTreeMap<Bytes, Error>,
+}
+
+impl<T> Content<T> {
+    fn new() -> Self {
+        Self { values: Arc::default(), invalid: BTreeMap::new() }
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.values.keys().chain(self.invalid.keys())
+    }
+
+    fn contains(&self, key: &Bytes) -> bool {
+        self.values.contains_key(key) || self.invalid.contains_key(key)
+    }
+
+    fn apply(&mut self, (key, value): Change<T>) {
+        let values = Arc::make_mut(&mut self.values);
+        values.remove(&key);
+        self.invalid.remove(&key);
+        match value {
+            Some(Ok(value)) => drop(values.insert(key, value)),
+            Some(Err(error)) => drop(self.invalid.insert(key, error)),
+            None => {}
+        }
+    }
 }
 
 /// The progress of a view.
@@ -50,8 +88,6 @@ struct LiveState<T> {
 struct LiveProgress {
     /// Everything up to this revision.
     revision: Revision,
-    /// The last revision that changed the view.
-    changed: Revision,
     /// Why the view is not updated: for a while if the error is retryable, otherwise for good.
     interrupted: Option<Error>,
 }
@@ -81,12 +117,53 @@ impl<T: Send + Sync + 'static> Live<T> {
         decode: Decode<T>,
     ) -> Result<Self, Error> {
         let source = Source { store: store.clone(), range, prefix, decode };
-        let (watcher, map, revision) = source.read(|_, error| Err(error)).await?;
-        let position = LiveProgress { revision, changed: revision, interrupted: None };
-        let view =
-            Arc::new(LiveState { map: RwLock::new(map), position: watch::Sender::new(position) });
+        let (watcher, content, revision) = source.read().await?;
+        let position = LiveProgress { revision, interrupted: None };
+        let view = Arc::new(LiveState {
+            content: RwLock::new(content),
+            position: watch::Sender::new(position),
+            subscribers: Mutex::default(),
+        });
         let following = store.runtime().spawn(source.follow(watcher, view.clone()));
         Ok(Self { view, following: Arc::new(AbortOnDrop(following)), store })
+    }
+
+    /// Returns a stream of the keys that are stored or removed from now on, in sorted batches. The view has a change
+    /// before the stream yields its key.
+    ///
+    /// A slow reader gets each key once, however often it has changed, and no key that has come and gone meanwhile. After
+    /// the view had to read the whole range again, a batch has all keys.
+    ///
+    /// # Errors
+    /// The stream ends with the cause if the replica has stopped.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// use futures_util::StreamExt;
+    ///
+    /// let limits = store.prefix("limit/").live::<u32>().await?;
+    /// let mut changes = limits.changes();
+    /// store.put("limit/login", "5").await?;
+    /// assert_eq!(changes.next().await.expect("the replica runs")?, ["login"]);
+    /// assert_eq!(limits.len(), 1);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn changes(&self) -> BoxStream<'static, Result<Vec<Bytes>, Error>> {
+        let changed = Arc::new(ChangedKeys::default());
+        let mut subscribers = lock(&self.view.subscribers);
+        subscribers.retain(|subscriber| subscriber.strong_count() > 0);
+        subscribers.push(Arc::downgrade(&changed));
+        Box::pin(stream::try_unfold((self.clone(), changed), |(live, changed)| async move {
+            let mut keys = BTreeMap::new();
+            while keys.is_empty() {
+                live.wait_until(|_| !lock(&changed).is_empty()).await?;
+                keys = std::mem::take(&mut *lock(&changed));
+            }
+            Ok(Some((keys.into_keys().collect(), (live, changed))))
+        }))
     }
 }
 
@@ -94,19 +171,26 @@ impl<T> Live<T> {
     /// Returns the value of `key`, without the prefix.
     #[must_use]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Arc<T>> {
-        self.view.read().get(key.as_ref()).cloned()
+        self.view.read().values.get(key.as_ref()).cloned()
     }
 
-    /// Returns a copy of the map, all of one revision.
+    /// Returns all values, of one revision, without copying them. The map does not change. If the view changes while
+    /// the map is held, the view copies its keys once.
     #[must_use]
-    pub fn to_map(&self) -> BTreeMap<Bytes, Arc<T>> {
-        self.view.read().clone()
+    pub fn entries(&self) -> Arc<BTreeMap<Bytes, Arc<T>>> {
+        self.view.read().values.clone()
+    }
+
+    /// Returns the keys that are left out because their values cannot be decoded, each with its [`Error::Value`].
+    #[must_use]
+    pub fn invalid(&self) -> BTreeMap<Bytes, Error> {
+        self.view.read().invalid.clone()
     }
 
     /// Returns the number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.view.read().len()
+        self.view.read().values.len()
     }
 
     /// Reports whether there are no keys.
@@ -139,60 +223,44 @@ impl<T> Live<T> {
     pub async fn barrier(&self, revision: Revision) -> Result<(), Error> {
         let timeout = self.store.timeout;
         let late = Error::Timeout { waited: timeout, outcome: ErrorOutcome::NotApplied };
-        let reached = self.position(|position| position.revision >= revision);
+        let reached = self.wait_until(|position| position.revision >= revision);
         let waiting = async { tokio::time::timeout(timeout, reached).await };
-        self.store.runtime().run(waiting).await.unwrap_or(Err(late)).map(drop)
+        self.store.runtime().run(waiting).await.unwrap_or(Err(late))
     }
 
-    /// Waits until a revision after `after` has changed the view, and returns the last one that did. Pass it to
-    /// the next call, so that no change is missed; begin with [`revision`](Self::revision).
-    ///
-    /// Cancel safe.
-    ///
-    /// # Errors
-    /// The cause if the replica has stopped.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// let limits = store.prefix("limit/").live::<u32>().await?;
-    /// let seen = limits.revision();
-    /// store.put("limit/login", "5").await?;
-    /// limits.changed(seen).await?;
-    /// assert_eq!(limits.len(), 1);
-    /// # Ok(()) }
-    /// ```
-    pub async fn changed(&self, after: Revision) -> Result<Revision, Error> {
-        Ok(self.position(|position| position.changed > after).await?.changed)
-    }
-
-    async fn position(
-        &self,
-        reached: impl Fn(&LiveProgress) -> bool,
-    ) -> Result<LiveProgress, Error> {
+    async fn wait_until(&self, reached: impl Fn(&LiveProgress) -> bool) -> Result<(), Error> {
         let mut position = self.view.position.subscribe();
         let has_ended = |now: &LiveProgress| now.interrupted.as_ref().is_some_and(is_final);
         let found = position.wait_for(|now| reached(now) || has_ended(now)).await;
         let found = found.map_err(|_| Error::ShutDown)?.clone();
         match &found.interrupted {
-            Some(cause) if !reached(&found) => Err(cause.clone()),
-            _ => Ok(found),
+            Some(cause) if is_final(cause) && !reached(&found) => Err(cause.clone()),
+            _ => Ok(()),
         }
     }
 }
 
 impl<T> LiveState<T> {
-    fn read(&self) -> RwLockReadGuard<'_, Map<T>> {
-        self.map.read().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> RwLockReadGuard<'_, Content<T>> {
+        read_lock(&self.content)
     }
 
-    /// Changes the map, and then publishes that it has `revision`.
-    fn change(&self, revision: Revision, change: impl FnOnce(&mut Map<T>)) {
-        change(&mut self.map.write().unwrap_or_else(PoisonError::into_inner));
-        self.position.send_modify(|position| {
-            *position = LiveProgress { revision, changed: revision, interrupted: None };
-        });
+    /// Applies `change`, which affects `keys`, and then publishes that the view has `revision`.
+    fn change(&self, revision: Revision, keys: &[Bytes], change: impl FnOnce(&mut Content<T>)) {
+        let mut content = write_lock(&self.content);
+        let existed: Vec<bool> = keys.iter().map(|key| content.contains(key)).collect();
+        change(&mut content);
+        for subscriber in lock(&self.subscribers).iter().filter_map(Weak::upgrade) {
+            let mut changed = lock(&subscriber);
+            for (key, existed) in keys.iter().zip(&existed) {
+                // Forgetting keys that have come and gone bounds the memory of a subscriber that never looks.
+                if !*changed.entry(key.clone()).or_insert(*existed) && !content.contains(key) {
+                    changed.remove(key);
+                }
+            }
+        }
+        drop(content);
+        self.position.send_replace(LiveProgress { revision, interrupted: None });
     }
 }
 
@@ -209,30 +277,20 @@ struct Source<T> {
 }
 
 impl<T: Send + Sync + 'static> Source<T> {
-    /// Reads the whole range, and returns the watcher of what follows. `invalid` replaces values that cannot be
-    /// decoded.
-    async fn read(
-        &self,
-        invalid: impl Fn(&Bytes, Error) -> Result<Option<Arc<T>>, Error>,
-    ) -> Result<(Watcher, Map<T>, Revision), Error> {
+    /// Reads the whole range, and returns the watcher of what follows.
+    async fn read(&self) -> Result<(Watcher, Content<T>, Revision), Error> {
         let watch = self.store.range(self.range.clone()).watch().with_initial_state();
         let mut watcher = watch.progress_interval(PROGRESS_INTERVAL).start().await?;
-        let mut map = Map::new();
+        let mut content = Content::new();
         loop {
             match watcher.next().await.unwrap_or(Err(Error::ShutDown))? {
                 WatchEvent::Batch { changes, .. } => {
                     for change in &changes {
-                        let WatchChange::Put { key_value, .. } = change else { continue };
-                        let key = key_value.key.slice(self.prefix..);
-                        let value = match (self.decode)(key_value) {
-                            Ok(value) => Some(Arc::new(value)),
-                            Err(error) => invalid(&key, error)?,
-                        };
-                        map.extend(value.map(|value| (key, value)));
+                        content.apply(self.decode(change));
                     }
                 }
-                WatchEvent::Progress(revision) => return Ok((watcher, map, revision)),
-                WatchEvent::Resync { .. } => map.clear(),
+                WatchEvent::Progress(revision) => return Ok((watcher, content, revision)),
+                WatchEvent::Resync { .. } => content = Content::new(),
             }
         }
     }
@@ -241,7 +299,7 @@ impl<T: Send + Sync + 'static> Source<T> {
     async fn follow(self, mut watcher: Watcher, view: Arc<LiveState<T>>) {
         loop {
             let mut cause = self.apply_all(&mut watcher, &view).await;
-            let (next, map, revision) = loop {
+            let (next, content, revision) = loop {
                 if let Some(cause) = cause {
                     let has_ended = is_final(&cause);
                     view.position.send_modify(|now| now.interrupted = Some(cause));
@@ -250,17 +308,14 @@ impl<T: Send + Sync + 'static> Source<T> {
                     }
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
-                let former = |key: &Bytes, error| {
-                    tracing::warn!("{error}; keeping the previous value");
-                    Ok(view.read().get(key).cloned())
-                };
-                match self.read(former).await {
+                match self.read().await {
                     Ok(read) => break read,
                     Err(error) => cause = Some(error),
                 }
             };
             watcher = next;
-            view.change(revision, |current| *current = map);
+            let keys: Vec<_> = view.read().keys().chain(content.keys()).cloned().collect();
+            view.change(revision, &keys, |current| *current = content);
         }
     }
 
@@ -270,13 +325,11 @@ impl<T: Send + Sync + 'static> Source<T> {
             match watcher.next().await {
                 Some(Ok(WatchEvent::Batch { revision, changes, .. })) => {
                     let changes: Vec<_> =
-                        changes.iter().filter_map(|change| self.decoded(change)).collect();
-                    view.change(revision, |map| {
-                        for (key, value) in changes {
-                            match value {
-                                Some(value) => map.insert(key, value),
-                                None => map.remove(&key),
-                            };
+                        changes.iter().map(|change| self.decode(change)).collect();
+                    let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).collect();
+                    view.change(revision, &keys, |content| {
+                        for change in changes {
+                            content.apply(change);
                         }
                     });
                 }
@@ -290,16 +343,14 @@ impl<T: Send + Sync + 'static> Source<T> {
         }
     }
 
-    /// Returns the key and its new value; `None` if the value cannot be decoded.
-    fn decoded(&self, change: &WatchChange) -> Option<(Bytes, Option<Arc<T>>)> {
+    fn decode(&self, change: &WatchChange) -> Change<T> {
         let key = change.key().slice(self.prefix..);
-        let WatchChange::Put { key_value, .. } = change else { return Some((key, None)) };
-        match (self.decode)(key_value) {
-            Ok(value) => Some((key, Some(Arc::new(value)))),
-            Err(error) => {
-                tracing::warn!("{error}; keeping the previous value");
-                None
-            }
-        }
+        let WatchChange::Put { key_value, .. } = change else { return (key, None) };
+        let decoded = catch_panic("the decoder", || Ok((self.decode)(key_value)));
+        let value = decoded.unwrap_or_else(|panic| {
+            Err(Error::Value { key: key_value.key.clone(), reason: panic.to_string() })
+        });
+        let warn = |error: &Error| tracing::warn!("{error}; the live view leaves the key out");
+        (key, Some(value.inspect_err(warn).map(Arc::new)))
     }
 }

@@ -1,7 +1,7 @@
 //! Locks with a fencing token.
 
 use super::queue::{self, Place, QueueRequest};
-use super::{Lease, Store, TxnRequest};
+use super::{Lease, Store, Transaction, TxnRequest};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ impl Store {
     /// What the lock protects must reject such a holder. It does if it checks the guard's
     /// [`token`](LockGuard::token), which is higher for each next holder:
     ///
-    /// * Axon itself: write with [`LockGuard::txn`].
+    /// * Axon itself: write with [`LockGuard::fence`] or [`LockGuard::txn`].
     /// * A database: store the token with the data, and update it only
     ///   `WHERE token <= $token`.
     /// * An object store: write with a condition on the version that was read, and reject objects whose token, in
@@ -77,7 +77,7 @@ impl Store {
     /// # Errors
     /// [`Error::NotHeld`]; and as [`put`](Self::put).
     pub async fn unlock(&self, name: impl AsRef<[u8]>, token: Revision) -> Result<(), Error> {
-        queue::change(self, &key_bytes(name), token, None).await.map(drop)
+        queue::change(&self.plain(), &key_bytes(name), token, None).await.map(drop)
     }
 
     /// Returns the holder of the lock `name`, then those who wait for it, in their order. Each is a key whose
@@ -107,10 +107,18 @@ impl LockRequest {
         self
     }
 
-    /// Attaches the lock to `lease`, so that they are lost together. By default a lock has its own lease.
+    /// Attaches the lock to `lease`, so that they are lost together. By default a lock has its own lease. Guards with the
+    /// same lease exclude each other like any others.
     pub fn lease(mut self, lease: &Lease) -> Self {
         self.entry.lease = Some(lease.clone());
         self
+    }
+
+    /// Like [`lease`](Self::lease), but with etcd's rule: all requests with this lease share one place in the queue, and
+    /// do not exclude each other.
+    pub fn reentrant(mut self, lease: &Lease) -> Self {
+        self.entry.reentrant = true;
+        self.lease(lease)
     }
 }
 
@@ -147,6 +155,16 @@ impl LockGuard {
     /// instead, and `succeeded` is false.
     pub fn txn(&self) -> TxnRequest {
         self.0.txn()
+    }
+
+    /// Lets `transaction` commit only while the lock is held.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::NotHeld`] once the lock is lost: return it from the transaction. And as [`Transaction::get`].
+    pub async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
+        self.0.fence(transaction).await
     }
 
     /// Waits until the lock is lost: its lease has ended, or somebody else has released it.

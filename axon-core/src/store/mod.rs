@@ -1,11 +1,12 @@
 //! The key-value API.
 //!
-//! [`Store`] reads and writes single keys, and creates the builders of all other calls: [`TxnRequest`]
+//! [`Store`] reads and writes single keys, runs a [`Transaction`], and creates the builders of all other calls: [`TxnRequest`]
 //! (compares and changes several keys atomically), [`Query`] (reads ranges, page by page or as a
 //! stream), [`Snapshot`] (consistent reads of the current or an earlier revision) and [`Watch`] (delivers
 //! changes). [`Typed`] encodes and decodes values, and [`Live`] is a map in memory that follows the store.
 
 mod compact;
+mod conditional;
 mod cursor;
 mod election;
 mod lease;
@@ -18,14 +19,18 @@ mod queue;
 mod scan;
 mod snapshot;
 mod stream;
+mod transact;
 mod transaction;
+mod txn;
 mod typed;
+mod undo;
 mod watch;
 
 pub use crate::machine::commands::PutOutcome as Written;
 pub use crate::mvcc::watch::{
     ProgressRequester, Reservation, WatchBudget, WatchChange, WatchEvent,
 };
+pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
 pub use lease::Lease;
@@ -37,8 +42,11 @@ pub use query::{Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page
 pub use scan::Child;
 pub use snapshot::{KeyVersion, Snapshot};
 pub use stream::KeyValueStream;
-pub use transaction::{Expect, OpResult, Swap, TxnRequest, TxnResult};
-pub use typed::{Codec, Json, Typed};
+pub use transact::RESULT_BYTES_MAX;
+pub use transaction::{PendingPut, Transaction};
+pub use txn::{OpResult, TxnRequest, TxnResult};
+pub use typed::{Codec, Json, Typed, TypedTransaction};
+pub use undo::{Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo, UndoPlan};
 pub use watch::{Watch, Watcher};
 
 use crate::access::{Author, Edit, NAME_BYTES_MAX};
@@ -57,7 +65,7 @@ use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// How fresh a read must be.
@@ -96,7 +104,7 @@ pub struct DeletedRange {
 /// The longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 const _: () =
-    assert!(IDEMPOTENCY_KEY_BYTES_MAX + 6 + NAME_BYTES_MAX <= KEY_BYTES_MAX, "see `with_key`");
+    assert!(IDEMPOTENCY_KEY_BYTES_MAX + 6 + NAME_BYTES_MAX <= KEY_BYTES_MAX, "see `stored_key`");
 
 /// A handle on the replicated store. Cheap to clone.
 #[derive(Clone)]
@@ -162,8 +170,8 @@ impl Store {
     /// the same key is rejected.
     ///
     /// Each [user](Self::as_user) has keys of its own. The cluster stores the latest 1,000,000 keys for 24 h; after that a key can be used again. A
-    /// rejected write does not use up its key. [`Store`] retries within a call by itself: that needs no
-    /// key.
+    /// write that is rejected, or whose condition is false, does not use up its key. [`Store`] retries within a call by
+    /// itself: that needs no key. Locks, elections and undo ignore the key.
     ///
     /// # Errors
     /// [`Error::EmptyKey`]; [`Error::TooLarge`] over [`IDEMPOTENCY_KEY_BYTES_MAX`]. The writes of the
@@ -226,7 +234,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> PutRequest {
-        PutRequest::new(self.clone(), key_bytes(key), value.into())
+        PutRequest::unconditional(self.clone(), key_bytes(key), value.into())
     }
 
     /// Reads `key`.
@@ -335,7 +343,8 @@ impl Store {
         Watch::new(self.clone(), KeyRange::key(key))
     }
 
-    /// Creates a transaction.
+    /// Creates a transaction of compares and operations, which takes one round trip. To compute with what it reads, use
+    /// [`transact`](Self::transact).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -422,6 +431,32 @@ impl Store {
         let (replica, left) = self.replica(self.timeout).await?;
         let view = self.view_of(&replica, revision, left).await?;
         Snapshot::of(view, revision, replica.id())
+    }
+
+    /// Returns the revision that the store had at `time`.
+    ///
+    /// The time of a revision is the leader's wall clock when it was proposed, in milliseconds, and the same on every
+    /// replica. Times never decrease. They are information only: no guarantee depends on them.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if that revision is compacted; and as [`get`](Self::get).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// use std::time::{Duration, SystemTime};
+    ///
+    /// store.put("a", "1").await?;
+    /// let then = store.revision_at(SystemTime::now() - Duration::from_secs(600)).await?;
+    /// assert_eq!(store.snapshot_at(then).await?.get("a")?, None);
+    /// # Ok(()) }
+    /// ```
+    pub async fn revision_at(&self, time: SystemTime) -> Result<Revision, Error> {
+        let snapshot = self.snapshot().await?;
+        self.scan(move || snapshot.revision_at(time)).await
     }
 
     /// Runs `read`, a long read of a [`Snapshot`], on a thread that may block. A few such reads run at a time, and the
@@ -538,6 +573,8 @@ impl Store {
             Outcome::LeaseExists(lease) => Err(Error::LeaseExists { lease }),
             Outcome::LeaseNotFound(lease) => Err(Error::LeaseNotFound { lease }),
             Outcome::KeyNotFound => Err(Error::KeyNotFound),
+            Outcome::NotANumber => Err(Error::NotANumber),
+            Outcome::Overflow => Err(Error::Overflow),
             outcome => Ok(outcome),
         }
     }
@@ -550,10 +587,14 @@ impl Store {
 /// Wraps a step of a write so that it is applied once under the `key` of `user`, who may be empty.
 fn with_key(user: &str, key: &Bytes, step: u32, command: Command) -> Command {
     let fingerprint = xxh3_128(&codec::encode(&command));
+    Idempotent { key: stored_key(user, key, step), fingerprint, command: Box::new(command) }.into()
+}
+
+/// Returns the idempotency key of a step as the state machine stores it.
+fn stored_key(user: &str, key: &Bytes, step: u32) -> Bytes {
     // With their lengths, no two sets of parts are equal.
     let lengths = [user.len() as u8, key.len() as u8];
-    let key = [&lengths, user.as_bytes(), key, &step.to_be_bytes()].concat().into();
-    Idempotent { key, fingerprint, command: Box::new(command) }.into()
+    [&lengths, user.as_bytes(), key, &step.to_be_bytes()].concat().into()
 }
 
 fn unexpected(outcome: &Outcome) -> Error {

@@ -1,6 +1,6 @@
 //! Puts, with or without a lease.
 
-use super::transaction::mismatched;
+use super::txn::mismatched;
 use super::{Lease, Store, Written, unexpected};
 use crate::error::Error;
 use crate::machine::commands::{OpOutcome, Outcome, Put, TxnOutcome};
@@ -8,28 +8,53 @@ use crate::txn::{KeyLease, Op, Txn};
 use crate::types::LeaseId;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// A put that is applied when it is awaited. Created by [`Store::put`].
+/// A put that is applied when it is awaited. Created by [`Store::put`] and [`Store::put_if`].
 #[must_use = "a put is applied only when it is awaited"]
-pub struct PutRequest(PutState);
+pub struct PutRequest<T = Written> {
+    lease: KeyLease,
+    state: PutState<T>,
+}
 
-opaque_debug!(PutRequest);
+type Applying<T> = BoxFuture<'static, Result<T, Error>>;
 
-enum PutState {
-    New { store: Store, key: Bytes, value: Bytes, lease: KeyLease },
-    Running(BoxFuture<'static, Result<Written, Error>>),
+enum PutState<T> {
+    New(Box<dyn FnOnce(KeyLease) -> Applying<T> + Send>),
+    Running(Applying<T>),
     Done,
 }
 
+impl<T> fmt::Debug for PutRequest<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PutRequest").field("lease", &self.lease).finish_non_exhaustive()
+    }
+}
+
 impl PutRequest {
-    pub(super) fn new(store: Store, key: Bytes, value: Bytes) -> Self {
-        Self(PutState::New { store, key, value, lease: KeyLease::None })
+    pub(super) fn unconditional(store: Store, key: Bytes, value: Bytes) -> Self {
+        Self::new(KeyLease::None, move |lease| async move {
+            store.runtime().run(apply(&store, key, value, lease)).await
+        })
+    }
+}
+
+impl<T> PutRequest<T> {
+    /// Creates a request that calls `apply` with its lease, by default `lease`.
+    pub(super) fn new<F>(
+        lease: KeyLease,
+        apply: impl FnOnce(KeyLease) -> F + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        Self { lease, state: PutState::New(Box::new(|lease| Box::pin(apply(lease)))) }
     }
 
-    /// Attaches the key to `lease`, which removes it when it ends. A later put without a lease detaches it.
+    /// Attaches the key to `lease`, which removes it when it ends. A later [`Store::put`] without a lease detaches it.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -59,11 +84,8 @@ impl PutRequest {
     }
 
     /// Sets the lease that the key has after the put.
-    pub fn key_lease(mut self, new: KeyLease) -> Self {
-        if let PutState::New { lease, .. } = &mut self.0 {
-            *lease = new;
-        }
-        self
+    pub fn key_lease(self, lease: KeyLease) -> Self {
+        Self { lease, ..self }
     }
 }
 
@@ -78,22 +100,18 @@ impl From<&Lease> for LeaseId {
     }
 }
 
-impl Future for PutRequest {
-    type Output = Result<Written, Error>;
+impl<T> Future for PutRequest<T> {
+    type Output = Result<T, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut running = match std::mem::replace(&mut self.0, PutState::Done) {
-            PutState::New { store, key, value, lease } => {
-                let applying =
-                    async move { store.runtime().run(apply(&store, key, value, lease)).await };
-                Box::pin(applying) as BoxFuture<_>
-            }
+        let mut running = match std::mem::replace(&mut self.state, PutState::Done) {
+            PutState::New(apply) => apply(self.lease),
             PutState::Running(running) => running,
             PutState::Done => panic!("a put was polled after completion"),
         };
         let polled = running.as_mut().poll(context);
         if polled.is_pending() {
-            self.0 = PutState::Running(running);
+            self.state = PutState::Running(running);
         }
         polled
     }

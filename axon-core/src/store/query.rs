@@ -388,7 +388,7 @@ impl Query {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`page`](Self::page); [`Error::Value`] with the key that has an invalid value.
+    /// As [`page`](Self::page). An invalid value is no error: see [`Live::invalid`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

@@ -2,11 +2,12 @@
 //!
 //! * A place in the queue `NAME` is a key `NAME/LEASE` that is attached to that lease. etcd's clients write the
 //!   same keys, so that they can share locks and elections with this library.
+//! * A lease of the caller may have several places, `NAME/LEASE-RANDOM`, so that each guard excludes all others.
 //! * Places are ordered by the revisions that created them: their tokens. The first one holds the lock, or leads.
 //!   So every next holder has a higher token.
 //! * A place ends with its lease, or when its key is deleted.
 
-use super::{Lease, OpResult, Store, TxnRequest, WatchChange, WatchEvent};
+use super::{Lease, OpResult, Store, Transaction, TxnRequest, WatchChange, WatchEvent};
 use crate::error::Error;
 use crate::runtime;
 use crate::txn::{Compare, KeyLease, Op, Relation};
@@ -41,7 +42,8 @@ pub(super) async fn places(
             let page = snapshot.page(&range, PAGE_ITEMS, PAGE_BYTES)?;
             let Some(last) = page.last() else { break };
             range.start = Bound::Excluded(last.key.clone());
-            places.extend(page.into_iter().filter(|key_value| is_place(key_value, &prefix)));
+            places
+                .extend(page.into_iter().filter(|key_value| queue_of(key_value) == Some(&prefix)));
         }
         places.sort_unstable_by_key(|place| place.create_revision);
         Ok((snapshot.revision(), places))
@@ -53,14 +55,18 @@ pub(super) fn key_prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-fn key_of(name: &[u8], lease: LeaseId) -> Bytes {
-    [name, b"/", lease.to_string().as_bytes()].concat().into()
+/// Returns the key of a place. A `suffix` tells apart those of one lease.
+fn key_of(name: &[u8], lease: LeaseId, suffix: Option<u64>) -> Bytes {
+    let last = suffix.map_or(lease.to_string(), |suffix| format!("{lease}-{suffix:016x}"));
+    [name, b"/", last.as_bytes()].concat().into()
 }
 
-/// Reports whether `key_value` is a place, not another key or a place in the queue of a longer name.
-fn is_place(key_value: &KeyValue, prefix: &[u8]) -> bool {
-    let lease = std::str::from_utf8(&key_value.key[prefix.len()..]).ok();
-    key_value.lease.is_some() && key_value.lease == lease.and_then(|lease| lease.parse().ok())
+/// Returns the prefix of the queue in which `key_value` is a place; `None` if it is another key.
+pub(super) fn queue_of(key_value: &KeyValue) -> Option<&[u8]> {
+    let key = &key_value.key;
+    let (prefix, last) = key.split_at(key.iter().rposition(|byte| *byte == b'/')? + 1);
+    let lease = std::str::from_utf8(last).ok()?.split('-').next()?.parse().ok()?;
+    (key_value.lease == Some(lease)).then_some(prefix)
 }
 
 /// How a place is entered.
@@ -71,11 +77,19 @@ pub(super) struct QueueRequest {
     pub(super) ttl: Duration,
     /// `None`: the place gets a lease of its own.
     pub(super) lease: Option<Lease>,
+    /// Whether all requests with this lease share one place.
+    pub(super) reentrant: bool,
 }
 
 impl QueueRequest {
     pub(super) fn new(store: &Store, name: impl AsRef<[u8]>) -> Self {
-        Self { store: store.plain(), name: key_bytes(name), ttl: TTL_DEFAULT, lease: None }
+        Self {
+            store: store.plain(),
+            name: key_bytes(name),
+            ttl: TTL_DEFAULT,
+            lease: None,
+            reentrant: false,
+        }
     }
 
     /// Enters the queue, and waits until the place is the first one. After `wait` it leaves again.
@@ -98,32 +112,37 @@ impl QueueRequest {
         }
     }
 
-    /// Enters the queue at its end. A lease that has a place already keeps it, and gets the new value.
+    /// Enters the queue at its end. If the request is reentrant, a lease that has a place keeps it, and gets the new value.
     async fn enter(self, value: Bytes) -> Result<Place, Error> {
-        let Self { store, name, ttl, lease } = self;
+        let Self { store, name, ttl, lease, reentrant } = self;
         if name.is_empty() {
             return Err(Error::EmptyKey);
         }
-        store.check_key(&key_of(&name, LeaseId(i64::MAX as u64)))?;
+        let suffix = (lease.is_some() && !reentrant).then(|| runtime::random_u128() as u64);
+        store.check_key(&key_of(&name, LeaseId(i64::MAX as u64), suffix))?;
         let lease = match lease {
             Some(lease) => lease,
             None => store.lease(ttl).await?,
         };
-        let key = key_of(&name, lease.id());
+        let key = key_of(&name, lease.id(), suffix);
         let put = Op::put_leased(key.clone(), value.clone(), lease.id());
         let entering = store.txn().when([Compare::absent(key.clone())]).then([put]);
-        let mut done = entering.or_else([Op::get(key.clone())]).commit().await?;
-        let place = |token| Place { store, name, key, token, lease, left: false };
+        let entering = entering.or_else([Op::get(key.clone())]);
+        // It exists before the write: if that is cancelled or fails, dropping it removes the key. A reentrant place may
+        // belong to an earlier request, and stays.
+        let mut place = Place { store, name, key, token: Revision(0), lease, left: reentrant };
+        let mut done = entering.commit().await?;
+        place.left = false;
         match done.results.pop() {
             Some(OpResult::Get(Some(known))) => {
-                let place = place(known.create_revision);
+                place.token = known.create_revision;
                 if known.value != value {
                     place.set_value(value).await?;
                 }
-                Ok(place)
             }
-            _ => Ok(place(done.revision)),
+            _ => place.token = done.revision,
         }
+        Ok(place)
     }
 }
 
@@ -133,6 +152,7 @@ pub(super) struct Place {
     store: Store,
     name: Bytes,
     key: Bytes,
+    /// 0 until the queue is entered.
     pub(super) token: Revision,
     pub(super) lease: Lease,
     left: bool,
@@ -183,6 +203,14 @@ impl Place {
         self.store.txn().when([self.exists()])
     }
 
+    /// Lets `transaction` commit only while the place exists.
+    pub(super) async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
+        match transaction.get(&self.key).await? {
+            Some(place) if place.create_revision == self.token => Ok(()),
+            _ => Err(Error::NotHeld { token: self.token }),
+        }
+    }
+
     fn exists(&self) -> Compare {
         Compare::create_revision(self.key.clone(), Relation::Equal, self.token)
     }
@@ -226,7 +254,7 @@ impl Place {
     pub(super) async fn leave(mut self) -> Result<(), Error> {
         // A lease that has other clones may have other keys, which must stay.
         if self.lease.is_shared() {
-            remove(self.store.clone(), self.key.clone(), self.token).await?;
+            remove(&self.store, &self.key, self.token).await?;
         } else {
             self.lease.clone().revoke().await?;
         }
@@ -245,8 +273,17 @@ impl Drop for Place {
     fn drop(&mut self) {
         // Otherwise the lease is revoked now.
         if self.lease.is_shared() && !self.left {
-            let removing = remove(self.store.clone(), self.key.clone(), self.token);
-            drop(self.store.runtime().spawn(async move { drop(removing.await) }));
+            let (store, key, token) = (self.store.clone(), self.key.clone(), self.token);
+            let lease = self.lease.clone();
+            // A place that stays would block the queue for as long as the lease is kept alive.
+            let removing = async move {
+                while remove(&store, &key, token).await.is_err_and(|error| error.is_retryable())
+                    && !lease.is_lost()
+                {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+            };
+            drop(self.store.runtime().spawn(removing));
         }
     }
 }
@@ -270,9 +307,9 @@ pub(super) async fn change(
     if done.succeeded { Ok(done.revision) } else { Err(Error::NotHeld { token }) }
 }
 
-async fn remove(store: Store, key: Bytes, token: Revision) -> Result<(), Error> {
-    let mine = Compare::create_revision(key.clone(), Relation::Equal, token);
-    store.txn().when([mine]).then([Op::delete(key)]).commit().await.map(drop)
+async fn remove(store: &Store, key: &Bytes, token: Revision) -> Result<(), Error> {
+    let mine = (token.0 > 0).then(|| Compare::create_revision(key, Relation::Equal, token));
+    store.txn().when(mine).then([Op::delete(key)]).commit().await.map(drop)
 }
 
 /// Waits until `key` is deleted at `from` or later. Returns `false` if that is not certain, because the history

@@ -150,6 +150,11 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
+    /// Returns the time that is left.
+    pub(super) fn left(self) -> Duration {
+        self.at.saturating_duration_since(runtime::now())
+    }
+
     pub(super) fn after(timeout: Duration) -> Self {
         Self { at: runtime::now() + timeout, timeout }
     }

@@ -8,17 +8,20 @@ use super::query::is_everything;
 use super::scan::{Budget, Count, Scan, StepEnd};
 use crate::error::Error;
 use crate::machine::leases;
+use crate::machine::rows::Header;
 use crate::mvcc::View;
 use crate::storage::Space;
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
 use std::fmt;
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The store at one revision. Created by [`Store::snapshot`](super::Store::snapshot) and
 /// [`Store::snapshot_at`](super::Store::snapshot_at).
 ///
 /// It holds memory and disk space until it is dropped. Its reads may block on the disk: read a few keys
 /// in async code, and move longer reads to a thread that may block.
+#[derive(Clone)]
 pub struct Snapshot {
     view: View,
     at: Revision,
@@ -34,6 +37,8 @@ pub struct KeyVersion {
     pub key_value: Option<KeyValue>,
     /// The user who made it; `None` if that is unknown, or no longer stored.
     pub user: Option<Arc<str>>,
+    /// [When](super::Store::revision_at) it was made; `None` if that is no longer stored.
+    pub time: Option<SystemTime>,
 }
 
 impl fmt::Debug for Snapshot {
@@ -57,6 +62,10 @@ impl Snapshot {
             return Err(Error::Compacted { requested: at, oldest });
         }
         Ok(Self { view, at, node_id })
+    }
+
+    pub(super) fn view(&self) -> &View {
+        &self.view
     }
 
     pub(super) fn into_view(self) -> View {
@@ -223,9 +232,38 @@ impl Snapshot {
         versions
             .map(|version| {
                 let (revision, key_value) = version?;
-                Ok(KeyVersion { revision, key_value, user: self.view.author(revision)? })
+                let header = self.view.header(revision)?;
+                let time = header.as_ref().map(Header::time);
+                let user = header.and_then(|header| header.author);
+                Ok(KeyVersion { revision, key_value, user, time })
             })
             .collect()
+    }
+
+    /// Returns [when](super::Store::revision_at) `revision` was made; `None` if it is not in the history. May block on
+    /// the disk.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    pub fn time_of(&self, revision: Revision) -> Result<Option<SystemTime>, Error> {
+        let header = self.view.header(revision)?.filter(|_| revision <= self.at);
+        Ok(header.as_ref().map(Header::time))
+    }
+
+    /// Returns the last revision of this snapshot that was made at or before `time`. May block on the disk.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if that revision is compacted.
+    pub fn revision_at(&self, time: SystemTime) -> Result<Revision, Error> {
+        let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let found = self.view.revision_at(millis.try_into().unwrap_or(u64::MAX))?;
+        let oldest = self.view.compacted_revision();
+        match found {
+            Some(revision) if revision >= oldest => Ok(revision.min(self.at)),
+            _ => {
+                Err(Error::Compacted { requested: found.unwrap_or(Revision(oldest.0 - 1)), oldest })
+            }
+        }
     }
 
     /// Returns the number of all keys, if it is known without reading them.

@@ -1,487 +1,249 @@
-//! Transactions, conditional writes and range deletes.
-//!
-//! Limits are checked here, before anything is sent. The outcome of a transaction may lack the values
-//! that it read; this replica reads them then, at the revision that the outcome names.
+//! One attempt of a transaction: a snapshot, what was read from it, and the buffered writes.
 
-use super::{Deleted, DeletedRange, Store, Written, unexpected};
-use crate::error::{Error, ErrorOutcome};
-use crate::machine::commands::{
-    Command, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, TxnOutcome,
-};
-use crate::mvcc::View;
-use crate::runtime;
-use crate::txn::{Compare, Op, Relation, Txn};
-use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
+use super::put::millis;
+use super::scan::{Capacity, Deadline, KeyValues};
+use super::{Snapshot, Store};
+use crate::error::Error;
+use crate::machine::commands::{Commit, Read};
+use crate::runtime::lock;
+use crate::txn::{KeyLease, Op, RANGE_BYTES_MAX, RANGE_KEYS_MAX, sum};
+use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Mutex;
+use std::time::Duration;
 
-/// Keys that one step of a range delete removes.
-const DELETE_STEP_KEYS: u64 = 1_000;
-
-/// The condition of a conditional write.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Expect {
-    /// The key does not exist.
-    Absent,
-    /// The key exists.
-    Present,
-    /// The key was last changed by this revision.
-    ModRevision(Revision),
-    /// The key has this version.
-    Version(u64),
-    /// The key has this value.
-    Value(Bytes),
-}
-
-impl Expect {
-    fn compare(self, key: Bytes) -> Compare {
-        let equal = Relation::Equal;
-        match self {
-            Self::Absent => Compare::absent(key),
-            Self::Present => Compare::present(key),
-            Self::ModRevision(revision) => Compare::mod_revision(key, equal, revision),
-            Self::Version(version) => Compare::version(key, equal, version),
-            Self::Value(value) => Compare::value(key, equal, value),
-        }
-    }
-}
-
-/// The result of a conditional write.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Swap<T = Written> {
-    /// The condition was true, and the write is applied.
-    Done(T),
-    /// The condition was false, and nothing changed: this is the current key-value.
-    Conflict(Option<KeyValue>),
-}
-
-/// What a transaction did.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TxnResult {
-    /// Whether the compares held.
-    pub succeeded: bool,
-    /// The store's revision after it; unchanged when it changed nothing.
-    pub revision: Revision,
-    /// One for each operation of the branch that was applied, in order.
-    pub results: Vec<OpResult>,
-}
-
-/// What one operation of a transaction did.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum OpResult {
-    /// The key-value at that moment; `None` when the key was absent.
-    Get(Option<KeyValue>),
-    /// The value is stored.
-    Put {
-        /// The key's version.
-        version: u64,
-        /// The revision of the value that it replaced; `None` when the key is new.
-        previous: Option<Revision>,
-    },
-    /// The key is absent.
-    Delete {
-        /// Whether the key existed.
-        existed: bool,
-    },
-    /// The keys of the range are absent.
-    DeleteRange {
-        /// How many keys were removed.
-        deleted: u64,
-    },
-    /// The inner transaction is done.
-    Txn {
-        /// Whether its compares held.
-        succeeded: bool,
-        /// One for each operation of the branch that was applied, in order.
-        results: Vec<OpResult>,
-    },
-}
-
-/// A builder of transactions. Created by [`Store::txn`].
-#[derive(Debug, Clone)]
-pub struct TxnRequest {
+/// The reads and writes of a transaction. Passed to the closure of [`Store::transact`].
+///
+/// Reads see one snapshot and the transaction's own writes. A key that it has written has no revision yet: its
+/// `mod_revision` is 0, and so is the `create_revision` of a new key.
+#[derive(Debug)]
+pub struct Transaction {
     store: Store,
-    txn: Txn,
+    snapshot: Snapshot,
+    reads: Mutex<Reads>,
+    writes: Mutex<BTreeMap<Bytes, Write>>,
 }
 
-impl TxnRequest {
-    pub(super) fn new(store: Store) -> Self {
-        Self { store, txn: Txn::default() }
-    }
-
-    /// Adds conditions; all must hold.
-    pub fn when(mut self, compares: impl IntoIterator<Item = Compare>) -> Self {
-        self.txn.when.extend(compares);
-        self
-    }
-
-    /// Adds operations that are applied when all conditions hold.
-    pub fn then(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
-        self.txn.then.extend(ops);
-        self
-    }
-
-    /// Adds operations that are applied when a condition does not hold.
-    pub fn or_else(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
-        self.txn.or_else.extend(ops);
-        self
-    }
-
-    /// Applies the transaction once. Returns when a majority has it on disk.
-    ///
-    /// Not cancel safe: if the future is dropped, the transaction may still be applied.
-    ///
-    /// # Errors
-    /// [`Error::DuplicateKey`], [`Error::TooMany`], [`Error::TooLarge`], [`Error::EmptyKey`]; and
-    /// as [`Store::put`]. [`Error::ReadsCompacted`]: it is applied, but its reads are lost.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::{Compare, Op, OpResult};
-    ///
-    /// store.put("stock", "1").await?;
-    /// let order = store
-    ///     .txn()
-    ///     .when([Compare::present("stock"), Compare::absent("order/7")])
-    ///     .then([Op::put("order/7", "paid"), Op::delete("stock")])
-    ///     .or_else([Op::get("order/7")]);
-    /// let first = order.clone().commit().await?;
-    /// assert!(first.succeeded);
-    ///
-    /// let second = order.commit().await?;
-    /// assert!(!second.succeeded);
-    /// let [OpResult::Get(Some(found))] = &second.results[..] else { panic!() };
-    /// assert_eq!((found.value.as_ref(), found.mod_revision), (b"paid".as_slice(), first.revision));
-    /// # Ok(()) }
-    /// ```
-    pub async fn commit(self) -> Result<TxnResult, Error> {
-        let Self { store, txn } = self;
-        txn.check()?;
-        let committing = async {
-            match store.write(txn.clone()).await? {
-                Outcome::Txn(outcome) => store.complete(txn, outcome).await,
-                other => Err(unexpected(&other)),
-            }
-        };
-        store.runtime().run(committing).await
-    }
+#[derive(Debug, Default)]
+struct Reads {
+    all: Vec<Read>,
+    /// The single keys among them.
+    keys: BTreeSet<Bytes>,
+    cost: u64,
 }
 
-impl Store {
-    /// Stores `value` under `key` if `expected` holds.
-    ///
-    /// Not cancel safe: if the future is dropped, the write may still be applied.
-    ///
-    /// # Errors
-    /// As [`put`](Self::put). A false condition is not an error: see [`Swap`].
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::{Expect, Swap};
-    ///
-    /// let Swap::Done(mine) = store.put_if("lock", Expect::Absent, "me").await? else { panic!() };
-    /// match store.put_if("lock", Expect::Absent, "you").await? {
-    ///     Swap::Conflict(Some(held)) => assert_eq!(held.mod_revision, mine.revision),
-    ///     other => panic!("{other:?}"),
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn put_if(
-        &self,
-        key: impl AsRef<[u8]>,
-        expected: Expect,
-        value: impl Into<Bytes>,
-    ) -> Result<Swap, Error> {
-        let (key, value) = (key_bytes(key), value.into());
-        let op = Op::put(key.clone(), value);
-        let done = |revision, result| match result {
-            OpResult::Put { previous, .. } => Some(Written { revision, previous }),
-            _ => None,
-        };
-        self.write_if(key, expected, op, done).await
+/// The combined effect of all writes of a key.
+#[derive(Debug, Clone)]
+enum Write {
+    Put { value: Bytes, lease: KeyLease },
+    Add(i64),
+    Delete,
+}
+
+impl Transaction {
+    pub(super) fn new(store: Store, snapshot: Snapshot) -> Self {
+        Self { store, snapshot, reads: Mutex::default(), writes: Mutex::default() }
     }
 
-    /// Removes `key` if `expected` holds.
+    pub(super) fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// Reads `key`. The transaction commits only if the key is still the same, or still absent.
     ///
-    /// Not cancel safe: if the future is dropped, the delete may still be applied.
+    /// Cancel safe.
     ///
     /// # Errors
-    /// As [`put`](Self::put). A false condition is not an error: see [`Swap`].
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::{Expect, Swap};
-    ///
-    /// let mine = store.put("lock", "me").await?.revision;
-    /// let swap = store.delete_if("lock", Expect::ModRevision(mine)).await?;
-    /// assert!(matches!(swap, Swap::Done(deleted) if deleted.existed));
-    /// let swap = store.delete_if("lock", Expect::ModRevision(mine)).await?;
-    /// assert_eq!(swap, Swap::Conflict(None));
-    /// # Ok(()) }
-    /// ```
-    pub async fn delete_if(
-        &self,
-        key: impl AsRef<[u8]>,
-        expected: Expect,
-    ) -> Result<Swap<Deleted>, Error> {
+    /// [`Error::EmptyKey`], [`Error::TooLarge`], [`Error::TooMany`]; as [`Store::add`] after an [`add`](Self::add).
+    #[allow(clippy::unused_async, reason = "it may read from the disk")]
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key_bytes(key);
-        let op = Op::delete(key.clone());
-        let done = |revision, result| match result {
-            OpResult::Delete { existed } => Some(Deleted { revision, existed }),
-            _ => None,
-        };
-        self.write_if(key, expected, op, done).await
+        self.store.check_key(&key)?;
+        let stored = self.snapshot.get(&key)?;
+        self.record(Read::Key { key: key.clone(), existed: stored.is_some() })?;
+        match lock(&self.writes).get(&key) {
+            Some(write) => write.apply(key, stored.as_ref()),
+            None => Ok(stored),
+        }
     }
 
-    /// Removes the keys of `range`, in steps of up to 1,000 keys and 16 MiB. Each step has its own
-    /// revision and this handle's timeout. Keys that are written meanwhile may be removed, too.
+    /// Reads all keys that start with `prefix`, like [`range`](Self::range).
     ///
-    /// Under an idempotency key each step is applied once: a repeated call gets the results of the
-    /// steps that were applied before, and applies the others.
-    ///
-    /// Not cancel safe: if the future is dropped, some steps are applied, and one more may be.
+    /// Cancel safe.
     ///
     /// # Errors
-    /// As [`put`](Self::put). After an error with an unknown outcome, some of the keys may be removed.
+    /// As [`range`](Self::range).
+    pub async fn prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<KeyValue>, Error> {
+        self.range(KeyRange::prefix(prefix), usize::MAX).await
+    }
+
+    /// Reads the first `limit` keys of `range`, in order. The transaction commits only if no key was added, changed or
+    /// removed in the part of the range that was read.
     ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::KeyRange;
+    /// Cancel safe.
     ///
-    /// store.put("job/1", "x").await?;
-    /// store.put("job/2", "y").await?;
-    /// let done = store.delete_range(KeyRange::prefix("job/")).await?;
-    /// assert_eq!((done.deleted, done.revision.0), (2, 4));
-    /// # Ok(()) }
-    /// ```
-    pub async fn delete_range(&self, range: KeyRange) -> Result<DeletedRange, Error> {
-        self.runtime().run(self.delete_in_steps(range)).await
-    }
-
-    async fn delete_in_steps(&self, range: KeyRange) -> Result<DeletedRange, Error> {
-        let mut all = DeletedRange { revision: Revision(0), deleted: 0 };
-        for step in 0.. {
-            let command = DeleteRange { range: range.clone(), limit: DELETE_STEP_KEYS }.into();
-            let outcome = if step == 0 {
-                self.write_step(command, step).await?
-            } else {
-                self.write_next_step(command, step).await.map_err(with_unknown_outcome)?
-            };
-            let Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more }) = outcome
-            else {
-                return Err(unexpected(&outcome));
-            };
-            all = DeletedRange { revision, deleted: all.deleted + deleted };
-            if !more {
-                break;
-            }
+    /// # Errors
+    /// [`Error::TooMany`] if the transaction has read more than 10,000 keys, or this range has more than 16 MiB.
+    pub async fn range(&self, mut range: KeyRange, limit: usize) -> Result<Vec<KeyValue>, Error> {
+        if limit == 0 {
+            return Ok(Vec::new());
         }
-        Ok(all)
+        let mut writes = lock(&self.writes).clone();
+        writes.retain(|key, _| range.contains(key));
+        let deletes = writes.values().filter(|write| matches!(write, Write::Delete)).count();
+        let items = limit.saturating_add(deletes).min(RANGE_KEYS_MAX as usize + 1);
+        let stored = self.read_range(range.clone(), items).await?;
+        if let Some(last) = stored.last().filter(|_| stored.len() == items) {
+            range.end = Bound::Included(last.key.clone());
+            writes.retain(|key, _| key <= &last.key);
+        }
+        self.record(Read::Range { range, keys: stored.len() as u64 })?;
+        let mut found: BTreeMap<_, _> = stored.into_iter().map(|it| (it.key.clone(), it)).collect();
+        for (key, write) in writes {
+            let stored = found.remove(&key);
+            found.extend(write.apply(key.clone(), stored.as_ref())?.map(|it| (key, it)));
+        }
+        Ok(found.into_values().take(limit).collect())
     }
 
-    /// Proposes a later step. Retries while the store is overloaded: earlier steps are applied.
-    pub(super) async fn write_next_step(
-        &self,
-        command: Command,
-        step: u32,
-    ) -> Result<Outcome, Error> {
-        let started = runtime::now();
-        loop {
-            match self.write_step(command.clone(), step).await {
-                Err(Error::Overloaded { retry_after }) => {
-                    let waited = started.elapsed();
-                    if waited >= self.timeout {
-                        return Err(Error::Timeout { waited, outcome: ErrorOutcome::Unknown });
-                    }
-                    tokio::time::sleep(retry_after).await;
-                }
-                result => return result,
+    /// Stores `value` under `key`. The key keeps its lease, unless the returned put sets another one.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> PendingPut<'_> {
+        let (key, value) = (key_bytes(key), value.into());
+        let mut writes = lock(&self.writes);
+        let lease = writes.get(&key).map_or(KeyLease::Keep, Write::lease);
+        writes.insert(key.clone(), Write::Put { value, lease });
+        PendingPut { transaction: self, key }
+    }
+
+    /// Adds `amount` to the number under `key`, like [`Store::add`]. It does not read the key, so it causes no
+    /// conflict.
+    ///
+    /// # Errors
+    /// As [`Store::add`] if the transaction has written the key. Otherwise its commit fails with these errors.
+    pub fn add(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<(), Error> {
+        let key = key_bytes(key);
+        let mut writes = lock(&self.writes);
+        let put = |value, lease| {
+            Ok::<_, Error>(Write::Put { value: sum(value, amount)?.to_string().into(), lease })
+        };
+        let write = match writes.get(&key) {
+            None => Write::Add(amount),
+            Some(Write::Add(earlier)) => {
+                Write::Add(earlier.checked_add(amount).ok_or(Error::Overflow)?)
             }
+            Some(Write::Put { value, lease }) => put(Some(value), *lease)?,
+            Some(Write::Delete) => put(None, KeyLease::None)?,
+        };
+        writes.insert(key, write);
+        Ok(())
+    }
+
+    /// Removes `key`, if it exists.
+    pub fn delete(&self, key: impl AsRef<[u8]>) {
+        lock(&self.writes).insert(key_bytes(key), Write::Delete);
+    }
+
+    pub(super) fn into_commit(self) -> Commit {
+        let writes = std::mem::take(&mut *lock(&self.writes)).into_iter();
+        let writes = writes.map(|(key, write)| match write {
+            Write::Put { value, lease } => Op::PutLeased { key, value: Some(value), lease },
+            Write::Add(amount) => Op::Add { key, amount },
+            Write::Delete => Op::Delete { key },
+        });
+        let reads = std::mem::take(&mut lock(&self.reads).all);
+        let revision = self.snapshot.revision();
+        Commit { revision, reads, writes: writes.collect(), memo: Bytes::new() }
+    }
+
+    /// Reads `items` key-values of the snapshot; fewer only at the end of `range`.
+    async fn read_range(&self, range: KeyRange, items: usize) -> Result<Vec<KeyValue>, Error> {
+        let capacity = Capacity { items, bytes: RANGE_BYTES_MAX };
+        let collector = KeyValues { items: Vec::new(), capacity, keys_only: false };
+        let reading = async {
+            let deadline = Deadline::after(self.store.timeout);
+            self.snapshot.scan(range, false).collect(collector, true, deadline).await
+        };
+        let (found, more) = self.store.runtime().run(reading).await?;
+        if more && found.items.len() < items {
+            let what = "bytes in a range that a transaction reads";
+            return Err(Error::TooMany { what, limit: RANGE_BYTES_MAX as u64 });
+        }
+        Ok(found.items)
+    }
+
+    fn record(&self, read: Read) -> Result<(), Error> {
+        let mut reads = lock(&self.reads);
+        if matches!(&read, Read::Key { key, .. } if reads.keys.contains(key)) {
+            return Ok(());
+        }
+        Read::check_cost(reads.cost + read.cost())?;
+        reads.cost += read.cost();
+        if let Read::Key { key, .. } = &read {
+            reads.keys.insert(key.clone());
+        }
+        reads.all.push(read);
+        Ok(())
+    }
+}
+
+impl Write {
+    fn lease(&self) -> KeyLease {
+        match self {
+            Self::Put { lease, .. } => *lease,
+            Self::Add(_) => KeyLease::Keep,
+            Self::Delete => KeyLease::None,
         }
     }
 
-    /// Applies `op` to `key` if `expected` holds.
-    async fn write_if<T>(
-        &self,
-        key: Bytes,
-        expected: Expect,
-        op: Op,
-        done: impl FnOnce(Revision, OpResult) -> Option<T>,
-    ) -> Result<Swap<T>, Error> {
-        let compare = expected.compare(key.clone());
-        let txn = self.txn().when([compare]).then([op]).or_else([Op::get(key)]);
-        let TxnResult { succeeded, revision, results } = txn.commit().await?;
-        let swap = match results.into_iter().next() {
-            Some(OpResult::Get(found)) if !succeeded => Some(Swap::Conflict(found)),
-            Some(result) => done(revision, result).map(Swap::Done),
-            None => None,
+    /// Returns `key` as it will be after this write.
+    fn apply(&self, key: Bytes, stored: Option<&KeyValue>) -> Result<Option<KeyValue>, Error> {
+        let value = match self {
+            Self::Put { value, .. } => value.clone(),
+            Self::Add(amount) => sum(stored.map(|it| &it.value), *amount)?.to_string().into(),
+            Self::Delete => return Ok(None),
         };
-        swap.ok_or_else(mismatched)
-    }
-
-    /// Converts the outcome of `txn` to its result, and reads the values that the outcome lacks.
-    async fn complete(&self, txn: Txn, outcome: TxnOutcome) -> Result<TxnResult, Error> {
-        let TxnOutcome { succeeded, revision, results } = outcome;
-        let ops = if succeeded { txn.then } else { txn.or_else };
-        let results = match latest_read(&results) {
-            None => match_up(&ops, results, &|_, _| Ok(None))?,
-            Some(latest) => {
-                let reading = self.read_missing(ops, results, latest, revision);
-                reading.await.map_err(with_unknown_outcome)?
-            }
+        let lease = match self.lease() {
+            KeyLease::Keep | KeyLease::KeepExisting => stored.and_then(|it| it.lease),
+            KeyLease::Attached(lease) => Some(lease),
+            KeyLease::None | KeyLease::New { .. } => None,
         };
-        Ok(TxnResult { succeeded, revision, results })
-    }
-
-    async fn read_missing(
-        &self,
-        ops: Vec<Op>,
-        results: Vec<OpOutcome>,
-        latest: Revision,
-        revision: Revision,
-    ) -> Result<Vec<OpResult>, Error> {
-        let replica = self.inner.replica()?;
-        self.await_revision(&replica, latest, self.timeout).await?;
-        let view = replica.reader().view();
-        let read = move |key: &Bytes, at| read_at(&view, key, at, revision);
-        self.scan(move || match_up(&ops, results, &read)).await
+        let (create_revision, version) =
+            stored.map_or((Revision(0), 1), |it| (it.create_revision, it.version + 1));
+        Ok(Some(KeyValue {
+            key,
+            value,
+            create_revision,
+            mod_revision: Revision(0),
+            version,
+            lease,
+        }))
     }
 }
 
-fn read_at(
-    view: &View,
-    key: &Bytes,
-    at: Revision,
-    revision: Revision,
-) -> Result<Option<KeyValue>, Error> {
-    let oldest = view.compacted_revision();
-    if at < oldest {
-        return Err(Error::ReadsCompacted { revision, oldest });
-    }
-    Ok(view.get_at(key, at)?)
+/// A put of a transaction, whose lease can still be set. Returned by [`Transaction::put`].
+#[derive(Debug)]
+pub struct PendingPut<'a> {
+    transaction: &'a Transaction,
+    key: Bytes,
 }
 
-/// Returns the highest revision at which a value must still be read.
-fn latest_read(results: &[OpOutcome]) -> Option<Revision> {
-    let revisions = results.iter().filter_map(|result| match result {
-        OpOutcome::GotAt(revision) => Some(*revision),
-        OpOutcome::Txn { results, .. } => latest_read(results),
-        _ => None,
-    });
-    revisions.max()
-}
-
-type ReadAt<'a> = &'a dyn Fn(&Bytes, Revision) -> Result<Option<KeyValue>, Error>;
-
-/// Combines the operations of a branch with their outcomes.
-fn match_up(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<OpResult>, Error> {
-    if ops.len() != outcomes.len() {
-        return Err(mismatched());
-    }
-    let results = ops.iter().zip(outcomes).map(|(op, outcome)| {
-        Ok(match (op, outcome) {
-            (Op::Get { .. }, OpOutcome::Got(found)) => OpResult::Get(found),
-            (Op::Get { key }, OpOutcome::GotAt(revision)) => OpResult::Get(read(key, revision)?),
-            (Op::Put { .. } | Op::PutLeased { .. }, OpOutcome::Put { version, previous }) => {
-                OpResult::Put { version, previous }
-            }
-            (Op::Delete { .. }, OpOutcome::Deleted { previous }) => {
-                OpResult::Delete { existed: previous.is_some() }
-            }
-            (Op::DeleteRange { .. }, OpOutcome::DeletedRange { deleted }) => {
-                OpResult::DeleteRange { deleted }
-            }
-            (Op::Txn(inner), OpOutcome::Txn { succeeded, results }) => {
-                let ops = if succeeded { &inner.then } else { &inner.or_else };
-                OpResult::Txn { succeeded, results: match_up(ops, results, read)? }
-            }
-            _ => return Err(mismatched()),
-        })
-    });
-    results.collect()
-}
-
-pub(super) fn mismatched() -> Error {
-    Error::Halted { cause: "the outcome does not match the transaction".into() }
-}
-
-/// Converts an error of a call that was applied in part: its outcome is unknown.
-fn with_unknown_outcome(error: Error) -> Error {
-    let outcome = ErrorOutcome::Unknown;
-    match error {
-        Error::NoLeader { .. } => Error::NoLeader { outcome },
-        Error::NoQuorum { alive, needed, voters, .. } => {
-            Error::NoQuorum { alive, needed, voters, outcome }
-        }
-        Error::Timeout { waited, .. } => Error::Timeout { waited, outcome },
-        Error::Storage(error) => Error::Halted { cause: error.to_string() },
-        other => other,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use crate::Cluster;
-    use crate::config::{Config, Origin};
-    use crate::raft::replica::change::{ChangeMembers, change_membership};
-    use crate::types::Member;
-    use std::collections::{BTreeMap, BTreeSet};
-    use std::time::Duration;
-
-    #[tokio::test]
-    async fn a_command_is_not_proposed_while_a_member_does_not_know_it() {
-        let config = Config { origin: Origin::Init(None), ..Config::default() };
-        let cluster = Cluster::builder().config(config).start().await.unwrap();
-        cluster.wait_ready(Duration::from_secs(10)).await.unwrap();
-        let store = cluster.store();
-        let replica = store.inner.replica().unwrap();
-        store.put("k", "v").await.unwrap();
-        // Every command is newer than this member.
-        let old = Member { name: "old".into(), cluster_version: 0, ..Member::default() };
-        let join = ChangeMembers::AddNodes(BTreeMap::from([(9, old)]));
-        change_membership(&replica, join).await.unwrap();
-
-        let needed = Error::UpgradeNeeded { member: "old".into() };
-        let swap = store.put_if("k", Expect::Absent, "v").await;
-        assert_eq!(swap, Err(needed.clone()));
-        assert_eq!(store.delete_range(KeyRange::all()).await, Err(needed.clone()));
-        let once = store.with_idempotency_key("key").unwrap();
-        assert_eq!(once.put("k", "v").await, Err(needed));
-
-        let leave = ChangeMembers::RemoveNodes(BTreeSet::from([9]));
-        change_membership(&replica, leave).await.unwrap();
-        let left = async {
-            while replica.members().len() > 1 {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(10), left).await.unwrap();
-        assert!(matches!(store.put_if("k", Expect::Present, "w").await, Ok(Swap::Done(_))));
+impl PendingPut<'_> {
+    /// Attaches the key to `lease`. If the lease has ended, the commit fails with [`Error::LeaseNotFound`].
+    pub fn lease(self, lease: impl Into<LeaseId>) {
+        self.key_lease(KeyLease::Attached(lease.into()));
     }
 
-    #[test]
-    fn an_error_after_a_first_step_has_an_unknown_outcome() {
-        let (outcome, second) = (ErrorOutcome::NotApplied, Duration::from_secs(1));
-        let io = std::io::Error::other("x");
-        for error in [
-            Error::NoLeader { outcome },
-            Error::NoQuorum { alive: 1, needed: 2, voters: 3, outcome },
-            Error::Timeout { waited: second, outcome },
-            Error::Storage(crate::error::StorageError::io("cannot read", "x", &io)),
-            Error::ShutDown,
-            Error::ReadsCompacted { revision: Revision(1), oldest: Revision(2) },
-        ] {
-            assert_eq!(with_unknown_outcome(error).outcome(), ErrorOutcome::Unknown);
+    /// Removes the key `ttl` (at least 1 s) after the commit.
+    pub fn ttl(self, ttl: Duration) {
+        self.key_lease(KeyLease::New { ttl_millis: millis(ttl) });
+    }
+
+    /// Sets the lease that the key has after the put. [`KeyLease::None`] makes it permanent.
+    pub fn key_lease(self, new: KeyLease) {
+        if let Some(Write::Put { lease, .. }) = lock(&self.transaction.writes).get_mut(&self.key) {
+            *lease = new;
         }
     }
 }

@@ -5,27 +5,34 @@
 
 use super::faulty_disk::FaultyDisk;
 use crate::Cluster;
-use crate::error::Error;
+use crate::config::Config;
+use crate::error::{Error, ErrorKind};
+use crate::runtime::{self, TaskRuntime, lock};
 use crate::storage::builtin::DiskEngine;
-use crate::store::Store;
+use crate::store::{LEASE_LIMIT_MAX, Store};
 use crate::transport::memory::{Cut, MemNetwork};
-use std::sync::Arc;
+use crate::types::LeaseId;
+use futures_util::FutureExt;
+use futures_util::future::select_ok;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
 
-const REPLICAS: usize = 3;
+pub(super) const REPLICAS: usize = 3;
+/// Longer than any lease, and short enough that clocks do not overflow.
+const ADVANCE_MAX: Duration = Duration::from_secs(10_000_000_000);
 const CACHE_BYTES: usize = 1 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a replica may take to start. A test that waits longer is stuck.
 const START_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Three replicas in memory, numbered 0 to 2. Replica 0 is the first leader.
+/// Three replicas in memory, numbered 0 to 2. Replica 0 is the first leader. Cheap to clone.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
 /// use axon_core::testing::TestCluster;
 ///
-/// let mut cluster = TestCluster::start().await?;
+/// let cluster = TestCluster::start().await?;
 /// cluster.store(0).put("greeting", "hello").await?;
 ///
 /// cluster.isolate(0);
@@ -33,18 +40,21 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 /// cluster.heal().await?;
 /// assert_eq!(cluster.store(0).get("greeting").await?.expect("it exists").value, "still here");
 ///
-/// cluster.stop(2).await?;
+/// cluster.crash(2).await;
 /// cluster.restart(2).await?;
 /// assert!(cluster.store(2).get("greeting").await?.is_some());
 /// # Ok(()) }
 /// ```
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct TestCluster {
-    replicas: Vec<Cluster>,
-    disks: Vec<FaultyDisk>,
+    replicas: Arc<Mutex<Vec<Cluster>>>,
+    disks: Arc<Mutex<[FaultyDisk; REPLICAS]>>,
     network: MemNetwork,
+    config: Arc<Config>,
     /// Contains only the identities of the replicas.
-    directory: TempDir,
+    directory: Arc<TempDir>,
+    /// For its own timers: the test may have paused its clock.
+    pub(super) runtime: TaskRuntime,
 }
 
 impl TestCluster {
@@ -55,43 +65,61 @@ impl TestCluster {
     /// # Errors
     /// If a replica does not start.
     pub async fn start() -> Result<Self, Error> {
-        let directory = tempfile::tempdir().map_err(|error| {
-            let cause = format!("cannot create a temporary directory: {error}");
-            Error::Halted { cause }
-        })?;
-        let disks = (0..REPLICAS).map(|_| FaultyDisk::new()).collect();
-        let mut cluster =
-            Self { replicas: Vec::new(), disks, network: MemNetwork::new(), directory };
+        Self::start_with(|_| {}).await
+    }
+
+    /// Like [`start`](Self::start), with other [`settings`](crate::Builder::settings) for all replicas. The cluster
+    /// chooses their names, directories and addresses.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// If a setting is invalid, or a replica does not start.
+    pub async fn start_with(settings: impl FnOnce(&mut Config)) -> Result<Self, Error> {
+        let failed =
+            |error| Error::Halted { cause: format!("cannot create a test cluster: {error}") };
+        let mut config = Config::default();
+        settings(&mut config);
+        let cluster = Self {
+            replicas: Arc::default(),
+            disks: Arc::default(),
+            network: MemNetwork::new(),
+            config: Arc::new(config),
+            directory: Arc::new(tempfile::tempdir().map_err(failed)?),
+            runtime: TaskRuntime::start(1).map_err(failed)?,
+        };
         cluster.builder(0).create_cluster().await?;
         for number in 0..REPLICAS {
             let replica = cluster.builder(number).start().await?;
             replica.wait_ready(START_DEADLINE).await?;
-            cluster.replicas.push(replica);
+            lock(&cluster.replicas).push(replica);
         }
-        let first = cluster.replicas[0].clone();
         let all_vote = async {
-            while first.status()?.voters.len() < REPLICAS {
+            while cluster.replica(0).status()?.voters.len() < REPLICAS {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
             Ok::<_, Error>(())
         };
-        first.runtime().run(all_vote).await?;
+        let waiting = async { tokio::time::timeout(START_DEADLINE, all_vote).await };
+        let late = Error::NotReady { reason: "not all replicas became voters".into() };
+        cluster.runtime.run(waiting).await.unwrap_or(Err(late))?;
         Ok(cluster)
     }
 
-    /// Returns replica `number`.
+    /// Returns replica `number`, as it was started last.
     ///
     /// # Panics
     /// If `number` is greater than 2, as all methods with a number.
     #[must_use]
-    pub fn replica(&self, number: usize) -> &Cluster {
-        &self.replicas[number]
+    pub fn replica(&self, number: usize) -> Cluster {
+        lock(&self.replicas)[number].clone()
     }
 
-    /// Returns the store of replica `number`.
+    /// Returns the store of replica `number`. It stays stopped once the replica stops or crashes: take a new one after a
+    /// restart.
     #[must_use]
     pub fn store(&self, number: usize) -> Store {
-        self.replicas[number].store()
+        self.replica(number).store()
     }
 
     /// Cuts replica `number` off from the others, as a network partition does: nothing arrives, and nothing
@@ -108,10 +136,10 @@ impl TestCluster {
     /// As [`Cluster::wait_ready`].
     pub async fn heal(&self) -> Result<(), Error> {
         self.network.heal();
-        for replica in &self.replicas {
-            match replica.wait_ready(START_DEADLINE).await {
-                Ok(()) | Err(Error::ShutDown) => {}
-                Err(error) => return Err(error),
+        for number in 0..REPLICAS {
+            match self.replica(number).wait_ready(START_DEADLINE).await {
+                Err(error) if error.kind() != ErrorKind::Stopped => return Err(error),
+                _ => {}
             }
         }
         Ok(())
@@ -124,37 +152,77 @@ impl TestCluster {
     /// # Errors
     /// As [`Cluster::shutdown`].
     pub async fn stop(&self, number: usize) -> Result<(), Error> {
-        self.replicas[number].shutdown().await
+        self.replica(number).shutdown().await
+    }
+
+    /// Cuts the power of replica `number`: it stops at once, and what it has not synced may be lost or torn.
+    ///
+    /// Cancel safe.
+    pub async fn crash(&self, number: usize) {
+        self.crash_with_seed(number, runtime::random_u128() as u64).await;
+    }
+
+    pub(super) async fn crash_with_seed(&self, number: usize, seed: u64) {
+        {
+            let disk = &mut lock(&self.disks)[number];
+            *disk = disk.crash(seed);
+        }
+        self.replica(number).kill().await;
     }
 
     /// Starts replica `number` again, with its data. Returns when it is ready. Stops it first if it runs.
-    ///
-    /// Stores of the former replica stay stopped: take a new one.
     ///
     /// Not cancel safe: if the future is dropped, the replica may stay stopped.
     ///
     /// # Errors
     /// As [`Builder::start`](crate::Builder::start) and [`Cluster::wait_ready`].
-    pub async fn restart(&mut self, number: usize) -> Result<(), Error> {
-        self.stop(number).await?;
-        let replica = self.builder(number).start().await?;
-        replica.wait_ready(START_DEADLINE).await?;
-        self.replicas[number] = replica;
-        Ok(())
+    pub async fn restart(&self, number: usize) -> Result<(), Error> {
+        self.launch(number).await?.wait_ready(START_DEADLINE).await
     }
 
-    /// Lets cluster time jump ahead, so that what is stored for a while expires: history soon, idempotency keys
-    /// with the next write. Timeouts, leases and elections keep the usual clock.
-    pub fn advance(&self, time: Duration) {
-        for replica in &self.replicas {
-            replica.advance_cluster_time(time);
+    /// Restarts replica `number`, without waiting for a quorum.
+    pub(super) async fn launch(&self, number: usize) -> Result<Cluster, Error> {
+        // After a crash this returns the error of its disk.
+        let _ = self.stop(number).await;
+        let replica = self.builder(number).start().await?;
+        lock(&self.replicas)[number] = replica.clone();
+        Ok(replica)
+    }
+
+    /// Lets `time` pass at once, as if all clients had been paused meanwhile. Timeouts and elections keep the usual clock.
+    ///
+    /// Leases with less time left are gone when this returns, also those of a [`Lease`](crate::Lease) that is still held.
+    /// Idempotency keys expire with the next write. History expires a moment later: wait for that before the next write,
+    /// which would make the last revisions count as new.
+    ///
+    /// Not cancel safe: if the future is dropped, the time may have passed.
+    ///
+    /// # Errors
+    /// If the cluster has no leader.
+    pub async fn advance(&self, time: Duration) -> Result<(), Error> {
+        let time = time.min(ADVANCE_MAX);
+        // Only a leader counts the time of leases, and only once it answers.
+        let answering = (0..REPLICAS).map(|number| {
+            let leases = self.store(number).leases();
+            async move { leases.keep_all_alive(&[LeaseId(1 << 63)]).await.map(|_| leases) }.boxed()
+        });
+        let (leases, _) = select_ok(answering).await?;
+        (0..REPLICAS).for_each(|number| self.replica(number).skip_time(time));
+        let mut after = None;
+        loop {
+            let page = leases.list(after, LEASE_LIMIT_MAX).await?;
+            if page.iter().all(|lease| !lease.remaining.is_zero()) {
+                let Some(last) = page.last() else { return Ok(()) };
+                after = Some(last.id);
+            }
         }
     }
 
     fn builder(&self, number: usize) -> crate::cluster::Builder {
         let name = name(number);
-        let disk = Arc::new(self.disks[number].clone());
+        let disk = Arc::new(lock(&self.disks)[number].clone());
         let builder = Cluster::builder()
+            .config((*self.config).clone())
             .data_dir(self.directory.path().join(&name))
             .transport(Arc::new(self.network.transport(&name)))
             .storage(Arc::new(DiskEngine::on(disk, CACHE_BYTES)))

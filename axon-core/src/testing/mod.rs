@@ -1,6 +1,7 @@
 //! For the tests of services ([`TestCluster`]) and of plug-ins (conformance suites, and a disk that fails).
 //! Feature `testing`.
 
+mod chaos;
 mod cluster;
 mod engine_suite;
 mod faulty_disk;
@@ -12,6 +13,7 @@ mod state_suite;
 mod tamper;
 mod transport_suite;
 
+pub use chaos::Chaos;
 pub use cluster::TestCluster;
 pub use engine_suite::check_engine;
 pub use faulty_disk::{Fault, FaultyDisk};

@@ -102,6 +102,7 @@ impl World {
         let shortest = Duration::from_millis(400 + 150 * number);
         let config = fill!(Config {
             data_dir: self.disks.as_ref().map(|disks| disks.path().join(address(number))),
+            in_memory: self.disks.is_none(),
             name,
             listen: Some(address(number)),
             origin,

@@ -52,7 +52,9 @@ impl Replica {
     /// Returns the user of each revision.
     fn authors(&self) -> Vec<Option<String>> {
         let changes = self.store.0.iter().filter(|((space, _), _)| *space == Space::Changes);
-        changes.map(|(_, row)| rows::author(row).unwrap().map(|user| user.to_string())).collect()
+        changes
+            .map(|(_, row)| rows::header(row).unwrap().author.map(|user| user.to_string()))
+            .collect()
     }
 }
 

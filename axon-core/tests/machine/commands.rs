@@ -106,6 +106,7 @@ pub fn any_lease_write() -> impl Strategy<Value = Command> {
     let key_lease = prop_oneof![
         4 => any_lease().prop_map(KeyLease::Attached),
         1 => Just(KeyLease::Keep),
+        1 => Just(KeyLease::KeepExisting),
         1 => Just(KeyLease::None),
         1 => Just(KeyLease::New { ttl_millis: 1_000 }),
     ];

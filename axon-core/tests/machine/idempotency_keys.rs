@@ -41,6 +41,11 @@ fn without_values(outcome: Outcome) -> Outcome {
     }
 }
 
+fn is_conflict(outcome: &Outcome) -> bool {
+    let reads = |results: &[OpOutcome]| results.iter().all(|it| matches!(it, OpOutcome::GotAt(_)));
+    matches!(outcome, Outcome::Txn(done) if !done.succeeded && reads(&done.results))
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -62,11 +67,12 @@ proptest! {
             known.retain(|_, (at, ..)| now - *at < EXPIRES_MILLIS);
             let expected = match known.get(&key) {
                 Some((_, same, outcome)) if *same == fingerprint => outcome.clone(),
-                Some(_) => Outcome::KeyReused,
-                None => {
+                Some((.., outcome)) if !is_conflict(outcome) => Outcome::KeyReused,
+                taken_over => {
+                    let at = taken_over.map_or(now, |(at, ..)| *at);
                     let outcome = without_values(plain.apply(None, op));
                     if !matches!(outcome, Outcome::Refused(_)) {
-                        known.insert(key, (now, fingerprint, outcome.clone()));
+                        known.insert(key, (at, fingerprint, outcome.clone()));
                     }
                     outcome
                 }

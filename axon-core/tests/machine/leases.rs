@@ -128,7 +128,7 @@ fn a_lease_is_created_once_and_a_missing_one_changes_nothing() {
     assert_eq!(replica.apply(None, revoke(B)), Outcome::LeaseNotFound(B));
     let ops = vec![TxnOp::put("other", "v"), TxnOp::put_leased("k", "v", B)];
     assert_eq!(replica.apply(None, txn(ops)), Outcome::LeaseNotFound(B));
-    assert_eq!(replica.apply(None, attach("k", KeyLease::Keep)), Outcome::KeyNotFound);
+    assert_eq!(replica.apply(None, attach("k", KeyLease::KeepExisting)), Outcome::KeyNotFound);
     let keep_value = TxnOp::PutLeased { key: "k".into(), value: None, lease: A.into() };
     assert_eq!(replica.apply(None, txn(vec![keep_value])), Outcome::KeyNotFound);
     assert_eq!(replica.machine.metadata.revision, Revision(1));

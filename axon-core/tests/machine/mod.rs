@@ -8,6 +8,7 @@ mod leases;
 mod model;
 mod txn;
 
+use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{
     AllocateNode, Bootstrap, Command, Delete, DeleteOutcome, LoggedCommand, OpenSession, Outcome,
     Put, PutOutcome,
@@ -94,7 +95,8 @@ impl Replica {
     fn apply_bytes(&mut self, command: Option<&[u8]>) -> Result<Outcome> {
         self.index += 1;
         let Self { machine, store, batch, index, stamp } = self;
-        let outcome = machine.apply(store, batch, LogIndex(*index), *stamp, command)?;
+        let stamp = Stamp { cluster_millis: *stamp, wall_millis: *stamp };
+        let outcome = machine.apply(store, batch, LogIndex(*index), stamp, command)?;
         self.take_changes();
         Ok(outcome)
     }

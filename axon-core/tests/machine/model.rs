@@ -125,6 +125,7 @@ impl Model {
                 OpOutcome::Txn { succeeded, results }
             }
             TxnOp::PutLeased { .. } => unreachable!("leases have a model of their own"),
+            TxnOp::Add { .. } => unreachable!("not generated"),
         }
     }
 

@@ -247,8 +247,8 @@ fn the_bytes_of_history_survive_checkpoints_restarts_and_snapshots() {
 /// This layout is in every checkpoint: it must never change.
 #[test]
 fn registers_keep_their_layout() {
-    // Format, revision, compacted, clock, last node, swept, idempotency keys (2), samples, leases (2).
-    let mut row = vec![1, 7, 4, 0xac, 2, 3, 2, 5, 6, 0, 8, 9];
+    // Format, revision, compacted, clock, last node, swept, idempotency keys (2), samples, leases (2), times (2).
+    let mut row = vec![1, 7, 4, 0xac, 2, 3, 2, 5, 6, 0, 8, 9, 12, 11];
     row.extend_from_slice(&10_u128.to_be_bytes());
     let metadata = Metadata::decode(&Bytes::from(row.clone())).unwrap();
     let Metadata { revision, compacted_revision, swept_revision, .. } = metadata;
@@ -256,6 +256,7 @@ fn registers_keep_their_layout() {
     assert_eq!((metadata.clock.millis(), metadata.last_node_id.0), (300, 3));
     assert_eq!((metadata.idempotency_first, metadata.idempotency_next), (5, 6));
     assert_eq!((metadata.leases, metadata.leased_keys), (8, 9));
+    assert_eq!((metadata.wall_millis, metadata.swept_millis), (12, 11));
     assert_eq!(metadata.cluster_id.unwrap().0, 10);
     assert_eq!(metadata.encode(), row);
     let impossible = Metadata { swept_revision: Revision(5), ..metadata };

@@ -1,6 +1,7 @@
 //! Reads through the layers, independent of batches and checkpoints.
 
 use super::support::{Replica, config, delete, logged, put, rows, sample_commands, simulate};
+use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{Command, Delete, LoggedCommand, OpenSession, Put};
 use axon_core::internals::mvcc::{StateEntry, scrub};
 use axon_core::internals::storage::memory::MemState;
@@ -112,7 +113,8 @@ fn entries_out_of_order_halt_the_state() {
         simulate(async {
             let mut replica = Replica::open(MemState::new()).unwrap();
             replica.apply(&[put("a", "1")]);
-            let entry = StateEntry { index: LogIndex(index), stamp_millis: 0, command: None };
+            let entry =
+                StateEntry { index: LogIndex(index), stamp: Stamp::default(), command: None };
             let position = super::support::position(ends);
             let error = replica.state.apply(&[entry], position).unwrap_err();
             assert!(matches!(error, StorageError::Mismatch { .. }));

@@ -1,5 +1,6 @@
 //! A state under test, with a log that is durable on demand, and a store that records commits.
 
+use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{
     AllocateNode, Bootstrap, Command, Delete, LoggedCommand, OpenSession, Outcome, Put, packed,
 };
@@ -109,7 +110,7 @@ impl Replica {
             .zip(commands)
             .map(|(index, command)| StateEntry {
                 index: LogIndex(index),
-                stamp_millis: index * 300,
+                stamp: Stamp { cluster_millis: index * 300, wall_millis: 0 },
                 command: Some(packed::single(command)),
             })
             .collect();

@@ -16,7 +16,8 @@ const NEW: &str = "d1e0937ab5c2f846";
 async fn start(name: &str, origin: Origin, secret: Secret) -> Cluster {
     let (listen, secret) = (Some("127.0.0.1:0".into()), Some(secret));
     let promotion = if name == "first" { Promotion::Auto } else { Promotion::Manual };
-    let config = fill!(Config { name: name.into(), listen, origin, secret, promotion });
+    let config =
+        fill!(Config { name: name.into(), in_memory: true, listen, origin, secret, promotion });
     Cluster::builder().config(config).start().await.unwrap()
 }
 

@@ -67,7 +67,13 @@ impl Model {
             let inside = changes.filter(|change| watcher.range.contains(change.key()));
             let changes: Vec<_> = inside.cloned().map(|change| watcher.wanted(change)).collect();
             let revision = Revision(revision);
-            (!changes.is_empty()).then_some(WatchEvent::Batch { revision, changes, user: None })
+            let time = Some(std::time::UNIX_EPOCH);
+            (!changes.is_empty()).then_some(WatchEvent::Batch {
+                revision,
+                changes,
+                user: None,
+                time,
+            })
         })
     }
 

@@ -72,9 +72,13 @@ pub(super) fn rest() -> Vec<Route> {
         value::get: Keys, Read;
         value::put: Keys, Write;
         value::delete: Keys, Write;
+        value::add: Keys, Write;
         range::list: Keys, Read;
         range::delete: Keys, Write;
         history::history: Keys, Read;
+        history::revision: User, Read;
+        undo::plan: Keys, Read;
+        undo::apply: Keys, Write, "undo";
         txn::transact: Keys, Write;
         watch::watch: Keys, Read, Waits;
 

@@ -1,8 +1,9 @@
 //! The responses of the key routes under `/v1`.
 
 use super::text::{Encoding, Text};
-use axon_core::{Child, KeyValue, KeyVersion, Revision};
+use axon_core::{Child, KeyLease, KeyValue, KeyVersion, Revision};
 use serde::Serialize;
+use std::time::{SystemTime, UNIX_EPOCH};
 use utoipa::ToSchema;
 
 /// How much of its value an envelope contains.
@@ -52,6 +53,10 @@ pub struct Envelope<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     user: Option<&'a str>,
+    /// In a history: when this version was made, in milliseconds since 1970, if known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    time: Option<u64>,
 }
 
 impl<'a> Envelope<'a> {
@@ -83,6 +88,7 @@ impl<'a> Envelope<'a> {
             version: key_value.version,
             lease: key_value.lease.map(|lease| lease.to_string()),
             user: None,
+            time: None,
         }
     }
 }
@@ -105,6 +111,10 @@ pub struct Tombstone<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     user: Option<&'a str>,
+    /// When it was deleted, in milliseconds since 1970, if known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    time: Option<u64>,
 }
 
 /// The response to `PUT /v1/kv/{key}`.
@@ -116,6 +126,37 @@ pub struct Put {
     /// The revision of the previous value; null if the key is new.
     #[schema(value_type = Option<u64>, required = true)]
     pub previous_revision: Option<Revision>,
+}
+
+/// Parses the `lease` of a put: an id, or `keep`.
+pub(crate) fn key_lease(text: &str) -> Result<KeyLease, String> {
+    if text == "keep" { Ok(KeyLease::Keep) } else { text.parse().map(KeyLease::Attached) }
+}
+
+/// The response to `POST /v1/add/{key}`.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Added {
+    /// The new value.
+    pub value: i64,
+    /// The revision that stored it.
+    #[schema(value_type = u64)]
+    pub revision: Revision,
+}
+
+/// The response to `GET /v1/revision`.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RevisionTime {
+    /// The revision.
+    #[schema(value_type = u64)]
+    pub revision: Revision,
+    /// When it was made, in milliseconds since 1970; null for the revision of a new, empty store.
+    #[schema(required = true)]
+    pub time: Option<u64>,
+}
+
+/// Returns the milliseconds from 1970 to `time`.
+pub(crate) fn millis(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 /// The response to `DELETE /v1/kv/{key}` and `DELETE /v1/kv`.
@@ -203,15 +244,16 @@ impl<'a> HistoryEntry<'a> {
     /// Converts a version of `key`.
     #[must_use]
     pub fn new(key: &'a [u8], version: &'a KeyVersion) -> Self {
-        let user = version.user.as_deref();
+        let (user, time) = (version.user.as_deref(), version.time.map(millis));
         match &version.key_value {
-            Some(key_value) => Self::Present(Envelope { user, ..Envelope::new(key_value) }),
+            Some(key_value) => Self::Present(Envelope { user, time, ..Envelope::new(key_value) }),
             None => Self::Deleted(Tombstone {
                 key: Text::new(key),
                 key_encoding: Text::new(key).encoding(),
                 mod_revision: version.revision.0,
                 deleted: true,
                 user,
+                time,
             }),
         }
     }
@@ -286,8 +328,18 @@ mod tests {
     #[test]
     fn histories_are_encoded_as_documented() {
         let versions = [
-            KeyVersion { revision: Revision(21), key_value: None, user: Some("ada".into()) },
-            KeyVersion { revision: Revision(17), key_value: Some(pair(b"a", b"..")), user: None },
+            KeyVersion {
+                revision: Revision(21),
+                key_value: None,
+                user: Some("ada".into()),
+                time: Some(UNIX_EPOCH + std::time::Duration::from_secs(9)),
+            },
+            KeyVersion {
+                revision: Revision(17),
+                key_value: Some(pair(b"a", b"..")),
+                user: None,
+                time: None,
+            },
         ];
         let versions = versions.iter().map(|version| HistoryEntry::new(b"a", version));
         let history = History { versions: versions.collect(), next: Some(Revision(17)) };

@@ -2,7 +2,7 @@
 //!
 //! The names and the order of the fields are part of the API; `tests/fixtures` has the documented form of
 //! each type. Types borrow their data, so that a response is encoded once, into the buffer that is sent.
-//! [`simple`] has the types of `/kv`; [`kv`], [`txn`] and [`watch`] those of keys under `/v1`; [`lease`]
+//! [`simple`] has the types of `/kv`; [`kv`], [`txn`], [`undo`] and [`watch`] those of keys under `/v1`; [`lease`]
 //! those of leases, locks and elections; [`access`], [`cluster`], [`events`], [`usage`] and [`counters`] the others.
 //! [`problem`] has the errors. [`text`] represents
 //! bytes in JSON.
@@ -20,6 +20,7 @@ pub mod problem;
 pub mod simple;
 pub mod text;
 pub mod txn;
+pub mod undo;
 pub mod usage;
 pub mod watch;
 

@@ -84,6 +84,10 @@ codes! {
     NotHeld = CONFLICT, "not_held", "Not held";
     /// The state of the cluster does not allow it.
     Conflict = CONFLICT, "conflict", "Conflict";
+    /// An add found a value that is not a decimal integer.
+    NotANumber = CONFLICT, "not_a_number", "Not a number";
+    /// A sum does not fit into a signed 64-bit integer.
+    Overflow = CONFLICT, "overflow", "Overflow";
     /// The request's session has expired, so it is unknown whether the request was applied.
     RequestExpired = CONFLICT, "request_expired", "Request expired";
     /// The requested history was compacted.
@@ -324,6 +328,8 @@ impl From<Error> for Problem {
             LeaseExists => LeaseExists;
             Held => Held token;
             NotHeld => NotHeld token;
+            NotANumber => NotANumber;
+            Overflow => Overflow;
             Overloaded => Overloaded;
             DiskFull => DiskFull;
             RequestExpired => RequestExpired;

@@ -5,11 +5,11 @@
 //! may have, which is enough for core to reject it. So a body of brackets does not need a hundred times its
 //! size in memory.
 
-use super::kv::Envelope;
+use super::kv::{Envelope, key_lease};
 use super::text::{Encoding, decode};
 use crate::wire::key;
 use axon_core::limits::OPERATIONS_MAX;
-use axon_core::{KeyRange, LeaseId, OpResult, Relation, Revision, Target, Txn, TxnResult};
+use axon_core::{KeyRange, OpResult, Relation, Revision, Target, Txn, TxnResult};
 use bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -247,6 +247,8 @@ enum OpRequest {
     Get(Strict<KeyRequest>),
     #[schema(value_type = PutOpRequest)]
     Put(Strict<PutOpRequest>),
+    #[schema(value_type = AddRequest)]
+    Add(Strict<AddRequest>),
     #[schema(value_type = KeyRequest)]
     Delete(Strict<KeyRequest>),
     #[schema(value_type = RangeRequest)]
@@ -259,7 +261,7 @@ impl From<OpRequest> for axon_core::Op {
     fn from(request: OpRequest) -> Self {
         match request {
             OpRequest::Get(Strict(key)) => Self::get(key),
-            OpRequest::Put(Strict(put)) => put,
+            OpRequest::Put(Strict(op)) | OpRequest::Add(Strict(op)) => op,
             OpRequest::Delete(Strict(key)) => Self::delete(key),
             OpRequest::DeleteRange(Strict(range)) => Self::delete_range(range),
             OpRequest::Txn(Strict(txn)) => Self::txn(txn),
@@ -297,7 +299,7 @@ struct PutOpRequest {
     value: String,
     /// The encoding of `value`.
     encoding: Option<Encoding>,
-    /// Attaches the key to this lease, which deletes it on expiry.
+    /// Attaches the key to this lease, which deletes it on expiry; `keep` keeps the lease that it has.
     lease: Option<String>,
 }
 
@@ -307,10 +309,30 @@ impl Convert for PutOpRequest {
     fn convert(self) -> Result<axon_core::Op, String> {
         let key = decode("key", self.key.into(), self.key_encoding)?;
         let value = decode("value", self.value.into(), self.encoding)?;
-        Ok(match self.lease {
+        Ok(match self.lease.as_deref() {
             None => axon_core::Op::put(key, value),
-            Some(lease) => axon_core::Op::put_leased(key, value, lease.parse::<LeaseId>()?),
+            Some(lease) => axon_core::Op::put_leased(key, value, key_lease(lease)?),
         })
+    }
+}
+
+/// A key, and what to add to its number.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct AddRequest {
+    /// The key.
+    key: String,
+    /// The encoding of `key`.
+    key_encoding: Option<Encoding>,
+    /// What to add; may be negative.
+    amount: i64,
+}
+
+impl Convert for AddRequest {
+    type Output = axon_core::Op;
+
+    fn convert(self) -> Result<axon_core::Op, String> {
+        Ok(axon_core::Op::add(decode("key", self.key.into(), self.key_encoding)?, self.amount))
     }
 }
 
@@ -370,6 +392,9 @@ enum OpAnswer<'a> {
         mod_revision: u64,
         version: u64,
     },
+    Add {
+        value: i64,
+    },
     Delete {
         deleted: u64,
     },
@@ -399,6 +424,7 @@ fn answers(results: &[OpResult], mod_revision: u64) -> Vec<OpAnswer<'_>> {
     let answer = results.iter().map(|result| match *result {
         OpResult::Get(ref found) => OpAnswer::Get { kv: found.as_ref().map(Envelope::new) },
         OpResult::Put { version, .. } => OpAnswer::Put { mod_revision, version },
+        OpResult::Add { value } => OpAnswer::Add { value },
         OpResult::Delete { existed } => OpAnswer::Delete { deleted: existed.into() },
         OpResult::DeleteRange { deleted } => OpAnswer::DeleteRange { deleted },
         OpResult::Txn { succeeded, ref results } => {

@@ -71,6 +71,10 @@ pub enum EventLine<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
         user: Option<&'a str>,
+        /// With `time=true`: when they were made, in milliseconds since 1970. The initial state has none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
+        time: Option<u64>,
         /// The changes, ordered by key.
         changes: Vec<Change<'a>>,
     },

@@ -13,12 +13,17 @@ async fn a_history_lists_versions_and_deletions_newest_first() {
     client.call_with("PUT", "/v1/kv/other", &[], b"").await;
     client.call_with("DELETE", "/v1/kv/a/k", &[], b"").await;
     client.call_with("PUT", "/v1/kv/a/k", &[], b"5").await;
-    let versions = [
+    let mut versions = [
         json!({"key":"a/k","value":"5","create_revision":6,"mod_revision":6,"version":1}),
         json!({"key":"a/k","mod_revision":5,"deleted":true}),
         json!({"key":"a/k","value":"/w==","encoding":"base64","create_revision":2,"mod_revision":3,"version":2}),
         json!({"key":"a/k","value":"1","create_revision":2,"mod_revision":2,"version":1}),
     ];
+    let stored = server.cluster.store().snapshot().await.unwrap().history("a/k", None, 4).unwrap();
+    for (version, stored) in versions.iter_mut().zip(stored) {
+        let time = stored.time.unwrap().duration_since(std::time::UNIX_EPOCH).unwrap();
+        version["time"] = json!(time.as_millis() as u64);
+    }
     let all = request(&mut client, "GET", "/v1/history/a%2Fk", &[]).await;
     assert_eq!(all.json(), json!({ "versions": versions, "next": null }));
     assert_eq!(all.header("x-axon-revision"), Some("6"));

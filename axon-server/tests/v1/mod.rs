@@ -7,6 +7,7 @@ mod once;
 mod pair;
 mod range;
 mod txn;
+mod undo;
 
 use axon_testkit::server::{Answer, Client};
 

@@ -136,3 +136,26 @@ async fn a_transaction_can_have_megabytes() {
     assert!(read["results"].as_array().unwrap().iter().all(is_complete));
     commit(&server, &puts(7)).await.is_problem(413, "too_large");
 }
+
+#[tokio::test]
+async fn an_add_returns_the_sum_and_a_put_can_keep_the_lease() {
+    let server = Server::start().await;
+    server.call("PUT", "/v1/kv/n?ttl=600", "1").await;
+    let store = server.cluster.store();
+    let lease = store.get("n").await.unwrap().unwrap().lease;
+    assert_eq!(
+        server.call("POST", "/v1/add/n?amount=-3", "").await.json(),
+        json!({"value": -2, "revision": 3})
+    );
+    assert_eq!(server.call("PUT", "/v1/kv/n?lease=keep", "x").await.status, 200);
+    server.call("POST", "/v1/add/n?amount=1", "").await.is_problem(409, "not_a_number");
+    server.call("POST", "/v1/add/n?amount=1.5", "").await.is_problem(400, "bad_request");
+    let ops = json!([{"put": {"key": "n", "value": "1", "lease": "keep"}}, {"add": {"key": "m", "amount": 2}}]);
+    let done = commit(&server, &json!({ "success": ops }).to_string()).await.json();
+    assert_eq!(done["results"][1], json!({"add": {"value": 2}}));
+    assert_eq!(store.get("n").await.unwrap().unwrap().lease, lease);
+    server
+        .call("POST", &format!("/v1/add/m?amount={}", i64::MAX), "")
+        .await
+        .is_problem(409, "overflow");
+}

@@ -34,7 +34,7 @@ pub fn on_disk(root: &Path, number: u64) -> Builder {
 /// Describes the replica `node{number}` with its data in memory, at the address `n{number}` of `network`.
 pub fn in_memory(network: &MemNetwork, number: u64) -> Builder {
     let transport = Arc::new(network.transport(&format!("n{number}")));
-    Cluster::builder().name(format!("node{number}")).transport(transport)
+    Cluster::builder().name(format!("node{number}")).in_memory().transport(transport)
 }
 
 /// Starts the `count` replicas that `describe` returns. The first one creates the cluster, and the others join it.

@@ -56,7 +56,7 @@ fn attached_by<R: ReadRows>(context: &Context<'_, R>, lease: LeaseId) -> Result<
         let Some(current) = kv::current(metadata, *store, &key)? else { return Ok(None) };
         let revision = rows::number_key(current.version.mod_revision.0);
         let Some(changes) = store.get(Space::Changes, &revision)? else { return Ok(None) };
-        let author = rows::author(&changes)?;
+        let author = rows::header(&changes)?.author;
         if author.is_none() || known.as_ref().is_some_and(|known| Some(known) != author.as_ref()) {
             return Ok(None);
         }

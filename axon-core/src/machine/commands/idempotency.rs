@@ -11,10 +11,11 @@
 //! * Each stored key has two rows.
 //!
 //! A rejected command changed nothing, so that its key is not stored: the client can correct the
-//! command and send it again.
+//! command and send it again. The key of a transaction whose compares failed is stored, so that a late copy of it is
+//! not applied, but another command may take it over.
 //!
 //! The rows, in `sessions`: `ff` and the key to `1`, fingerprint (16 bytes, big endian), number,
-//! cluster time (varints), outcome; `fe` and the number, big endian, to `1` and the key.
+//! cluster time (varints), outcome, memo; `fe` and the number, big endian, to `1` and the key.
 
 use super::{CommandResult, Outcome};
 use crate::machine::clock::ClusterTime;
@@ -38,11 +39,24 @@ const BY_KEY: u8 = 0xff;
 const FORMAT: u8 = 1;
 
 /// The stored data of a command that was applied under a key.
-struct KeyRecord {
+pub struct KeyRecord {
     fingerprint: u128,
     number: u64,
     at: ClusterTime,
-    outcome: Outcome,
+    /// The outcome of the command.
+    pub outcome: Outcome,
+    /// See [`CommandResult::memo`].
+    pub memo: Bytes,
+}
+
+/// Returns the record of `key`, if `get` finds one that keeps other commands from using the key.
+pub fn used(
+    key: &[u8],
+    now: ClusterTime,
+    get: impl FnOnce(&Bytes) -> Result<Option<Bytes>>,
+) -> Result<Option<KeyRecord>> {
+    let known = get(&by_key(key))?.as_ref().map(KeyRecord::decode).transpose()?;
+    Ok(known.filter(|known| !known.is_expired(now) && !known.is_conflict()))
 }
 
 /// Calls `run` to apply a command, unless one was applied under `key` before.
@@ -59,9 +73,11 @@ pub fn apply_once<R: ReadRows>(
     let old = context.rows.get(Space::Sessions, &by_key(key))?;
     let known = old.as_ref().map(KeyRecord::decode).transpose()?;
     let now = context.metadata.clock;
-    if let Some(known) = known.as_ref().filter(|known| !known.is_expired(now)) {
-        let same = known.fingerprint == fingerprint;
-        return Ok(if same { known.outcome.clone() } else { Outcome::KeyReused }.into());
+    let valid = known.as_ref().filter(|known| !known.is_expired(now));
+    match valid {
+        Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.clone().into()),
+        Some(known) if !known.is_conflict() => return Ok(Outcome::KeyReused.into()),
+        _ => {}
     }
     let result = run(context)?;
     let store = context.rows;
@@ -69,15 +85,17 @@ pub fn apply_once<R: ReadRows>(
     if result.stored.is_rejection() {
         return Ok(result);
     }
-    match known {
+    // A key that is taken over keeps its place in the order of expiry.
+    let (number, at) = valid.map_or((metadata.idempotency_next, now), |it| (it.number, it.at));
+    let (outcome, memo) = (result.stored.clone(), result.memo.clone());
+    let row = batch.row(|out| KeyRecord { fingerprint, number, at, outcome, memo }.encode(out));
+    batch.change(Space::Sessions, by_key(key), old, Some(row));
+    match &known {
+        _ if valid.is_some() => return Ok(result),
         Some(known) => close_gap(metadata, store, batch, known.number)?,
         None => remove_expired(metadata, store, batch)?,
     }
-    let number = metadata.idempotency_next;
     metadata.idempotency_next += 1;
-    let record = KeyRecord { fingerprint, number, at: now, outcome: result.stored.clone() };
-    let row = batch.row(|out| record.encode(out));
-    batch.change(Space::Sessions, by_key(key), old, Some(row));
     batch.change(Space::Sessions, by_number(number), None, Some(number_row(key)));
     Ok(result)
 }
@@ -150,22 +168,27 @@ impl KeyRecord {
         now.since(self.at) >= EXPIRES_AFTER
     }
 
+    fn is_conflict(&self) -> bool {
+        matches!(&self.outcome, Outcome::Txn(done) if done.is_conflict())
+    }
+
     fn encode(&self, out: &mut BytesMut) {
         out.put_u8(FORMAT);
         out.put_u128(self.fingerprint);
         put_varint(out, self.number);
         put_varint(out, self.at.millis());
         self.outcome.put(out);
+        out.extend_from_slice(&self.memo);
     }
 
     fn decode(row: &Bytes) -> Result<Self> {
         let mut reader = Reader::new("an idempotency key's outcome", row, FORMAT)?;
-        let record = Self {
+        Ok(Self {
             fingerprint: u128::from_be_bytes(reader.array()?),
             number: reader.varint()?,
             at: ClusterTime::at(reader.varint()?),
             outcome: Outcome::take(&mut reader)?,
-        };
-        reader.end().map(|()| record)
+            memo: reader.rest(),
+        })
     }
 }

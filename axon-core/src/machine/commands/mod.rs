@@ -17,6 +17,7 @@ mod allocate_node;
 mod authored;
 mod bootstrap;
 mod checkpoint_leases;
+mod commit;
 mod compact;
 mod delete;
 mod delete_range;
@@ -39,6 +40,7 @@ pub use allocate_node::AllocateNode;
 pub use authored::Authored;
 pub use bootstrap::Bootstrap;
 pub use checkpoint_leases::CheckpointLeases;
+pub use commit::{Commit, MEMO_BYTES_MAX, Read};
 pub use compact::Compact;
 pub use delete::{Delete, DeleteOutcome};
 pub use delete_range::{DeleteRange, DeleteRangeOutcome};
@@ -88,6 +90,7 @@ commands! {
     CheckpointLeases,
     EditAccess,
     Authored,
+    Commit,
 }
 
 outcomes! {
@@ -128,6 +131,14 @@ outcomes! {
     16 => LeaseRevoked(RevokeLeaseOutcome),
     /// A transaction updates a key that is absent; nothing changed.
     17 => KeyNotFound,
+    /// An add found a value that is not a number; nothing changed.
+    18 => NotANumber,
+    /// A sum is out of range; nothing changed.
+    19 => Overflow,
+    /// The writes are applied, and the store has this revision.
+    20 => Committed(Revision),
+    /// The read at this position is out of date; nothing changed.
+    21 => Conflict(u64),
 }
 
 /// The shortest time to live of a lease.
@@ -307,6 +318,13 @@ mod tests {
         assert!(check(&newer, &LIMITS, CLUSTER_VERSION).unwrap_err().contains("not a command"));
     }
 
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().fold(String::new(), |mut hex, byte| {
+            write!(hex, "{byte:02x}").unwrap();
+            hex
+        })
+    }
+
     /// These bytes are in the logs of running replicas: they must never change.
     #[test]
     fn commands_keep_their_encoding() {
@@ -321,7 +339,9 @@ mod tests {
         let get = Txn { then: vec![txn::Op::get("k")], ..Txn::default() };
         let leased = txn::Op::put_leased("k", "v", LeaseId(9));
         let leased = Txn { then: vec![leased], ..Txn::default() };
-        let commands: [Command; 20] = [
+        let reads = vec![Read::Key { key: "k".into(), existed: true }];
+        let writes = vec![txn::Op::add("k", -1)];
+        let commands: [Command; 21] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -342,16 +362,14 @@ mod tests {
             leased.into(),
             EditAccess { edit: Edit::RemoveUser("u".into()), author: Author::Anonymous }.into(),
             Authored { user: "u".into(), command: Box::new(put("k", "v")) }.into(),
+            Commit { revision: Revision(6), reads, writes, memo: "m".into() }.into(),
         ];
         let encoded = commands.map(|command| {
             let command = LoggedCommand { request: Some(request), command };
             let encoded = codec::encode(&command);
             assert!(command.command.cluster_version() <= CLUSTER_VERSION);
             assert_eq!(codec::decode::<LoggedCommand>(&encoded), Ok(command));
-            encoded.iter().fold(String::new(), |mut hex, byte| {
-                write!(hex, "{byte:02x}").unwrap();
-                hex
-            })
+            hex(&encoded)
         });
         let known = [
             "0101fb2c01020100",
@@ -374,6 +392,7 @@ mod tests {
             "0101fb2c01020106000105016b010176020900",
             "0101fb2c0102011101017501",
             "0101fb2c01020112017501016b0176",
+            "0101fb2c01020113060100016b010106016b01016d",
         ];
         assert_eq!(encoded, known);
     }

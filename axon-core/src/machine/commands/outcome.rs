@@ -11,7 +11,7 @@ use crate::machine::corrupt;
 use crate::machine::rows::{Reader, put_varint};
 use crate::storage::Result;
 use crate::types::{LeaseId, NodeId, Revision, SessionId};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 /// The result of a command: the response to the first request, and to repeated ones.
 #[derive(Debug)]
@@ -20,18 +20,20 @@ pub struct CommandResult {
     pub stored: Outcome,
     /// The reads of the first response: one for each `GotAt` of the stored outcome, in order.
     pub reads: Vec<OpOutcome>,
+    /// What the caller wants stored with its idempotency key, if it has one.
+    pub memo: Bytes,
 }
 
 impl From<Outcome> for CommandResult {
     fn from(stored: Outcome) -> Self {
-        Self { stored, reads: Vec::new() }
+        Self { stored, reads: Vec::new(), memo: Bytes::new() }
     }
 }
 
 impl CommandResult {
     /// Returns the response to the first request.
     pub fn into_first(self) -> Outcome {
-        let Self { mut stored, reads } = self;
+        let Self { mut stored, reads, .. } = self;
         if let Outcome::Txn(done) = &mut stored {
             done.insert(reads);
         }
@@ -50,6 +52,9 @@ impl Outcome {
                 | Self::LeaseExists(_)
                 | Self::LeaseNotFound(_)
                 | Self::KeyNotFound
+                | Self::NotANumber
+                | Self::Overflow
+                | Self::Conflict(_)
         )
     }
 

@@ -77,6 +77,7 @@ impl ReplicatedCommand for Sweep {
                     step.remove_history(&change.key, Revision(revision))?;
                 }
             }
+            metadata.swept_millis = rows::header(&row)?.millis;
             step.remove(Space::Changes, key, row);
             metadata.swept_revision = Revision(revision);
             if step.is_full() {

@@ -20,7 +20,7 @@ use crate::machine::{Context, Metadata, ReadRows, corrupt, leases};
 use crate::storage::Result;
 use crate::txn::{
     ANSWER_BYTES_MAX, Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, RANGE_BYTES_MAX,
-    RANGE_KEYS_MAX, Relation, Target, Txn,
+    RANGE_KEYS_MAX, Relation, Target, Txn, sum,
 };
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -73,6 +73,8 @@ pub enum OpOutcome {
         #[serde(deserialize_with = "crate::runtime::codec::nested")]
         results: Vec<OpOutcome>,
     },
+    /// The sum is stored.
+    Added(i64),
 }
 
 /// The ranges of a transaction hold more than it may remove.
@@ -92,12 +94,14 @@ impl ReplicatedCommand for Txn {
     fn check(&self, limits: &Limits) -> Checked {
         self.when.iter().try_for_each(|compare| check_key_value(&compare.key, &[], limits))?;
         self.then.iter().chain(&self.or_else).try_for_each(|op| match op {
-            Op::Get { key } | Op::Delete { key } => check_key_value(key, &[], limits),
+            Op::Get { key } | Op::Delete { key } | Op::Add { key, .. } => {
+                check_key_value(key, &[], limits)
+            }
             Op::Put { key, value } => check_key_value(key, value, limits),
             Op::PutLeased { key, value, lease } => {
                 check_key_value(key, value.as_deref().unwrap_or_default(), limits)?;
                 match lease {
-                    KeyLease::None | KeyLease::Keep => Ok(()),
+                    KeyLease::None | KeyLease::Keep | KeyLease::KeepExisting => Ok(()),
                     KeyLease::Attached(lease) => check_lease(*lease),
                     KeyLease::New { ttl_millis } => check_ttl(*ttl_millis),
                 }
@@ -135,7 +139,7 @@ impl ReplicatedCommand for Txn {
         let edits = edits.into_values().collect::<Vec<_>>();
         let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
-        Ok(CommandResult { stored, reads })
+        Ok(CommandResult { reads, ..stored.into() })
     }
 }
 
@@ -187,6 +191,7 @@ impl<R: ReadRows> Execution<'_, R> {
                 OpOutcome::Put { version: version.saturating_add(1), previous }
             }
             Op::PutLeased { key, value, lease } => self.put_leased(key, value, lease)?,
+            Op::Add { key, amount } => self.add(key, amount)?,
             // An earlier operation can only have removed it.
             Op::Delete { key } if self.edits.contains_key(&key) => {
                 OpOutcome::Deleted { previous: None }
@@ -223,13 +228,13 @@ impl<R: ReadRows> Execution<'_, R> {
         let current = before.as_ref().map(|before| &before.version);
         let (version, lease_before) =
             current.map_or((0, None), |current| (current.version, current.lease));
-        if current.is_none() && (value.is_none() || lease == KeyLease::Keep) {
+        if current.is_none() && (value.is_none() || lease == KeyLease::KeepExisting) {
             self.rejection.get_or_insert(Outcome::KeyNotFound);
         }
         let value = value.or_else(|| current.map(|current| current.value.clone()));
         let lease = match lease {
             KeyLease::None => None,
-            KeyLease::Keep => lease_before,
+            KeyLease::Keep | KeyLease::KeepExisting => lease_before,
             KeyLease::Attached(lease) => {
                 if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
                     self.rejection.get_or_insert(Outcome::LeaseNotFound(lease));
@@ -247,6 +252,23 @@ impl<R: ReadRows> Execution<'_, R> {
         let value = Some(value.unwrap_or_default());
         let previous = self.edit(KeyEdit { key, before, value, lease });
         Ok(OpOutcome::Put { version: version.saturating_add(1), previous })
+    }
+
+    fn add(&mut self, key: Bytes, amount: i64) -> Result<OpOutcome> {
+        let before = kv::current(self.metadata, self.store, &key)?;
+        let current = before.as_ref().map(|before| &before.version);
+        let lease = current.and_then(|current| current.lease);
+        let sum = sum(current.map(|current| &current.value), amount).unwrap_or_else(|error| {
+            let overflows = error == Error::Overflow;
+            self.rejection.get_or_insert(if overflows {
+                Outcome::Overflow
+            } else {
+                Outcome::NotANumber
+            });
+            0
+        });
+        self.edit(KeyEdit { key, before, value: Some(sum.to_string().into()), lease });
+        Ok(OpOutcome::Added(sum))
     }
 
     fn get(&mut self, key: Bytes) -> Result<OpOutcome> {
@@ -351,6 +373,11 @@ impl TxnOutcome {
         of(&self.results)
     }
 
+    /// Reports whether its compares failed, and it did nothing but read.
+    pub(super) fn is_conflict(&self) -> bool {
+        !self.succeeded && self.results.iter().all(|result| matches!(result, OpOutcome::GotAt(_)))
+    }
+
     /// Replaces each `GotAt` by the next of `reads`.
     pub(super) fn insert(&mut self, reads: Vec<OpOutcome>) {
         fn fill(results: &mut [OpOutcome], reads: &mut impl Iterator<Item = OpOutcome>) {
@@ -416,6 +443,10 @@ fn put_results(out: &mut BytesMut, results: &[OpOutcome]) {
                 succeeded.put(out);
                 put_results(out, results);
             }
+            OpOutcome::Added(sum) => {
+                out.put_u8(6);
+                sum.cast_unsigned().put(out);
+            }
         }
     }
 }
@@ -436,6 +467,7 @@ fn take_results(reader: &mut Reader, depth: usize) -> Result<Vec<OpOutcome>> {
                 succeeded: Stored::take(reader)?,
                 results: take_results(reader, depth + 1)?,
             },
+            6 => OpOutcome::Added(reader.varint()?.cast_signed()),
             other => return Err(corrupt("an outcome", format_args!("result {other}"))),
         })
     });

@@ -331,7 +331,7 @@ impl FeedState {
         self.initial = Some((view, rest));
         let put = |key_value| WatchChange::Put { key_value, previous: None };
         let changes = pairs.into_iter().map(put).collect();
-        Ok(WatchEvent::Batch { revision, changes, user: None })
+        Ok(WatchEvent::Batch { revision, changes, user: None, time: None })
     }
 }
 

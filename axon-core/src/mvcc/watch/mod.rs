@@ -41,6 +41,7 @@ pub use hub::WATCHERS_MAX;
 use crate::types::{KeyValue, Revision};
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 /// An event of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub enum WatchEvent {
         changes: Vec<WatchChange>,
         /// The user who made them, if known. `None` for the initial state.
         user: Option<Arc<str>>,
+        /// [When](crate::Store::revision_at) they were made. `None` for the initial state.
+        time: Option<SystemTime>,
     },
     /// All changes up to and including this revision were delivered: a watch can resume after it.
     Progress(Revision),

@@ -101,7 +101,8 @@ pub(super) fn decode(
     }
     // A row of `changes` does not guarantee an order.
     decoded.sort_by(|one, other| one.key().cmp(other.key()));
-    Ok(Revised { revision, changes: decoded, user: view.author(revision)?, bytes })
+    let header = view.header(revision)?.unwrap_or_default();
+    Ok(Revised { revision, changes: decoded, header, bytes })
 }
 
 /// Copies a key-value into memory of its own: a row shares a chunk with many others, and would keep it

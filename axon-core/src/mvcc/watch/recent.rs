@@ -5,9 +5,9 @@
 //! change.
 
 use super::{WatchChange, WatchEvent};
+use crate::machine::rows::Header;
 use crate::types::{KeyRange, Revision};
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// Bytes of changes in the ring; feeds read older ones from the state.
 pub(super) const RECENT_BYTES_MAX: usize = 8 << 20;
@@ -19,8 +19,7 @@ pub(super) struct Revised {
     pub(super) revision: Revision,
     /// In key order.
     pub(super) changes: Vec<WatchChange>,
-    /// The user who made them, if known.
-    pub(super) user: Option<Arc<str>>,
+    pub(super) header: Header,
     /// The memory it takes, roughly.
     pub(super) bytes: usize,
 }
@@ -34,8 +33,9 @@ impl Revised {
         } else {
             inside.map(WatchChange::without_previous).collect()
         };
-        let (revision, user) = (self.revision, self.user.clone());
-        (!changes.is_empty()).then_some(WatchEvent::Batch { revision, changes, user })
+        let Self { revision, ref header, .. } = *self;
+        let (user, time) = (header.author.clone(), Some(header.time()));
+        (!changes.is_empty()).then_some(WatchEvent::Batch { revision, changes, user, time })
     }
 }
 
@@ -95,7 +95,7 @@ mod tests {
         let revision = Revision(revision);
         let key = Bytes::from_static(b"k");
         let changes = vec![WatchChange::Delete { key, revision, previous: None }];
-        Revised { revision, changes, user: None, bytes }
+        Revised { revision, changes, header: Header::default(), bytes }
     }
 
     fn held(recent: &Recent) -> Vec<u64> {

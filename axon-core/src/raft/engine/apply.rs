@@ -8,6 +8,7 @@ use super::position::{decode_position, encode_position};
 use super::snapshot::{self, SnapshotBuilder, SnapshotCounters, SnapshotData};
 use super::types::{LogId, StoredMembership, TypeConfig};
 use crate::error::StorageError;
+use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
 use crate::mvcc::{State, StateEntry};
 use crate::storage::StateStore;
@@ -60,17 +61,17 @@ impl Applier {
         let mut responders = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {
             let index = LogIndex(entry.log_id.index);
-            let (stamp_millis, command) = match entry.payload {
-                EntryPayload::Blank => (0, None),
-                EntryPayload::Normal(proposal) => (proposal.stamp_millis, Some(proposal.command)),
+            let (stamp, command) = match entry.payload {
+                EntryPayload::Blank => (Stamp::default(), None),
+                EntryPayload::Normal(proposal) => (proposal.stamp, Some(proposal.command)),
                 EntryPayload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    (0, None)
+                    (Stamp::default(), None)
                 }
             };
             self.applied = Some(entry.log_id);
             let count = command.as_ref().map_or(1, |entry| packed::count(entry));
-            entries.push(StateEntry { index, stamp_millis, command });
+            entries.push(StateEntry { index, stamp, command });
             responders.push((responder, count));
         }
         let Some(applied) = &self.applied else { return Ok(()) };

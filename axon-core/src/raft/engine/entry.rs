@@ -1,10 +1,11 @@
 //! The encoding of a log entry, the same on disk and on the wire.
 //!
-//! Layout, little endian: `[version u8][kind u8][term u64]`, then `[stamp u64][command]` for a command, the
+//! Layout, little endian: `[version u8][kind u8][term u64]`, then `[cluster time u64][wall clock u64][command]` for a command, the
 //! encoded membership for a membership, and nothing for a blank entry. The index is stored by the log's
 //! record or the frame. Hand-written because every replica does it for every put.
 
 use super::types::{Entry, LogId, Proposal};
+use crate::machine::clock::Stamp;
 use crate::runtime::codec;
 use bytes::{Buf, Bytes};
 use openraft::EntryPayload;
@@ -17,7 +18,7 @@ const COMMAND: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
 const HEADER_BYTES: usize = 10;
-const STAMP_BYTES: usize = 8;
+const STAMP_BYTES: usize = 16;
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderIdOf::<super::types::TypeConfig>::new(term), index)
@@ -46,7 +47,8 @@ pub(crate) fn encode_into(entry: &Entry, out: &mut Vec<u8>) {
     match &entry.payload {
         EntryPayload::Blank => {}
         EntryPayload::Normal(proposal) => {
-            out.extend_from_slice(&proposal.stamp_millis.to_le_bytes());
+            out.extend_from_slice(&proposal.stamp.cluster_millis.to_le_bytes());
+            out.extend_from_slice(&proposal.stamp.wall_millis.to_le_bytes());
             out.extend_from_slice(&proposal.command);
         }
         EntryPayload::Membership(membership) => codec::encode_into(membership, out),
@@ -69,8 +71,9 @@ pub(crate) fn decode(index: u64, mut bytes: Bytes) -> Result<Entry, String> {
     let payload = match kind {
         BLANK => EntryPayload::Blank,
         COMMAND if bytes.len() >= STAMP_BYTES => {
-            let stamp_millis = bytes.get_u64_le();
-            EntryPayload::Normal(Proposal { stamp_millis, command: bytes })
+            let stamp =
+                Stamp { cluster_millis: bytes.get_u64_le(), wall_millis: bytes.get_u64_le() };
+            EntryPayload::Normal(Proposal { stamp, command: bytes })
         }
         MEMBERSHIP => EntryPayload::Membership(
             codec::decode_from(&bytes)
@@ -100,10 +103,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_proposal_round_trips(
-            (term, index, stamp_millis) in any::<(u64, u64, u64)>(),
+            (term, index, cluster_millis, wall_millis) in any::<(u64, u64, u64, u64)>(),
             command in prop::collection::vec(any::<u8>(), 0..500),
         ) {
-            let proposal = Proposal { stamp_millis, command: command.into() };
+            let proposal = Proposal { stamp: Stamp { cluster_millis, wall_millis }, command: command.into() };
             let entry = Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(proposal) };
             prop_assert_eq!(decode(index, encoded(&entry)).unwrap(), entry);
         }

@@ -13,6 +13,7 @@ use super::position::encode_position;
 use super::snapshot::{SnapshotBuilder, SnapshotCounters, SnapshotData};
 use super::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 use crate::config::Config;
+use crate::machine::clock::Stamp;
 use crate::mvcc::transfer::SnapshotSink;
 use crate::mvcc::{State, StateEntry};
 use crate::storage::disk::{Disk, RealDisk};
@@ -130,7 +131,8 @@ impl RaftLogStorage<TypeConfig> for TestLog {
         let mut state = self.state.lock().await;
         let last = state.position();
         let first = if last.is_start() { log_id.index } else { last.index.0 + 1 };
-        let entry = |index| StateEntry { index: LogIndex(index), stamp_millis: 0, command: None };
+        let entry =
+            |index| StateEntry { index: LogIndex(index), stamp: Stamp::default(), command: None };
         let entries: Vec<StateEntry> = (first..=log_id.index).map(entry).collect();
         state.apply(&entries, encode_position(&log_id, &StoredMembership::default()))?;
         state.checkpointer().checkpoint_now().await?;

@@ -1,5 +1,6 @@
 //! The types for openraft, and its runtime.
 
+use crate::machine::clock::Stamp;
 use crate::machine::commands::Outcome;
 use crate::runtime;
 use crate::types::Member;
@@ -20,8 +21,7 @@ use tracing::instrument::{WithDispatch, WithSubscriber};
 /// The replica that the client called encodes the command; each replica decodes it when it applies it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
-    /// Cluster time at the leader when it was proposed.
-    pub(crate) stamp_millis: u64,
+    pub(crate) stamp: Stamp,
     /// The [packed](crate::machine::commands::packed) commands.
     pub(crate) command: Bytes,
 }
@@ -34,7 +34,7 @@ impl fmt::Debug for Proposal {
 
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes at {} ms", self.command.len(), self.stamp_millis)
+        write!(f, "{} bytes at {} ms", self.command.len(), self.stamp.cluster_millis)
     }
 }
 

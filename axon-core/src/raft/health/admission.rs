@@ -139,6 +139,7 @@ impl WriteAdmission {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use crate::machine::clock::Stamp;
     use crate::machine::commands::{Command, Put, SettleNode, Sweep};
     use crate::raft::engine::entry;
     use crate::raft::engine::types::{Entry, Proposal, Vote};
@@ -155,7 +156,7 @@ mod tests {
     }
 
     fn command() -> AppendEntriesRequest<TypeConfig> {
-        append(EntryPayload::Normal(Proposal { stamp_millis: 0, command: Bytes::new() }))
+        append(EntryPayload::Normal(Proposal { stamp: Stamp::default(), command: Bytes::new() }))
     }
 
     fn heartbeat(committed: u64) -> AppendEntriesRequest<TypeConfig> {

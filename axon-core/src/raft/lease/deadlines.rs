@@ -38,6 +38,10 @@ impl LeaseClock {
         Self { passed: Duration::ZERO, read: runtime::now() }
     }
 
+    pub(crate) fn skip(&mut self, time: Duration) {
+        self.passed += time;
+    }
+
     /// Returns the milliseconds since the start.
     pub(crate) fn now(&mut self) -> u64 {
         let now = runtime::now();

@@ -109,6 +109,8 @@ impl<'a> Lessor<'a> {
         let view = reader.follow_leases();
         let deadlines = runtime::blocking(move || read_leases(&view)).await?;
         let clock = LeaseClock::start();
+        // The previous leader has counted it.
+        leader_client.clock.take_skipped();
         let checkpoint_at = FIRST_CHECKPOINT_MILLIS;
         Ok(Some(Self {
             leader_client,
@@ -233,12 +235,14 @@ impl<'a> Lessor<'a> {
 
     /// Adopts leases that were granted or have ended.
     fn update(&mut self) -> Result<(), TermEnded> {
+        let skipped = self.leader_client.clock.take_skipped();
         let changes = self.reader.take_lease_changes().ok_or(TermEnded)?;
         let now = self.clock.now();
         for (lease, row) in changes {
             let row = row.as_ref().map(LeaseRow::decode).transpose().map_err(|_| TermEnded)?;
             self.deadlines.update(lease, row, now);
         }
+        self.clock.skip(skipped);
         Ok(())
     }
 }

@@ -397,6 +397,7 @@ enum Appended {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use crate::machine::clock::Stamp;
     use crate::raft::engine::types::Proposal;
     use openraft::EntryPayload;
     use proptest::prelude::*;
@@ -405,7 +406,10 @@ mod tests {
         let first = prev.map_or(0, |prev| prev + 1);
         let entries = (first..).zip(commands).map(|(index, command)| Entry {
             log_id: entry::log_id(2, index),
-            payload: EntryPayload::Normal(Proposal { stamp_millis: 5, command: command.into() }),
+            payload: EntryPayload::Normal(Proposal {
+                stamp: Stamp::default(),
+                command: command.into(),
+            }),
         });
         AppendEntriesRequest {
             vote: Vote::new(2, 1),

@@ -163,6 +163,21 @@ impl Peers {
         self.contact.is_within(self.timing.election_timeout().end)
     }
 
+    /// Returns this replica's wall clock, but within a second of the median of all members' clocks. The times of
+    /// revisions never decrease, so a single clock in the future would hold them there.
+    pub(crate) fn wall_clock_millis(&self) -> u64 {
+        let own = runtime::wall_clock_millis();
+        let table = lock(&self.table);
+        let reports = table.values().filter_map(|peer| peer.report.as_ref());
+        let others = reports.map(|report| {
+            report.pong.clock_millis.saturating_add(report.received.elapsed().as_millis() as u64)
+        });
+        let mut clocks: Vec<u64> = others.chain([own]).collect();
+        clocks.sort_unstable();
+        let median = clocks[(clocks.len() - 1) / 2];
+        own.clamp(median.saturating_sub(1_000), median.saturating_add(1_000))
+    }
+
     pub(crate) fn quorum(&self) -> Quorum {
         *self.quorum.borrow()
     }

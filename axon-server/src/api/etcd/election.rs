@@ -23,7 +23,7 @@ pub(crate) async fn campaign(
     let CampaignRequest { name, lease, value } = request;
     let lease = session(&call, lease).await?;
     let leadership =
-        call.wait(call.store.election(name.clone()).lease(&lease).campaign(value)).await?;
+        call.wait(call.store.election(name.clone()).reentrant(&lease).campaign(value)).await?;
     let rev = convert::revision(leadership.token());
     let lease = leadership.detach();
     let leader =

@@ -105,7 +105,7 @@ async fn add_snapshots(
 fn count_changes(results: &[OpResult]) -> usize {
     let counts = results.iter().map(|result| match result {
         OpResult::Get(_) => 0,
-        OpResult::Put { .. } => 1,
+        OpResult::Put { .. } | OpResult::Add { .. } => 1,
         OpResult::Delete { existed } => usize::from(*existed),
         OpResult::DeleteRange { deleted } => usize::from(*deleted > 0),
         OpResult::Txn { results, .. } => count_changes(results),
@@ -192,7 +192,7 @@ impl Plan {
 
 fn convert_put(put: &PutRequest) -> Result<Op, Status> {
     let lease = match convert::lease(put.lease)? {
-        _ if put.ignore_lease => KeyLease::Keep,
+        _ if put.ignore_lease => KeyLease::KeepExisting,
         Some(lease) => KeyLease::Attached(lease),
         None if put.ignore_value => KeyLease::None,
         None => return Ok(Op::put(put.key.clone(), put.value.clone())),

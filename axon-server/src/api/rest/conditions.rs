@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use std::borrow::Cow;
 
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Returns the entity tag of a key that was last changed by `revision`.
 pub(crate) fn etag(revision: Revision) -> HeaderValue {
@@ -158,11 +158,13 @@ fn revision(tag: &[u8]) -> Option<Revision> {
     parse_digits(tag).filter(|_| !tag.starts_with(b"0")).map(Revision)
 }
 
-/// Rejects conditions of a request that does not address a single key.
+/// Rejects conditions on a route that does not support them.
 pub(crate) fn reject_conditions(headers: &HeaderMap) -> Result<(), Problem> {
     match [IF_MATCH, IF_NONE_MATCH].iter().find(|name| headers.contains_key(*name)) {
         None => Ok(()),
-        Some(name) => Err(invalid(name, "applies to a single key: use a compare in POST /v1/txn")),
+        Some(name) => {
+            Err(invalid(name, "is not supported on this route: use a compare in POST /v1/txn"))
+        }
     }
 }
 

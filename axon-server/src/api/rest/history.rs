@@ -1,10 +1,10 @@
-//! The versions of one key in the stored history.
+//! The stored history: the versions of one key, and the times of revisions.
 
 use super::freshness::{Consistency, Freshness};
 use super::openapi::responses::{QUORUM, problems};
-use super::params::Params;
+use super::params::{Params, invalid};
 use super::{Answer, Request};
-use super::{json_document, path_key};
+use super::{json, json_document, path_key};
 use crate::service::Call;
 use crate::wire::problem::Code;
 use crate::wire::{self, kv};
@@ -18,6 +18,7 @@ const LIMIT_MAX: usize = 1000;
 
 problems! {
     HistoryProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge], QUORUM;
+    RevisionProblems = [Code::Compacted, Code::FutureRevision], QUORUM;
 }
 
 /// Lists the versions of a key in the stored history, newest first.
@@ -58,6 +59,38 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
     let document = call.store.scan(read);
     let response = json_document(document.await?);
     Ok(freshness.add_headers(revision, applied_index, response))
+}
+
+/// Returns the revision that the store had at a time, or the time of a revision.
+///
+/// Times are the leader's wall clock. They never decrease, and are the same on every node.
+#[utoipa::path(
+    get, path = "/v1/revision", tag = "data", operation_id = "revision",
+    params(
+        ("time" = Option<String>, Query, description = "Milliseconds since 1970, or RFC 3339 in UTC. Default: now."),
+        Freshness,
+    ),
+    responses(
+        (status = 200, description = "The revision, and when it was made.", body = kv::RevisionTime),
+        RevisionProblems,
+    ),
+)]
+pub(crate) async fn revision(call: Arc<Call>, request: Request) -> Answer {
+    let mut params = Params::parse(request.uri().query())?;
+    let (time, freshness) = (params.time("time")?, Freshness::take(&mut params)?);
+    params.finish()?;
+    if time.is_some() && freshness.revision.is_some() {
+        return Err(invalid("time", "cannot be combined with `revision`"));
+    }
+    let snapshot = freshness.snapshot(&call).await?;
+    let read = move || {
+        let revision = time.map_or(Ok(snapshot.revision()), |time| snapshot.revision_at(time))?;
+        Ok::<_, Error>(kv::RevisionTime {
+            revision,
+            time: snapshot.time_of(revision)?.map(kv::millis),
+        })
+    };
+    Ok(json(&call.store.scan(read).await?))
 }
 
 /// Reads up to `limit` versions, `step` at a time, until they have the size of a page.

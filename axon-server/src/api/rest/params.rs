@@ -12,6 +12,7 @@ use crate::wire::problem::Problem;
 use axon_core::{LeaseId, Revision};
 use bytes::Bytes;
 use std::borrow::Cow;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// More than any route has.
 const PARAMETERS_MAX: usize = 32;
@@ -79,9 +80,34 @@ impl<'a> Params<'a> {
 
     /// Takes the parameter `name` as the id of a lease.
     pub(crate) fn lease(&mut self, name: &str) -> Result<Option<LeaseId>, Problem> {
+        self.parsed(name, str::parse, "the id of a lease: hexadecimal digits")
+    }
+
+    /// Takes the parameter `name` as a time: milliseconds since 1970, or RFC 3339 in UTC.
+    pub(crate) fn time(&mut self, name: &str) -> Result<Option<SystemTime>, Problem> {
+        let parse = |text: &str| match parse_digits(text.as_bytes()) {
+            // These are seconds, by mistake: as milliseconds, they would select the whole history.
+            Some(1..100_000_000_000) => Err(()),
+            Some(millis) => UNIX_EPOCH.checked_add(Duration::from_millis(millis)).ok_or(()),
+            None => humantime::parse_rfc3339(text).map_err(drop),
+        };
+        self.parsed(
+            name,
+            parse,
+            "milliseconds since 1970, or a UTC time such as 2030-01-31T14:05:00Z",
+        )
+    }
+
+    /// Takes the parameter `name` and parses it; `expected` describes the valid values.
+    pub(crate) fn parsed<T, E>(
+        &mut self,
+        name: &str,
+        parse: impl FnOnce(&str) -> Result<T, E>,
+        expected: &str,
+    ) -> Result<Option<T>, Problem> {
         let Some(text) = self.bytes(name)? else { return Ok(None) };
-        let id = std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
-        id.map(Some).ok_or_else(|| invalid(name, "must be the id of a lease: hexadecimal digits"))
+        let parsed = std::str::from_utf8(&text).ok().and_then(|text| parse(text).ok());
+        parsed.map(Some).ok_or_else(|| invalid(name, &format!("must be {expected}")))
     }
 
     /// Takes the parameter `name` as a number in `1..=max`.

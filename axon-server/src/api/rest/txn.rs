@@ -15,7 +15,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 problems! {
-    TxnProblems = [Code::BadCompare, Code::DuplicateKey, Code::LeaseNotFound], BODY, IDEMPOTENT, WRITE, QUORUM;
+    TxnProblems = [Code::BadCompare, Code::DuplicateKey, Code::LeaseNotFound, Code::NotANumber, Code::Overflow], BODY, IDEMPOTENT, WRITE, QUORUM;
 }
 
 /// Compares keys and applies one of two lists of operations, atomically and under one revision.
@@ -65,6 +65,9 @@ fn needed(txn: &Txn) -> Vec<Permission> {
             Op::Get { key } => needed.push(read(key)),
             Op::Put { key, .. } | Op::PutLeased { key, .. } | Op::Delete { key } => {
                 needed.push(Permission::Write(KeyRange::key(key)));
+            }
+            Op::Add { key, .. } => {
+                needed.extend([Permission::Write(KeyRange::key(key)), read(key)]);
             }
             Op::DeleteRange { range } => needed.push(Permission::Write(range.clone())),
             Op::Txn(inner) => needed.extend(self::needed(inner)),

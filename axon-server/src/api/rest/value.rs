@@ -31,6 +31,7 @@ problems! {
     PutProblems = [
         Code::PreconditionFailed, Code::TooLarge, Code::UnsupportedMediaType, Code::LeaseNotFound,
     ], IDEMPOTENT, WRITE, QUORUM;
+    AddProblems = [Code::NotANumber, Code::Overflow, Code::TooLarge], IDEMPOTENT, WRITE, QUORUM;
     DeleteProblems = [Code::PreconditionFailed, Code::TooLarge], IDEMPOTENT, WRITE, QUORUM;
 }
 
@@ -118,7 +119,7 @@ fn raw(value: Bytes) -> Response<Body> {
     params(
         ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
         ("ttl" = Option<u64>, Query, minimum = 1, maximum = 31_536_000, description = "Deletes the key after this many seconds, unless it is stored again before."),
-        ("lease" = Option<String>, Query, description = "Attaches the key to this lease, which deletes it on expiry."),
+        ("lease" = Option<String>, Query, description = "Attaches the key to this lease, which deletes it on expiry. `keep` keeps the lease or the `ttl` that it has; by default a put removes them."),
         ("If-Match" = Option<String>, Header, description = "The entity tag that the key must have, or `*` if it must exist."),
         ("If-None-Match" = Option<String>, Header, description = "`*` if the key must not exist."),
         ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
@@ -142,9 +143,14 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     let key = Bytes::from(path_key(&call, &request)?.into_owned());
     let mut params = Params::parse(request.uri().query())?;
     let ttl = params.count("ttl", TTL_SECONDS_MAX as usize)?;
-    let lease = match (params.lease("lease")?, ttl) {
+    let lease = params.parsed(
+        "lease",
+        kv::key_lease,
+        "`keep`, or the id of a lease: hexadecimal digits",
+    )?;
+    let lease = match (lease, ttl) {
         (Some(_), Some(_)) => return Err(invalid("ttl", "cannot be combined with `lease`")),
-        (Some(lease), None) => KeyLease::Attached(lease),
+        (Some(lease), None) => lease,
         (None, Some(seconds)) => KeyLease::New { ttl_millis: seconds as u64 * 1_000 },
         (None, None) => KeyLease::None,
     };
@@ -213,9 +219,39 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     Ok(with_revision(revision, json(&document)))
 }
 
-/// Checks that the caller may change `key`. A condition also reads it.
-async fn authorize(call: &Call, key: &[u8], is_conditional: bool) -> Result<(), Problem> {
-    let read = is_conditional.then(|| Read(KeyRange::key(key)));
+/// Adds to the number under a key, atomically.
+///
+/// The number is decimal text, and 0 if the key is absent. The key keeps its lease. Needs `read` and `write`.
+#[utoipa::path(
+    post, path = "/v1/add/{*key}", tag = "data", operation_id = "add",
+    params(
+        ("key" = String, Path, min_length = 1, description = "Any bytes, percent-encoded; may contain slashes."),
+        ("amount" = i64, Query, description = "What to add; may be negative."),
+        ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
+    ),
+    responses(
+        (status = 200, description = "The sum is stored.", body = kv::Added,
+            headers(("X-Axon-Revision" = u64, description = "The revision that stored it."))),
+        AddProblems,
+    ),
+)]
+pub(crate) async fn add(call: Arc<Call>, request: Request) -> Answer {
+    let key = path_key(&call, &request)?.into_owned();
+    let mut params = Params::parse(request.uri().query())?;
+    let amount = params.parsed("amount", str::parse, "a signed 64-bit integer")?;
+    params.finish()?;
+    let amount = amount.ok_or_else(|| invalid("amount", "is missing"))?;
+    conditions::reject_conditions(request.headers())?;
+    authorize(&call, &key, true).await?;
+    let store = conditions::idempotent(&call.store, request.headers())?;
+    let done = store.txn().then([Op::add(key, amount)]).commit().await?;
+    let [OpResult::Add { value }] = done.results[..] else { unreachable!("it has one add") };
+    Ok(with_revision(done.revision, json(&kv::Added { value, revision: done.revision })))
+}
+
+/// Checks that the caller may change `key`. A condition or an add also reads it.
+async fn authorize(call: &Call, key: &[u8], reads: bool) -> Result<(), Problem> {
+    let read = reads.then(|| Read(KeyRange::key(key)));
     call.authorize(&[Write(KeyRange::key(key))]).await?;
     call.authorize(read.as_slice()).await
 }

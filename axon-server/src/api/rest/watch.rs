@@ -107,6 +107,7 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     let revision = call.local.snapshot().await?.revision();
     let mut feed = Feed::new(call.clone().guard(watcher), format, params.initial);
     feed.names_users = params.user;
+    feed.shows_times = params.time;
     feed.memory = Some(call.response_permit());
     let mut response = Response::new(Body::from_stream(feed.into_chunks()));
     let headers = response.headers_mut();
@@ -134,6 +135,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
 /// The parameters of `GET /v1/watch`.
 #[derive(Debug, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a parameter")]
 pub(crate) struct WatchParams {
     #[param(ignore)]
     range: KeyRange,
@@ -149,6 +151,9 @@ pub(crate) struct WatchParams {
     /// Adds the user who made the changes, if known.
     #[param(required = false)]
     user: bool,
+    /// Adds the time of the changes.
+    #[param(required = false)]
+    time: bool,
     /// The interval of `progress` events while nothing changes, in seconds. Default 10.
     #[param(value_type = Option<u64>, minimum = 1, maximum = 60)]
     progress: Option<Duration>,
@@ -161,7 +166,7 @@ impl WatchParams {
         let from = params.revision("from")?;
         let initial = params.flag("initial")?;
         let previous = params.flag("previous")?;
-        let user = params.flag("user")?;
+        let (user, time) = (params.flag("user")?, params.flag("time")?);
         let progress = params.count("progress", PROGRESS_SECONDS_MAX)?;
         params.finish()?;
         let range = match key {
@@ -186,12 +191,14 @@ impl WatchParams {
             initial: initial && resumed.is_none(),
             previous,
             user,
+            time,
             progress: progress.map(|seconds| Duration::from_secs(seconds as u64)),
         })
     }
 }
 
 /// The events of a watch, encoded in chunks.
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Feed<S> {
     events: S,
     format: Format,
@@ -199,6 +206,7 @@ struct Feed<S> {
     initial: bool,
     /// Whether events name the user who made the changes.
     names_users: bool,
+    shows_times: bool,
     /// Charges the changes that wait for a later chunk.
     memory: Option<Permit>,
     /// The remaining changes of the current revision, and whether the first of them comes next.
@@ -216,6 +224,7 @@ where
             format,
             initial,
             names_users: false,
+            shows_times: false,
             memory: None,
             changes: None,
             over: false,
@@ -264,12 +273,15 @@ where
     /// Writes `event`, except for the changes of a batch, which [`write_changes`](Self::write_changes) writes.
     fn begin(&mut self, event: Result<WatchEvent, Problem>, chunk: &mut Vec<u8>) {
         match event {
-            Ok(WatchEvent::Batch { revision, changes, user }) => {
+            Ok(WatchEvent::Batch { revision, changes, user, time }) => {
                 self.head("change", (!self.initial).then_some(revision), chunk);
                 append(chunk, format_args!(r#""revision":{revision},"#));
                 if let Some(user) = user.filter(|_| self.names_users) {
                     // A name has no characters to escape.
                     append(chunk, format_args!(r#""user":"{user}","#));
+                }
+                if let Some(time) = time.filter(|_| self.shows_times) {
+                    append(chunk, format_args!(r#""time":{},"#, wire::kv::millis(time)));
                 }
                 append(chunk, format_args!(r#""changes":["#));
                 self.changes = Some((changes.into_iter(), true));

@@ -56,7 +56,9 @@ impl From<TxnResult> for Answer {
             },
             OpResult::Delete { existed: true } => present(None, None),
             OpResult::Delete { existed: false } => Found::Absent,
-            OpResult::DeleteRange { .. } | OpResult::Txn { .. } => Found::Unknown,
+            OpResult::Add { .. } | OpResult::DeleteRange { .. } | OpResult::Txn { .. } => {
+                Found::Unknown
+            }
         };
         let TxnResult { succeeded, revision, results } = result;
         let results = results.into_iter().map(found).collect();

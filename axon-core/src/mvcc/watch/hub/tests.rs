@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 use super::{Hub, Matched, NextAction};
 use crate::config::Config;
+use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
 use crate::machine::commands::{LoggedCommand, Put};
 use crate::mvcc::watch::WatchEvent;
@@ -40,7 +41,7 @@ impl TestHub {
         let put = Put { key: Bytes::from_static(key.as_bytes()), value: Bytes::new() };
         let command = Some(packed::single(&LoggedCommand::repeatable(put)));
         let index = LogIndex(self.index);
-        let entry = StateEntry { index, stamp_millis: 0, command };
+        let entry = StateEntry { index, stamp: Stamp::default(), command };
         let log_id = Bytes::from_static(b"an id");
         self.state.apply(&[entry], Position { index, log_id, membership: Bytes::new() }).unwrap();
     }

@@ -25,7 +25,12 @@ fn put(key: &'static str, value: impl Into<Bytes>, revision: u64) -> WatchChange
 
 #[allow(clippy::unnecessary_wraps, reason = "the item type of a watch")]
 fn batch(revision: u64, changes: Vec<WatchChange>) -> Result<WatchEvent, Problem> {
-    Ok(WatchEvent::Batch { revision: Revision(revision), changes, user: Some("ada".into()) })
+    Ok(WatchEvent::Batch {
+        revision: Revision(revision),
+        changes,
+        user: Some("ada".into()),
+        time: None,
+    })
 }
 
 /// Returns the response body for `events`, after which the replica stops.

@@ -55,8 +55,9 @@ fn the_reference_of_settings_is_current() {
 
 #[test]
 fn every_setting_of_the_library_has_a_flag() {
-    /// Fields that the program derives: from `--join` and `--members`, `--advertise`, `--secret-file`, and its runtime.
-    const DERIVED: [&str; 4] = ["origin", "api_address", "secret", "runtime"];
+    /// Fields that the program derives: from `--join` and `--members`, `--advertise`, `--secret-file`, and its runtime. A
+    /// server is never in memory.
+    const DERIVED: [&str; 5] = ["in_memory", "origin", "api_address", "secret", "runtime"];
 
     // The flag has the name of the field, because the library's errors name the field.
     let has_flag = |field: &str| SETTINGS.iter().any(|setting| key(setting.flag) == field);

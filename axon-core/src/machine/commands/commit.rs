@@ -1,0 +1,114 @@
+//! Commits an optimistic transaction: validates its reads, then applies its writes.
+//!
+//! This is backward validation (Kung and Robinson, "On Optimistic Methods for Concurrency Control", 1981). If every
+//! read returns now what it returned then, the transaction takes effect at this point of the log.
+//!
+//! A range is unchanged if none of its keys is newer than the snapshot, and it has as many keys as before. That
+//! finds inserts, updates and deletes, and needs no history.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_len};
+use crate::error::Error;
+use crate::machine::kv::{self, Current};
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::txn::{Op, RANGE_KEYS_MAX, Txn};
+use crate::types::{KeyRange, Limits, Revision};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The longest [`Commit::memo`].
+pub const MEMO_BYTES_MAX: usize = 8 << 10;
+
+/// Applies `writes` under one revision, unless something in `reads` has changed since `revision`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    /// The revision of the snapshot that was read.
+    pub revision: Revision,
+    /// What was read.
+    pub reads: Vec<Read>,
+    /// The writes, each of another key.
+    pub writes: Vec<Op>,
+    /// Stored with the idempotency key: the result that a repeated call returns.
+    pub memo: Bytes,
+}
+
+/// A read of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Read {
+    /// One key.
+    Key {
+        /// The key.
+        key: Bytes,
+        /// Whether it existed.
+        existed: bool,
+    },
+    /// All keys of a range.
+    Range {
+        /// The range.
+        range: KeyRange,
+        /// How many keys it had.
+        keys: u64,
+    },
+}
+
+impl Read {
+    /// Counts the keys that its validation visits.
+    pub fn cost(&self) -> u64 {
+        match self {
+            Self::Key { .. } => 1,
+            Self::Range { keys, .. } => (*keys).max(1),
+        }
+    }
+
+    /// Checks the total [`cost`](Self::cost) of the reads of a transaction.
+    pub(crate) fn check_cost(cost: u64) -> Checked {
+        let error = Error::TooMany { what: "keys read by a transaction", limit: RANGE_KEYS_MAX };
+        if cost > RANGE_KEYS_MAX { Err(error) } else { Ok(()) }
+    }
+
+    fn is_unchanged<R: ReadRows>(&self, context: &Context<'_, R>, since: Revision) -> Result<bool> {
+        let is_old = |current: Current| current.version.mod_revision <= since;
+        match self {
+            Self::Key { key, existed } => {
+                Ok(kv::current(context.metadata, context.rows, key)?.map_or(!existed, is_old))
+            }
+            Self::Range { range, keys } => {
+                let mut found = 0;
+                for edit in kv::removals(context.metadata, context.rows, range)? {
+                    found += 1;
+                    if !edit?.before.is_some_and(is_old) || found > *keys {
+                        return Ok(false);
+                    }
+                }
+                Ok(found == *keys)
+            }
+        }
+    }
+}
+
+impl ReplicatedCommand for Commit {
+    const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn check(&self, limits: &Limits) -> Checked {
+        Read::check_cost(self.reads.iter().map(Read::cost).fold(0, u64::saturating_add))?;
+        check_len("result", self.memo.len(), MEMO_BYTES_MAX)?;
+        let txn = Txn { then: self.writes.clone(), ..Txn::default() };
+        txn.check()?;
+        ReplicatedCommand::check(&txn, limits)
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let Self { revision, reads, writes, memo } = self;
+        for (position, read) in (0..).zip(&reads) {
+            if !read.is_unchanged(context, revision)? {
+                return Ok(Outcome::Conflict(position).into());
+            }
+        }
+        Ok(match (Txn { then: writes, ..Txn::default() }).apply(context)?.stored {
+            Outcome::Txn(done) => {
+                CommandResult { memo, ..Outcome::Committed(done.revision).into() }
+            }
+            rejection => rejection.into(),
+        })
+    }
+}

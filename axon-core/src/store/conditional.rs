@@ -1,0 +1,140 @@
+//! Conditional writes of one key.
+
+use super::put::PutRequest;
+use super::txn::{OpResult, TxnResult, mismatched};
+use super::{Deleted, Store, Written};
+use crate::error::Error;
+use crate::txn::{Compare, KeyLease, Op, Relation};
+use crate::types::{KeyValue, Revision, key_bytes};
+use bytes::Bytes;
+
+/// The condition of a conditional write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Expect {
+    /// The key does not exist.
+    Absent,
+    /// The key exists.
+    Present,
+    /// The key was last changed by this revision.
+    ModRevision(Revision),
+    /// The key has this version.
+    Version(u64),
+    /// The key has this value.
+    Value(Bytes),
+}
+
+impl Expect {
+    fn compare(self, key: Bytes) -> Compare {
+        let equal = Relation::Equal;
+        match self {
+            Self::Absent => Compare::absent(key),
+            Self::Present => Compare::present(key),
+            Self::ModRevision(revision) => Compare::mod_revision(key, equal, revision),
+            Self::Version(version) => Compare::version(key, equal, version),
+            Self::Value(value) => Compare::value(key, equal, value),
+        }
+    }
+}
+
+/// The result of a conditional write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Swap<T = Written, V = Bytes> {
+    /// The condition was true, and the write is applied.
+    Done(T),
+    /// The condition was false, and nothing changed: this is the current key-value.
+    Conflict(Option<KeyValue<V>>),
+}
+
+impl Store {
+    /// Stores `value` under `key` if `expected` holds. Await the returned request. The key keeps its lease, unless the
+    /// request sets another one.
+    ///
+    /// Not cancel safe: if the future is dropped, the write may still be applied.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put). A false condition is not an error: see [`Swap`].
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// use axon_core::{Expect, Swap};
+    ///
+    /// let Swap::Done(mine) = store.put_if("lock", Expect::Absent, "me").await? else { panic!() };
+    /// match store.put_if("lock", Expect::Absent, "you").await? {
+    ///     Swap::Conflict(Some(held)) => assert_eq!(held.mod_revision, mine.revision),
+    ///     other => panic!("{other:?}"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn put_if(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: Expect,
+        value: impl Into<Bytes>,
+    ) -> PutRequest<Swap> {
+        let (store, key, value) = (self.clone(), key_bytes(key), value.into());
+        let done = |revision, result| match result {
+            OpResult::Put { previous, .. } => Some(Written { revision, previous }),
+            _ => None,
+        };
+        PutRequest::new(KeyLease::Keep, move |lease| async move {
+            let op = Op::put_leased(key.clone(), value, lease);
+            store.write_if(key, expected, op, done).await
+        })
+    }
+
+    /// Removes `key` if `expected` holds.
+    ///
+    /// Not cancel safe: if the future is dropped, the delete may still be applied.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put). A false condition is not an error: see [`Swap`].
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// use axon_core::{Expect, Swap};
+    ///
+    /// let mine = store.put("lock", "me").await?.revision;
+    /// let swap = store.delete_if("lock", Expect::ModRevision(mine)).await?;
+    /// assert!(matches!(swap, Swap::Done(deleted) if deleted.existed));
+    /// let swap = store.delete_if("lock", Expect::ModRevision(mine)).await?;
+    /// assert_eq!(swap, Swap::Conflict(None));
+    /// # Ok(()) }
+    /// ```
+    pub async fn delete_if(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: Expect,
+    ) -> Result<Swap<Deleted>, Error> {
+        let key = key_bytes(key);
+        let op = Op::delete(key.clone());
+        let done = |revision, result| match result {
+            OpResult::Delete { existed } => Some(Deleted { revision, existed }),
+            _ => None,
+        };
+        self.write_if(key, expected, op, done).await
+    }
+
+    /// Applies `op` to `key` if `expected` holds.
+    async fn write_if<T>(
+        &self,
+        key: Bytes,
+        expected: Expect,
+        op: Op,
+        done: impl FnOnce(Revision, OpResult) -> Option<T>,
+    ) -> Result<Swap<T>, Error> {
+        let compare = expected.compare(key.clone());
+        let txn = self.txn().when([compare]).then([op]).or_else([Op::get(key)]);
+        let TxnResult { succeeded, revision, results } = txn.commit().await?;
+        let swap = match results.into_iter().next() {
+            Some(OpResult::Get(found)) if !succeeded => Some(Swap::Conflict(found)),
+            Some(result) => done(revision, result).map(Swap::Done),
+            None => None,
+        };
+        swap.ok_or_else(mismatched)
+    }
+}

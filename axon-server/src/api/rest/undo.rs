@@ -1,0 +1,129 @@
+//! Undo: `GET` returns the plan, and `POST` with the same query applies it.
+
+use super::conditions;
+use super::openapi::responses::{QUORUM, WRITE, problems};
+use super::params::{Params, invalid};
+use super::{Answer, Request};
+use super::{json, with_revision};
+use crate::service::Call;
+use crate::wire;
+use crate::wire::problem::{Code, Problem};
+use axon_core::access::Permission::{Read, Write};
+use axon_core::limits::UNDO_BYTES_MAX;
+use axon_core::{KeyRange, Revision, Undo, UndoPlan};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::SystemTime;
+use utoipa::IntoParams;
+
+problems! {
+    PlanProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge], QUORUM;
+    ApplyProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge, Code::LeaseNotFound], WRITE, QUORUM;
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Selection {
+    /// Selects the changes of this revision. Either this or `since` is required.
+    #[param(value_type = Option<u64>)]
+    revision: Option<Revision>,
+    /// Selects the changes from this time on: milliseconds since 1970, or RFC 3339 in UTC.
+    #[param(value_type = Option<String>)]
+    since: Option<SystemTime>,
+    /// With `since`: the last selected revision. `POST` requires it: pass the `revision` of the plan.
+    #[param(value_type = Option<u64>)]
+    until: Option<Revision>,
+    /// Selects only the keys with this prefix. The caller needs permission for all of them.
+    #[param(value_type = Option<String>)]
+    prefix: Option<Bytes>,
+    /// Selects only the changes of this user.
+    #[param(min_length = 1)]
+    user: Option<String>,
+}
+
+impl Selection {
+    fn parse(request: &Request) -> Result<Self, Problem> {
+        let mut params = Params::parse(request.uri().query())?;
+        let (revision, until) = (params.revision("revision")?, params.revision("until")?);
+        let (since, prefix) = (params.time("since")?, params.bytes("prefix")?);
+        // An empty name must not select the changes of everybody.
+        let user = params.bytes("user")?.map(|user| String::from_utf8_lossy(&user).into_owned());
+        params.finish()?;
+        Ok(Self { revision, since, until, prefix, user })
+    }
+
+    fn range(&self) -> KeyRange {
+        self.prefix.as_ref().map_or(KeyRange::all(), KeyRange::prefix)
+    }
+
+    fn undo(self) -> Result<Undo, Problem> {
+        let undo = match (self.revision, self.since, self.until) {
+            (Some(revision), None, None) => Undo::revision(revision),
+            (None, Some(time), until) => until.into_iter().fold(Undo::since(time), Undo::until),
+            (Some(_), ..) => {
+                return Err(invalid("revision", "cannot be combined with `since` or `until`"));
+            }
+            (None, None, _) => return Err(invalid("revision", "or `since` is required")),
+        };
+        let undo = undo.prefix(self.prefix.unwrap_or_default());
+        Ok(self.user.into_iter().fold(undo, Undo::user))
+    }
+}
+
+/// Returns what an undo would restore, and which keys it would skip. Changes nothing.
+#[utoipa::path(
+    get, path = "/v1/undo", tag = "data", operation_id = "plan_undo",
+    params(Selection),
+    responses((status = 200, description = "The plan.", body = wire::undo::Undo<'_>), PlanProblems),
+)]
+pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
+    let selection = Selection::parse(&request)?;
+    call.authorize_read(selection.range()).await?;
+    let plan = make_plan(&call, selection).await?;
+    Ok(json(&wire::undo::Undo::from(&plan)))
+}
+
+/// Restores keys to what they were before the selected changes.
+///
+/// Needs `read` and `write`, and permission to use the leases that keys get back. It never overwrites a change that is not selected. Up to 512 keys are restored under one revision. After an error,
+/// repeat the request to restore the rest.
+#[utoipa::path(
+    post, path = "/v1/undo", tag = "data", operation_id = "undo",
+    params(Selection),
+    responses(
+        (status = 200, description = "The keys that were restored, and those that were skipped.", body = wire::undo::Undo<'_>,
+            headers(("X-Axon-Revision" = u64, description = "The revision of the store after the undo."))),
+        ApplyProblems,
+    ),
+)]
+pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
+    let selection = Selection::parse(&request)?;
+    conditions::reject_conditions(request.headers())?;
+    call.authorize(&[Read(selection.range()), Write(selection.range())]).await?;
+    if selection.since.is_some() && selection.until.is_none() {
+        return Err(invalid(
+            "until",
+            "is required with `since`: pass the `revision` that GET returns",
+        ));
+    }
+    if request.headers().contains_key(conditions::IDEMPOTENCY_KEY) {
+        let error = "an undo takes no `Idempotency-Key`: it is safe to repeat without one";
+        return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
+    }
+    let plan = make_plan(&call, selection).await?;
+    // Whoever may write all keys of a lease may also revoke it.
+    let leases: BTreeSet<_> = plan.restore.iter().filter_map(|restore| restore.attaches).collect();
+    for lease in leases {
+        call.authorize_lease(lease).await?;
+    }
+    let done = plan.apply().await?;
+    Ok(with_revision(done.revision, json(&wire::undo::Undo::from(&done))))
+}
+
+async fn make_plan(call: &Call, selection: Selection) -> Result<UndoPlan, Problem> {
+    let undo = selection.undo()?;
+    call.reserve(UNDO_BYTES_MAX).await?;
+    let plan = call.store.undo(undo).await?;
+    call.recheck().map(|()| plan)
+}
