@@ -18,7 +18,6 @@ use crate::supervisor::listing;
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::report::Reports;
 use crate::supervisor::resources;
-use crate::supervisor::view::View;
 use crate::wire::{Cluster, Event, Health, Node, NodeTick, Severity, millis};
 use axon_core::status::EventKind;
 use bytes::Bytes;
@@ -273,20 +272,13 @@ impl Live {
             tick.commits = commit_rate(committed, (tick.t, cluster.committed));
             committed = cluster.committed.map(|index| (tick.t, index));
             self.incidents.count_failures(tick.errors);
-            let revision = self.revision();
-            let tick = self.metrics().add(work, revision);
+            let tick = self.metrics().add(work);
             self.ring.tick(tick);
             if second.is_multiple_of(SAVE_EVERY) {
                 let live = Arc::clone(&self);
                 tokio::task::spawn_blocking(move || live.save_metrics()).await.ok();
             }
         }
-    }
-
-    /// Returns the newest revision that any node reports.
-    fn revision(&self) -> Option<u64> {
-        let views = self.supervisor.nodes.views();
-        views.values().filter_map(View::status).map(|status| status.revision.0).max()
     }
 
     async fn sample_node(&self, node: &NodeHandle) -> (String, Sample) {

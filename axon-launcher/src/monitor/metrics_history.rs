@@ -1,4 +1,4 @@
-//! The metrics of the last 24 hours, and the revisions of the store at that time.
+//! The metrics of the last 24 hours.
 //!
 //! The stream has every second of the last 15 minutes. Here, seconds are merged into intervals: [`TIERS`] are
 //! coarser the further they reach back.
@@ -28,20 +28,12 @@ pub const TIERS: [u64; 3] = [10_000, 60_000, 240_000];
 /// Intervals of each length.
 const INTERVALS_MAX: usize = 360;
 
-/// The times of revisions: each second for 15 minutes, then every 10 s for 24 hours.
-const FINE_MAX: usize = 900;
-const COARSE_MAX: usize = 8_640;
-const COARSE_MS: u64 = 10_000;
-
 /// The metrics of the last 24 hours.
 #[derive(Debug)]
 pub struct MetricsHistory {
     /// The latencies of the last seconds, newest first.
     latest: VecDeque<(Latencies, Latencies)>,
     tiers: [Tier; TIERS.len()],
-    /// What the revision was, at the times when it had changed; first the sparse ones.
-    coarse: VecDeque<(u64, u64)>,
-    fine: VecDeque<(u64, u64)>,
 }
 
 #[derive(Debug)]
@@ -58,7 +50,6 @@ pub struct Saved {
     /// The seconds of the stream.
     pub seconds: Vec<Tick>,
     tiers: [Vec<Tick>; TIERS.len()],
-    revisions: Vec<(u64, u64)>,
 }
 
 impl Saved {
@@ -87,12 +78,11 @@ impl MetricsHistory {
         for (tier, ticks) in tiers.iter_mut().zip(&mut saved.tiers) {
             tier.ticks = std::mem::take(ticks).into();
         }
-        let coarse = std::mem::take(&mut saved.revisions).into();
-        Self { latest: VecDeque::new(), tiers, coarse, fine: VecDeque::new() }
+        Self { latest: VecDeque::new(), tiers }
     }
 
     /// Adds a second; returns its tick with the percentiles.
-    pub fn add(&mut self, mut work: Work, revision: Option<u64>) -> Tick {
+    pub fn add(&mut self, mut work: Work) -> Tick {
         self.latest.push_front((work.reads.clone(), work.writes.clone()));
         self.latest.truncate(SECONDS_MAX);
         let reads = latest(self.latest.iter().map(|(reads, _)| reads));
@@ -100,27 +90,7 @@ impl MetricsHistory {
         set_percentiles(&mut work.tick, &reads, &writes);
         let tick = work.tick.clone();
         add(&mut self.tiers, work);
-        if let Some(revision) = revision {
-            self.record(tick.t, revision);
-        }
         tick
-    }
-
-    fn record(&mut self, t: u64, revision: u64) {
-        let last = self.fine.back().or(self.coarse.back());
-        if last.is_some_and(|(_, known)| *known == revision) {
-            return;
-        }
-        self.fine.push_back((t, revision));
-        if self.fine.len() > FINE_MAX
-            && let Some(old) = self.fine.pop_front()
-            && self.coarse.back().is_none_or(|(last, _)| old.0 >= last + COARSE_MS)
-        {
-            self.coarse.push_back(old);
-        }
-        while self.coarse.len() > COARSE_MAX {
-            self.coarse.pop_front();
-        }
     }
 
     /// Returns the intervals of a length that is in [`TIERS`], with those that are not over yet.
@@ -143,15 +113,10 @@ impl MetricsHistory {
         intervals.map(|parts| merge(parts).tick).collect()
     }
 
-    /// Returns times, each with the revision of the store from then on; oldest first.
-    pub fn revisions(&self) -> Vec<(u64, u64)> {
-        self.coarse.iter().chain(&self.fine).copied().collect()
-    }
-
     /// Returns the content of the file.
     pub fn saved(&self, seconds: Vec<Tick>) -> Saved {
         let tiers = TIERS.map(|interval_ms| self.page(interval_ms).ticks);
-        Saved { seconds, tiers, revisions: self.revisions() }
+        Saved { seconds, tiers }
     }
 }
 
@@ -282,23 +247,23 @@ mod tests {
     #[test]
     fn a_percentile_covers_a_thousand_requests_or_a_minute() {
         let mut history = history();
-        history.add(second(0, 600, true), None);
+        history.add(second(0, 600, true));
         // Half of the latest 1,200 requests were slow.
         let p99 = |tick: Tick| tick.write_p99_ms.unwrap();
-        assert!(p99(history.add(second(1_000, 600, false), None)) > 25.0);
-        assert!(p99(history.add(second(2_000, 600, false), None)) < 2.5);
-        assert!(p99(history.add(second(3_000, 0, false), None)) < 2.5, "the last known ones");
+        assert!(p99(history.add(second(1_000, 600, false))) > 25.0);
+        assert!(p99(history.add(second(2_000, 600, false))) < 2.5);
+        assert!(p99(history.add(second(3_000, 0, false))) < 2.5, "the last known ones");
         for t in 4..=63 {
-            history.add(second(t * 1_000, 0, false), None);
+            history.add(second(t * 1_000, 0, false));
         }
-        assert_eq!(history.add(second(64_000, 0, false), None).write_p99_ms, None);
+        assert_eq!(history.add(second(64_000, 0, false)).write_p99_ms, None);
     }
 
     #[test]
     fn seconds_are_merged_into_intervals_that_are_coarser_the_older_they_are() {
         let mut history = history();
         for t in 0..24 * 3_600 {
-            history.add(second(t * 1_000, 1_000 + t % 2 * 10, false), None);
+            history.add(second(t * 1_000, 1_000 + t % 2 * 10, false));
         }
         for (interval, hours) in TIERS.into_iter().zip([1, 6, 24]) {
             let MetricsPage { interval_ms, ticks } = history.page(interval);
@@ -318,29 +283,15 @@ mod tests {
         let path = directory.path().join("metrics.json");
         let mut history = history();
         for t in 0..100 {
-            history.add(second(t * 1_000, 5, false), Some(t / 2));
+            history.add(second(t * 1_000, 5, false));
         }
         history.saved(vec![Tick::default()]).save(&path).unwrap();
         let mut saved = Saved::load(&path);
         assert_eq!(saved.seconds.len(), 1);
         let again = MetricsHistory::new(&mut saved);
         assert_eq!(again.page(TIERS[0]), history.page(TIERS[0]));
-        assert_eq!(again.revisions(), history.revisions());
         fs::write(&path, "{").unwrap();
         assert!(Saved::load(&path).seconds.is_empty());
-    }
-
-    #[test]
-    fn the_times_of_revisions_are_bounded() {
-        let mut history = history();
-        for t in 0..100_000 {
-            history.record(t * 1_000, t);
-            history.record(t * 1_000 + 500, t);
-        }
-        let revisions = history.revisions();
-        assert_eq!(revisions.len(), FINE_MAX + COARSE_MAX);
-        assert!(revisions.is_sorted());
-        assert_eq!(revisions.last(), Some(&(99_999_000, 99_999)));
     }
 
     #[test]

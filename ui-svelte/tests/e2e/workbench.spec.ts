@@ -87,16 +87,10 @@ test('a prefix is shown as it was, with what has changed since, and a key is res
 }) => {
 	await cluster.put('past/a', 'old');
 	await cluster.put('past/gone', 'x');
-	const at = async () =>
-		(await cluster.json<{ revision: number }>('GET', '/api/v1/kv?limit=1')).revision;
-	const revision = await at();
-	// The launcher samples the revision once a second, and the field has whole seconds.
-	const sampled = await until('the launcher has seen that revision', async () => {
-		const times = await cluster.json<[number, number][]>('GET', '/api/v1/revisions');
-		const last = times.at(-1);
-		return last !== undefined && last[1] >= revision && last[0];
-	});
-	await until('a second begins', () => Math.floor(Date.now() / 1_000) * 1_000 >= sampled);
+	type Latest = { revision: number; time: number };
+	const { revision, time: written } = await cluster.json<Latest>('GET', '/api/v1/revision');
+	// The field has whole seconds.
+	await until('a second begins', () => Math.floor(Date.now() / 1_000) * 1_000 >= written);
 	await page.goto('/data?prefix=past%2F');
 	await page.getByRole('button', { name: 'Time travel' }).click();
 	const time = page.getByRole('dialog', { name: 'Time travel' });

@@ -1,4 +1,4 @@
-//! `GET /api/v1/metrics`: the metrics of the last hours; `GET /api/v1/revisions`: when the store had which revision.
+//! `GET /api/v1/metrics`: the metrics of the last hours.
 
 use crate::monitor::live::Live;
 use crate::monitor::metrics_history::TIERS;
@@ -11,10 +11,7 @@ use axum::{Json, Router};
 use std::sync::Arc;
 
 pub fn routes(live: Arc<Live>) -> Router {
-    Router::new()
-        .route("/api/v1/metrics", get(metrics))
-        .route("/api/v1/revisions", get(revisions))
-        .with_state(live)
+    Router::new().route("/api/v1/metrics", get(metrics)).with_state(live)
 }
 
 async fn metrics(
@@ -26,13 +23,4 @@ async fn metrics(
     let interval = params.choice("range", &[("1h", hour), ("6h", six_hours), ("24h", day)])?;
     params.finish()?;
     Ok(Json(live.metrics().page(interval.unwrap_or(hour))))
-}
-
-/// Responds with pairs of a time and the revision from then on, oldest first.
-async fn revisions(
-    State(live): State<Arc<Live>>,
-    RawQuery(query): RawQuery,
-) -> Result<Json<Vec<(u64, u64)>>, Problem> {
-    Params::parse(query.as_deref())?.finish()?;
-    Ok(Json(live.metrics().revisions()))
 }

@@ -83,8 +83,8 @@ export interface ChildPage {
 	revision: number;
 }
 
-/** A version of a key. `user`: who wrote it; null: unknown. */
-export type Version = { user: string | null } & (
+/** A version of a key. `user` and `time`: who wrote it, and when; null: unknown. */
+export type Version = { user: string | null; time: number | null } & (
 	{ deleted: false; entry: Entry } | { deleted: true; key: Uint8Array; mod_revision: number }
 );
 
@@ -264,17 +264,19 @@ export async function putKey(
 	value: Uint8Array,
 	options: PutOptions = {}
 ): Promise<Put> {
+	// An edit must not make an expiring key permanent.
+	const keep = options.ifMatch === undefined ? {} : ({ lease: 'keep' } as const);
 	if (hasNoPath(key)) {
 		const done = await changeOne(
 			key,
-			{ put: { ...keyFields(key), ...valueFields(value) } },
+			{ put: { ...keyFields(key), ...valueFields(value), ...keep } },
 			options
 		);
 		return { revision: done.revision, previous_revision: null };
 	}
 	// A copy, since the caller may change the bytes while they are sent.
 	const body = new Blob([value.slice()], { type: 'application/octet-stream' });
-	return request('PUT', keyPath(key), { body, headers: conditions(options) });
+	return request('PUT', keyPath(key), { body, query: keep, headers: conditions(options) });
 }
 
 export async function deleteKey(
@@ -322,10 +324,10 @@ export async function history(
 }
 
 function versionOf(wire: HistoryEntry): Version {
-	const user = wire.user ?? null;
-	if (!('deleted' in wire)) return { deleted: false, entry: entryOf(wire), user };
+	const [user, time] = [wire.user ?? null, wire.time ?? null];
+	if (!('deleted' in wire)) return { deleted: false, entry: entryOf(wire), user, time };
 	const { key, key_encoding, mod_revision } = wire;
-	return { deleted: true, key: decodeText(key, key_encoding), mod_revision, user };
+	return { deleted: true, key: decodeText(key, key_encoding), mod_revision, user, time };
 }
 
 // Transactions, in the JSON of the API.
@@ -355,7 +357,7 @@ export type TxnCompare = KeyFields & { op: '=' | '!=' | '<' | '>' } & (
 
 export type TxnOp =
 	| { get: KeyFields }
-	| { put: KeyFields & ValueFields }
+	| { put: KeyFields & ValueFields & { lease?: 'keep' } }
 	| { delete: KeyFields }
 	| { delete_range: { prefix: string; key_encoding?: 'base64' } };
 
@@ -429,14 +431,16 @@ export interface WatchQuery extends Range {
 	previous?: boolean | undefined;
 	/** Include who made each change. */
 	user?: true | undefined;
+	/** Include when each change was made. */
+	time?: true | undefined;
 	/** The seconds between reports of progress while nothing changes. */
 	progress?: number | undefined;
 	node?: string | undefined;
 }
 
 export interface WatchHandlers {
-	/** The changes of one revision, in key order. `user`: who made them; null: unknown. */
-	onchange: (revision: number, changes: Change[], user: string | null) => void;
+	/** The changes of one revision, in key order. `user` and `time`: null if unknown. */
+	onchange: (revision: number, changes: Change[], user: string | null, time: number | null) => void;
 	/** Everything up to this revision has been reported. */
 	onprogress?: (revision: number) => void;
 	/** The changes of the revisions `from` to `to` were compacted before they could be reported. */
@@ -448,12 +452,12 @@ export interface WatchHandlers {
 
 /** Watches for changes. Reconnects by itself and resumes after the last reported revision. */
 export function watch(query: WatchQuery, handlers: WatchHandlers): Closable {
-	const { key, from, initial, previous, user, progress, node } = query;
+	const { key, from, initial, previous, user, time, progress, node } = query;
 	const flags = {
 		initial: initial === true ? true : undefined,
 		previous: previous === true ? true : undefined
 	};
-	const params = { ...rangeQuery(query), key, from, user, progress, node, ...flags };
+	const params = { ...rangeQuery(query), key, from, user, time, progress, node, ...flags };
 	let ended: ApiError | null = null;
 	return sse(
 		'/api/v1/watch',
@@ -479,12 +483,18 @@ function dispatch(event: string, data: string, handlers: WatchHandlers): void {
 	const body = JSON.parse(data) as {
 		revision: number;
 		user?: string;
+		time?: number;
 		changes: WatchChange[];
 		from: number;
 		to: number;
 	};
 	if (event === 'change') {
-		handlers.onchange(body.revision, body.changes.map(changeOf), body.user ?? null);
+		handlers.onchange(
+			body.revision,
+			body.changes.map(changeOf),
+			body.user ?? null,
+			body.time ?? null
+		);
 	}
 	if (event === 'progress') handlers.onprogress?.(body.revision);
 	if (event === 'resync') handlers.onresync?.(body.from, body.to);

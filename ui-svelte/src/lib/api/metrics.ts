@@ -1,4 +1,4 @@
-// Long-range metrics, and the times of revisions.
+// Long-range metrics.
 
 import { request } from './client';
 import type { MetricsPage } from './types';
@@ -7,9 +7,3 @@ export type HoursRange = '1h' | '6h' | '24h';
 
 export const getMetrics = (range: HoursRange, signal?: AbortSignal) =>
 	request<MetricsPage>('GET', '/api/v1/metrics', { query: { range }, signal });
-
-/** Pairs of a time and the revision from then on, oldest first. */
-export type RevisionTimes = readonly (readonly [time: number, revision: number])[];
-
-export const getRevisionTimes = (signal?: AbortSignal) =>
-	request<RevisionTimes>('GET', '/api/v1/revisions', { signal });

@@ -31,6 +31,8 @@ export interface Tombstone {
 export type HistoryEntry = (KeyValue | Tombstone) & {
 	/** Who wrote it, if known. */
 	user?: string;
+	/** When it was written, if known. */
+	time?: number;
 };
 
 export interface History {

@@ -72,7 +72,7 @@ export async function applyChanges(changes: readonly FieldChange[]): Promise<num
 				mod_revision: revision
 			})),
 			success: changes.map(({ key, after }) => ({
-				put: { ...keyFields(key), ...valueFields(toBytes(after)) }
+				put: { ...keyFields(key), ...valueFields(toBytes(after)), lease: 'keep' }
 			}))
 		},
 		{ idempotencyKey: newIdempotencyKey() }

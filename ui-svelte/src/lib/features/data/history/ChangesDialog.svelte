@@ -1,7 +1,7 @@
 <script lang="ts">
 	// What has changed under a prefix since a moment in the past: author, time, diff and restore.
 	import { getKey } from '$lib/api/kv';
-	import { getRevisionTimes, type RevisionTimes } from '$lib/api/metrics';
+	import { timeOf } from '$lib/api/revisions';
 	import { count, plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import { moment } from '$lib/format/time';
@@ -14,7 +14,6 @@
 	import Diff, { type Named } from '../value/Diff.svelte';
 	import { ChangesSince, CHANGES_MAX, type ChangedKey } from './changes-since.svelte';
 	import { restore } from './restore';
-	import { timeOf, whenText } from './revision-times';
 
 	type Props = {
 		open: boolean;
@@ -32,7 +31,7 @@
 
 	let found = $state.raw<ChangesSince | null>(null);
 	let reads = $state(0);
-	let times = $state.raw<RevisionTimes>([]);
+	let from = $state<number | null>(null);
 	let compared = $state.raw<{ row: ChangedKey; before: Named; after: Named } | null>(null);
 	let error = $state.raw<unknown>(null);
 
@@ -42,18 +41,13 @@
 		compared = null;
 		const fresh = new ChangesSince(prefix, since);
 		found = fresh;
-		// Without the times, the revisions are shown.
-		getRevisionTimes().then(
-			(all) => (times = all),
-			() => undefined
-		);
+		void timeOf(since).then((time) => (from = time));
 		return fresh.start();
 	});
 
 	const rows = $derived(found?.rows ?? []);
 	/** Whether any change has a known author. */
 	const named = $derived(rows.some((row) => row.users.length > 0));
-	const from = $derived(timeOf(times, since));
 
 	function what({ before, after, changes }: ChangedKey): string {
 		if (before === null) return after === null ? 'Created and deleted' : 'Created';
@@ -154,7 +148,9 @@
 								>{what(row)}</td
 							>
 							<td class="px-3 num text-xs whitespace-nowrap text-ink-2"
-								>{whenText(times, row.last, clock.now)}</td
+								>{row.time === null
+									? `revision ${count(row.last)}`
+									: moment(row.time, clock.now)}</td
 							>
 							{#if named}<td class="px-3 text-ink-2">{row.users.join(', ') || 'unknown'}</td>{/if}
 							<td class="py-1 text-right whitespace-nowrap">

@@ -3,10 +3,10 @@
 	import GitCompare from '@lucide/svelte/icons/git-compare-arrows';
 	import Undo2 from '@lucide/svelte/icons/undo-2';
 	import { getKey, history, type Consistency, type Version } from '$lib/api/kv';
-	import { getRevisionTimes, type RevisionTimes } from '$lib/api/metrics';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import { asText } from '$lib/format/key';
+	import { moment } from '$lib/format/time';
 	import type { Bytes } from '$lib/keys/range';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -19,7 +19,6 @@
 	import { prettyJson } from '../value/json';
 	import ValueView from '../value/ValueView.svelte';
 	import { restore } from './restore';
-	import { whenText } from './revision-times';
 
 	type Props = {
 		key: Bytes;
@@ -37,7 +36,6 @@
 	let next = $state.raw<number | null>(null);
 	let loading = $state(true);
 	let error = $state.raw<unknown>(null);
-	let times = $state.raw<RevisionTimes>([]);
 	/** The version that is shown; a null `value`: the key did not exist. */
 	let past = $state.raw<{ revision: number; value: Bytes | null } | null>(null);
 	let pastError = $state.raw<unknown>(null);
@@ -72,11 +70,6 @@
 
 	$effect(() => {
 		void load(null);
-		// Without the times, the versions are still listed.
-		getRevisionTimes().then(
-			(found) => (times = found),
-			() => undefined
-		);
 	});
 
 	async function valueAt(revision: number): Promise<Bytes | null> {
@@ -196,7 +189,9 @@
 							</span>
 							<span class="block truncate text-ink-3">
 								<span class="num" title={`Revision ${count(revision)}`}
-									>{whenText(times, revision, clock.now)}</span
+									>{version.time === null
+										? `revision ${count(revision)}`
+										: moment(version.time, clock.now)}</span
 								>
 								{#if version.user}by <span class="text-ink-2">{version.user}</span>{/if}
 							</span>

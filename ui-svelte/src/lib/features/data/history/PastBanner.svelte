@@ -1,7 +1,7 @@
 <script lang="ts">
 	// Marks a view of an earlier revision.
 	import Clock from '@lucide/svelte/icons/history';
-	import { getRevisionTimes, type RevisionTimes } from '$lib/api/metrics';
+	import { timeOf } from '$lib/api/revisions';
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import { moment } from '$lib/format/time';
@@ -9,20 +9,21 @@
 	import { clock } from '$lib/live/clock.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
-	import { timeOf } from './revision-times';
 
 	type Props = { prefix: Bytes; revision: number; onchanges: () => void; onnow: () => void };
 
 	let { prefix, revision, onchanges, onnow }: Props = $props();
 
-	let times = $state.raw<RevisionTimes>([]);
-	// Without the times, the revision is shown alone.
-	getRevisionTimes().then(
-		(found) => (times = found),
-		() => undefined
-	);
+	let at = $state<number | null>(null);
 
-	const at = $derived(timeOf(times, revision));
+	$effect(() => {
+		const shown = revision;
+		at = null;
+		void timeOf(shown).then((time) => {
+			if (shown === revision) at = time;
+		});
+	});
+
 	const what = $derived(prefix.length === 0 ? 'All keys' : display(prefix).text);
 </script>
 

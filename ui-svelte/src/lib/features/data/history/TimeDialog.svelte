@@ -1,6 +1,8 @@
 <script lang="ts">
 	// Chooses a moment in the past, and finds the revision that the store had then.
-	import { getRevisionTimes, type RevisionTimes } from '$lib/api/metrics';
+	import { ApiError } from '$lib/api/client';
+	import { isAborted } from '$lib/api/problem';
+	import { getRevision, timeOf } from '$lib/api/revisions';
 	import { count } from '$lib/format/count';
 	import { dateTime, moment } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
@@ -9,7 +11,6 @@
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
-	import { revisionAt } from './revision-times';
 
 	type Props = { open: boolean; ongo: (revision: number) => void };
 
@@ -23,32 +24,46 @@
 	];
 
 	let typed = $state('');
-	let times = $state.raw<RevisionTimes | null>(null);
+	let revision = $state<number | null>(null);
+	/** Why there is no revision for the chosen time. */
+	let missing = $state<string | null>(null);
 	let error = $state.raw<unknown>(null);
 
 	/** Formats a time for the field, in the browser's time zone. */
 	const local = (ms: number) => dateTime(ms).replace(' ', 'T');
 
 	$effect(() => {
-		if (!open) return;
-		typed = local(Date.now() - 5 * MINUTE);
-		error = null;
-		getRevisionTimes().then(
-			(found) => (times = found),
-			(reason: unknown) => (error = reason)
-		);
+		if (open) typed = local(Date.now() - 5 * MINUTE);
 	});
 
 	const time = $derived(new Date(typed).getTime());
-	const revision = $derived(times === null ? null : revisionAt(times, time));
-	const first = $derived(times?.[0]?.[0] ?? null);
+
+	$effect(() => {
+		[revision, missing, error] = [null, null, null];
+		if (!open || Number.isNaN(time)) return;
+		const request = new AbortController();
+		void find(Math.max(time, 0), request.signal);
+		return () => request.abort();
+	});
+
+	async function find(time: number, signal: AbortSignal) {
+		try {
+			revision = (await getRevision({ time }, signal)).revision;
+		} catch (cause) {
+			if (cause instanceof ApiError && cause.code === 'compacted') {
+				const first = await timeOf(Number(cause.details['oldest']));
+				if (signal.aborted) return;
+				missing =
+					first === null
+						? 'That time is no longer in the history.'
+						: `The earliest available time is ${moment(first, clock.now)}.`;
+			} else if (!isAborted(cause)) error = cause;
+		}
+	}
+
 	const reason = $derived.by(() => {
 		if (Number.isNaN(time)) return 'Choose a date and a time.';
-		if (times === null) return 'Loading';
-		if (revision !== null) return null;
-		return first === null
-			? 'No revisions are known yet.'
-			: `The earliest available time is ${moment(first, clock.now)}.`;
+		return revision === null ? (missing ?? 'Loading') : null;
 	});
 </script>
 
@@ -71,7 +86,7 @@
 		<Field
 			label="Time"
 			hint={revision === null ? undefined : `Revision ${count(revision)}`}
-			error={times === null || typed === '' ? null : reason}
+			error={missing}
 		>
 			<Input type="datetime-local" step="1" bind:value={typed} mono />
 		</Field>
@@ -80,7 +95,7 @@
 				<Button size="sm" onclick={() => (typed = local(Date.now() - ms))}>{label}</Button>
 			{/each}
 		</div>
-		{#if error !== null}<ErrorBanner {error} what="The revisions could not be loaded" />{/if}
+		{#if error !== null}<ErrorBanner {error} what="The revision could not be found" />{/if}
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>

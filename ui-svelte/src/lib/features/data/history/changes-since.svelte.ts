@@ -22,6 +22,8 @@ export interface ChangedKey {
 	readonly changes: number;
 	/** The revision of the last change. */
 	readonly last: number;
+	/** Its time, if known. */
+	readonly time: number | null;
 	/** Who changed it, as far as known. */
 	readonly users: readonly string[];
 }
@@ -36,7 +38,8 @@ export function added(
 	row: ChangedKey | undefined,
 	change: Change,
 	revision: number,
-	user: string | null
+	user: string | null,
+	time: number | null = null
 ): ChangedKey {
 	const users = row?.users ?? [];
 	return {
@@ -45,6 +48,7 @@ export function added(
 		after: change.type === 'put' ? refOf(change.entry) : null,
 		changes: (row?.changes ?? 0) + 1,
 		last: revision,
+		time,
 		users: user === null || users.includes(user) ? users : [...users, user]
 	};
 }
@@ -93,12 +97,19 @@ export class ChangesSince {
 			this.stage = stage;
 		};
 		const from = this.revision + 1;
-		const query = { prefix: this.prefix, from, previous: true, user: true, progress: 1 } as const;
+		const query = {
+			prefix: this.prefix,
+			from,
+			previous: true,
+			user: true,
+			time: true,
+			progress: 1
+		} as const;
 		this.#stream = watch(query, {
-			onchange: (revision, changes, user) => {
+			onchange: (revision, changes, user, time) => {
 				for (const change of changes) {
 					const id = keyId(change.type === 'put' ? change.entry.key : change.key);
-					rows.set(id, added(rows.get(id), change, revision, user));
+					rows.set(id, added(rows.get(id), change, revision, user, time));
 				}
 				count += changes.length;
 				if (count >= CHANGES_MAX) finish('too_many');

@@ -26,6 +26,7 @@ it('keeps the state before the first change and after the last', () => {
 		after: { revision: 9, version: 4 },
 		changes: 2,
 		last: 9,
+		time: null,
 		users: ['ada']
 	});
 	const gone: Change = {
