@@ -1,4 +1,4 @@
-//! `Store::put`, `get` and `txn` from 1 to 256 concurrent tasks, on one, three and five replicas.
+//! `Store::put`, `get`, `txn` and `add` from 1 to 256 concurrent tasks, on one, three and five replicas.
 //!
 //! All replicas run in this process with durable logs and use TCP on the loopback interface. The tasks are
 //! spread over all of them, so most requests need the leader. Keys have 16 B, in a scattered order, and
@@ -30,6 +30,9 @@ fn store(criterion: &mut Criterion) {
         get(store.with_consistency(ReadConsistency::Local), number)
     });
     measure(criterion, "txn", 0, &[1, 64, 256], txn);
+    measure(criterion, "add", 0, &[256], |store, _| async move {
+        store.add("one hot counter!", 1).await.expect("a healthy cluster acknowledges every add");
+    });
 }
 
 /// Measures `ask` on clusters with `filled` keys.
