@@ -22,7 +22,7 @@ CLIPPY := cargo clippy --workspace --all-targets -- -D warnings
 NPM := AXON_LAUNCHER_BIN=$(TARGET)/debug/axon-launcher npm --prefix ui-svelte run
 PARALLEL = $(MAKE) $(MFLAGS) -j2
 # These take long and find little, so only `test-deep` runs them.
-SLOW := a_seed_replays an_interrupted_deletion copies_the_keys_of_axon large_heads listed_as_dead \
+SLOW := a_seed_replays an_interrupted_deletion bank_transfers copies_the_keys_of_axon large_heads listed_as_dead \
 	responses_that_nobody_reads ten_thousand_leases the_rust_client
 IGNORED = --skip planted_bugs $(if $(wildcard $(TARGET)/etcd-clients/ready),--include-ignored)
 SKIP := { echo 'Tests that need a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
@@ -65,7 +65,7 @@ faults: release ## Run the fault tests on real processes (ARGS="processes --seco
 	@tests/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy curl etcdctl=etcd-client || $(SKIP)
 	$(TARGET)/release/faults $(ARGS)
 sim: ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
-	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster distant_cluster
+	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster distant_cluster bank_transfers
 	$(if $(SEED),,SIM_TWICE=20 $(TEST) $(SIM) -- --nocapture replays)
 mutants: ## Plant known bugs in a copy of the source, and check that the simulation finds each
 	$(TEST) --test sim every_bug_can_be_planted

@@ -3,7 +3,7 @@
 //! Each one breaks a line that upholds a guarantee. All are planted in one copy of the source, which is built
 //! once; a bug is active only on a thread that has its name.
 
-use crate::run::{Report, run, run_with_lessees};
+use crate::run::{Report, run, run_with_bankers, run_with_lessees};
 
 /// A bug to plant.
 pub struct Bug {
@@ -24,7 +24,7 @@ pub struct Edit {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 15] = [
+pub const BUGS: [Bug; 16] = [
     // A vote is not synced before it is sent.
     Bug {
         name: "SkipVoteSync",
@@ -224,6 +224,16 @@ pub const BUGS: [Bug; 15] = [
             file: "store/queue.rs",
             code: "mine.checked_sub(1)",
             with: "$CODE.filter(|_| !$BUG)",
+        }],
+    },
+    // A transaction commits although what it read has changed.
+    Bug {
+        name: "StaleRead",
+        run: run_with_bankers,
+        edits: &[Edit {
+            file: "machine/commands/commit.rs",
+            code: "!read.is_unchanged(context, revision)?",
+            with: "$CODE && !$BUG",
         }],
     },
 ];

@@ -8,6 +8,7 @@
 //! * `plan`: what a seed determines beforehand; `world`: replicas, disks and network; `nemesis`: faults;
 //! * `client` and `watcher`: make requests; `record`: their history, for the checker;
 //! * `lessee`: uses leases and locks, and checks them;
+//! * `banker`: transfers money in transactions, and checks the books;
 //! * `lost_disks`: three replicas that are killed, emptied and started in any order;
 //! * `observer`: invariants that must always hold; `finish`: what must hold after all faults have ended;
 //! * `trace`: what happened, and the proof that a replay did the same;
@@ -18,6 +19,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod banker;
 mod bugs;
 mod client;
 mod engine;
@@ -161,6 +163,11 @@ fn check_all(what: &str, usual: u64, run: fn(u64) -> Report) {
 #[test]
 fn leases_and_locks_hold_despite_faults() {
     check_all("with leases and locks", SEEDS, run::run_with_lessees);
+}
+
+#[test]
+fn bank_transfers_keep_the_sum_and_are_applied_once() {
+    check_all("with bank transfers", 1, run::run_with_bankers);
 }
 
 #[test]

@@ -81,6 +81,8 @@ pub struct Plan {
     pub watchers: u64,
     /// Clients that use leases and locks. Not together with the others: the checker must know every write.
     pub lessees: u64,
+    /// Clients that transfer money in transactions; also on their own.
+    pub bankers: u64,
     pub keys: u64,
     /// The number of faults.
     pub faults: usize,
@@ -140,6 +142,7 @@ impl Plan {
             clients: 3 + rng.below(4),
             watchers: 1 + rng.below(3),
             lessees: 0,
+            bankers: 0,
             keys: 2 + rng.below(7),
             faults: 24 + rng.below(25) as usize,
             gap_max: millis(rng, 300, 1_400),
@@ -162,6 +165,11 @@ impl Plan {
     /// Replaces all clients by some that use leases and locks.
     pub fn with_lessees(self) -> Self {
         Self { clients: 0, watchers: 0, lessees: 4, ..self }
+    }
+
+    /// Replaces all clients by 64 that transfer money, on three replicas.
+    pub fn with_bankers(self) -> Self {
+        Self { replicas: 3, clients: 0, watchers: 0, bankers: 64, ..self }
     }
 
     /// Puts the replicas up to 400 ms apart, with a tenth of jitter.

@@ -1,5 +1,6 @@
 //! One run: a seed, from the creation of a cluster to the result of the checker.
 
+use crate::banker::Banker;
 use crate::client::Client;
 use crate::finish;
 use crate::lessee::{AcceptedWrites, Lessee};
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
 /// The time limit for creating a cluster without faults.
 const START_DEADLINE: Duration = Duration::from_secs(30);
@@ -86,6 +88,11 @@ pub fn run(seed: u64) -> Report {
 /// Runs `seed` with clients that use leases and locks.
 pub fn run_with_lessees(seed: u64) -> Report {
     simulate(seed, |seed| play(seed, |plan, _| plan.with_lessees()))
+}
+
+/// Runs `seed` with clients that transfer money in transactions.
+pub fn run_with_bankers(seed: u64) -> Report {
+    simulate(seed, |seed| play(seed, |plan, _| plan.with_bankers()))
 }
 
 /// Runs `seed` with replicas that are far apart.
@@ -172,16 +179,7 @@ async fn drive(
     let mut final_reader = client(FINAL_READER);
     let clients: Vec<_> =
         (1..=world.plan.clients).map(|number| runtime::spawn(client(number).run())).collect();
-    let accepted = AcceptedWrites::default();
-    let lessee = |number| Lessee {
-        world: world.clone(),
-        number,
-        rng: Rng::new(rng.next_u64()),
-        stop: stop.clone(),
-        accepted: accepted.clone(),
-    };
-    let lessees: Vec<_> =
-        (1..=world.plan.lessees).map(lessee).map(|lessee| runtime::spawn(lessee.run())).collect();
+    let others = start_lessees_and_bankers(world, rng, &stop);
     let watchers: Vec<Arc<Progress>> = (1..=world.plan.watchers)
         .map(|number| {
             let progress = Arc::new(Progress::default());
@@ -201,7 +199,7 @@ async fn drive(
     let before = done.load(Ordering::Relaxed);
     tokio::time::sleep(FINAL_WORKLOAD).await;
     stop.store(true, Ordering::Relaxed);
-    for client in clients.into_iter().chain(lessees) {
+    for client in clients.into_iter().chain(others) {
         let _ = client.await;
     }
     let served = world.plan.clients == 0 || done.load(Ordering::Relaxed) > before;
@@ -213,12 +211,29 @@ async fn drive(
     }
     if world.plan.lessees > 0 {
         finish::wait_until_leases_end(world).await;
-    } else {
+    } else if world.plan.clients > 0 {
         finish::write_and_read_all(world, &mut final_reader).await;
     }
     if let Some(revision) = finish::wait_until_equal(world).await {
         finish::wait_for_watchers(world, &final_reader, &watchers, revision).await;
     }
+}
+
+fn start_lessees_and_bankers(
+    world: &Arc<World>,
+    rng: &mut Rng,
+    stop: &Arc<AtomicBool>,
+) -> Vec<JoinHandle<()>> {
+    let accepted = AcceptedWrites::default();
+    let start = |number| {
+        let (world, rng, stop) = (world.clone(), Rng::new(rng.next_u64()), stop.clone());
+        if number <= world.plan.lessees {
+            runtime::spawn(Lessee { world, number, rng, stop, accepted: accepted.clone() }.run())
+        } else {
+            runtime::spawn(Banker { world, number, rng, stop }.run())
+        }
+    };
+    (1..=world.plan.lessees + world.plan.bankers).map(start).collect()
 }
 
 /// Checks that there is no election before the first fault.
