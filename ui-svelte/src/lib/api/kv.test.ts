@@ -114,11 +114,11 @@ describe('a key', () => {
 
 	it('has a history that includes deletes', async () => {
 		const gone = { key: 'a', mod_revision: 4, deleted: true };
-		answer({ versions: [gone, { ...envelope, user: 'ada' }], next: 3 });
+		answer({ versions: [gone, { ...envelope, user: 'ada', time: 9 }], next: 3 });
 		expect(await history(bytes('a'), { limit: 2 })).toEqual({
 			versions: [
-				{ deleted: true, key: bytes('a'), mod_revision: 4, user: null },
-				{ deleted: false, entry, user: 'ada' }
+				{ deleted: true, key: bytes('a'), mod_revision: 4, user: null, time: null },
+				{ deleted: false, entry, user: 'ada', time: 9 }
 			],
 			next: 3
 		});

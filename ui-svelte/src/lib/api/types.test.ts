@@ -42,7 +42,7 @@ describe("the types of the servers' API match the fixtures", () => {
 
 	it('of histories', () => {
 		const history: History = {
-			versions: [{ key: 'a', mod_revision: 21, deleted: true, user: 'ada' }, a],
+			versions: [{ key: 'a', mod_revision: 21, deleted: true, user: 'ada', time: 9_000 }, a],
 			next: 17
 		};
 		expect(example('history')).toEqual(history);
@@ -121,14 +121,31 @@ describe("the types of the servers' API match the fixtures", () => {
 			joint: false,
 			quorum: { alive: 2, needed: 2, voters: 3, lost: false },
 			peers: [
-				{ id: 2, matched: 40, lag: 0, alive: true, last_contact_ms: 12 },
-				{ id: 3, matched: null, lag: null, alive: false, last_contact_ms: null }
+				{
+					id: 2,
+					matched: 40,
+					lag: 0,
+					alive: true,
+					last_contact_ms: 12,
+					round_trip_ms: 0.25,
+					error: null
+				},
+				{
+					id: 3,
+					matched: null,
+					lag: null,
+					alive: false,
+					last_contact_ms: null,
+					round_trip_ms: null,
+					error: 'connection refused'
+				}
 			],
 			voters: [1, 2, 3],
 			learners: [],
 			state_hash: { applied_index: 40, hash: '0000000000000000000000000000abcd' },
 			integrity: { noted_index: 35, scrubbed_index: 30, scrubbed_age_ms: 2_000, corruption: null },
 			disk: { free: 5_000, total: 9_000, low: false },
+			warnings: [],
 			version: '0.1.0'
 		};
 		expect(example('status')).toEqual(status);

@@ -123,6 +123,9 @@ export interface Peer {
 	lag: number | null;
 	alive: boolean;
 	last_contact_ms: number | null;
+	round_trip_ms: number | null;
+	/** Why it cannot be reached. */
+	error: string | null;
 }
 
 /** The status of a node. */
@@ -147,6 +150,7 @@ export interface Status {
 	joint: boolean;
 	quorum: { alive: number; needed: number; voters: number; lost: boolean };
 	peers: Peer[];
+	warnings: { kind: string; text: string }[];
 	voters: number[];
 	learners: number[];
 	state_hash: { applied_index: number; hash: string };
