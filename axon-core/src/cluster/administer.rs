@@ -29,9 +29,9 @@ impl Cluster {
     /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
-    /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
+    /// # let one = Cluster::builder().in_memory().name("one").init().transport(Arc::new(network.transport("one")));
     /// # let one = one.start().await?;
-    /// # let two = Cluster::builder().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
+    /// # let two = Cluster::builder().in_memory().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
     /// # let two = two.settings(|config| config.promotion = Promotion::Manual).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// use axon_core::status::Membership;
@@ -63,9 +63,9 @@ impl Cluster {
     /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
-    /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
+    /// # let one = Cluster::builder().in_memory().name("one").init().transport(Arc::new(network.transport("one")));
     /// # let one = one.start().await?;
-    /// # let two = Cluster::builder().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
+    /// # let two = Cluster::builder().in_memory().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
     /// # let two = two.settings(|config| config.promotion = Promotion::Manual).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// let id = two.status()?.node_id;
@@ -143,9 +143,9 @@ impl Cluster {
     /// # use axon_core::Cluster;
     /// # use std::{sync::Arc, time::Duration};
     /// # let network = MemNetwork::new();
-    /// # let one = Cluster::builder().name("one").init().transport(Arc::new(network.transport("one")));
+    /// # let one = Cluster::builder().in_memory().name("one").init().transport(Arc::new(network.transport("one")));
     /// # let one = one.start().await?;
-    /// # let two = Cluster::builder().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
+    /// # let two = Cluster::builder().in_memory().name("two").join(["one"]).transport(Arc::new(network.transport("two")));
     /// # let two = two.settings(|config| config.promotion = Promotion::Manual).start().await?;
     /// # two.wait_ready(Duration::from_secs(30)).await?;
     /// # one.promote(two.status()?.node_id).await?;

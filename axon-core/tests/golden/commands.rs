@@ -228,7 +228,7 @@ async fn data(store: Store, command: String) -> String {
         "cas" => {
             let (key, value) = words.word(2).split_once('=').expect("cas N k=v R");
             let expected = Expect::ModRevision(Revision(words.number(3)));
-            store.put_if(key.to_owned(), expected, value.to_owned()).await.map(|swap| match swap {
+            store.put_if(key, expected, value.to_owned()).await.map(|swap| match swap {
                 Swap::Done(put) => format!("ok @rev {}", put.revision),
                 Swap::Conflict(found) => format!("conflict: {}", pair(key, found)),
             })
