@@ -37,6 +37,7 @@ impl Node {
                 .data_dir(root.join(format!("node{number}")))
                 .storage(Arc::new(DiskEngine::on(disk, 1 << 20)))
                 .settings(|config| {
+                    config.in_memory = false;
                     config.disk_low_bytes = LOW_BYTES;
                     config.disk_reserve_bytes = RESERVE_BYTES;
                     config.sync_p99_max = SYNC_P99_MAX;
