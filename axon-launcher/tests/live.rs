@@ -79,7 +79,7 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
     assert!(!metrics["ticks"].as_array().unwrap().is_empty());
     assert_eq!(get(launcher.port, "/api/v1/metrics?range=1w").await.0, 400);
     let (_, latest) = get(launcher.port, "/api/v1/revision").await;
-    assert!(latest["time"].as_u64() > Some(1_700_000_000_000), "{latest}");
+    assert_eq!(latest, serde_json::json!({"revision": 1, "time": null}), "nothing was written");
     let ticks = feed.until("a second passes", |m| m.event == "tick").await;
     assert!(ticks[ticks.len() - 1].data["nodes"][leader]["rss"].as_u64().unwrap() > 1_000_000);
     seen.extend(ticks);
