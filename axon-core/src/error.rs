@@ -17,7 +17,7 @@ use std::time::Duration;
 pub enum ErrorOutcome {
     /// It never reached the log: it was not applied and never will be.
     NotApplied,
-    /// It may have been applied, or may still be.
+    /// It may have been applied, completely or in part, or may still be.
     Unknown,
 }
 
@@ -96,19 +96,34 @@ pub enum Error {
         /// The oldest readable revision.
         oldest: Revision,
     },
-    /// A transaction was applied, but its reads cannot be returned any more.
+    /// The write was applied, but what it has read cannot be returned. Do not repeat it.
     ///
-    /// Its response was lost, or too large for one message, so its reads had to be repeated, and history was
-    /// compacted in between.
-    #[error(
-        "the transaction was applied at revision {revision}, but what it read is compacted: the \
-         oldest readable revision is {oldest}"
-    )]
-    ReadsCompacted {
-        /// The store's revision after the transaction.
+    /// The values were too large for one message, or this is a repeated call. So they had to be read from the history.
+    #[error("the write was applied at revision {revision}, but its result is lost: {cause}")]
+    ResultLost {
+        /// The store's revision after the write.
         revision: Revision,
-        /// The oldest readable revision.
-        oldest: Revision,
+        /// Why the values cannot be read.
+        cause: Box<Self>,
+    },
+    /// A call that writes in steps has failed after its first one. Repeat it to apply the rest.
+    #[error("the write was applied in part, up to revision {revision}: {cause}")]
+    PartlyApplied {
+        /// The store's revision after the last step that is known to be applied.
+        revision: Revision,
+        /// Why the next step has failed.
+        cause: Box<Self>,
+    },
+    /// The ranges that a write would remove, or compare, exceed [`RANGE_KEYS_MAX`](crate::limits::RANGE_KEYS_MAX) or
+    /// [`RANGE_BYTES_MAX`](crate::limits::RANGE_BYTES_MAX).
+    #[error(
+        "the range has more than {limit} {what}, so nothing was changed: split it into smaller ranges"
+    )]
+    RangeTooLarge {
+        /// `keys` or `bytes`.
+        what: &'static str,
+        /// The limit.
+        limit: u64,
     },
     /// The requested revision does not exist yet.
     #[error("revision {requested} is in the future: the newest is {newest}")]
@@ -272,6 +287,16 @@ impl Error {
         StorageError::mismatch(path, reason).into()
     }
 
+    /// Returns this error for a write that was applied at `revision`.
+    pub(crate) fn after_write(self, revision: Revision) -> Self {
+        Self::ResultLost { revision, cause: Box::new(self) }
+    }
+
+    /// Returns this error for a write whose steps up to `revision` were applied.
+    pub(crate) fn after_step(self, revision: Revision) -> Self {
+        Self::PartlyApplied { revision, cause: Box::new(self) }
+    }
+
     /// Returns the kind of the error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
@@ -285,6 +310,7 @@ impl Error {
             | Self::UpgradeNeeded { .. } => ErrorKind::Unavailable,
             Self::TooLarge { .. }
             | Self::TooMany { .. }
+            | Self::RangeTooLarge { .. }
             | Self::FutureRevision { .. }
             | Self::BadCursor { .. }
             | Self::DuplicateKey { .. }
@@ -304,9 +330,10 @@ impl Error {
             | Self::Refused { .. }
             | Self::WouldLoseQuorum { .. }
             | Self::Conflict { .. } => ErrorKind::Conflict,
-            Self::Compacted { .. } | Self::ReadsCompacted { .. } | Self::RequestExpired => {
+            Self::Compacted { .. } | Self::ResultLost { .. } | Self::RequestExpired => {
                 ErrorKind::Expired
             }
+            Self::PartlyApplied { cause, .. } => cause.kind(),
             Self::Halted { .. }
             | Self::Removed { .. }
             | Self::ShutDown
@@ -323,7 +350,8 @@ impl Error {
             | Self::NoQuorum { outcome, .. }
             | Self::Timeout { outcome, .. } => *outcome,
             Self::RequestExpired
-            | Self::ReadsCompacted { .. }
+            | Self::ResultLost { .. }
+            | Self::PartlyApplied { .. }
             | Self::Halted { .. }
             | Self::ShutDown => ErrorOutcome::Unknown,
             _ => ErrorOutcome::NotApplied,

@@ -125,6 +125,7 @@ pub mod limits {
     };
     pub use crate::txn::{
         ANSWER_BYTES_MAX, COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX, RANGE_BYTES_MAX, RANGE_KEYS_MAX,
+        READ_BYTES_MAX, READ_KEYS_MAX,
     };
 }
 

@@ -24,13 +24,16 @@ pub const OPERATIONS_MAX: usize = 512;
 /// The most compares of a transaction, including nested ones.
 pub const COMPARES_MAX: usize = 128;
 /// The most levels of transactions, including the outermost.
-pub const DEPTH_MAX: usize = 8;
-/// The most keys that one step of a range delete removes, and that all [`Op::DeleteRange`]s and
-/// [`Target::Each`]s of a transaction visit together. A transaction with more is rejected.
-pub const RANGE_KEYS_MAX: u64 = 10_000;
-/// The most bytes of keys and rows that they remove. A step of a range delete ends there, after at
-/// least one key; a transaction with more is rejected.
-pub const RANGE_BYTES_MAX: usize = 16 << 20;
+pub const DEPTH_MAX: usize = 32;
+/// The most keys that one write removes as ranges, and the most that its [`Target::Each`]s compare. A write with more is
+/// rejected: every replica holds them in memory, and applies nothing else meanwhile.
+pub const RANGE_KEYS_MAX: u64 = 250_000;
+/// The same in bytes of keys and values.
+pub const RANGE_BYTES_MAX: usize = 256 << 20;
+/// The most keys that a [`Transaction`](crate::Transaction) reads.
+pub const READ_KEYS_MAX: u64 = 10_000;
+/// The most bytes of keys and values in a range that it reads.
+pub const READ_BYTES_MAX: usize = 16 << 20;
 /// The most bytes of key-values in a transaction's outcome. Further values are read at its revision.
 pub const ANSWER_BYTES_MAX: usize = 4 << 20;
 
@@ -276,6 +279,15 @@ impl Txn {
         at_most("compares in a transaction", compares, COMPARES_MAX)?;
         changed_by(&self.then)?;
         changed_by(&self.or_else).map(drop)
+    }
+
+    /// Reports whether it compares or removes a range.
+    pub(crate) fn has_ranges(&self) -> bool {
+        self.when.iter().any(|compare| matches!(compare.target, Target::Each { .. }))
+            || self.then.iter().chain(&self.or_else).any(|op| match op {
+                Op::Txn(inner) => inner.has_ranges(),
+                other => matches!(other, Op::DeleteRange { .. }),
+            })
     }
 
     fn count(&self, depth: usize, ops: &mut usize, compares: &mut usize) -> Result<(), Error> {

@@ -62,7 +62,7 @@ impl Revision {
     pub const INITIAL: Self = Self(1);
 }
 
-/// Identifies a lease: a number from 1 to [`i64::MAX`], shown in hexadecimal digits, as etcd's clients do.
+/// Identifies a lease: any number but 0, shown in hexadecimal digits, as etcd's clients do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LeaseId(pub u64);
@@ -80,7 +80,7 @@ impl std::str::FromStr for LeaseId {
         // `from_str_radix` alone accepts a sign.
         let digits = text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let number = u64::from_str_radix(text, 16).ok().filter(|_| digits);
-        let known = number.filter(|number| (1..=i64::MAX as u64).contains(number)).map(Self);
+        let known = number.filter(|number| *number > 0).map(Self);
         known.ok_or_else(|| format!("a lease id has up to 16 hexadecimal digits, not {text:?}"))
     }
 }
@@ -211,7 +211,7 @@ fn successor(prefix: &[u8]) -> Option<Bytes> {
 pub struct Limits {
     /// The longest key in bytes; the shortest is 1. Default 4 KiB.
     pub key_bytes_max: usize,
-    /// The longest value in bytes. Default 1 MiB.
+    /// The longest value in bytes. Default 1.5 MiB, etcd's limit for a request.
     pub value_bytes_max: usize,
 }
 
@@ -222,6 +222,6 @@ impl Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { key_bytes_max: 4 << 10, value_bytes_max: 1 << 20 }
+        Self { key_bytes_max: 4 << 10, value_bytes_max: 1536 << 10 }
     }
 }

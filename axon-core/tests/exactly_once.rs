@@ -281,12 +281,12 @@ fn a_range_is_deleted_in_steps_and_once_under_a_key() {
         store.put("other", "v").await.unwrap();
         world.break_channels(20.0);
         let once = store.with_idempotency_key("clean up").unwrap();
-        let done = once.delete_range(KeyRange::prefix("k")).await.unwrap();
+        let done = once.delete_range_in_steps(KeyRange::prefix("k")).await.unwrap();
         assert_eq!((done.deleted, done.revision), (2_500, Revision(2_505)), "in three steps");
         store.put(key(7), "new").await.unwrap();
         let elsewhere = world.store(3).with_idempotency_key("clean up").unwrap();
-        assert_eq!(elsewhere.delete_range(KeyRange::prefix("k")).await.unwrap(), done);
-        let other = elsewhere.delete_range(KeyRange::prefix("o")).await;
+        assert_eq!(elsewhere.delete_range_in_steps(KeyRange::prefix("k")).await.unwrap(), done);
+        let other = elsewhere.delete_range_in_steps(KeyRange::prefix("o")).await;
         assert_eq!(other, Err(Error::IdempotencyMismatch));
 
         let rest = store.range(KeyRange::all()).delete().await.unwrap();
@@ -311,7 +311,7 @@ fn invalid_writes_are_rejected_without_effect() {
         let inner = Txn { when: vec![Compare::absent(vec![b'k'; 5_000])], ..Txn::default() };
         let (limit, got) = (4_096, 5_000);
         assert_eq!(commit(vec![Op::txn(inner)]).await, Error::TooLarge { what: "key", limit, got });
-        let (limit, got) = (1 << 20, (1 << 20) + 1);
+        let (limit, got) = (3 << 19, (3 << 19) + 1);
         let large = commit(vec![Op::put("k", vec![0; got])]).await;
         assert_eq!(large, Error::TooLarge { what: "value", limit, got });
         let many = (0..20_u8).map(|number| Op::put(vec![number], vec![0; limit])).collect();

@@ -4,7 +4,7 @@ use axon_core::config::{History, Origin};
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::{Metrics, Status};
-use axon_core::{Cluster, Config, Error, ErrorOutcome, Op};
+use axon_core::{Cluster, Config, Error, ErrorOutcome, Op, Revision};
 use axon_testkit::fill;
 use axon_testkit::{replicas, simulate, until};
 use std::collections::BTreeMap;
@@ -116,12 +116,12 @@ fn latest_only_keeps_no_history() {
             most = most.max(bytes.max().unwrap());
         }
         assert!(most < 400 << 10, "{most} bytes of 800 KiB");
-        until("nothing of the past is left", async || {
-            replicas.metrics().iter().all(|metrics| metrics.history_bytes == 0).then_some(())
+        until("only the last revision is left", async || {
+            replicas.metrics().iter().all(|metrics| metrics.swept_revision.0 == 801).then_some(())
         })
         .await;
         let metrics = replicas.converge().await;
-        assert_eq!(metrics.swept_revision.0, 801);
+        assert!(metrics.history_bytes < 2 << 10, "{metrics:?}");
     });
 }
 
@@ -141,7 +141,7 @@ fn history_ages_without_writes() {
             if metrics.iter().any(|one| one.compacted_revision.0 == 41) && gone == begun {
                 gone = runtime::now();
             }
-            metrics.iter().all(|one| one.history_bytes == 0).then_some(())
+            metrics.iter().all(|one| one.swept_revision.0 == 41).then_some(())
         })
         .await;
         assert!(gone.duration_since(begun) >= age, "never early");
@@ -208,8 +208,8 @@ fn a_repeated_transaction_with_compacted_reads_fails_but_was_applied() {
         })
         .await;
         let error = swap().await.unwrap_err();
-        let (revision, oldest) = (done.revision, done.revision);
-        assert_eq!(error, Error::ReadsCompacted { revision, oldest });
+        let cause = Box::new(Error::Compacted { requested: Revision(2), oldest: done.revision });
+        assert_eq!(error, Error::ResultLost { revision: done.revision, cause });
         assert_eq!(error.outcome(), ErrorOutcome::Unknown);
         assert_eq!(store.get("k").await.unwrap().unwrap().version, 2, "it was applied once");
     });

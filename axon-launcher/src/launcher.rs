@@ -16,7 +16,7 @@ use crate::supervisor::secret::{self, Shared};
 use axon_core::config::Secret;
 use axon_server::cli::args::access;
 use axon_server::cli::watched_file::WatchedFile;
-use axon_server::net::tls::{Certificates, Tls};
+use axon_server::net::tls::{Certificates, Tls, TlsVersion};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Launcher {
         let Shared { secret, own } = secret::share(&data, &manifest, access.token())?;
         let client = NodeClient::new(own.clone());
         client.trust(&secret);
-        let tls = Tls::new(&certificates(secret), None)?.without_http2();
+        let tls = Tls::new(&certificates(secret), None, TlsVersion::V1_3)?.without_http2();
         let events = EventLog::open(&data.root().join("events"))
             .map_err(|error| format!("cannot open the event log: {error}"))?;
         let has_token = access.token().is_some();

@@ -29,7 +29,7 @@ fn problem(answer: &Answer) -> String {
 }
 
 #[tokio::test]
-async fn only_liveness_and_readiness_need_no_token() {
+async fn only_health_and_version_need_no_token() {
     let options = Options { token: Token::new(TOKEN), ..Options::default() };
     let server = Server::with(options).await;
     let right = format!("Bearer {TOKEN}");
@@ -47,7 +47,8 @@ async fn only_liveness_and_readiness_need_no_token() {
         if path == "/v1/join" || path == "/v1/renew" {
             continue;
         }
-        let open = ["/livez", "/readyz", "/v1/login"].contains(&path.as_str());
+        let open =
+            ["/livez", "/readyz", "/health", "/version", "/v1/login"].contains(&path.as_str());
         for wrong in ["Bearer another-token-of-some-length", "Basic YWxhZGRpbjpzZXNhbWU="] {
             let headers = [("authorization", wrong)];
             let answer = server.client().await.call_with(method, &path, &headers, b"").await;
@@ -139,7 +140,7 @@ async fn a_node_requires_its_token_and_never_logs_it() {
     let (right, wrong) = (format!("Bearer {TOKEN}"), "Bearer a-token-of-another-length");
     let mut client = Client::to(server.api).await;
     for (shown, status) in [(right.as_str(), 200), (wrong, 401), (right.as_str(), 200)] {
-        let answer = client.call_with("GET", "/version", &[("authorization", shown)], b"").await;
+        let answer = client.call_with("GET", "/v1/status", &[("authorization", shown)], b"").await;
         assert_eq!(answer.status, status);
     }
     assert_eq!(client.call("GET", "/livez", "").await.status, 200);
@@ -352,7 +353,7 @@ async fn replaced_files_are_taken_up_without_a_restart() {
 
     let status = |token: &str| {
         let header = format!("authorization: Bearer {token}\r\n");
-        first.request_with("GET", "/version", &header, "", WAIT_MAX).map(|(status, _)| status)
+        first.request_with("GET", "/v1/status", &header, "", WAIT_MAX).map(|(status, _)| status)
     };
     for (file, old) in [("token", TOKEN), ("launcher-token", LAUNCHER_TOKEN)] {
         let new = format!("another-{file}-of-some-length");

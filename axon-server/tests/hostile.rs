@@ -4,7 +4,7 @@
 use axon_core::config::Secret;
 use axon_server::Options;
 use axon_server::net::Timeouts;
-use axon_server::net::tls::{Certificates, Tls};
+use axon_server::net::tls::{Certificates, Tls, TlsVersion};
 use axon_testkit::server::{Server, WAIT_MAX};
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,7 +142,7 @@ async fn rejects_deeply_nested_and_oversized_bodies() {
         .send(b"PUT /kv/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n")
         .await;
     let chunk = format!("100000\r\n{}\r\n", "x".repeat(1 << 20));
-    for _ in 0..8 {
+    for _ in 0..11 {
         client.send(chunk.as_bytes()).await;
     }
     client.answer(false).await.unwrap().is_problem(413, "too_large");
@@ -210,7 +210,7 @@ async fn slow_and_idle_connections_are_closed() {
 async fn broken_tls_handshakes_are_closed() {
     let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
     let certificates = Certificates::Cluster { secret, hosts: Vec::new() };
-    let tls = Some(Arc::new(Tls::new(&certificates, None).unwrap()));
+    let tls = Some(Arc::new(Tls::new(&certificates, None, TlsVersion::V1_3).unwrap()));
     let server = Server::with(Options { tls, ..short_timeouts() }).await;
     // TLS 1.2, with one cipher suite.
     let hello = [&[3, 3][..], &[7; 32], &[0, 0, 2, 0xc0, 0x2f, 1, 0]].concat();

@@ -3,7 +3,7 @@
 use axon_core::config::Secret;
 use axon_server::Options;
 use axon_server::net::Timeouts;
-use axon_server::net::tls::{Certificates, Tls, client_config};
+use axon_server::net::tls::{Certificates, Tls, TlsVersion, client_config};
 use axon_testkit::server::{Server, WAIT_MAX};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
@@ -128,7 +128,7 @@ async fn a_client_that_negotiates_http2_and_sends_nothing_is_disconnected() {
     // As a proxy offers them.
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let certificates = Certificates::Cluster { secret, hosts: Vec::new() };
-    let tls = Some(Arc::new(Tls::new(&certificates, None).unwrap()));
+    let tls = Some(Arc::new(Tls::new(&certificates, None, TlsVersion::V1_3).unwrap()));
     let timeouts = Timeouts { head: Duration::from_secs(1), ..Timeouts::default() };
     let server = Server::with(Options { tls, timeouts, ..Options::default() }).await;
     let mut client = crate::access::connect(server.address, config).await.unwrap();

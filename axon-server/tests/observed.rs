@@ -59,8 +59,11 @@ impl Page {
     #[track_caller]
     fn check(&self) {
         for (name, kind) in &self.types {
-            assert!(name.starts_with("axon_") || name.starts_with("process_"), "{name}");
-            assert_eq!(name.ends_with("_total"), kind == "counter", "{name} is a {kind}");
+            let (family, _) = name.split_once('_').unwrap();
+            assert!(["axon", "process", "etcd", "grpc"].contains(&family), "{name}");
+            // etcd has gauges with such names.
+            let is_total = name.ends_with("_total");
+            assert!(is_total == (kind == "counter") || family == "etcd", "{name} is a {kind}");
             for unit in ["_ms", "_micros", "_millis", "_kb", "_kib", "_mib", "_percent"] {
                 assert!(!name.contains(unit), "{name}: the units are seconds and bytes");
             }

@@ -113,11 +113,11 @@ async fn values_are_any_text_up_to_the_limit() {
     assert_eq!(client.call("PUT", "/kv/k", r#" {"value":"\u0061\/"} "#).await.status, 200);
     assert_eq!(client.call("GET", "/kv/k", "").await.json()["value"], "a/");
 
-    let too_long = "x".repeat((1 << 20) + 1);
+    let too_long = "x".repeat((3 << 19) + 1);
     let rejected = client.call("PUT", "/kv/k", &put(&too_long)).await;
     rejected.is_problem(413, "too_large");
-    assert_eq!(rejected.json()["details"]["limit"], 1 << 20);
-    let huge = "x".repeat(7 << 20);
+    assert_eq!(rejected.json()["details"]["limit"], 3 << 19);
+    let huge = "x".repeat(10 << 20);
     server.call("PUT", "/kv/k", &put(&huge)).await.is_problem(413, "too_large");
     let long_key = format!("/kv/{}", "k".repeat(4097));
     server.call("PUT", &long_key, &put("v")).await.is_problem(413, "too_large");

@@ -179,17 +179,15 @@ async fn a_watch_of_compacted_history_is_answered_410() {
     for number in 0..4 {
         store.put("k", number.to_string()).await.unwrap();
     }
-    let compacted = async {
-        while server.call("GET", "/v1/status", "").await.json()["compacted_revision"] != 5 {}
-    };
-    timeout(WAIT_MAX, compacted).await.unwrap();
+    let is_swept = || server.cluster.metrics().swept_revision.0 == 5;
+    axon_testkit::until("the history is swept", async || is_swept().then_some(())).await;
     let mut client = server.client().await;
-    let gone = client.call("GET", "/v1/watch?from=5", "").await;
+    let gone = client.call("GET", "/v1/watch?from=4", "").await;
     gone.is_problem(410, "compacted");
-    assert_eq!(gone.json()["details"], json!({"requested": 5, "oldest": 6}));
+    assert_eq!(gone.json()["details"], json!({"requested": 4, "oldest": 5}));
     let late = [("last-event-id", "3")];
     client.call_with("GET", "/v1/watch", &late, b"").await.is_problem(410, "compacted");
-    let (head, _) = client.open("/v1/watch?from=6", &[]).await;
+    let (head, _) = client.open("/v1/watch?from=5", &[]).await;
     assert_eq!(head.status, 200);
 }
 

@@ -2,16 +2,22 @@
 //!
 //! `make etcd-diff` does it at length: `AXON_ETCD_SEQUENCES` sets how many sequences of requests, `AXON_ETCD_SEED` the
 //! first seed. A difference prints the seed that repeats it.
+//!
+//! What is not drawn, or not compared, is marked with "Differs" or "Undefined", and listed in `docs/etcd.md`.
 
-use super::{Gateway, call, encoded};
+mod requests;
+
+use super::encoded;
 use axon_testkit::harness::ports;
 use axon_testkit::harness::process::Process;
-use axon_testkit::server::Client;
+use axon_testkit::server::{Client, Server};
 use axon_testkit::until;
+use requests::{ROLES, ROOT, Random, Scene, USERS};
 use serde_json::{Value, json};
-use std::env;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::Command;
+use std::{env, fmt};
 use tokio::net::TcpStream;
 
 const SEQUENCES: u64 = 50;
@@ -36,6 +42,7 @@ impl Etcd {
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(["--initial-cluster", &format!("default={peer}"), "--log-level", "error"]);
+        command.args(["--bcrypt-cost", "4"]);
         let process =
             Process::spawn("etcd", &mut command, &directory.path().join("etcd.log")).unwrap();
         until("etcd listens", async || TcpStream::connect(address).await.ok()).await;
@@ -43,166 +50,159 @@ impl Etcd {
     }
 }
 
-/// Random numbers (xorshift).
-struct Random(u64);
+/// A server, and the tokens of its users.
+struct Side {
+    address: SocketAddr,
+    client: Client,
+    tokens: BTreeMap<&'static str, String>,
+}
 
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % limit
-    }
-
-    fn one_in(&mut self, count: u64) -> bool {
-        self.below(count) == 0
-    }
-
-    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len() as u64) as usize]
-    }
-
-    fn key(&mut self) -> String {
-        encoded(self.pick(&["a", "b", "ba", "b\0", "c", "d"]))
-    }
-
-    /// The end of a range; mostly none.
-    fn end(&mut self) -> String {
-        encoded(self.pick(&["", "", "", "\0", "b", "c", "e"]))
-    }
-
-    fn value(&mut self) -> String {
-        encoded(self.pick(&["", "x", "y", "long"]))
-    }
-
-    /// 0, or a revision close to `now`.
-    fn revision(&mut self, now: u64) -> u64 {
-        if self.one_in(2) { 0 } else { (now + 2).saturating_sub(self.below(8)).max(1) }
-    }
-
-    fn range(&mut self, now: Option<u64>) -> Value {
-        let mut request = json!({
-            "key": self.key(), "range_end": self.end(), "limit": self.pick(&[0, 0, 1, 2]),
-            "sort_order": self.below(3), "sort_target": self.below(5),
-            "keys_only": self.one_in(4), "count_only": self.one_in(6),
-        });
-        if let Some(now) = now {
-            request["revision"] = self.revision(now).into();
-            let limit = self.pick(&["min_mod_revision", "max_create_revision", "max_mod_revision"]);
-            request[limit] = self.revision(now).into();
+impl Side {
+    /// Creates the users and roles, and enables them.
+    async fn prepare(address: SocketAddr) -> Self {
+        let mut side = Self { address, client: Client::to(address).await, tokens: BTreeMap::new() };
+        let users = || USERS.into_iter().chain([ROOT]);
+        let sign_in = |name| json!({"name": name, "password": "a password"});
+        let roles =
+            ROLES.into_iter().chain([ROOT]).map(|name| ("auth/role/add", json!({"name": name})));
+        let root = ("auth/user/grant", json!({"user": ROOT, "role": ROOT}));
+        // Differs: etcd accepts a compaction of revision 0 before the first other one.
+        let last = [root, ("kv/compaction", json!({"revision": 1})), ("auth/enable", json!({}))];
+        for (method, request) in
+            users().map(|name| ("auth/user/add", sign_in(name))).chain(roles).chain(last)
+        {
+            let answer = side.call(ROOT, method, &request).await;
+            assert!(answer["code"].is_null(), "{method}: {answer}");
         }
-        request
-    }
-
-    fn put(&mut self) -> Value {
-        let mut request = json!({"key": self.key(), "prev_kv": self.one_in(2)});
-        match self.below(8) {
-            0 => request["ignore_value"] = true.into(),
-            1 => request["ignore_lease"] = true.into(),
-            2 | 3 => request["lease"] = (1 + self.below(3)).into(),
-            _ => {}
+        for user in users() {
+            let answer = side.call(user, "auth/authenticate", &sign_in(user)).await;
+            side.tokens.insert(user, answer["token"].as_str().unwrap().into());
         }
-        if request.get("ignore_value").is_none() || self.one_in(8) {
-            request["value"] = self.value().into();
-        }
-        request
+        side
     }
 
-    fn delete(&mut self) -> Value {
-        json!({"key": self.key(), "range_end": self.end(), "prev_kv": self.one_in(2)})
+    async fn call(&mut self, user: &str, method: &str, request: &Value) -> Value {
+        let headers =
+            Vec::from_iter(self.tokens.get(user).map(|token| ("authorization", &**token)));
+        let (path, body) = (format!("/v3/{method}"), request.to_string());
+        normalised(self.client.call_with("POST", &path, &headers, body.as_bytes()).await.json())
     }
 
-    fn compare(&mut self, now: u64) -> Value {
-        let mut compare =
-            json!({"key": self.key(), "result": self.below(4), "range_end": self.end()});
-        let number = self.pick(&[0, 0, 1, 2, now.saturating_sub(1), now]);
-        let (target, name) = self.pick(&[
-            ("VERSION", "version"),
-            ("CREATE", "create_revision"),
-            ("MOD", "mod_revision"),
-            ("LEASE", "lease"),
-            ("VALUE", "value"),
-        ]);
-        compare["target"] = target.into();
-        compare[name] = if name == "value" { self.value().into() } else { number.into() };
-        compare
-    }
-
-    fn txn(&mut self, now: u64, depth: u64) -> Value {
-        let compares: Vec<_> = (0..self.below(3)).map(|_| self.compare(now)).collect();
-        let mut branch = || -> Vec<Value> {
-            let mut ops: Vec<_> = (0..self.below(4))
-                .map(|_| match self.below(4) {
-                    0 => json!({"request_range": self.range(None)}),
-                    1 => {
-                        let mut delete = self.delete();
-                        // With such an end, etcd does not notice that a key is stored, too.
-                        if delete["range_end"] == encoded("\0") {
-                            delete["range_end"] = "".into();
-                        }
-                        json!({"request_delete_range": delete})
-                    }
-                    _ => json!({"request_put": self.put()}),
-                })
-                .collect();
-            // etcd misses a key that one nested transaction stores and another one removes.
-            if depth > 0 && self.one_in(3) {
-                ops.push(json!({"request_txn": self.txn(now, depth - 1)}));
+    /// Returns the events of a watch up to revision `now`, or the compacted revision that cancels it.
+    async fn events(&self, watch: &Value, now: u64) -> Result<Vec<Value>, Value> {
+        let (client, body) =
+            (Client::to(self.address).await, json!({"create_request": watch}).to_string());
+        let headers = [("authorization", &*self.tokens[ROOT])];
+        let (_, mut stream) = client.open_with("POST", "/v3/watch", &headers, &body).await;
+        let mut events = Vec::<Value>::new();
+        while events.last().is_none_or(|last| number(&last["kv"]["mod_revision"]) < Some(now)) {
+            let mut response = stream.document().await.expect("the watch goes on")["result"].take();
+            if response["canceled"] == true {
+                return Err(response["compact_revision"].take());
             }
-            ops
-        };
-        let (success, failure) = (branch(), branch());
-        json!({"compare": compares, "success": success, "failure": failure})
-    }
-
-    fn request(&mut self, now: u64) -> (&'static str, Value) {
-        let lease = json!({"ID": 1 + self.below(3)});
-        match self.below(30) {
-            0 => ("kv/compaction", json!({"revision": self.revision(now).max(2)})),
-            1 | 2 => ("lease/grant", json!({"ID": lease["ID"], "TTL": 10_000})),
-            3 => ("lease/revoke", lease),
-            4 => ("lease/timetolive", json!({"ID": lease["ID"], "keys": true})),
-            5..10 => ("kv/range", self.range(Some(now))),
-            10..13 => ("kv/deleterange", self.delete()),
-            13..20 => ("kv/put", self.put()),
-            _ => ("kv/txn", self.txn(now, 2)),
+            events
+                .extend(response["events"].as_array_mut().map(std::mem::take).unwrap_or_default());
         }
+        Ok(events)
     }
 }
 
-/// Removes what may differ.
+fn number(text: &Value) -> Option<u64> {
+    text.as_str()?.parse().ok()
+}
+
+/// Removes what is not part of the store's behaviour.
 fn normalised(mut answer: Value) -> Value {
+    // What a server says about itself.
+    if let Some(header) = answer.get_mut("header").and_then(Value::as_object_mut) {
+        header.retain(|name, _| name == "revision");
+    }
+    // The time that is left.
     if answer.get("grantedTTL").is_some() {
         answer["TTL"].take();
     }
-    // They have no order.
+    // Undefined: the order of the keys of a lease.
     if let Some(keys) = answer.get_mut("keys").and_then(Value::as_array_mut) {
         keys.sort_by_key(Value::to_string);
-    }
-    // One of etcd's two fields with the same text.
-    if let Some(answer) = answer.as_object_mut() {
-        answer.remove("error");
     }
     answer
 }
 
-/// Reads the events from revision `from` to `now`, in key order within a revision.
-async fn events(address: SocketAddr, from: u64, now: u64) -> Vec<Value> {
-    let create = json!({"key": encoded("\0"), "range_end": encoded("\0"), "start_revision": from, "prev_kv": true});
-    let body = json!({"create_request": create}).to_string();
-    let (_, mut stream) =
-        Client::to(address).await.open_with("POST", "/v3/watch", &[], &body).await;
-    let (mut events, mut last) = (Vec::new(), 0);
-    while last < now {
-        let response = stream.document().await.expect("the watch goes on")["result"].take();
-        assert_ne!(response["canceled"], true, "{response}");
-        for event in response["events"].as_array().into_iter().flatten() {
-            last = event["kv"]["mod_revision"].as_str().unwrap().parse().unwrap();
-            events.push((last, event["kv"]["key"].to_string(), event.clone()));
+/// Both servers, in the same state.
+struct Comparison {
+    etcd: Side,
+    axon: Side,
+    now: u64,
+    compacted: u64,
+    /// How to repeat the current sequence.
+    context: String,
+}
+
+impl Comparison {
+    async fn call(&mut self, user: &str, method: &str, request: &Value) {
+        let (expected, found) = tokio::join!(
+            self.etcd.call(user, method, request),
+            self.axon.call(user, method, request)
+        );
+        self.compare(&found, &expected, format_args!("{user}: {method} {request}"));
+        if let Some(revision) = number(&expected["header"]["revision"]) {
+            self.now = revision;
+            if method == "kv/compaction" {
+                self.compacted = request["revision"].as_u64().unwrap();
+            }
         }
     }
-    events.sort_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
-    events.into_iter().map(|(_, _, event)| event).collect()
+
+    #[track_caller]
+    fn compare(&self, found: &Value, expected: &Value, what: fmt::Arguments<'_>) {
+        if found != expected {
+            let [found, expected] = [found, expected].map(Value::to_string);
+            panic!("{}, {what}\naxon: {found:.3000}\netcd: {expected:.3000}", self.context);
+        }
+    }
+
+    async fn sequence(&mut self, mut random: Random) {
+        if let Scene::Large { keys, bytes } = random.scene {
+            let put = |key: &usize| {
+                let value = format!("{}.{}", key.reverse_bits(), ".".repeat(bytes));
+                json!({"request_put": {"key": encoded(format!("l/{key}")), "value": encoded(value)}})
+            };
+            for keys in (0..keys).collect::<Vec<_>>().chunks((1_000_000 / bytes).min(128)) {
+                self.call(
+                    ROOT,
+                    "kv/txn",
+                    &json!({"success": keys.iter().map(put).collect::<Vec<_>>()}),
+                )
+                .await;
+            }
+        }
+        let begin = self.now;
+        for _ in 0..REQUESTS {
+            let (user, method, request) = random.request(self.now);
+            self.call(user, method, &request).await;
+        }
+        if let Scene::Large { .. } = random.scene {
+            let all = json!({"key": encoded("l/"), "range_end": encoded("l0"), "prev_kv": true});
+            self.call(ROOT, "kv/deleterange", &all).await;
+        }
+        // Every watch ends with these events. The next one may start with them, and then gets no large revision again.
+        self.call(ROOT, "kv/put", &json!({"key": encoded("d")})).await;
+        self.call(ROOT, "kv/put", &json!({"key": encoded("d")})).await;
+        let watch = random.watch(begin.max(self.compacted));
+        let (expected, mut found) =
+            tokio::join!(self.etcd.events(&watch, self.now), self.axon.events(&watch, self.now));
+        // Differs: etcd before 3.5.16 loses the deletes of the compacted revision.
+        let is_lost = |event: &Value| {
+            event["type"] == "DELETE"
+                && number(&event["kv"]["mod_revision"]) == Some(self.compacted)
+        };
+        if let (Ok(found), Ok(expected)) = (&mut found, &expected)
+            && !expected.iter().any(is_lost)
+        {
+            found.retain(|event| !is_lost(event));
+        }
+        self.compare(&json!(found), &json!(expected), format_args!("watch {watch}"));
+    }
 }
 
 #[tokio::test]
@@ -211,33 +211,12 @@ async fn answers_are_those_of_etcd() {
     let number = |name: &str| env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
     let sequences = number("AXON_ETCD_SEQUENCES").unwrap_or(SEQUENCES);
     let first = number("AXON_ETCD_SEED").unwrap_or(1);
-    let etcd = Etcd::start().await;
-    let mut axon = Gateway::start().await;
-    let mut client = Client::to(etcd.address).await;
-    let (mut now, mut compacted) = (1, 1);
+    let (real, own) = tokio::join!(Etcd::start(), Server::start());
+    let (etcd, axon) = tokio::join!(Side::prepare(real.address), Side::prepare(own.address));
+    let mut comparison = Comparison { etcd, axon, now: 1, compacted: 1, context: String::new() };
     for seed in first..first + sequences {
-        let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-        let begin = now;
-        for _ in 0..REQUESTS {
-            let (method, request) = random.request(now);
-            let expected = normalised(call(&mut client, method, &request).await);
-            let found = normalised(axon.call(method, request.clone()).await);
-            assert_eq!(
-                found, expected,
-                "AXON_ETCD_SEED={first}, sequence {seed}: {method} {request}"
-            );
-            let revision = expected["header"]["revision"].as_str();
-            now = revision.map_or(now, |revision| revision.parse().unwrap());
-            if method == "kv/compaction" && revision.is_some() {
-                compacted = request["revision"].as_u64().unwrap();
-            }
-        }
-        let from = begin.max(compacted) + 1;
-        if now >= from {
-            let expected = events(etcd.address, from, now).await;
-            let found = events(axon.server.address, from, now).await;
-            assert_eq!(found, expected, "AXON_ETCD_SEED={first}, sequence {seed}: events");
-        }
+        comparison.context = format!("AXON_ETCD_SEED={first}, sequence {seed}");
+        comparison.sequence(Random::new(seed)).await;
     }
     println!("{sequences} sequences from seed {first}: no difference");
 }

@@ -11,4 +11,4 @@ mod etcdctl;
 mod import;
 mod kubernetes;
 
-use axon_testkit::gateway::{Gateway, call, encoded, keys};
+use axon_testkit::gateway::{call, encoded, keys};

@@ -35,9 +35,9 @@ pub const TOKENS_MAX: usize = 20_000;
 /// The most roles of a user.
 pub const ROLES_OF_USER_MAX: usize = 32;
 /// The most permissions of a role.
-pub const PERMISSIONS_MAX: usize = 64;
+pub const PERMISSIONS_MAX: usize = 4096;
 /// The most bytes in the keys of a role's permissions.
-pub const PERMISSION_BYTES_MAX: usize = 64 << 10;
+pub const PERMISSION_BYTES_MAX: usize = 512 << 10;
 /// The most tokens of a user, without sessions and previous ones.
 pub const TOKENS_OF_USER_MAX: usize = 64;
 /// The most sessions of a user; a further one ends the oldest. Each client of etcd has a session of its own.

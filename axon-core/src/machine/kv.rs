@@ -1,11 +1,11 @@
 //! Edits of keys: the key space, its history and its changes.
 //!
-//! A command collects its changes as [`KeyEdit`]s, of different keys and in key order, and [`commit`]s
+//! A command collects its changes as [`KeyEdit`]s, of different keys, and [`commit`]s
 //! them together. Until then it can still be aborted.
 //!
 //! * Only [`commit`] adds to these spaces. It increments the revision by one, however many keys change.
 //! * `kv` holds the current version of each key.
-//! * `changes` has one row a revision, with its keys in order, and no gaps above the swept revision.
+//! * `changes` has one row a revision, with its keys in the order of the edits, and no gaps above the swept revision.
 //! * A superseded version is in one of two places. Most small ones are inlined in the row of `changes` that superseded
 //!   them, which an engine appends. The others are in `history` with the tombstones, in key order, where each row
 //!   costs an engine a page.
@@ -15,7 +15,6 @@
 use super::rows::{self, Kind, Version};
 use super::{Batch, Metadata, ReadRows, corrupt, leases};
 use crate::storage::{Result, Space};
-use crate::txn::RANGE_BYTES_MAX;
 use crate::types::{KeyRange, LeaseId, Revision};
 use bytes::Bytes;
 
@@ -27,6 +26,11 @@ pub const CHAIN_MAX: u64 = 8;
 const INLINED_BYTES_MAX: usize = 2 << 10;
 /// The most keys of a revision that inlines versions: a read of one of them reads all.
 const INLINED_KEYS_MAX: usize = 8;
+
+/// The most keys that one step of a removal in steps takes.
+pub const STEP_KEYS_MAX: u64 = 10_000;
+/// The most bytes of keys and rows that it takes, after the first key.
+pub const STEP_BYTES_MAX: usize = 16 << 20;
 
 /// The current version of a key, as a row and decoded.
 pub struct Current {
@@ -166,12 +170,12 @@ pub fn removals<'a>(
 }
 
 /// Takes the first of `removals`: at most `keys_max`, and after the first one none that would exceed
-/// [`RANGE_BYTES_MAX`]. Returns whether there are more.
+/// [`STEP_BYTES_MAX`]. Returns whether there are more.
 pub fn step(
     removals: impl Iterator<Item = Result<KeyEdit>>,
     keys_max: u64,
 ) -> Result<(Vec<KeyEdit>, bool)> {
-    let (mut edits, mut bytes_left) = (Vec::new(), RANGE_BYTES_MAX);
+    let (mut edits, mut bytes_left) = (Vec::new(), STEP_BYTES_MAX);
     for edit in removals {
         let edit = edit?;
         let bytes = edit.bytes_before();

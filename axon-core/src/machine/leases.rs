@@ -12,7 +12,7 @@
 use super::rows::{Reader, put_varint};
 use super::{Batch, Metadata, ReadRows, corrupt};
 use crate::storage::{Result, Space};
-use crate::types::{LeaseId, LogIndex};
+use crate::types::{KeyRange, LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::ops::Bound;
 use xxhash_rust::xxh3::xxh3_64;
@@ -75,8 +75,10 @@ pub fn lease_of(row_key: &[u8]) -> Option<LeaseId> {
 /// Returns the bounds of the rows of all leases after `after`.
 #[must_use]
 pub fn rows_after(after: Option<LeaseId>) -> (Bytes, Bytes) {
-    let first = LeaseId(after.map_or(0, |after| after.0 + 1));
-    (row_key(first), Bytes::from_static(&[LEASED_KEY]))
+    (
+        after.map_or(Bytes::from_static(ROWS_FROM), |after| prefixed(LEASE, after, &[0])),
+        Bytes::from_static(&[LEASED_KEY]),
+    )
 }
 
 /// Returns the bounds of the rows of the keys of `lease` after `after`.
@@ -86,7 +88,7 @@ pub fn key_rows_after(lease: LeaseId, after: Option<&[u8]>) -> (Bound<Bytes>, Bo
         Some(key) => Bound::Excluded(prefixed(LEASED_KEY, lease, key)),
         None => Bound::Included(prefixed(LEASED_KEY, lease, &[])),
     };
-    (start, Bound::Excluded(prefixed(LEASED_KEY, LeaseId(lease.0 + 1), &[])))
+    (start, KeyRange::prefix(prefixed(LEASED_KEY, lease, &[])).end)
 }
 
 /// Returns the key in the key of such a row.

@@ -15,6 +15,7 @@
 pub mod access;
 pub mod clock;
 pub mod commands;
+pub mod deletions;
 mod invariants;
 pub mod kv;
 pub mod leases;
@@ -31,6 +32,7 @@ use crate::storage::{Result, Row, Space};
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
 use bytes::{Bytes, BytesMut};
 use clock::{ClusterTime, Stamp};
+use deletions::Deletions;
 use invariants::Before;
 use nodes::Joiners;
 use revision_times::RevisionTimes;
@@ -117,8 +119,11 @@ impl Batch {
 pub struct Metadata {
     /// The store's revision.
     pub revision: Revision,
-    /// History up to this revision can no longer be read.
+    /// The store can no longer be read at earlier revisions.
     pub compacted_revision: Revision,
+    /// The last compaction that a client has requested, or a restore has made; 0 if there was none. No watch starts
+    /// before it.
+    pub requested_compaction: Revision,
     /// Cluster time.
     pub clock: ClusterTime,
     /// The time of the next revision: the highest wall clock in the log, in milliseconds since 1970.
@@ -127,10 +132,12 @@ pub struct Metadata {
     pub cluster_id: Option<ClusterId>,
     /// The highest node id handed out.
     pub last_node_id: NodeId,
-    /// The rows of history up to this revision are deleted; at most the compacted revision.
+    /// The versions that were superseded up to this revision are deleted; at most the compacted revision.
     pub swept_revision: Revision,
-    /// The time of the swept revision, whose row is deleted.
+    /// The time of the swept revision, which has no row after a restore.
     pub swept_millis: u64,
+    /// The keys that were deleted up to the swept revision.
+    pub deletions: Deletions,
     /// The number of the oldest stored idempotency key.
     pub idempotency_first: u64,
     /// The number of the next idempotency key.
@@ -151,12 +158,14 @@ impl Default for Metadata {
         Self {
             revision: Revision::INITIAL,
             compacted_revision: Revision::INITIAL,
+            requested_compaction: Revision(0),
             clock: ClusterTime::default(),
             wall_millis: 0,
             cluster_id: None,
             last_node_id: NodeId::default(),
             swept_revision: Revision::INITIAL,
             swept_millis: 0,
+            deletions: Deletions::default(),
             idempotency_first: 0,
             idempotency_next: 0,
             revision_times: RevisionTimes::default(),
@@ -188,6 +197,8 @@ impl Metadata {
         put_varint(&mut out, self.leased_keys);
         put_varint(&mut out, self.wall_millis);
         put_varint(&mut out, self.swept_millis);
+        put_varint(&mut out, self.requested_compaction.0);
+        self.deletions.encode(&mut out);
         if let Some(ClusterId(id)) = self.cluster_id {
             out.extend_from_slice(&id.to_be_bytes());
         }
@@ -210,6 +221,8 @@ impl Metadata {
             leased_keys: reader.varint()?,
             wall_millis: reader.varint()?,
             swept_millis: reader.varint()?,
+            requested_compaction: Revision(reader.varint()?),
+            deletions: Deletions::decode(&mut reader)?,
             cluster_id: None,
         };
         if reader.remaining() > 0 {
@@ -296,10 +309,22 @@ impl StateMachine {
         stamp: Stamp,
         command: Option<&[u8]>,
     ) -> Result<Outcome> {
+        let command = command.map(|command| decode(index, command)).transpose()?;
+        self.apply_decoded(rows, batch, index, stamp, command)
+    }
+
+    /// Like [`apply`](Self::apply), for the result of [`decode`].
+    pub(crate) fn apply_decoded(
+        &mut self,
+        rows: &impl ReadRows,
+        batch: &mut Batch,
+        index: LogIndex,
+        stamp: Stamp,
+        command: Option<LoggedCommand>,
+    ) -> Result<Outcome> {
         self.metadata.clock.advance(stamp.cluster_millis);
         self.metadata.wall_millis = self.metadata.wall_millis.max(stamp.wall_millis);
-        let Some(command) = command else { return Ok(Outcome::Done) };
-        let LoggedCommand { request, command } = decode(index, command)?;
+        let Some(LoggedCommand { request, command }) = command else { return Ok(Outcome::Done) };
         let now = self.metadata.clock;
         // Even if the command changes nothing, so that the last revision of an idle store gets a time, too.
         self.metadata.revision_times.record(now, self.metadata.revision);
@@ -336,7 +361,7 @@ impl StateMachine {
 
 /// Decodes a command. The log has verified its bytes, so that one that cannot be decoded is newer than
 /// this Axon. To skip it would make this replica differ from its peers.
-fn decode(index: LogIndex, command: &[u8]) -> Result<LoggedCommand> {
+pub(crate) fn decode(index: LogIndex, command: &[u8]) -> Result<LoggedCommand> {
     codec::decode(command).map_err(|error| {
         let reason = "this version of Axon does not know the command: start a newer version";
         StorageError::mismatch(format!("log entry {index}"), format!("{reason} ({error})"))

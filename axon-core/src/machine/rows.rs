@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | kv | the key | version row: `1`, create, mod - create, version, lease or 0 (varints), value |
 //! | history | escaped key, mod revision (big endian) | the version row, or only `1` for a tombstone |
-//! | changes | revision (big endian) | `1`, milliseconds since 1970 (varint), the user's name after its length (varint; 0 if unknown); then for each key, in order: kind, revision it superseded or 0, length (varints), key; kind `3` is a put, followed by length (varint) and row of the version that it superseded |
+//! | changes | revision (big endian) | `1`, milliseconds since 1970 (varint), the user's name after its length (varint; 0 if unknown); then for each key: kind, revision it superseded or 0, length (varints), key; kind `3` is a put, followed by length (varint) and row of the version that it superseded |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
 //! | sessions | `fb`, kind, name | see [`access`](super::access) |
 //! | sessions | `fc`, lease; `fd`, lease (big endian), key | see [`leases`](super::leases) |

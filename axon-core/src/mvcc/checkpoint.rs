@@ -214,7 +214,7 @@ impl CheckpointJob {
             Ok(base) => {
                 obsolete = Some(std::mem::replace(&mut core.moment.base, Arc::new(base)));
                 core.moment.frozen = None;
-                inner.publish(&core);
+                inner.publish(&mut core);
                 lock(&inner.checkpoint_micros).record(micros);
             }
             // Keep the frozen overlay: reads stay correct until the replica has halted.

@@ -43,9 +43,9 @@ use crate::config::Config;
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Comparison, Outcome, packed};
-use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, leases};
+use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, decode, leases};
 use crate::runtime::histogram::Histogram;
-use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue};
+use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue, lock};
 use crate::storage::{Result, Space, StateStore, StateView};
 use crate::types::{LeaseId, LogIndex};
 use bytes::Bytes;
@@ -101,8 +101,8 @@ struct Core {
     moment: Moment,
     /// The comparison of hashes in this batch.
     comparison: Option<Comparison>,
-    /// The latest changes of leases; `None` if nobody follows them.
-    lease_changes: Option<Vec<LeaseChange>>,
+    /// The changes of leases in this batch.
+    lease_changes: Vec<LeaseChange>,
     /// When the first entry after the last freeze was applied.
     dirty_since: Option<Instant>,
     running: Option<CheckpointPhase>,
@@ -129,7 +129,7 @@ impl Core {
             batch: Batch::default(),
             hasher: RowHasher::default(),
             comparison: None,
-            lease_changes: None,
+            lease_changes: Vec::new(),
             dirty_since: None,
             running: None,
             installing: false,
@@ -154,12 +154,22 @@ impl Core {
         let blank = command.is_none().then_some(None);
         let mut notes_hash = false;
         for (position, command) in commands.chain(blank).enumerate() {
-            let Self { machine, batch, moment, .. } = self;
-            let rows = moment.layers();
-            batch.position = position;
-            outcomes.push(machine.apply(&rows, batch, *index, *stamp, command)?);
-            assert!(batch.author.is_none(), "the author of a command is kept for the next one");
-            self.take_changes();
+            let command = command.map(|command| decode(*index, command)).transpose()?;
+            let is_long = command.as_ref().is_some_and(|logged| logged.command.may_take_long());
+            let apply = || {
+                let Self { machine, batch, moment, .. } = self;
+                batch.position = position;
+                let outcome =
+                    machine.apply_decoded(&moment.layers(), batch, *index, *stamp, command);
+                self.take_changes();
+                outcome
+            };
+            // Heartbeats must go on meanwhile.
+            outcomes.push(if is_long { runtime::block_in_place(apply) } else { apply() }?);
+            assert!(
+                self.batch.author.is_none(),
+                "the author of a command is kept for the next one"
+            );
             match self.batch.hash_request.take() {
                 Some(HashRequest::Note) => notes_hash = true,
                 Some(HashRequest::Compare(comparison)) => self.comparison = Some(comparison),
@@ -222,15 +232,13 @@ impl Core {
                 moment.totals.add(hasher, space, key, new);
             }
             if space == Space::Sessions
-                && let Some(changes) = lease_changes
                 && let Some(lease) = leases::lease_of(key)
             {
-                changes.push((lease, new.clone()));
+                lease_changes.push((lease, new.clone()));
             }
             moment.sequence += 1;
             moment.active.insert(change, moment.sequence);
         }
-        lease_changes.take_if(|changes| changes.len() > LEASE_CHANGES_MAX);
     }
 }
 
@@ -240,6 +248,8 @@ pub(crate) struct SharedState {
     config: Arc<Config>,
     core: Mutex<Core>,
     published: RwLock<Arc<Moment>>,
+    /// The published changes of leases; `None` if nobody follows them. Not in `core`, which a long command holds.
+    lease_changes: Mutex<Option<Vec<LeaseChange>>>,
     faults: FaultLatch,
     applied: Sender<LogIndex>,
     access: Sender<Arc<Access>>,
@@ -265,7 +275,7 @@ impl SharedState {
         })
     }
 
-    fn publish(&self, core: &Core) {
+    fn publish(&self, core: &mut Core) {
         // First, so that nobody reads data that came with a user, and still believes that there is none.
         let access = &core.machine.access;
         self.access.send_if_modified(|known| {
@@ -276,9 +286,15 @@ impl SharedState {
             is_new
         });
         let moment = Arc::new(core.moment.clone());
+        let mut followed = lock(&self.lease_changes);
+        let changes = std::mem::take(&mut core.lease_changes);
+        if let Some(followed) = &mut *followed {
+            followed.extend(changes);
+        }
+        followed.take_if(|changes| changes.len() > LEASE_CHANGES_MAX);
         let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
         let former = std::mem::replace(&mut *published, moment);
-        drop(published);
+        drop((published, followed));
         drop(former);
     }
 
@@ -328,6 +344,7 @@ impl State {
             store,
             config,
             published: RwLock::new(Arc::new(core.moment.clone())),
+            lease_changes: Mutex::default(),
             faults: FaultLatch::default(),
             applied: Sender::new(core.moment.position.index),
             access: Sender::new(core.machine.access.clone()),
@@ -366,7 +383,7 @@ impl State {
         let outcomes = runtime::catch_panic("the state machine", || core.apply(entries, position))
             .inspect_err(|error| inner.faults.latch(error))?;
         core.dirty_since.get_or_insert_with(runtime::now);
-        inner.publish(&core);
+        inner.publish(&mut core);
         if let Some(comparison) = core.comparison.take() {
             inner.compared.send_replace(Some(comparison));
         }
@@ -418,7 +435,8 @@ impl State {
         .inspect_err(|error| inner.faults.latch(error))?;
         let mut core = inner.core();
         *core = loaded;
-        inner.publish(&core);
+        inner.publish(&mut core);
+        *lock(&inner.lease_changes) = None;
         inner.applied.send_replace(core.moment.position.index);
         drop(core);
         inner.ticks.send_replace(());

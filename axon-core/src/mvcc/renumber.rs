@@ -42,7 +42,7 @@ impl Summary {
         let all_certain = metadata.revision <= certain;
         let first = first_revision(metadata.revision);
         metadata.revision = first;
-        Compact::raise(metadata, first);
+        Compact { upto: first, is_requested: true }.raise(metadata);
         metadata.swept_revision = first;
         metadata.wall_millis = runtime::wall_clock_millis();
         metadata.swept_millis = metadata.wall_millis;

@@ -18,7 +18,7 @@ use crate::machine::rows::{self, Header, KeyChange};
 use crate::machine::{Metadata, corrupt};
 use crate::runtime::{FaultLatch, lock};
 use crate::storage::{Result, Row, Space};
-use crate::types::{KeyValue, LogIndex, NodeId, Revision};
+use crate::types::{KeyRange, KeyValue, LogIndex, NodeId, Revision};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -80,7 +80,12 @@ impl View {
         self.moment.metadata.compacted_revision
     }
 
-    /// Returns the revision up to which the rows of the history are deleted.
+    /// Returns the revision before which no watch can start.
+    pub fn requested_compaction(&self) -> Revision {
+        self.moment.metadata.requested_compaction
+    }
+
+    /// Returns the revision up to which superseded versions are deleted.
     pub fn swept_revision(&self) -> Revision {
         self.moment.metadata.swept_revision
     }
@@ -105,13 +110,13 @@ impl View {
             .inspect_err(|error| self.faults.latch(error))
     }
 
-    /// Reads the changes of each revision in order, from `from` or the first one that is not swept. A
+    /// Reads the changes of each revision in order, from `from` or the first one that still has them. A
     /// missing revision is a fault.
     pub fn changes(
         &self,
         from: Revision,
     ) -> Result<impl Iterator<Item = Result<(Revision, Vec<KeyChange>)>> + Send + '_> {
-        let mut due = from.max(self.swept_revision().next());
+        let mut due = self.first_changes(from)?;
         let start = rows::number_key(due.0);
         let mut rows = self.rows(Space::Changes, Bound::Included(&start), Bound::Unbounded)?;
         Ok(std::iter::from_fn(move || {
@@ -130,13 +135,46 @@ impl View {
         }))
     }
 
+    /// Returns the first revision from `from` on whose changes are stored, or will be.
+    fn first_changes(&self, from: Revision) -> Result<Revision> {
+        let swept = self.swept_revision();
+        if from > swept {
+            return Ok(from);
+        }
+        // The first revision of an empty or a restored store has no changes.
+        let row = self.row(Space::Changes, &rows::number_key(swept.0))?;
+        Ok(if row.is_some() { swept } else { swept.next() })
+    }
+
+    /// Returns the first revision that a watch of `range` must read to get every change from `from` on; `None` if a
+    /// change may be lost. Reads the whole range if `from` is swept.
+    pub fn resume_watch(&self, range: &KeyRange, from: Revision) -> Result<Option<Revision>> {
+        let swept = self.swept_revision();
+        if from < self.requested_compaction().max(Revision::INITIAL) {
+            return Ok(None);
+        }
+        if from >= swept {
+            return self.first_changes(from).map(Some);
+        }
+        let mut is_old_key = false;
+        for found in self.walk(range, swept, false)? {
+            let (key, Some(version)) = found? else { continue };
+            if version.mod_revision >= from {
+                return Ok(None);
+            }
+            is_old_key = *range == KeyRange::key(key);
+        }
+        let is_unchanged = is_old_key || !self.moment.metadata.deletions.any_since(range, from);
+        Ok(is_unchanged.then(|| swept.next()))
+    }
+
     /// Returns when and by whom `revision` was made; `None` if that is not stored any more.
     pub fn header(&self, revision: Revision) -> Result<Option<Header>> {
-        if revision == self.swept_revision() {
+        let row = self.row(Space::Changes, &rows::number_key(revision.0))?;
+        if row.is_none() && revision == self.swept_revision() {
             let millis = self.moment.metadata.swept_millis;
             return Ok((revision > Revision::INITIAL).then_some(Header { millis, author: None }));
         }
-        let row = self.row(Space::Changes, &rows::number_key(revision.0))?;
         let header = row.map(|row| rows::header(&row)).transpose();
         header.inspect_err(|error| self.faults.latch(error))
     }
@@ -296,21 +334,21 @@ impl StateReader {
 
     /// Starts to collect the changes of leases, and returns a view of the state before them.
     pub(crate) fn follow_leases(&self) -> View {
-        let mut core = self.inner.core();
-        core.lease_changes = Some(Vec::new());
-        // Apply publishes its changes before it releases the lock.
+        let mut changes = lock(&self.inner.lease_changes);
+        *changes = Some(Vec::new());
+        // Views are published under this lock.
         self.view()
     }
 
     /// Stops collecting the changes of leases.
     pub(crate) fn unfollow_leases(&self) {
-        self.inner.core().lease_changes = None;
+        *lock(&self.inner.lease_changes) = None;
     }
 
     /// Returns the changes of leases since the last call. `None`: some are lost, call
     /// [`follow_leases`](Self::follow_leases) again.
     pub(crate) fn take_lease_changes(&self) -> Option<Vec<LeaseChange>> {
-        self.inner.core().lease_changes.as_mut().map(std::mem::take)
+        lock(&self.inner.lease_changes).as_mut().map(std::mem::take)
     }
 
     /// Returns the metrics.

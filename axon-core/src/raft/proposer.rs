@@ -66,6 +66,11 @@ impl Proposer {
         Self { queue, bytes, bytes_max: inflight_bytes_max, leader_client }
     }
 
+    /// Counts the commands in flight: the permit of each holds a reference.
+    pub(crate) fn pending(&self) -> usize {
+        Arc::strong_count(&self.bytes) - 1
+    }
+
     /// Waits until no command is in flight.
     pub(crate) async fn idle(&self) {
         while self.bytes.available_permits() < self.bytes_max {
@@ -101,7 +106,11 @@ impl Proposer {
             _permit: permit,
         };
         self.queue.send(pending).map_err(|_| Error::ShutDown)?;
-        result.await.unwrap_or(Err(Error::ShutDown))
+        let result = result.await.unwrap_or(Err(Error::ShutDown));
+        if result.is_err() {
+            self.leader_client.counters.failed_proposals.fetch_add(1, Ordering::Relaxed);
+        }
+        result
     }
 }
 

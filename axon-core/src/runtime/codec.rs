@@ -17,7 +17,7 @@ const DECODE_BYTES_MAX: usize = 64 << 20;
 
 /// The most levels of nested values of the same type: more than any valid value has, and few enough for the
 /// stack.
-const NESTING_MAX: usize = 32;
+const NESTING_MAX: usize = 40;
 
 /// Why bytes could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -30,6 +30,7 @@ counters! {
     elections: "axon_raft_elections_total", "Elections started.";
     leader_changes: "axon_raft_leader_changes_total", "Leader changes observed.";
     proposals: "axon_proposals_total", "Writes proposed by this node.";
+    failed_proposals: "axon_proposals_failed_total", "Proposed writes that failed for lack of a leader, a quorum or time.";
     forwarded_out: "axon_proposals_forwarded_total", "Writes forwarded to the leader.";
     forwarded_in: "axon_proposals_received_total", "Writes received from other nodes.";
     read_index_rounds: "axon_read_index_rounds_total", "ReadIndex rounds.";
@@ -45,6 +46,8 @@ pub struct Metrics {
     pub(crate) counters: Vec<Measurement>,
     /// The log's counters.
     pub log: crate::storage::LogMetrics,
+    /// Writes that this replica has proposed, and that have no result yet.
+    pub pending_proposals: usize,
     /// Applied entries.
     pub applied_entries: u64,
     /// The duration of each checkpoint, in microseconds.
@@ -55,6 +58,8 @@ pub struct Metrics {
     pub state_disk_bytes: u64,
     /// Bytes of the state's rows with their keys. The rest of the base is mostly free space.
     pub state_row_bytes: u64,
+    /// Keys in the store.
+    pub keys: u64,
     /// Bytes of the history: superseded versions and change records.
     pub history_bytes: u64,
     /// History up to this revision is compacted.
@@ -298,12 +303,14 @@ impl List {
             histogram "axon_log_group_entries", (log.group_entries, 1.0), "Log entries per sync.";
             gauge "axon_log_sync_p99_seconds", log.sync_p99_micros as f64 / MICROS_PER_SECOND, "99th percentile of recent syncs.";
             gauge "axon_log_disk_bytes", log.disk_bytes, "Size of the log on disk.";
+            gauge "axon_proposals_pending", metrics.pending_proposals, "Proposed writes without a result yet.";
             counter "axon_applied_entries_total", metrics.applied_entries, "Log entries applied.";
             counter "axon_checkpoints_total", metrics.checkpoint_micros.count(), "Checkpoints written.";
             histogram "axon_checkpoint_duration_seconds", (metrics.checkpoint_micros, MICROS_PER_SECOND), "Time to write each checkpoint.";
             gauge "axon_overlay_bytes", metrics.overlay_bytes, "Changes since the checkpoint.";
             gauge "axon_state_disk_bytes", metrics.state_disk_bytes, "Size of the state on disk.";
             gauge "axon_state_row_bytes", metrics.state_row_bytes, "Size of the rows of the state, keys included.";
+            gauge "axon_keys", metrics.keys, "Keys in the store.";
             gauge "axon_history_bytes", metrics.history_bytes, "Size of the stored history.";
             gauge "axon_swept_revision", metrics.swept_revision, "Compacted rows up to this revision are deleted.";
             counter "axon_snapshots_sent_total", sent.micros.count(), "Snapshots sent.";

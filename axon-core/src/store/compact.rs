@@ -7,12 +7,12 @@ use crate::types::Revision;
 
 impl Store {
     /// Compacts the history before `revision`: what the store was then can no longer be read. `revision` itself
-    /// can, and a watch can start after it. Disk space is freed in the background.
+    /// can, and a watch can start with it, but not earlier. Disk space is freed in the background.
     ///
     /// Not cancel safe: if the future is dropped, the history may still be compacted.
     ///
     /// # Errors
-    /// [`Error::Compacted`] unless `revision` is later than the last compacted one, [`Error::FutureRevision`];
+    /// [`Error::Compacted`] unless `revision` is later than that of the last call, [`Error::FutureRevision`];
     /// and as [`put`](Self::put).
     ///
     /// ```
@@ -34,10 +34,11 @@ impl Store {
         if revision > newest {
             return Err(Error::FutureRevision { requested: revision, newest });
         }
-        if revision <= oldest {
+        if revision <= view.requested_compaction() {
             return Err(Error::Compacted { requested: revision, oldest });
         }
-        match self.runtime().run(self.write(Compact { upto: revision })).await? {
+        match self.runtime().run(self.write(Compact { upto: revision, is_requested: true })).await?
+        {
             Outcome::Compacted(_) => Ok(()),
             other => Err(unexpected(&other)),
         }

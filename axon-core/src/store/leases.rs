@@ -9,7 +9,7 @@ use crate::machine::leases;
 use crate::raft::lease::client::CALL_QUERIES_MAX;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::storage::Space;
-use crate::types::LeaseId;
+use crate::types::{LeaseId, Revision};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use std::ops::Bound;
@@ -116,33 +116,37 @@ impl Leases {
     /// Not cancel safe: if the future is dropped, the lease may still be revoked.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`]; and as [`Store::put`].
+    /// [`Error::LeaseNotFound`]; and as [`Store::put`]. More than 10,000 keys are removed in steps: after the first one,
+    /// [`Error::PartlyApplied`].
     pub async fn revoke(&self, id: LeaseId) -> Result<DeletedRange, Error> {
         self.store.runtime().run(self.revoke_in_steps(id)).await
     }
 
     async fn revoke_in_steps(&self, id: LeaseId) -> Result<DeletedRange, Error> {
-        let mut deleted = 0;
+        let mut all = DeletedRange { revision: Revision(0), deleted: 0 };
         for step in 0.. {
             let command = RevokeLease { lease: id }.into();
             let outcome = if step == 0 {
                 self.store.write_step(command, step).await?
             } else {
+                let failed = |error: Error| error.after_step(all.revision);
                 match self.store.write_next_step(command, step).await {
                     // The leader has removed the rest.
-                    Err(Error::LeaseNotFound { .. }) => break,
-                    result => result?,
+                    Err(Error::LeaseNotFound { .. }) => {
+                        let revision = self.store.snapshot().await.map_err(failed)?.revision();
+                        return Ok(DeletedRange { revision, ..all });
+                    }
+                    result => result.map_err(failed)?,
                 }
             };
             let Outcome::LeaseRevoked(done) = outcome else { return Err(unexpected(&outcome)) };
-            let RevokeLeaseOutcome { revision, deleted: more_deleted, more } = done;
-            deleted += more_deleted;
+            let RevokeLeaseOutcome { revision, deleted, more } = done;
+            all = DeletedRange { revision, deleted: all.deleted + deleted };
             if !more {
-                return Ok(DeletedRange { revision, deleted });
+                break;
             }
         }
-        let revision = self.store.snapshot().await?.revision();
-        Ok(DeletedRange { revision, deleted })
+        Ok(all)
     }
 
     /// Returns the leases in order of their ids: those after `after`, at most `limit` and

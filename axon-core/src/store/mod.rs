@@ -563,11 +563,8 @@ impl Store {
         let (replica, left) = self.replica(self.timeout).await?;
         match self.inner.session().write(&replica, command, left).await? {
             Outcome::KeyReused => Err(Error::IdempotencyMismatch),
-            Outcome::RangeTooLarge(RangeTooLarge { limit, bytes: true }) => {
-                Err(Error::TooMany { what: "bytes in the deleted ranges of a transaction", limit })
-            }
-            Outcome::RangeTooLarge(RangeTooLarge { limit, bytes: false }) => {
-                Err(Error::TooMany { what: "keys in the ranges of a transaction", limit })
+            Outcome::RangeTooLarge(RangeTooLarge { limit, bytes }) => {
+                Err(Error::RangeTooLarge { what: if bytes { "bytes" } else { "keys" }, limit })
             }
             Outcome::Refused(reason) => Err(Error::Refused { reason }),
             Outcome::LeaseExists(lease) => Err(Error::LeaseExists { lease }),

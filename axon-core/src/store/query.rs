@@ -360,13 +360,13 @@ impl Query {
         self.store.runtime().run(starting).await
     }
 
-    /// Removes all keys of the range; other settings of the query do not apply. See
+    /// Removes all keys of the range atomically; other settings of the query do not apply. See
     /// [`Store::delete_range`].
     ///
-    /// Not cancel safe: if the future is dropped, some steps may have been applied, or may still be.
+    /// Not cancel safe: if the future is dropped, the keys may still be removed.
     ///
     /// # Errors
-    /// As [`Store::put`]. After an error, some of the keys may be removed.
+    /// As [`Store::delete_range`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

@@ -6,7 +6,7 @@ use super::{Snapshot, Store};
 use crate::error::Error;
 use crate::machine::commands::{Commit, Read};
 use crate::runtime::lock;
-use crate::txn::{KeyLease, Op, RANGE_BYTES_MAX, RANGE_KEYS_MAX, sum};
+use crate::txn::{KeyLease, Op, READ_BYTES_MAX, READ_KEYS_MAX, sum};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +93,7 @@ impl Transaction {
         let mut writes = lock(&self.writes).clone();
         writes.retain(|key, _| range.contains(key));
         let deletes = writes.values().filter(|write| matches!(write, Write::Delete)).count();
-        let items = limit.saturating_add(deletes).min(RANGE_KEYS_MAX as usize + 1);
+        let items = limit.saturating_add(deletes).min(READ_KEYS_MAX as usize + 1);
         let stored = self.read_range(range.clone(), items).await?;
         if let Some(last) = stored.last().filter(|_| stored.len() == items) {
             range.end = Bound::Included(last.key.clone());
@@ -159,7 +159,7 @@ impl Transaction {
 
     /// Reads `items` key-values of the snapshot; fewer only at the end of `range`.
     async fn read_range(&self, range: KeyRange, items: usize) -> Result<Vec<KeyValue>, Error> {
-        let capacity = Capacity { items, bytes: RANGE_BYTES_MAX };
+        let capacity = Capacity { items, bytes: READ_BYTES_MAX };
         let collector = KeyValues { items: Vec::new(), capacity, keys_only: false };
         let reading = async {
             let deadline = Deadline::after(self.store.timeout);
@@ -168,7 +168,7 @@ impl Transaction {
         let (found, more) = self.store.runtime().run(reading).await?;
         if more && found.items.len() < items {
             let what = "bytes in a range that a transaction reads";
-            return Err(Error::TooMany { what, limit: RANGE_BYTES_MAX as u64 });
+            return Err(Error::TooMany { what, limit: READ_BYTES_MAX as u64 });
         }
         Ok(found.items)
     }

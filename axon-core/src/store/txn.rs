@@ -3,12 +3,11 @@
 //! Limits are checked here, before anything is sent. The outcome of a transaction may lack the values
 //! that it read; this replica reads them then, at the revision that the outcome names.
 
-use super::{DeletedRange, Store, unexpected};
-use crate::error::{Error, ErrorOutcome};
+use super::{DeletedRange, Snapshot, Store, unexpected};
+use crate::error::Error;
 use crate::machine::commands::{
     Command, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, TxnOutcome,
 };
-use crate::mvcc::View;
 use crate::runtime;
 use crate::txn::{Compare, Op, Txn};
 use crate::types::{KeyRange, KeyValue, Revision};
@@ -99,8 +98,8 @@ impl TxnRequest {
     /// Not cancel safe: if the future is dropped, the transaction may still be applied.
     ///
     /// # Errors
-    /// [`Error::DuplicateKey`], [`Error::TooMany`], [`Error::TooLarge`], [`Error::EmptyKey`]; and
-    /// as [`Store::put`]. [`Error::ReadsCompacted`]: it is applied, but its reads are lost.
+    /// [`Error::DuplicateKey`], [`Error::TooMany`], [`Error::RangeTooLarge`], [`Error::TooLarge`], [`Error::EmptyKey`]; and
+    /// as [`Store::put`]. [`Error::ResultLost`]: it is applied, but its reads are lost.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -167,16 +166,13 @@ impl Store {
         }
     }
 
-    /// Removes the keys of `range`, in steps of up to 1,000 keys and 16 MiB. Each step has its own
-    /// revision and this handle's timeout. Keys that are written meanwhile may be removed, too.
+    /// Removes the keys of `range`, atomically and under one revision.
     ///
-    /// Under an idempotency key each step is applied once: a repeated call gets the results of the
-    /// steps that were applied before, and applies the others.
-    ///
-    /// Not cancel safe: if the future is dropped, some steps are applied, and one more may be.
+    /// Not cancel safe: if the future is dropped, the keys may still be removed.
     ///
     /// # Errors
-    /// As [`put`](Self::put). After an error with an unknown outcome, some of the keys may be removed.
+    /// [`Error::RangeTooLarge`], which changes nothing: use [`delete_range_in_steps`](Self::delete_range_in_steps). And as
+    /// [`put`](Self::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -191,6 +187,26 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn delete_range(&self, range: KeyRange) -> Result<DeletedRange, Error> {
+        let done = self.txn().then([Op::delete_range(range)]).commit().await?;
+        match done.results[..] {
+            [OpResult::DeleteRange { deleted }] => {
+                Ok(DeletedRange { revision: done.revision, deleted })
+            }
+            _ => Err(mismatched()),
+        }
+    }
+
+    /// Removes the keys of a `range` of any size, in steps of up to 1,000 keys and 16 MiB. Other writes are applied in
+    /// between, and their keys may be removed, too. Each step has its own revision and this handle's timeout.
+    ///
+    /// Under an idempotency key each step is applied once: a repeated call gets the results of the
+    /// steps that were applied before, and applies the others.
+    ///
+    /// Not cancel safe: if the future is dropped, some steps are applied, and one more may be.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put) in the first step, and [`Error::PartlyApplied`] after it.
+    pub async fn delete_range_in_steps(&self, range: KeyRange) -> Result<DeletedRange, Error> {
         self.runtime().run(self.delete_in_steps(range)).await
     }
 
@@ -201,7 +217,9 @@ impl Store {
             let outcome = if step == 0 {
                 self.write_step(command, step).await?
             } else {
-                self.write_next_step(command, step).await.map_err(with_unknown_outcome)?
+                self.write_next_step(command, step)
+                    .await
+                    .map_err(|error| error.after_step(all.revision))?
             };
             let Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more }) = outcome
             else {
@@ -224,11 +242,7 @@ impl Store {
         let started = runtime::now();
         loop {
             match self.write_step(command.clone(), step).await {
-                Err(Error::Overloaded { retry_after }) => {
-                    let waited = started.elapsed();
-                    if waited >= self.timeout {
-                        return Err(Error::Timeout { waited, outcome: ErrorOutcome::Unknown });
-                    }
+                Err(Error::Overloaded { retry_after }) if started.elapsed() < self.timeout => {
                     tokio::time::sleep(retry_after).await;
                 }
                 result => return result,
@@ -243,8 +257,8 @@ impl Store {
         let results = match latest_read(&results) {
             None => match_up(&ops, results, &|_, _| Ok(None))?,
             Some(latest) => {
-                let reading = self.read_missing(ops, results, latest, revision);
-                reading.await.map_err(with_unknown_outcome)?
+                let reading = self.read_missing(ops, results, latest);
+                reading.await.map_err(|error| error.after_write(revision))?
             }
         };
         Ok(TxnResult { succeeded, revision, results })
@@ -255,27 +269,13 @@ impl Store {
         ops: Vec<Op>,
         results: Vec<OpOutcome>,
         latest: Revision,
-        revision: Revision,
     ) -> Result<Vec<OpResult>, Error> {
         let replica = self.inner.replica()?;
         self.await_revision(&replica, latest, self.timeout).await?;
         let view = replica.reader().view();
-        let read = move |key: &Bytes, at| read_at(&view, key, at, revision);
+        let read = move |key: &Bytes, at| Snapshot::of(view.clone(), at, replica.id())?.get(key);
         self.scan(move || match_up(&ops, results, &read)).await
     }
-}
-
-fn read_at(
-    view: &View,
-    key: &Bytes,
-    at: Revision,
-    revision: Revision,
-) -> Result<Option<KeyValue>, Error> {
-    let oldest = view.compacted_revision();
-    if at < oldest {
-        return Err(Error::ReadsCompacted { revision, oldest });
-    }
-    Ok(view.get_at(key, at)?)
 }
 
 /// Returns the highest revision at which a value must still be read.
@@ -323,20 +323,6 @@ pub(super) fn mismatched() -> Error {
     Error::Halted { cause: "the outcome does not match the transaction".into() }
 }
 
-/// Converts an error of a call that was applied in part: its outcome is unknown.
-pub(super) fn with_unknown_outcome(error: Error) -> Error {
-    let outcome = ErrorOutcome::Unknown;
-    match error {
-        Error::NoLeader { .. } => Error::NoLeader { outcome },
-        Error::NoQuorum { alive, needed, voters, .. } => {
-            Error::NoQuorum { alive, needed, voters, outcome }
-        }
-        Error::Timeout { waited, .. } => Error::Timeout { waited, outcome },
-        Error::Storage(error) => Error::Halted { cause: error.to_string() },
-        other => other,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -377,21 +363,5 @@ mod tests {
         };
         tokio::time::timeout(Duration::from_secs(10), left).await.unwrap();
         assert!(matches!(store.put_if("k", Expect::Present, "w").await, Ok(Swap::Done(_))));
-    }
-
-    #[test]
-    fn an_error_after_a_first_step_has_an_unknown_outcome() {
-        let (outcome, second) = (ErrorOutcome::NotApplied, Duration::from_secs(1));
-        let io = std::io::Error::other("x");
-        for error in [
-            Error::NoLeader { outcome },
-            Error::NoQuorum { alive: 1, needed: 2, voters: 3, outcome },
-            Error::Timeout { waited: second, outcome },
-            Error::Storage(crate::error::StorageError::io("cannot read", "x", &io)),
-            Error::ShutDown,
-            Error::ReadsCompacted { revision: Revision(1), oldest: Revision(2) },
-        ] {
-            assert_eq!(with_unknown_outcome(error).outcome(), ErrorOutcome::Unknown);
-        }
     }
 }

@@ -248,7 +248,7 @@ where
     /// Not cancel safe: if the future is dropped, the change may still be applied.
     ///
     /// # Errors
-    /// As [`get`](Self::get) and [`Store::transact`]. [`Error::ReadsCompacted`]: the first call was applied, and its
+    /// As [`get`](Self::get) and [`Store::transact`]. [`Error::ResultLost`]: the first call was applied, and its
     /// result has left the history.
     pub async fn update(
         &self,
@@ -358,10 +358,13 @@ where
         };
         Ok(match result.split_first() {
             None => None,
-            Some((&INLINE, value)) => {
-                Some(C::decode(value).map_err(|error| invalid(&key, &error))?)
-            }
-            Some(_) => self.written_by(revision, &key).await?,
+            Some((&INLINE, value)) => Some(
+                C::decode(value).map_err(|error| invalid(&key, &error).after_write(revision))?,
+            ),
+            Some(_) => self
+                .written_by(revision, &key)
+                .await
+                .map_err(|error| error.after_write(revision))?,
         })
     }
 
@@ -371,7 +374,7 @@ where
         // The version that was current at the compacted revision stays in the history.
         let version = snapshot.history(key, Some(revision.next()), 1)?.pop();
         let written = version.and_then(|version| version.key_value);
-        let written = written.ok_or(Error::ReadsCompacted { revision, oldest })?;
+        let written = written.ok_or(Error::Compacted { requested: revision, oldest })?;
         decode::<T, C>(&written).map(Some)
     }
 

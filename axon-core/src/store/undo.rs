@@ -6,7 +6,6 @@
 use super::queue::queue_of;
 use super::scan::Deadline;
 use super::transact::Committed;
-use super::txn::with_unknown_outcome;
 use super::{Snapshot, Store, Transaction};
 use crate::error::Error;
 use crate::machine::leases::{self, LeaseRow};
@@ -179,8 +178,8 @@ impl UndoPlan {
     /// the rest.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the old values have left the history; and as [`Store::transact`]. After an error, some
-    /// keys may be restored.
+    /// [`Error::Compacted`] if the old values have left the history; and as [`Store::transact`]. After the first
+    /// step, [`Error::PartlyApplied`].
     pub async fn apply(self) -> Result<Self, Error> {
         let Self { store, revision: planned, restore, skipped } = self;
         let mut done = Self { store, revision: planned, restore: Vec::new(), skipped };
@@ -193,7 +192,7 @@ impl UndoPlan {
                     Ok(Committed::Now(revision, reasons)) => (revision, reasons),
                     Ok(Committed::Earlier(..)) => unreachable!("an undo has no idempotency key"),
                     Err(error) if done.restore.is_empty() => return Err(error),
-                    Err(error) => return Err(with_unknown_outcome(error)),
+                    Err(error) => return Err(error.after_step(done.revision)),
                 };
             done.revision = revision;
             for (restore, reason) in step.iter().cloned().zip(reasons) {

@@ -29,7 +29,7 @@ pub struct Watch {
 /// together.
 ///
 /// It buffers almost nothing, and reads older changes from the store's history. So a slow reader costs
-/// nothing, and gets [`WatchEvent::Resync`] when the history is compacted beyond its position. The
+/// nothing, and gets [`WatchEvent::Resync`] when changes are compacted before it has read them. The
 /// stream ends with an error when the replica stops; it does not keep the replica running. Drop it to
 /// end the watch. `next` is cancel safe: no event is lost.
 ///
@@ -83,7 +83,8 @@ impl Watch {
 
     /// Starts with the changes of `revision`. By default a watch starts with the next change.
     ///
-    /// To resume after an event of revision N, start with N + 1.
+    /// To resume after an event of revision N, start with N + 1. That may be compacted by its age or size, as long as
+    /// the range is known not to have changed in the compacted part.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -243,7 +244,7 @@ impl Watch {
         let (replica, left) = store.replica(store.timeout).await?;
         let store = store.with_timeout(left);
         let next = match from {
-            Some(from) => wait_for_start(&store, &replica, from).await?,
+            Some(from) => wait_for_start(&store, &replica, &interest.range, from).await?,
             None => store.snapshot().await?.revision().next(),
         };
         let hub = store.inner.hub()?;
@@ -258,17 +259,18 @@ impl Watch {
 async fn wait_for_start(
     store: &Store,
     replica: &Replica,
+    range: &KeyRange,
     from: Revision,
 ) -> Result<Revision, Error> {
     let view = store.view_of(replica, Revision(from.0.saturating_sub(1)), store.timeout).await?;
-    let (newest, compacted) = (view.revision(), view.compacted_revision());
+    let (newest, oldest) = (view.revision(), view.compacted_revision());
     if from > newest.next() {
         return Err(Error::FutureRevision { requested: from, newest });
     }
-    // The revision of the empty store has no changes that could be lost.
-    let first = if from == Revision::INITIAL { from.next() } else { from };
-    if first <= compacted {
-        return Err(Error::Compacted { requested: from, oldest: compacted.next() });
+    if from > view.swept_revision().max(view.requested_compaction()) {
+        return Ok(from);
     }
-    Ok(first)
+    let range = range.clone();
+    let first = store.scan(move || view.resume_watch(&range, from)).await?;
+    first.ok_or(Error::Compacted { requested: from, oldest })
 }

@@ -124,7 +124,7 @@ impl HistoryExtent {
         *draining = bytes > if *draining { target } else { budget };
         let too_many = if *draining { self.oldest(bytes - target) } else { Revision(0) };
         let upto = due.max(too_many);
-        (upto > compacted).then_some(Command::Compact(Compact { upto }))
+        (upto > compacted).then_some(Command::Compact(Compact { upto, is_requested: false }))
     }
 
     /// Returns the last of the oldest revisions that hold about `bytes`, or of the first
@@ -149,7 +149,7 @@ mod tests {
     }
 
     fn compact(upto: u64) -> Command {
-        Command::Compact(Compact { upto: Revision(upto) })
+        Command::Compact(Compact { upto: Revision(upto), is_requested: false })
     }
 
     #[test]

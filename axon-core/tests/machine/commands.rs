@@ -157,7 +157,10 @@ pub fn any_command() -> impl Strategy<Value = LoggedCommand> {
         any_txn().prop_map(Command::Txn),
         (range, any_number())
             .prop_map(|(range, limit)| Command::DeleteRange(DeleteRange { range, limit })),
-        any_number().prop_map(|upto| Command::Compact(Compact { upto: Revision(upto) })),
+        any_number().prop_map(|upto| Command::Compact(Compact {
+            upto: Revision(upto),
+            is_requested: true
+        })),
         any_number().prop_map(|limit| Command::Sweep(Sweep { limit })),
         any_write(),
         any_lease_write(),

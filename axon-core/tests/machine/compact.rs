@@ -25,7 +25,7 @@ impl Replica {
     }
 
     fn compact(&mut self, upto: u64) -> Outcome {
-        self.apply(None, Command::Compact(Compact { upto: Revision(upto) }))
+        self.apply(None, Command::Compact(Compact { upto: Revision(upto), is_requested: true }))
     }
 
     /// Returns the swept revision, and whether there is more to sweep.
@@ -67,9 +67,9 @@ fn a_sweep_deletes_what_the_oldest_revisions_superseded() {
     replica.compact(6);
     assert_eq!(replica.sweep(0), (1, true));
     assert_eq!(replica.sweep(3), (4, true));
-    assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (3, 3));
+    assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (4, 3));
     assert_eq!(replica.sweep(u64::MAX), (6, false));
-    assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (1, 0));
+    assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (2, 0));
     assert_eq!(replica.count(Space::Kv), 1);
     assert_eq!(replica.sweep(9), (6, false), "another sweep is harmless");
 }

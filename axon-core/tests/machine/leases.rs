@@ -6,9 +6,9 @@ use axon_core::internals::machine::commands::{
     CheckpointLeases, Command, ExpireLeases, GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome,
     TxnOutcome,
 };
+use axon_core::internals::machine::kv::STEP_KEYS_MAX;
 use axon_core::internals::machine::leases::{self, LeaseRow};
 use axon_core::internals::machine::rows;
-use axon_core::limits::RANGE_KEYS_MAX;
 use axon_core::storage::Space;
 use axon_core::{KeyLease, LeaseId, Op as TxnOp, Revision, Txn};
 use bytes::Bytes;
@@ -172,14 +172,14 @@ fn a_lease_with_very_many_keys_ends_in_steps_and_accepts_no_more() {
     let mut replica = Replica::default();
     replica.apply(None, grant(A));
     replica.apply(None, grant(B));
-    let keys = RANGE_KEYS_MAX + 7;
+    let keys = STEP_KEYS_MAX + 7;
     for first in (0..keys).step_by(100) {
         let keys = first..(first + 100).min(keys);
         let puts = keys.map(|number| TxnOp::put_leased(format!("{number:06}"), "v", A));
         replica.apply(None, txn(puts.collect()));
     }
     let revision = replica.machine.metadata.revision.0;
-    assert_eq!(replica.apply(None, revoke(A)), revoked(revision + 1, RANGE_KEYS_MAX, true));
+    assert_eq!(replica.apply(None, revoke(A)), revoked(revision + 1, STEP_KEYS_MAX, true));
     assert_eq!(replica.apply(None, attach("k", A)), Outcome::LeaseNotFound(A));
     assert_eq!(replica.lease_rows().0[&A].remaining_millis, 0);
     assert_eq!(replica.apply(None, expire(&[A, B])), Outcome::Done);

@@ -9,7 +9,7 @@ use axon_core::internals::machine::rows::{self, Kind};
 use axon_core::storage::Space;
 use axon_core::{Compare, KeyValue, Op as TxnOp, Revision, Target, Txn};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A key's versions by revision; `None` is a delete.
 type Versions = BTreeMap<u64, Option<KeyValue>>;
@@ -20,11 +20,19 @@ pub struct Model {
     now: Pairs,
     versions: BTreeMap<Bytes, Versions>,
     changes: BTreeMap<u64, Vec<(Bytes, Kind, Option<Revision>)>>,
+    /// The keys that the running transaction has changed, in order.
+    changed: Vec<Bytes>,
 }
 
 impl Default for Model {
     fn default() -> Self {
-        Self { revision: 1, now: Pairs::new(), versions: BTreeMap::new(), changes: BTreeMap::new() }
+        Self {
+            revision: 1,
+            now: Pairs::new(),
+            versions: BTreeMap::new(),
+            changes: BTreeMap::new(),
+            changed: Vec::new(),
+        }
     }
 }
 
@@ -71,10 +79,7 @@ impl Model {
     fn change(&mut self, txn: &Txn) -> (bool, Vec<OpOutcome>) {
         let before = self.now.clone();
         let done = self.branch(txn, &before);
-        let mut keys: Vec<Bytes> = before.keys().chain(self.now.keys()).cloned().collect();
-        keys.sort();
-        keys.dedup();
-        keys.retain(|key| before.get(key) != self.now.get(key));
+        let keys = std::mem::take(&mut self.changed);
         if keys.is_empty() {
             return done;
         }
@@ -93,7 +98,17 @@ impl Model {
     fn branch(&mut self, txn: &Txn, before: &Pairs) -> (bool, Vec<OpOutcome>) {
         let succeeded = txn.when.iter().all(|compare| holds(before, compare));
         let ops = if succeeded { &txn.then } else { &txn.or_else };
-        (succeeded, ops.iter().map(|op| self.step(op, before)).collect())
+        let results = ops.iter().map(|op| {
+            let result = self.step(op, before);
+            let keys: BTreeSet<_> = before.keys().chain(self.now.keys()).collect();
+            for key in keys {
+                if before.get(key) != self.now.get(key) && !self.changed.contains(key) {
+                    self.changed.push(key.clone());
+                }
+            }
+            result
+        });
+        (succeeded, results.collect())
     }
 
     fn step(&mut self, op: &TxnOp, before: &Pairs) -> OpOutcome {
@@ -170,7 +185,10 @@ impl Model {
                 (rows::number(key).unwrap(), changes.collect())
             })
             .collect();
-        assert_eq!(changes, self.changes, "one row a revision, without gaps, with sorted keys");
+        assert_eq!(
+            changes, self.changes,
+            "one row a revision, without gaps, in the order of operations"
+        );
     }
 }
 

@@ -205,7 +205,7 @@ fn a_transaction_is_bounded() {
     let depth = Some(("levels of nested transactions", DEPTH_MAX));
     assert_eq!(too_many(&nested(DEPTH_MAX + 1)), depth);
     let outcome = Replica::default().apply(None, Command::Txn(nested(DEPTH_MAX + 1)));
-    assert_eq!(outcome, Outcome::Refused("more than 8 levels of nested transactions".into()));
+    assert_eq!(outcome, Outcome::Refused("more than 32 levels of nested transactions".into()));
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn a_transaction_that_would_remove_too_many_keys_is_rejected() {
     let (before, machine) = (replica.store.0.clone(), replica.reload());
     let too_large = Outcome::RangeTooLarge(RangeTooLarge { limit: RANGE_KEYS_MAX, bytes: false });
     // A put before the range, and two ranges that are too large together.
-    let Command::Txn(mut with_put) = ranges([KeyRange::prefix("0")]) else { unreachable!() };
+    let Command::Txn(mut with_put) = ranges([range(0, max + 1)]) else { unreachable!() };
     with_put.then.insert(0, TxnOp::put("other", "v"));
     assert_eq!(replica.apply(None, Command::Txn(with_put)), too_large);
     assert_eq!(replica.apply(None, ranges([range(0, 5), range(5, max + 1)])), too_large);
@@ -323,9 +323,10 @@ fn a_transaction_that_would_remove_too_many_keys_is_rejected() {
 fn removals_are_bounded_in_bytes() {
     let mut replica = Replica::default();
     fill(&mut replica, 17, 1 << 20);
+    // Each visit of a key counts.
     let limit = RANGE_BYTES_MAX as u64;
     let too_large = Outcome::RangeTooLarge(RangeTooLarge { limit, bytes: true });
-    assert_eq!(replica.apply(None, ranges([KeyRange::all()])), too_large);
+    assert_eq!(replica.apply(None, ranges([(); 16].map(|()| KeyRange::all()))), too_large);
     let step = |limit| Command::DeleteRange(DeleteRange { range: KeyRange::all(), limit });
     let deleted = |revision, deleted, more| {
         Outcome::DeletedRange(DeleteRangeOutcome { revision: Revision(revision), deleted, more })
@@ -380,7 +381,7 @@ fn stored_outcomes_keep_their_layout() {
     replica.apply(request(session, 3, 1), Command::Txn(nested(DEPTH_MAX + 1)));
     replica.end_batch();
     let row = &replica.store.0[&(Space::Sessions, rows::number_key(SessionId(1).0))];
-    let reason = hex(b"more than 8 levels of nested transactions");
+    let reason = hex(b"more than 32 levels of nested transactions");
     // Format, floor, last active; of the transaction: sequence, tag, succeeded, revision, results:
     // got at 1, put of version 1, deleted nothing, deleted none, a transaction without results.
     let txn = "0007010205010102010003000400050100";

@@ -51,7 +51,7 @@ impl Model {
             ) => {
                 assert_eq!(self.at(key, self.revision), None, "the key was absent");
             }
-            (Command::Compact(Compact { upto }), Outcome::Compacted(compacted)) => {
+            (Command::Compact(Compact { upto, .. }), Outcome::Compacted(compacted)) => {
                 self.compacted = self.compacted.max(upto.0.min(self.revision));
                 assert_eq!(compacted.0, self.compacted);
             }
@@ -100,7 +100,9 @@ impl Model {
         let keys_of = |space| rows.keys().filter(move |(of, _)| *of == space).map(|(_, key)| key);
         let mut found: BTreeSet<_> =
             keys_of(Space::History).map(|key| history_key(key).unwrap()).collect();
-        let changes = view.changes(Revision(0)).unwrap().flat_map(|changes| changes.unwrap().1);
+        // The swept revision keeps its row, with what is inlined in it.
+        let changes =
+            view.changes(Revision(self.swept + 1)).unwrap().flat_map(|changes| changes.unwrap().1);
         for change in changes.filter(|change| change.superseded.is_some()) {
             assert!(
                 found.insert((change.key, change.previous.unwrap())),
@@ -109,7 +111,7 @@ impl Model {
         }
         assert_eq!(found, history);
         let changes: Vec<_> = keys_of(Space::Changes).map(|key| number(key).unwrap()).collect();
-        assert_eq!(changes, (self.swept + 1..=self.revision).collect::<Vec<_>>());
+        assert_eq!(changes, (self.swept.max(2)..=self.revision).collect::<Vec<_>>());
         assert_eq!(view.totals().bytes, bytes_of(&rows));
     }
 }
@@ -129,7 +131,7 @@ fn any_op() -> impl Strategy<Value = Command> {
             Command::Put(Put { key, value: vec![7; len].into() })
         }),
         3 => key().prop_map(|key| Command::Delete(Delete { key })),
-        1 => (0_u64..90).prop_map(|upto| Command::Compact(Compact { upto: Revision(upto) })),
+        1 => (0_u64..90).prop_map(|upto| Command::Compact(Compact { upto: Revision(upto), is_requested: true })),
         2 => (0_u64..20).prop_map(|limit| Command::Sweep(Sweep { limit })),
     ]
 }
@@ -195,7 +197,7 @@ fn commands_with_history() -> Vec<LoggedCommand> {
 }
 
 fn compact_and_sweep() -> Vec<LoggedCommand> {
-    vec![logged(Compact { upto: Revision(40) }), logged(Sweep { limit: 25 })]
+    vec![logged(Compact { upto: Revision(40), is_requested: true }), logged(Sweep { limit: 25 })]
 }
 
 fn transfer(from: &MemState, to: &MemState) -> SnapshotSink {
@@ -247,8 +249,9 @@ fn the_bytes_of_history_survive_checkpoints_restarts_and_snapshots() {
 /// This layout is in every checkpoint: it must never change.
 #[test]
 fn registers_keep_their_layout() {
-    // Format, revision, compacted, clock, last node, swept, idempotency keys (2), samples, leases (2), times (2).
-    let mut row = vec![1, 7, 4, 0xac, 2, 3, 2, 5, 6, 0, 8, 9, 12, 11];
+    // Format, revision, compacted, clock, last node, swept, idempotency keys (2), samples, leases (2), times (2),
+    // the requested compaction, and one deleted prefix.
+    let mut row = vec![1, 7, 4, 0xac, 2, 3, 2, 5, 6, 0, 8, 9, 12, 11, 3, 1, 2, 1, b'k'];
     row.extend_from_slice(&10_u128.to_be_bytes());
     let metadata = Metadata::decode(&Bytes::from(row.clone())).unwrap();
     let Metadata { revision, compacted_revision, swept_revision, .. } = metadata;
@@ -257,6 +260,7 @@ fn registers_keep_their_layout() {
     assert_eq!((metadata.idempotency_first, metadata.idempotency_next), (5, 6));
     assert_eq!((metadata.leases, metadata.leased_keys), (8, 9));
     assert_eq!((metadata.wall_millis, metadata.swept_millis), (12, 11));
+    assert_eq!(metadata.requested_compaction, Revision(3));
     assert_eq!(metadata.cluster_id.unwrap().0, 10);
     assert_eq!(metadata.encode(), row);
     let impossible = Metadata { swept_revision: Revision(5), ..metadata };

@@ -182,7 +182,7 @@ async fn apply_steps(replica: &mut Replica, model: &mut Model, steps: &[Step]) -
             Step::Hold => held.push(replica.reader().view()),
             Step::Compact(upto) => {
                 let upto = Revision(upto.index(model.0.len()) as u64);
-                replica.apply(&[logged(Compact { upto })]);
+                replica.apply(&[logged(Compact { upto, is_requested: true })]);
             }
             Step::Sweep(limit) => drop(replica.apply(&[logged(Sweep { limit: *limit })])),
         }

@@ -129,8 +129,14 @@ impl Watcher {
         }
         let due = model.next_revision(self);
         match event {
-            WatchEvent::Batch { revision, .. } => {
+            WatchEvent::Batch { revision, ref changes, .. } => {
+                // What the compacted revision has superseded may be left out.
+                let is_bare = revision.0 <= model.compacted
+                    && changes.iter().all(|change| change.previous().is_none());
+                let with_previous = self.with_previous;
+                self.with_previous &= !is_bare;
                 assert_eq!(Some(event), model.next_batch(self, self.next));
+                self.with_previous = with_previous;
                 self.next = revision.0 + 1;
             }
             WatchEvent::Progress(revision) => {
@@ -210,8 +216,7 @@ impl Scenario {
         let mut revisions = Vec::new();
         let commands_max = if self.rng.once_in(20) { 600 } else { 6 };
         for _ in 0..=self.rng.below(commands_max) {
-            let (command, mut changes) = self.command();
-            changes.sort_by(|one, other| one.key().cmp(other.key()));
+            let (command, changes) = self.command();
             if !changes.is_empty() {
                 self.model.revisions.push(changes);
             }

@@ -149,7 +149,7 @@ async fn an_impossible_start_revision_is_rejected() {
     let start = async |revision: u64| store.watch("k").from(revision).start().await.err();
     assert_eq!(
         start(0).await,
-        Some(Error::Compacted { requested: Revision(0), oldest: Revision(2) })
+        Some(Error::Compacted { requested: Revision(0), oldest: Revision(1) })
     );
     assert_eq!(start(1).await, None);
     assert_eq!(start(2).await, None);
@@ -162,7 +162,7 @@ async fn an_impossible_start_revision_is_rejected() {
     let long = store.watch("k".repeat(5_000)).start().await.err();
     assert!(matches!(long, Some(Error::TooLarge { .. })), "{long:?}");
     store.compact(newest).await.unwrap();
-    let lost = Error::Compacted { requested: Revision::INITIAL, oldest: Revision(3) };
+    let lost = Error::Compacted { requested: Revision::INITIAL, oldest: newest };
     assert_eq!(start(1).await, Some(lost));
     assert_eq!(cluster.metrics().watchers, 0, "rejected watches leave nothing behind");
 }

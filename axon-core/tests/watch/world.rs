@@ -48,7 +48,7 @@ pub fn interest(range: KeyRange) -> Interest {
 }
 
 pub fn compact(upto: u64) -> LoggedCommand {
-    logged(Compact { upto: Revision(upto) })
+    logged(Compact { upto: Revision(upto), is_requested: true })
 }
 
 /// Returns the next event, if there is one soon.

@@ -51,7 +51,9 @@ pub(crate) fn router() -> &'static Router {
 fn unknown(call: &Call, request: &Request<RequestBody>) -> Response<Body> {
     let path = request.uri().path();
     let routes = call.router.at(path);
-    if call.is_grpc || routes.is_empty() && path.starts_with("/v3/") {
+    if call.is_grpc
+        || routes.is_empty() && ["/v3/", "/v3beta/"].iter().any(|root| path.starts_with(root))
+    {
         return etcd::unknown(call, path);
     }
     let methods = routes.iter().map(|route| match route.method {

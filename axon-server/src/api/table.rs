@@ -50,11 +50,11 @@ fn described(description: openapi::OpenApi, rules: Rules, handler: Handler) -> R
     route
 }
 
-/// The method in gRPC, its paths below `/v3/` in the JSON gateway, and the kind of call.
+/// The method in gRPC, its paths below `/v3/` and `/v3beta/` in the JSON gateway, and the kind of call.
 macro_rules! etcd {
     ($($method:literal $($path:literal)* => $kind:ident $module:ident :: $handler:ident: $($rule:tt),+;)*) => {
         vec![$({
-            let paths = vec![concat!("/", $method).into(), $(concat!("/v3/", $path).into()),*];
+            let paths = vec![concat!("/", $method).into(), $(concat!("/v3/", $path).into(), concat!("/v3beta/", $path).into()),*];
             Route::new(&etcd::API, Method::POST, paths, rules!($($rule),+), |call, request| {
                 etcd::rpc::$kind(call, request, etcd::$module::$handler).boxed()
             })
@@ -122,8 +122,8 @@ pub(super) fn rest() -> Vec<Route> {
 
         health::livez: Public, Read;
         health::readyz: Public, Read;
-        health::health: User, Read;
-        health::version: User, Read;
+        health::health: Public, Read;
+        health::version: Public, Read;
         health::metrics: Monitor, Read;
         health::counters: Monitor, Read;
         health::usage: Monitor, Read;
@@ -166,7 +166,8 @@ pub(super) fn etcd() -> Vec<Route> {
         "etcdserverpb.Cluster/MemberUpdate" "cluster/member/update" => refuse cluster::joins_by_itself: Operator, Admin;
 
         "etcdserverpb.Maintenance/Status" "maintenance/status" => unary maintenance::status: Monitor, Read;
-        "etcdserverpb.Maintenance/Alarm" "maintenance/alarm" => unary maintenance::alarm: Monitor, Read;
+        // `etcdctl endpoint health` lists the alarms.
+        "etcdserverpb.Maintenance/Alarm" "maintenance/alarm" => unary maintenance::alarm: User, Read;
         "etcdserverpb.Maintenance/Defragment" "maintenance/defragment" => unary maintenance::defragment: Operator, Read;
         "etcdserverpb.Maintenance/Hash" "maintenance/hash" => unary maintenance::hash: Operator, Read;
         "etcdserverpb.Maintenance/HashKV" "maintenance/hashkv" => unary maintenance::hash_kv: Operator, Read;

@@ -22,8 +22,6 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-/// The shortest password, in characters.
-const CHARACTERS_MIN: usize = 8;
 /// The longest password, in bytes.
 const BYTES_MAX: usize = 1024;
 
@@ -105,11 +103,15 @@ impl Passwords {
         timeout(QUEUE_TIMEOUT, waiting).await.map_err(overloaded)
     }
 
-    /// Returns the hash of a new password, or why it is rejected.
-    pub(crate) async fn hash(&self, password: String) -> Result<String, String> {
-        if password.chars().count() < CHARACTERS_MIN || password.len() > BYTES_MAX {
+    /// Returns the hash of a new password, or why it is rejected. It must have `characters_min`.
+    pub(crate) async fn hash(
+        &self,
+        password: String,
+        characters_min: usize,
+    ) -> Result<String, String> {
+        if password.chars().count() < characters_min || password.len() > BYTES_MAX {
             return Err(format!(
-                "a password must have at least {CHARACTERS_MIN} characters and at most {BYTES_MAX} bytes"
+                "a password must have at least {characters_min} characters and at most {BYTES_MAX} bytes"
             ));
         }
         let hashing = self.hasher.clone().lock_owned().await;

@@ -224,15 +224,18 @@ impl Permit {
         fits
     }
 
-    /// Changes its amount to at most the client's share, and waits until that is free. Cancel safe.
-    pub(crate) async fn resize(&mut self, amount: usize) {
+    /// Returns its amount.
+    pub(crate) const fn amount(&self) -> usize {
+        self.amount
+    }
+
+    /// Waits until `amount` is free, or else the client's whole share. It releases what it has first, so that nobody waits
+    /// for those who wait. Cancel safe.
+    pub(crate) async fn acquire(&mut self, amount: usize) {
+        self.shrink(0);
         let budget = self.budget.0.clone();
         let amount = amount.min(budget.share);
-        // Who holds a part already goes first: it releases that when it is done.
-        let _turn = match self.amount {
-            0 => Some(budget.turns.take(self.account.client.clone()).await),
-            _ => None,
-        };
+        let _turn = budget.turns.take(self.account.client.clone()).await;
         loop {
             let released = pin!(budget.released.notified());
             if self.try_resize(amount) {
@@ -341,9 +344,9 @@ pub(super) mod tests {
         let budget = Budget::new(100);
         let held = take(&budget, "a", 70).await;
         let (mut first, mut second) = (permit(&budget, "a"), permit(&budget, "a"));
-        let (mut first, mut second) = (pin!(first.resize(50)), pin!(second.resize(1)));
+        let (mut first, mut second) = (pin!(first.acquire(50)), pin!(second.acquire(1)));
         assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
-        assert!(permit(&budget, "b").resize(10).now_or_never().is_some());
+        assert!(permit(&budget, "b").acquire(10).now_or_never().is_some());
         drop(held);
         tokio::join!(first, second);
     }

@@ -76,8 +76,12 @@ impl Call {
     pub(crate) async fn prepare_txn(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
         let mut leases = BTreeSet::new();
         let values = collect_leases(txn, &mut leases);
-        for lease in leases {
-            self.authorize_lease(lease).await?;
+        // For whoever may use every lease, one that does not exist matters only if its branch is chosen.
+        let everything = [Permission::Write(KeyRange::all())];
+        if !leases.is_empty() && self.caller.check(&self.cluster, &everything).is_err() {
+            for lease in leases {
+                self.authorize_lease(lease).await?;
+            }
         }
         match values.saturating_mul(self.options.limits.value_bytes_max) + more_bytes {
             0 => Ok(()),

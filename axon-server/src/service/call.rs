@@ -5,6 +5,7 @@ use super::{Access, Class, Route};
 use crate::auth::audit::Entry;
 use crate::auth::caller::Caller;
 use crate::net::receive::{self, Received, in_time};
+use crate::net::stream_permits::StreamPermit;
 use crate::net::{Account, Budget, Client, Connection, Permit, RequestBody, drained};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
@@ -29,8 +30,10 @@ const STRANGER_BODY_BYTES_MAX: usize = 8 << 10;
 const STRANGER_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the stream of a stranger lasts.
 const STRANGER_STREAM_TIME: Duration = Duration::from_secs(30);
-/// How long a request waits for memory to build its response in.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The shortest time that a request waits its turn.
+const TURN_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+/// A response up to this size is never refused.
+const SMALL_BYTES: usize = 16 << 10;
 /// The longest prefix in the usage and in logs.
 const PREFIX_BYTES_MAX: usize = 64;
 
@@ -57,6 +60,7 @@ pub(super) struct Notes {
     pub(super) head: Option<Permit>,
     /// The memory for its response.
     pub(super) reserved: Option<Permit>,
+    download: Option<StreamPermit>,
     /// The first segment of its first key.
     pub(super) prefix: Option<Box<[u8]>>,
     /// What it acts on, for the audit log.
@@ -317,6 +321,7 @@ impl Call {
 
     /// Counts bytes of the body of the request.
     pub(crate) fn count_received(&self, bytes: usize) {
+        self.metrics.count_received(self.is_grpc, bytes);
         let mut notes = self.notes();
         notes.received_bytes += bytes as u64;
         if notes.is_recorded {
@@ -337,14 +342,44 @@ impl Call {
         Ok(received)
     }
 
-    /// Reserves `bytes` in all to build the response in; waits for them while the client's other requests have its
-    /// share. What the response does not need is released when the handler returns.
+    /// Returns how long a request waits its turn: longer than it takes to disconnect clients that do not read.
+    fn turn_timeout(&self) -> Duration {
+        (2 * self.options.timeouts.stall).max(TURN_TIMEOUT_MIN)
+    }
+
+    /// Reserves `bytes` to build the response in, instead of what it has reserved before; waits for them while the client's
+    /// other requests have its share. What the response does not need is released when the handler returns.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<(), Problem> {
         let reserved = self.notes().reserved.take();
         let mut permit = reserved.unwrap_or_else(|| self.response_permit());
-        let waited = Box::pin(timeout(MEMORY_TIMEOUT, permit.resize(bytes))).await;
+        let waited = Box::pin(timeout(self.turn_timeout(), permit.acquire(bytes))).await;
         self.notes().reserved = Some(permit);
         waited.map_err(|_| too_many_responses())
+    }
+
+    /// Reserves `bytes` for a response that is built already, unless it would have to wait. Returns whether it may be sent.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
+        bytes <= SMALL_BYTES
+            || self.notes().reserved.get_or_insert_with(|| self.response_permit()).try_resize(bytes)
+    }
+
+    /// Waits until the response may be a download: one that is read from a snapshot while it is sent. Meanwhile it keeps
+    /// only `held_bytes` of what it has reserved.
+    pub(crate) async fn start_download(&self, held_bytes: usize) -> Result<(), Problem> {
+        if self.notes().download.is_some() {
+            return Ok(());
+        }
+        if let Some(reserved) = &mut self.notes().reserved {
+            reserved.force(held_bytes);
+        }
+        let permit = timeout(self.turn_timeout(), self.downloads.wait(&self.client)).await;
+        self.notes().download = Some(permit.map_err(|_| too_many_responses())?);
+        Ok(())
+    }
+
+    /// Counts the progress of a download, if the response is one. Fails if it was too slow, and has lost its turn.
+    pub(crate) fn record_download(&self, bytes: usize) -> Result<(), Error> {
+        self.notes().download.as_ref().map_or(Ok(()), |permit| permit.record(bytes))
     }
 
     /// Reserves memory for a page, or for a scan that takes as long.
@@ -364,11 +399,12 @@ impl Call {
 struct Share(Budget, Account);
 
 impl WatchBudget for Share {
-    fn reserve(&self) -> BoxFuture<'static, Reservation> {
+    fn reserve(&self, bytes: usize) -> BoxFuture<'static, Reservation> {
         let mut permit = self.0.permit(self.1.clone());
         Box::pin(async move {
-            permit.resize(PAGE_BYTES_MAX).await;
-            Box::new(move |bytes| permit.force(bytes)) as Reservation
+            permit.acquire(bytes).await;
+            // A revision that is larger than the share is sent all the same: the watch could never pass it otherwise.
+            Box::new(move |bytes: usize| permit.force(bytes.min(permit.amount()))) as Reservation
         })
     }
 }

@@ -1,6 +1,7 @@
 //! A request from its arrival to the head of its response.
 
 use super::call::too_many_responses;
+use super::metrics::GrpcCall;
 use super::request_id::{REQUEST_ID, RequestIds, chosen_id};
 use super::{Access, Call, Class, Node};
 use crate::auth::caller::{Caller, MISSING};
@@ -13,6 +14,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
 use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 use futures_util::FutureExt;
+use http_body_util::BodyExt;
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -26,8 +28,6 @@ const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 const HEADERS_MAX: usize = 100;
 /// What a header takes besides its name and its value.
 const HEADER_BYTES: usize = 128;
-/// A response up to this size is never refused.
-const SMALL_BYTES: usize = 16 << 10;
 /// The status of a request whose client has gone before it was answered, as nginx writes it.
 const CANCELLED: u16 = 499;
 
@@ -82,6 +82,7 @@ impl Service {
         };
         node.metrics.running.inc();
         let exchange = Exchange {
+            grpc: GrpcCall::start(&call),
             call: Arc::new(call),
             method: request.method().clone(),
             begun: Instant::now(),
@@ -118,6 +119,7 @@ fn head_bytes<B>(request: &Request<B>) -> Result<usize, Problem> {
 /// A request that is not answered yet. It is recorded when this is dropped, so also if its client has gone.
 struct Exchange {
     call: Arc<Call>,
+    grpc: Option<GrpcCall>,
     method: Method,
     begun: Instant,
     /// A response to gRPC only returns the id that its client chose.
@@ -167,12 +169,12 @@ impl Exchange {
             // This replica may have learned of the end of a permission only together with the data.
             call.recheck()?;
         }
-        let mut notes = call.notes();
-        if route.class == Class::Read && bytes > SMALL_BYTES && notes.reserved.is_none() {
-            let permit = notes.reserved.insert(call.response_permit());
-            permit.try_resize(bytes).then_some(()).ok_or_else(too_many_responses)?;
-        } else if let Some(reserved) = &mut notes.reserved {
+        if let Some(reserved) = &mut call.notes().reserved {
             reserved.force(bytes);
+            return Ok(response);
+        }
+        if route.class == Class::Read && !call.try_reserve(bytes) {
+            return Err(too_many_responses());
         }
         Ok(response)
     }
@@ -204,12 +206,21 @@ impl Exchange {
                 if !call.route.waits && call.recheck().is_err() {
                     return Err(axum::Error::new("the client's permission was revoked"));
                 }
+                call.record_download(data.len()).map_err(axum::Error::new)?;
                 let load = Load { sent_bytes: data.len() as u64, ..Load::default() };
                 call.usage.add(&call, call.notes().prefix.as_deref(), load);
             }
             Ok(call.charge(data))
         };
-        response.map(|body| Body::new(map_data(body, charge)))
+        let Some(mut grpc) = self.grpc.take() else {
+            return response.map(|body| Body::new(map_data(body, charge)));
+        };
+        grpc.observe_status(response.headers());
+        let observe = move |frame| {
+            grpc.observe(&frame);
+            frame
+        };
+        response.map(|body| Body::new(map_data(body, charge).map_frame(observe)))
     }
 
     fn id(&self) -> Option<&str> {

@@ -6,7 +6,11 @@
 //! To count something in the server, add a field to [`Metrics`] and update it through `call.metrics`. To report a
 //! current value, add a line to [`families`]. The library's measurements appear without any change here.
 
-use super::{Access, Class, Node, Route};
+mod etcd;
+
+pub(super) use etcd::GrpcCall;
+
+use super::{Access, Call, Class, Node, Route};
 use crate::net::Budget;
 use crate::wire::counters::{Counters, Latencies, UNBOUNDED};
 use axon_core::status::{self, MeasuredValue, Measurement};
@@ -19,6 +23,7 @@ use prometheus::proto::{
 };
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntGauge, Registry, TextEncoder};
 use rustix::param::{clock_ticks_per_second, page_size};
+use rustix::process::{Resource, getrlimit};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -38,6 +43,7 @@ pub(crate) struct Metrics {
     durations: HistogramVec,
     /// The requests for keys, as [`Counters`] has them: reads, writes and errors.
     of_keys: [prometheus::Histogram; 3],
+    grpc: etcd::Grpc,
     pub(super) running: IntGauge,
     pub(super) connections_refused: IntCounter,
 }
@@ -68,6 +74,7 @@ impl Metrics {
                 &registry,
                 HistogramVec::new(latency, &["method", "route", "status"]),
             ),
+            grpc: etcd::Grpc::new(&registry),
             running: gauge("axon_http_requests_running", "Requests in flight."),
             connections_refused: counter(
                 "axon_http_connections_refused_total",
@@ -99,6 +106,13 @@ impl Metrics {
             _ => return,
         };
         of_keys.observe(elapsed.as_secs_f64());
+    }
+
+    /// Counts bytes of the body of a request.
+    pub(super) fn count_received(&self, is_grpc: bool, bytes: usize) {
+        if is_grpc {
+            self.grpc.received_bytes.inc_by(bytes as u64);
+        }
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
@@ -152,6 +166,7 @@ fn families(node: &Node) -> Vec<MetricFamily> {
         value: MeasuredValue::Counter(DROPPED_LOG_LINES.load(Ordering::Relaxed) as f64),
     });
     page.process();
+    page.etcd(node);
     page.0.retain(|family| !family.get_metric().is_empty());
     page.0
 }
@@ -268,6 +283,9 @@ impl Page {
             // One of them is this directory.
             let open = open.count().saturating_sub(1);
             self.gauge("process_open_fds", "Open file descriptors.", open as f64);
+            let limit =
+                getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, |limit| limit as f64);
+            self.gauge("process_max_fds", "Maximum number of open file descriptors.", limit);
         }
     }
 }

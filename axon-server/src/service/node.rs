@@ -8,10 +8,10 @@ use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
 use crate::net::{Budget, Connections, Throttle};
-use axon_core::{Cluster, ClusterId, Error, NodeId, ReadConsistency, Store};
+use axon_core::{Cluster, ClusterId, Error, NodeId, ReadConsistency, Revision, Snapshot, Store};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch::Sender;
 use tokio::time::Instant;
@@ -20,6 +20,12 @@ use tokio::time::Instant;
 const STRANGERS_BYTES: usize = 16 << 20;
 /// More memory for requests, or for responses, would only make queues longer.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
+/// The most backups and hashes of the whole store at once.
+const BACKUPS_MAX: usize = 8;
+/// The most memory that a download takes. As many may run at once as would fit into the budget of responses.
+const DOWNLOAD_BYTES: usize = 8 << 20;
+/// How long a local read waits for a revision that is committed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How old an [`Origin`] may be.
 const ORIGIN_AGE_MAX: Duration = Duration::from_millis(100);
 
@@ -31,8 +37,8 @@ pub(crate) struct Node {
     pub(crate) options: Options,
     pub(crate) router: &'static Router,
     pub(crate) backups: StreamPermits,
-    /// For listings that do not fit into one chunk.
-    pub(crate) lists: StreamPermits,
+    /// For [downloads](super::Call::start_download).
+    pub(super) downloads: StreamPermits,
     pub(crate) passwords: Passwords,
     pub(crate) metrics: Metrics,
     pub(crate) usage: Usage,
@@ -46,6 +52,8 @@ pub(crate) struct Node {
     pub(super) slow: Throttle<Option<Arc<str>>>,
     /// Whether the replica has caught up with its cluster since this server began.
     pub(super) was_current: AtomicBool,
+    /// The highest revision that a response has reported.
+    reported: AtomicU64,
     origin: Mutex<(Option<Instant>, Origin)>,
 }
 
@@ -66,6 +74,7 @@ pub(crate) struct Origin {
     pub(crate) cluster_id: ClusterId,
     pub(crate) node_id: NodeId,
     pub(crate) term: u64,
+    pub(crate) revision: Revision,
 }
 
 impl Node {
@@ -82,8 +91,8 @@ impl Node {
             local: cluster.store().with_consistency(ReadConsistency::Local),
             authenticator: Authenticator::new(cluster.clone(), owner, launcher),
             cluster,
-            backups: StreamPermits::default(),
-            lists: StreamPermits::default(),
+            backups: StreamPermits::new(BACKUPS_MAX),
+            downloads: StreamPermits::new((memory.responses.capacity() / DOWNLOAD_BYTES).max(2)),
             passwords: Passwords::default(),
             metrics: Metrics::new(),
             usage: Usage::default(),
@@ -93,6 +102,7 @@ impl Node {
             audit: Audit::default(),
             slow: Throttle::default(),
             was_current: AtomicBool::new(false),
+            reported: AtomicU64::new(0),
             origin: Mutex::default(),
             options,
             router,
@@ -107,6 +117,23 @@ impl Node {
         self.cluster.readiness()
     }
 
+    /// Records that a response reports `revision`. A follower answers a write before it has applied it.
+    pub(crate) fn report(&self, revision: Revision) {
+        self.reported.fetch_max(revision.0, Ordering::Relaxed);
+    }
+
+    /// Returns a local snapshot that has every revision that was [reported](Self::report), unless the replica does not get
+    /// there in time: it may be cut off.
+    pub(crate) async fn reported_snapshot(&self) -> Result<Snapshot, Error> {
+        let reported = Revision(self.reported.load(Ordering::Relaxed));
+        let snapshot = self.local.snapshot().await?;
+        if snapshot.revision() >= reported {
+            return Ok(snapshot);
+        }
+        let store = self.local.with_consistency(ReadConsistency::AtLeast(reported));
+        Ok(Box::pin(store.with_timeout(APPLY_TIMEOUT).snapshot()).await.unwrap_or(snapshot))
+    }
+
     /// Returns the replica as it was a moment ago. Much cheaper than its status.
     pub(crate) fn origin(&self) -> Origin {
         let (read, origin) = &mut *self.origin.lock();
@@ -119,6 +146,7 @@ impl Node {
                 cluster_id: status.cluster_id,
                 node_id: status.node_id,
                 term: status.term,
+                revision: status.revision,
             };
         }
         *origin

@@ -4,6 +4,7 @@ use crate::auth::guard::Token;
 use crate::net::Timeouts;
 use crate::net::tls::Tls;
 use axon_core::config::Limits;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +30,8 @@ pub struct Options {
     pub launcher_token: Option<Token>,
     /// Encrypts connections. Without it, only clients on this machine are served. Default none.
     pub tls: Option<Arc<Tls>>,
+    /// The shortest new password, in characters. Default 8.
+    pub password_length_min: NonZeroUsize,
     /// The hosts by which clients reach the node. `Host` may name them as well as this machine.
     pub public_hosts: Vec<String>,
     /// How long a client may take to send a request head, between two requests, and to read a response.
@@ -53,6 +56,7 @@ impl Default for Options {
             token: None,
             launcher_token: None,
             tls: None,
+            password_length_min: NonZeroUsize::new(8).expect("it is not zero"),
             public_hosts: Vec::new(),
             timeouts: Timeouts::default(),
             body_timeout: Duration::from_secs(30),

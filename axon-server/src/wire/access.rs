@@ -155,7 +155,7 @@ pub struct RoleRequest<'a> {
 #[serde(deny_unknown_fields)]
 #[allow(clippy::option_option, reason = "null removes the password")]
 pub struct UserRequest {
-    /// The password: at least 8 characters, at most 1024 bytes. With null, the user has no password.
+    /// The password: by default at least 8 characters, and at most 1024 bytes. With null, the user has no password.
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Option<String>, min_length = 8)]
     pub password: Option<Option<String>>,

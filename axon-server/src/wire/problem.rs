@@ -1,7 +1,7 @@
 //! Errors as HTTP responses. Only this file maps errors to status codes.
 //!
 //! * Every error response to a request that parses as HTTP is a [`Problem`]: JSON, never empty.
-//! * `outcome` is `unknown` if core reports that a write may have entered the log.
+//! * `outcome` is `unknown` if core reports that a write may have entered the log. Its status is then never 4xx.
 //! * A request that the server itself rejects never reached the log: `not_applied`.
 
 use crate::wire;
@@ -88,8 +88,6 @@ codes! {
     NotANumber = CONFLICT, "not_a_number", "Not a number";
     /// A sum does not fit into a signed 64-bit integer.
     Overflow = CONFLICT, "overflow", "Overflow";
-    /// The request's session has expired, so it is unknown whether the request was applied.
-    RequestExpired = CONFLICT, "request_expired", "Request expired";
     /// The requested history was compacted.
     Compacted = GONE, "compacted", "Compacted";
     /// The key does not have the expected revision.
@@ -108,6 +106,10 @@ codes! {
     StartFailed = INTERNAL_SERVER_ERROR, "start_failed", "Start failed";
     /// A fault of the server.
     Internal = INTERNAL_SERVER_ERROR, "internal", "Internal error";
+    /// The write was applied, but what it has read cannot be returned.
+    ResultLost = INTERNAL_SERVER_ERROR, "result_lost", "Result lost";
+    /// A write in steps has failed after its first one.
+    PartlyApplied = INTERNAL_SERVER_ERROR, "partly_applied", "Partly applied";
     /// No leader is known.
     NoLeader = SERVICE_UNAVAILABLE, "no_leader", "No leader";
     /// Too few voters are reachable.
@@ -124,6 +126,8 @@ codes! {
     TooManyConnections = SERVICE_UNAVAILABLE, "too_many_connections", "Too many connections";
     /// The cluster did not answer in time.
     Timeout = GATEWAY_TIMEOUT, "timeout", "Timeout";
+    /// The request's session has expired, so it is unknown whether the request was applied.
+    RequestExpired = GATEWAY_TIMEOUT, "request_expired", "Request expired";
     /// The disk is full.
     DiskFull = INSUFFICIENT_STORAGE, "disk_full", "Disk full";
 }
@@ -314,7 +318,9 @@ impl From<Error> for Problem {
             TooLarge => TooLarge what limit got;
             TooMany => TooLarge what limit;
             Compacted => Compacted requested oldest;
-            ReadsCompacted => Compacted revision oldest;
+            ResultLost => ResultLost revision;
+            PartlyApplied => PartlyApplied revision;
+            RangeTooLarge => TooLarge what limit;
             FutureRevision => FutureRevision requested newest;
             BadCursor => BadCursor;
             DuplicateKey => DuplicateKey;
@@ -420,7 +426,7 @@ mod tests {
             ),
             (Error::Overloaded { retry_after: second }, (429, "overloaded", true, "not_applied")),
             (Error::DiskFull, (507, "disk_full", true, "not_applied")),
-            (Error::RequestExpired, (409, "request_expired", false, "unknown")),
+            (Error::RequestExpired, (504, "request_expired", false, "unknown")),
             (Error::Halted { cause: reason.clone() }, (503, "halted", false, "unknown")),
             (Error::Removed { id: NodeId(4) }, (503, "removed", false, "not_applied")),
             (Error::ShutDown, (503, "not_ready", false, "unknown")),
@@ -453,8 +459,12 @@ mod tests {
             (Error::Refused { reason: reason.clone() }, rejected(400, "bad_request")),
             (Error::Compacted { requested, oldest }, rejected(410, "compacted")),
             (
-                Error::ReadsCompacted { revision: requested, oldest },
-                (410, "compacted", false, "unknown"),
+                Error::ResultLost { revision: requested, cause: Box::new(Error::DiskFull) },
+                (500, "result_lost", false, "unknown"),
+            ),
+            (
+                Error::PartlyApplied { revision: requested, cause: Box::new(Error::DiskFull) },
+                (500, "partly_applied", true, "unknown"),
             ),
             (Error::FutureRevision { requested, newest }, rejected(400, "future_revision")),
             (Error::BadCursor { reason }, rejected(400, "bad_cursor")),

@@ -28,3 +28,13 @@ async fn a_client_of_etcd_signs_in_with_a_password() {
         assert_eq!(answer.status, 200, "{name}: {answer:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn version_and_health_need_no_permission() {
+    let guarded = Guarded::start().await;
+    for path in ["/version", "/health", "/health?serializable=true"] {
+        assert_eq!(guarded.server.call("GET", path, "").await.status, 200, "{path}");
+    }
+    // `etcdctl endpoint health` lists the alarms.
+    assert_eq!(guarded.call("reader", "POST", "/v3/maintenance/alarm", "{}").await.status, 200);
+}

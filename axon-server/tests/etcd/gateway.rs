@@ -1,7 +1,6 @@
 //! The meaning of calls, over the JSON gateway.
 
 use super::{Gateway, encoded, keys};
-use axon_testkit::server::Stream;
 use serde_json::{Value, json};
 
 #[track_caller]
@@ -147,7 +146,7 @@ async fn errors_have_the_codes_and_texts_of_etcd() {
         ("kv/put", json!({"key": a, "lease": 5}), 5, "etcdserver: requested lease not found"),
         (
             "kv/put",
-            json!({"key": a, "value": encoded(vec![0; 1_100_000])}),
+            json!({"key": a, "value": encoded(vec![0; 1_600_000])}),
             3,
             "etcdserver: request is too large",
         ),
@@ -206,85 +205,34 @@ async fn a_compacted_revision_cannot_be_read() {
 
 #[tokio::test]
 async fn keys_end_with_their_lease() {
+    for id in ["7", "-1"] {
+        ends_with_its_lease(id).await;
+    }
+}
+
+async fn ends_with_its_lease(id: &str) {
     let mut etcd = Gateway::start().await;
-    let granted = etcd.call("lease/grant", json!({"ID": 7, "TTL": 100})).await;
-    assert_eq!((&granted["ID"], &granted["TTL"]), (&json!("7"), &json!("100")));
-    let again = etcd.call("lease/grant", json!({"ID": 7, "TTL": 100})).await;
+    let granted = etcd.call("lease/grant", json!({"ID": id, "TTL": 100})).await;
+    assert_eq!((&granted["ID"], &granted["TTL"]), (&json!(id), &json!("100")));
+    let again = etcd.call("lease/grant", json!({"ID": id, "TTL": 100})).await;
     fails(&again, 9, "etcdserver: lease already exists");
-    etcd.call("kv/put", json!({"key": encoded("a"), "lease": 7})).await;
-    let kept = etcd.call("lease/keepalive", json!({"ID": 7})).await;
-    assert_eq!((&kept["result"]["ID"], &kept["result"]["TTL"]), (&json!("7"), &json!("100")));
-    let times = etcd.call("lease/timetolive", json!({"ID": 7, "keys": true})).await;
+    etcd.call("kv/put", json!({"key": encoded("a"), "lease": id})).await;
+    let kept = etcd.call("lease/keepalive", json!({"ID": id})).await;
+    assert_eq!((&kept["result"]["ID"], &kept["result"]["TTL"]), (&json!(id), &json!("100")));
+    let times = etcd.call("lease/timetolive", json!({"ID": id, "keys": true})).await;
     assert_eq!((&times["grantedTTL"], &times["keys"]), (&json!("100"), &json!([encoded("a")])));
-    assert_eq!(etcd.call("lease/leases", json!({})).await["leases"], json!([{"ID": "7"}]));
-    etcd.call("lease/revoke", json!({"ID": 7})).await;
+    assert_eq!(etcd.call("lease/leases", json!({})).await["leases"], json!([{"ID": id}]));
+    etcd.call("lease/revoke", json!({"ID": id})).await;
     assert_eq!(etcd.range("a", "", json!({})).await, json!({"header": {"revision": "3"}}));
-    assert_eq!(etcd.call("lease/timetolive", json!({"ID": 7})).await["TTL"], "-1");
-}
-
-/// Opens a watch; returns its stream after the first response.
-async fn watch(etcd: &Gateway, request: Value) -> (Value, Stream) {
-    let body = json!({"create_request": request}).to_string();
-    let client = etcd.server.client().await;
-    let (head, mut stream) = client.open_with("POST", "/v3/watch", &[], &body).await;
-    assert_eq!(head.status, 200);
-    (next(&mut stream).await, stream)
-}
-
-async fn next(stream: &mut Stream) -> Value {
-    stream.document().await.expect("the stream goes on")["result"].take()
+    assert_eq!(etcd.call("lease/timetolive", json!({"ID": id})).await["TTL"], "-1");
 }
 
 #[tokio::test]
-async fn a_watch_sends_each_revision_from_its_start() {
+async fn transactions_are_nested_deeply() {
     let mut etcd = Gateway::start().await;
-    etcd.put("w/a", "1").await;
-    etcd.put("other", "1").await;
-    let prefix = json!({"key": encoded("w/"), "range_end": encoded("w0"), "start_revision": 2, "prev_kv": true});
-    let (created, mut stream) = watch(&etcd, prefix).await;
-    assert_eq!(created["created"], true);
-    let first = next(&mut stream).await;
-    assert_eq!(
-        (&first["events"][0]["kv"]["mod_revision"], first["events"][0].get("type")),
-        (&json!("2"), None)
-    );
-    let ops = ["w/b", "w/a"].map(|key| json!({"request_delete_range": {"key": encoded(key)}}));
-    etcd.put("w/b", "2").await;
-    assert_eq!(next(&mut stream).await["header"]["revision"], "4");
-    etcd.call("kv/txn", json!({"success": ops})).await;
-    let deleted = next(&mut stream).await;
-    let events = deleted["events"].as_array().unwrap();
-    assert_eq!(events.len(), 2, "the events of a transaction come together: {deleted}");
-    assert_eq!(
-        (&events[0]["type"], &events[0]["prev_kv"]["value"]),
-        (&json!("DELETE"), &json!(encoded("1")))
-    );
-    assert_eq!(events[0]["kv"], json!({"key": encoded("w/a"), "mod_revision": "5"}));
-
-    // In the future, and without deletes.
-    let (_, mut later) =
-        watch(&etcd, json!({"key": encoded("f"), "start_revision": 8, "filters": [1]})).await;
-    for value in ["6", "7"] {
-        etcd.put("f", value).await;
-    }
-    etcd.call("kv/deleterange", json!({"key": encoded("f")})).await;
-    etcd.put("f", "9").await;
-    assert_eq!(next(&mut later).await["events"][0]["kv"]["value"], encoded("9"));
-
-    etcd.call("kv/compaction", json!({"revision": 9})).await;
-    let (created, mut stream) =
-        watch(&etcd, json!({"key": encoded("f"), "start_revision": 3})).await;
-    assert_eq!((&created["created"], created.get("canceled")), (&json!(true), None));
-    let canceled = next(&mut stream).await;
-    assert_eq!(
-        (&canceled["canceled"], &canceled["compact_revision"]),
-        (&json!(true), &json!("10"))
-    );
-    let (empty, _) = watch(&etcd, json!({"key": encoded("b"), "range_end": encoded("a")})).await;
-    assert_eq!(
-        (&empty["watch_id"], &empty["cancel_reason"]),
-        (&json!("-1"), &json!("mvcc: watcher range is empty"))
-    );
+    let put = json!({"success": [{"request_put": {"key": encoded("a")}}]});
+    let nested = (1..32).fold(put, |inner, _| json!({"success": [{"request_txn": inner}]}));
+    assert_eq!(etcd.call("kv/txn", nested).await["header"]["revision"], "2");
 }
 
 #[tokio::test]

@@ -1,15 +1,21 @@
 //! The protocol of gRPC, with messages written byte by byte.
 
 use axon_core::LeaseId;
+use axon_server::etcd::PutRequest;
 use axon_server::{Options, Token};
 use axon_testkit::server::{Server, WAIT_MAX};
+use axon_testkit::until;
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message;
 use std::convert::Infallible;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -168,5 +174,33 @@ async fn one_stream_keeps_thousands_of_leases_alive_in_time() {
     for end in [&[0x10, 7, 0x18, 99][..], &[0x10, 8]].iter().cycle().take(REQUESTS) {
         let message = responses.split_to(5 + usize::from(responses[4]));
         assert!(message.ends_with(end), "{message:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_may_be_compressed_with_gzip_and_is_counted() {
+    let server = Server::start().await;
+    let mut client = connect(server.address).await;
+    // The second one is a few kilobytes until it is decompressed.
+    for (value_bytes, expected) in [(9, "0"), (3 << 20, "8")] {
+        let put = PutRequest {
+            key: "a".into(),
+            value: vec![0; value_bytes].into(),
+            ..PutRequest::default()
+        };
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+        gzip.write_all(&put.encode_to_vec()).unwrap();
+        let body = [&[1], &framed(&gzip.finish().unwrap())[1..]].concat();
+        let mut call = request("etcdserverpb.KV/Put", Full::new(body.into()));
+        call.headers_mut().insert("grpc-encoding", "gzip".parse().unwrap());
+        let (_, status, text) = outcome(client.send_request(call).await.unwrap()).await;
+        assert_eq!(status, expected, "{text}");
+    }
+    for code in ["OK", "ResourceExhausted"] {
+        let labels = r#"grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
+        let line = format!(r#"grpc_server_handled_total{{grpc_code="{code}",{labels}}} 1"#);
+        let has_line =
+            async || server.call("GET", "/metrics", "").await.text().contains(&line).then_some(());
+        until(&line, has_line).await;
     }
 }

@@ -1,17 +1,14 @@
 //! Clients that hold on to much, or read nothing.
 
-use super::grpc::{connect, framed, outcome, request};
+use super::grpc::{connect, framed, request};
 use axon_server::Options;
 use axon_server::net::Timeouts;
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::{Server, WAIT_MAX};
-use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::Response;
-use hyper::body::{Frame, Incoming};
-use hyper::client::conn::http2::SendRequest;
+use hyper::body::Frame;
 use std::convert::Infallible;
 use std::fs;
 use std::time::Duration;
@@ -68,51 +65,26 @@ async fn idle_watches_need_little_memory() {
     }
 }
 
-/// Requests 16 MiB on each of 8 connections, and does not read them; returns the responses' heads.
-async fn unread(server: &Server) -> Vec<(SendRequest<Full<Bytes>>, Response<Incoming>)> {
-    let store = server.cluster.store();
-    let value = "v".repeat(1 << 20);
-    for number in 0..16 {
-        store.put(format!("key{number}"), value.clone()).await.unwrap();
-    }
-    let mut responses = Vec::new();
-    for _ in 0..8 {
-        let mut client = connect(server.address).await;
-        // All keys.
-        let all = Full::new(framed(&[0x0a, 1, 0, 0x12, 1, 0]));
-        let answer = client.send_request(request("etcdserverpb.KV/Range", all));
-        let answer = timeout(WAIT_MAX, answer).await.unwrap().unwrap();
-        responses.push((client, answer));
-    }
-    responses
-}
-
-#[tokio::test]
-async fn responses_that_nobody_reads_are_limited() {
-    let server =
-        Server::with(Options { client_memory_bytes: 352 << 20, ..Options::default() }).await;
-    let responses = unread(&server).await;
-    // An error has no body: its status is in the head.
-    let is_rejected = |answer: &Response<Incoming>| answer.headers().contains_key("grpc-status");
-    let rejected = responses.iter().filter(|(_, answer)| is_rejected(answer)).count();
-    assert!(rejected >= 4, "its share is 66 MiB, but {rejected} of 8 responses are rejected");
-    let (_client, answer) = responses.into_iter().next().unwrap();
-    let (message, status, _) = outcome(answer).await;
-    assert_eq!((status.as_str(), message.len() >> 20), ("0", 16), "a late reader gets all of it");
-}
-
 #[tokio::test]
 async fn a_client_that_never_reads_a_response_is_disconnected() {
     let timeouts = Timeouts { stall: Duration::from_millis(200), ..Timeouts::default() };
-    let server = Server::with(Options { timeouts, ..Options::default() }).await;
-    let responses = unread(&server).await;
-    for (mut client, answer) in responses {
-        assert!(!answer.headers().contains_key("grpc-status"), "there is memory again: {answer:?}");
-        let disconnected = async {
-            while client.ready().await.is_ok() {
-                tokio::task::yield_now().await;
-            }
-        };
-        timeout(WAIT_MAX, disconnected).await.expect("it is disconnected");
+    // Two downloads at a time.
+    let server =
+        Server::with(Options { timeouts, client_memory_bytes: 64 << 20, ..Options::default() })
+            .await;
+    let (store, value) = (server.cluster.store(), "v".repeat(1 << 20));
+    for number in 0..16 {
+        store.put(format!("key{number}"), value.clone()).await.unwrap();
     }
+    let unread = (0..5).map(async |_| {
+        let mut client = connect(server.address).await;
+        // All keys.
+        let all = Full::new(framed(&[0x0a, 1, 0, 0x12, 1, 0]));
+        let answer = client.send_request(request("etcdserverpb.KV/Range", all)).await.unwrap();
+        assert!(!answer.headers().contains_key("grpc-status"), "it waits its turn: {answer:?}");
+        while client.ready().await.is_ok() {
+            tokio::task::yield_now().await;
+        }
+    });
+    timeout(WAIT_MAX, join_all(unread)).await.expect("all are disconnected");
 }

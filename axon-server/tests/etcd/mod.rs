@@ -6,5 +6,7 @@ mod access;
 mod gateway;
 mod grpc;
 mod hostile;
+mod size;
+mod watches;
 
 use axon_testkit::gateway::{Gateway, call, encoded, keys};

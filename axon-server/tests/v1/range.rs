@@ -191,7 +191,9 @@ async fn ndjson_streams_all_pairs_of_one_revision() {
 
 #[tokio::test]
 async fn the_number_of_concurrent_streams_is_limited() {
-    let server = Server::start().await;
+    let server =
+        Server::with(axon_server::Options { client_memory_bytes: 256 << 20, ..Default::default() })
+            .await;
     // More than the buffers of both sockets.
     let value = "v".repeat(1 << 20);
     for number in 0..16 {
@@ -210,9 +212,8 @@ async fn the_number_of_concurrent_streams_is_limited() {
         stalled.push(client);
     }
     let mut client = server.client().await;
-    let rejected = request(&mut client, "GET", "/v1/kv", &[NDJSON]).await;
-    rejected.is_problem(429, "overloaded");
-    assert_eq!(rejected.header("retry-after"), Some("1"));
+    let mut next = server.client().await;
+    let waiting = tokio::spawn(async move { request(&mut next, "GET", "/v1/kv", &[NDJSON]).await });
     assert_eq!(
         request(&mut client, "GET", "/v1/kv?limit=1", &[]).await.status,
         200,
@@ -225,10 +226,9 @@ async fn the_number_of_concurrent_streams_is_limited() {
         200,
         "backups have separate permits"
     );
+    assert!(!waiting.is_finished(), "it waits its turn");
     drop(stalled);
-    let again =
-        async { while request(&mut client, "GET", "/v1/kv", &[NDJSON]).await.status != 200 {} };
-    timeout(WAIT_MAX, again).await.expect("the permits are released");
+    assert_eq!(timeout(WAIT_MAX, waiting).await.unwrap().unwrap().status, 200);
 }
 
 #[tokio::test]
@@ -360,7 +360,7 @@ async fn deleting_every_key_needs_a_confirmation() {
     let conditional = request(&mut client, "DELETE", "/v1/kv?prefix=k", &[("if-match", "*")]).await;
     conditional.is_problem(400, "bad_request");
     let before = server.cluster.status().unwrap().revision.0;
-    let deleted = request(&mut client, "DELETE", "/v1/kv?prefix=k/", &[]).await;
+    let deleted = request(&mut client, "DELETE", "/v1/kv?prefix=k/&in_steps=true", &[]).await;
     assert_eq!(deleted.json(), json!({ "deleted": 2500, "revision": before + 3 }));
     let deleted = request(&mut client, "DELETE", "/v1/kv?start=l/00001&end=l/00003", &[]).await;
     assert_eq!(deleted.json(), json!({ "deleted": 2, "revision": before + 4 }));

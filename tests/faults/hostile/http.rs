@@ -110,7 +110,7 @@ pub fn malformed(api: &Api) -> Vec<Case> {
 
     // Requests beyond the size limits.
     let large = Want::Status(&[400, 413, 414, 431]);
-    let value = "v".repeat((1 << 20) + 1);
+    let value = "v".repeat((3 << 19) + 1);
     let chunks = format!("80000\r\n{}\r\n", "x".repeat(1 << 19)).repeat(8);
     let too_large = [
         ("an announced value", "content-length: 99999999999999\r\n\r\n".to_owned()),

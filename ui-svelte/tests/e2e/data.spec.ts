@@ -349,10 +349,10 @@ test('a value that is too large is rejected with the limit, and stays in the edi
 	await dialog.getByLabel('File for the value').setInputFiles({
 		name: 'large.bin',
 		mimeType: 'application/octet-stream',
-		buffer: Buffer.alloc(1_048_577)
+		buffer: Buffer.alloc(1_572_865)
 	});
 	await dialog.getByRole('button', { name: 'Create key' }).click();
-	await expect(dialog.getByRole('alert')).toContainText('limit of 1,048,576 bytes');
+	await expect(dialog.getByRole('alert')).toContainText('limit of 1,572,864 bytes');
 	await expect(dialog).toContainText('large.bin');
 });
 

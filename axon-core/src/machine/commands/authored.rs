@@ -22,6 +22,10 @@ impl ReplicatedCommand for Authored {
         self.command.cluster_version()
     }
 
+    fn may_take_long(&self) -> bool {
+        self.command.may_take_long()
+    }
+
     fn check(&self, limits: &Limits) -> Checked {
         check_name("user", &self.user).map_err(|reason| refused(&reason))?;
         self.command.check(limits)

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::machine::kv::{self, Current};
 use crate::machine::{Context, ReadRows};
 use crate::storage::Result;
-use crate::txn::{Op, RANGE_KEYS_MAX, Txn};
+use crate::txn::{Op, READ_KEYS_MAX, Txn};
 use crate::types::{KeyRange, Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -62,8 +62,8 @@ impl Read {
 
     /// Checks the total [`cost`](Self::cost) of the reads of a transaction.
     pub(crate) fn check_cost(cost: u64) -> Checked {
-        let error = Error::TooMany { what: "keys read by a transaction", limit: RANGE_KEYS_MAX };
-        if cost > RANGE_KEYS_MAX { Err(error) } else { Ok(()) }
+        let error = Error::TooMany { what: "keys read by a transaction", limit: READ_KEYS_MAX };
+        if cost > READ_KEYS_MAX { Err(error) } else { Ok(()) }
     }
 
     fn is_unchanged<R: ReadRows>(&self, context: &Context<'_, R>, since: Revision) -> Result<bool> {

@@ -6,28 +6,34 @@ use crate::storage::Result;
 use crate::types::Revision;
 use serde::{Deserialize, Serialize};
 
-/// Raises the compacted revision to `upto`: reads and watches below it are rejected from here on.
-/// [`Sweep`](super::Sweep) removes the rows.
+/// Raises the compacted revision to `upto`: reads below it are rejected from here on. [`Sweep`](super::Sweep) removes
+/// the rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compact {
     /// The new compacted revision, at most the store's revision. It never decreases.
     pub upto: Revision,
+    /// Whether a client has requested it. Then watches below it are rejected, too, as in etcd. Otherwise only those
+    /// that would miss a change.
+    pub is_requested: bool,
 }
 
 impl Compact {
-    /// Raises the compacted revision to `upto`, at most to the store's revision.
-    pub(crate) fn raise(metadata: &mut Metadata, upto: Revision) {
-        let upto = upto.min(metadata.revision);
+    pub(crate) fn raise(self, metadata: &mut Metadata) {
+        let upto = self.upto.min(metadata.revision);
         if upto > metadata.compacted_revision {
             metadata.compacted_revision = upto;
             metadata.revision_times.drop_below(upto);
+        }
+        if self.is_requested && upto > metadata.requested_compaction {
+            metadata.requested_compaction = upto;
+            metadata.deletions.drop_below(upto);
         }
     }
 }
 
 impl ReplicatedCommand for Compact {
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        Self::raise(context.metadata, self.upto);
+        self.raise(context.metadata);
         Ok(Outcome::Compacted(context.metadata.compacted_revision).into())
     }
 }

@@ -4,18 +4,17 @@ use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand};
 use crate::machine::{Context, ReadRows, kv};
 use crate::storage::Result;
-use crate::txn::RANGE_KEYS_MAX;
 use crate::types::{KeyRange, Revision};
 use serde::{Deserialize, Serialize};
 
 /// Removes the first `limit` keys of `range`, under one revision.
 ///
-/// A step ends after [`RANGE_BYTES_MAX`](crate::txn::RANGE_BYTES_MAX) bytes, but removes one key at least.
+/// A step ends after [`kv::STEP_BYTES_MAX`] bytes, but removes one key at least.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRange {
     /// The keys.
     pub range: KeyRange,
-    /// How many keys at most; clamped to 1 to [`RANGE_KEYS_MAX`].
+    /// How many keys at most; clamped to 1 to [`kv::STEP_KEYS_MAX`].
     pub limit: u64,
 }
 
@@ -37,7 +36,7 @@ impl ReplicatedCommand for DeleteRange {
 
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         let removals = kv::removals(context.metadata, context.rows, &self.range)?;
-        let (edits, more) = kv::step(removals, self.limit.clamp(1, RANGE_KEYS_MAX))?;
+        let (edits, more) = kv::step(removals, self.limit.clamp(1, kv::STEP_KEYS_MAX))?;
         let deleted = edits.len() as u64;
         let revision = kv::commit(context.metadata, context.batch, edits);
         Ok(Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more }).into())

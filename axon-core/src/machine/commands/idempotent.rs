@@ -24,6 +24,10 @@ impl ReplicatedCommand for Idempotent {
         self.command.cluster_version()
     }
 
+    fn may_take_long(&self) -> bool {
+        self.command.may_take_long()
+    }
+
     fn check(&self, limits: &Limits) -> Checked {
         self.command.check(limits)
     }

@@ -161,6 +161,11 @@ pub(crate) trait ReplicatedCommand: Sized {
         1
     }
 
+    /// Reports whether it may visit so many keys that it takes seconds to apply.
+    fn may_take_long(&self) -> bool {
+        false
+    }
+
     /// Checks a command of a client or of another replica, before it enters the log.
     ///
     /// # Errors
@@ -226,8 +231,7 @@ pub(crate) fn check_len(what: &'static str, got: usize, limit: usize) -> Checked
 
 /// Checks the id of a lease.
 fn check_lease(lease: LeaseId) -> Checked {
-    let valid = (1..=i64::MAX as u64).contains(&lease.0);
-    if valid { Ok(()) } else { Err(refused("a lease id is a number from 1 to 2^63 - 1")) }
+    if lease.0 > 0 { Ok(()) } else { Err(refused("a lease id must not be 0")) }
 }
 
 /// Checks the time to live of a lease.
@@ -296,7 +300,7 @@ mod tests {
             (ExpireLeases { leases: Vec::new() }.into(), "only a leader"),
             (CheckpointLeases { remaining: Vec::new() }.into(), "only a leader"),
             (GrantLease { lease: None, ttl_millis: 999 }.into(), "from 1 to 9,000,000,000 seconds"),
-            (GrantLease { lease: Some(LeaseId(0)), ttl_millis: 1_000 }.into(), "from 1 to 2^63"),
+            (GrantLease { lease: Some(LeaseId(0)), ttl_millis: 1_000 }.into(), "must not be 0"),
             (
                 txn(txn::Op::put_leased("k", "v", txn::KeyLease::New { ttl_millis: 0 })),
                 "from 1 to 9,000,000,000 seconds",
@@ -350,7 +354,7 @@ mod tests {
             Bootstrap { cluster_id: ClusterId(7), last_node_id: NodeId(1) }.into(),
             get.into(),
             DeleteRange { range: KeyRange::prefix("k"), limit: 9 }.into(),
-            Compact { upto: Revision(6) }.into(),
+            Compact { upto: Revision(6), is_requested: true }.into(),
             Sweep { limit: 8 }.into(),
             once(put("k", "v")),
             NoteHash.into(),
@@ -380,7 +384,7 @@ mod tests {
             "0101fb2c010201050701",
             "0101fb2c01020106000100016b00",
             "0101fb2c0102010701016b02016c09",
-            "0101fb2c0102010806",
+            "0101fb2c010201080601",
             "0101fb2c0102010908",
             "0101fb2c0102010a046f6e63650101016b0176",
             "0101fb2c0102010b",

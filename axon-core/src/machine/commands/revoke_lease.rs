@@ -6,7 +6,6 @@ use crate::machine::kv::{self, KeyEdit};
 use crate::machine::leases::{LeaseRow, key_rows_after, leased_key, row_key};
 use crate::machine::{Context, ReadRows, corrupt};
 use crate::storage::{Result, Space};
-use crate::txn::RANGE_KEYS_MAX;
 use crate::types::{LeaseId, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +60,7 @@ pub(super) fn end<R: ReadRows>(
         let before = before.ok_or_else(|| corrupt("a leased key", "the key does not exist"))?;
         Ok(KeyEdit::removal(key, before))
     });
-    let (edits, more) = kv::step(removals, RANGE_KEYS_MAX)?;
+    let (edits, more) = kv::step(removals, kv::STEP_KEYS_MAX)?;
     let deleted = edits.len() as u64;
     let revision = kv::commit(metadata, batch, edits);
     if more {

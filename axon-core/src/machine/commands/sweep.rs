@@ -5,6 +5,7 @@
 //!   or below it; and no older version outlives the tombstone that hides it.
 //! * Above the swept revision all rows of `changes` exist, one a revision, and so do the history rows
 //!   that they name, since each of those is removed by one revision alone. A missing one is damage.
+//! * The swept revision keeps its own row of `changes`, so that a watch can start with the compacted revision.
 //! * A step is limited in revisions, rows and bytes. But each revision is swept completely, however much
 //!   it changed.
 //!
@@ -48,6 +49,10 @@ pub struct SweepOutcome {
 stored!(SweepOutcome { upto, more });
 
 impl ReplicatedCommand for Sweep {
+    fn may_take_long(&self) -> bool {
+        true
+    }
+
     fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
         let Context { metadata, rows: store, batch, .. } = context;
         let compacted = metadata.compacted_revision;
@@ -62,6 +67,8 @@ impl ReplicatedCommand for Sweep {
             Bound::Included(start.as_ref()),
             Bound::Included(end.as_ref()),
         )?;
+        let kept_key = rows::number_key(metadata.swept_revision.0);
+        let mut kept = store.get(Space::Changes, &kept_key)?.map(|row| (kept_key, row));
         let mut step = SweepStep { store: *store, batch, rows: 0, bytes: 0 };
         for revision in (first.0..=compacted.0).take(self.limit.min(SWEEP_REVISIONS_MAX) as usize) {
             let Some(row) = changes.next() else { return Err(missing("a changes row")) };
@@ -75,10 +82,15 @@ impl ReplicatedCommand for Sweep {
                 }
                 if change.kind == Kind::Delete {
                     step.remove_history(&change.key, Revision(revision))?;
+                    if revision >= metadata.requested_compaction.0 {
+                        metadata.deletions.record(&change.key, Revision(revision));
+                    }
                 }
             }
             metadata.swept_millis = rows::header(&row)?.millis;
-            step.remove(Space::Changes, key, row);
+            if let Some((key, row)) = kept.replace((key, row)) {
+                step.remove(Space::Changes, key, row);
+            }
             metadata.swept_revision = Revision(revision);
             if step.is_full() {
                 break;

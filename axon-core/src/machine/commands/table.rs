@@ -37,6 +37,10 @@ macro_rules! commands {
                 match self { $(Self::$name(_) => <$name as ReplicatedCommand>::ALLOWED_ON_FULL_DISK,)* }
             }
 
+            pub(crate) fn may_take_long(&self) -> bool {
+                match self { $(Self::$name(command) => ReplicatedCommand::may_take_long(command),)* }
+            }
+
             pub(crate) fn check(&self, limits: &Limits) -> Checked {
                 match self { $(Self::$name(command) => ReplicatedCommand::check(command, limits),)* }
             }

@@ -77,7 +77,7 @@ pub enum OpOutcome {
     Added(i64),
 }
 
-/// The ranges of a transaction hold more than it may remove.
+/// The ranges of a transaction hold more than it may remove or compare.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeTooLarge {
     /// The limit, in keys or in bytes.
@@ -90,6 +90,10 @@ stored!(RangeTooLarge { limit, bytes });
 
 impl ReplicatedCommand for Txn {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn may_take_long(&self) -> bool {
+        self.has_ranges()
+    }
 
     fn check(&self, limits: &Limits) -> Checked {
         self.when.iter().try_for_each(|compare| check_key_value(&compare.key, &[], limits))?;
@@ -120,12 +124,13 @@ impl ReplicatedCommand for Txn {
             store: context.rows,
             index: context.index,
             position: context.batch.position,
-            edits: BTreeMap::new(),
+            edits: Vec::new(),
+            edited: BTreeMap::new(),
             granted: Vec::new(),
             reads: Vec::new(),
             answer_bytes_left: ANSWER_BYTES_MAX,
-            range_keys_left: RANGE_KEYS_MAX,
-            range_bytes_left: RANGE_BYTES_MAX,
+            compared: Visited::default(),
+            removed: Visited::default(),
             rejection: None,
         };
         let (succeeded, results) = execution.branch(self)?;
@@ -136,7 +141,6 @@ impl ReplicatedCommand for Txn {
         for (lease, ttl_millis) in granted {
             leases::grant(context.metadata, context.batch, lease, ttl_millis);
         }
-        let edits = edits.into_values().collect::<Vec<_>>();
         let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
         Ok(CommandResult { reads, ..stored.into() })
@@ -151,20 +155,44 @@ fn describe(fault: &Error) -> String {
     }
 }
 
+/// How much of ranges a transaction has visited.
+#[derive(Default)]
+struct Visited {
+    keys: u64,
+    bytes: usize,
+}
+
+impl Visited {
+    /// Adds the key of `edit`. Fails if that exceeds a limit.
+    fn add(&mut self, edit: &KeyEdit) -> std::result::Result<(), Outcome> {
+        self.keys += 1;
+        self.bytes += edit.bytes_before();
+        let (limit, bytes) = match self {
+            Self { keys, .. } if *keys > RANGE_KEYS_MAX => (RANGE_KEYS_MAX, false),
+            Self { bytes, .. } if *bytes > RANGE_BYTES_MAX => (RANGE_BYTES_MAX as u64, true),
+            _ => return Ok(()),
+        };
+        Err(Outcome::RangeTooLarge(RangeTooLarge { limit, bytes }))
+    }
+}
+
 /// A running transaction: the changes and reads so far.
 struct Execution<'a, R> {
     metadata: &'a Metadata,
     store: &'a R,
     index: LogIndex,
     position: usize,
-    edits: BTreeMap<Bytes, KeyEdit>,
+    /// In the order of the operations.
+    edits: Vec<KeyEdit>,
+    /// The position in `edits` of each key.
+    edited: BTreeMap<Bytes, usize>,
     /// The new leases, each with its time to live.
     granted: Vec<(LeaseId, u64)>,
     /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` if it is too large.
     reads: Vec<OpOutcome>,
     answer_bytes_left: usize,
-    range_keys_left: u64,
-    range_bytes_left: usize,
+    compared: Visited,
+    removed: Visited,
     /// The first reason why nothing may be committed.
     rejection: Option<Outcome>,
 }
@@ -193,7 +221,7 @@ impl<R: ReadRows> Execution<'_, R> {
             Op::PutLeased { key, value, lease } => self.put_leased(key, value, lease)?,
             Op::Add { key, amount } => self.add(key, amount)?,
             // An earlier operation can only have removed it.
-            Op::Delete { key } if self.edits.contains_key(&key) => {
+            Op::Delete { key } if self.edited.contains_key(&key) => {
                 OpOutcome::Deleted { previous: None }
             }
             Op::Delete { key } => {
@@ -214,7 +242,8 @@ impl<R: ReadRows> Execution<'_, R> {
     /// Adds an edit, and returns the revision that it supersedes.
     fn edit(&mut self, edit: KeyEdit) -> Option<Revision> {
         let previous = edit.previous();
-        self.edits.insert(edit.key.clone(), edit);
+        self.edited.insert(edit.key.clone(), self.edits.len());
+        self.edits.push(edit);
         previous
     }
 
@@ -289,21 +318,15 @@ impl<R: ReadRows> Execution<'_, R> {
         let mut deleted = 0;
         for edit in kv::removals(self.metadata, self.store, range)? {
             let edit = edit?;
-            if self.edits.contains_key(&edit.key) {
-                continue;
-            }
-            let bytes = edit.bytes_before();
-            if self.range_keys_left == 0 || self.range_bytes_left < bytes {
-                let bytes = self.range_keys_left > 0;
-                let limit = if bytes { RANGE_BYTES_MAX as u64 } else { RANGE_KEYS_MAX };
-                let too_large = RangeTooLarge { limit, bytes };
-                self.rejection.get_or_insert(Outcome::RangeTooLarge(too_large));
+            // Also keys that are removed already: ranges may overlap hundreds of times.
+            if let Err(too_large) = self.removed.add(&edit) {
+                self.rejection.get_or_insert(too_large);
                 break;
             }
-            self.range_keys_left -= 1;
-            self.range_bytes_left -= bytes;
-            self.edits.insert(edit.key.clone(), edit);
-            deleted += 1;
+            if !self.edited.contains_key(&edit.key) {
+                self.edit(edit);
+                deleted += 1;
+            }
         }
         Ok(deleted)
     }
@@ -311,8 +334,8 @@ impl<R: ReadRows> Execution<'_, R> {
     /// Returns the current version of a key, and the revision at which it can be read later.
     fn current(&self, key: &Bytes) -> Result<(Revision, Option<Version>)> {
         let before = self.metadata.revision;
-        if let Some(edit) = self.edits.get(key) {
-            return Ok((before.next(), edit.after(before.next())));
+        if let Some(position) = self.edited.get(key) {
+            return Ok((before.next(), self.edits[*position].after(before.next())));
         }
         let current = kv::current(self.metadata, self.store, key)?;
         Ok((before, current.map(|current| current.version)))
@@ -328,15 +351,13 @@ impl<R: ReadRows> Execution<'_, R> {
         let range = KeyRange { start: Bound::Included(key.clone()), end: end.clone() };
         let mut is_empty = true;
         for found in kv::removals(self.metadata, self.store, &range)? {
-            let found = found?.before;
-            if self.range_keys_left == 0 {
-                let too_large = RangeTooLarge { limit: RANGE_KEYS_MAX, bytes: false };
-                self.rejection.get_or_insert(Outcome::RangeTooLarge(too_large));
+            let found = found?;
+            if let Err(too_large) = self.compared.add(&found) {
+                self.rejection.get_or_insert(too_large);
                 return Ok(false);
             }
-            self.range_keys_left -= 1;
             is_empty = false;
-            if !holds_for(found.as_ref(), target, *relation) {
+            if !holds_for(found.before.as_ref(), target, *relation) {
                 return Ok(false);
             }
         }
@@ -353,7 +374,11 @@ fn holds_for(current: Option<&Current>, target: &Target, relation: Relation) -> 
         Target::CreateRevision(revision) => number(|found| found.create_revision.0, revision.0),
         Target::ModRevision(revision) => number(|found| found.mod_revision.0, revision.0),
         Target::Value(value) => found.is_some_and(|found| relation.holds(&found.value, value)),
-        Target::Lease(lease) => relation.holds(&found.and_then(|found| found.lease), lease),
+        Target::Lease(lease) => {
+            // As in etcd, where ids have a sign.
+            let id = |lease: Option<LeaseId>| lease.map_or(0, |lease| lease.0.cast_signed());
+            relation.holds(&id(found.and_then(|found| found.lease)), &id(*lease))
+        }
         // This is one of the keys.
         Target::Each { target, .. } => holds_for(current, target, relation),
     }

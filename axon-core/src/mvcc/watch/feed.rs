@@ -34,13 +34,16 @@ const INTERVAL_MAX: Duration = Duration::from_hours(24 * 365);
 
 /// An event that is in memory already needs no budget up to this size.
 const SMALL_BYTES: usize = 64 << 10;
+/// What is reserved for a read whose size is not known yet.
+const READ_BYTES: usize = 4 << 20;
 
 /// Limits the memory of watchers that nobody polls: see [`Watch::budget`](crate::store::Watch::budget).
 pub trait WatchBudget: Debug + Send + Sync {
-    /// Waits until the budget has capacity for a watcher's next read: about 1 MiB, or one revision if that is larger.
+    /// Waits until the budget has `bytes` for a watcher's next read. That is a few MiB, or one revision if that is larger.
     ///
-    /// The returned function is called with the bytes that were read, and dropped when they are delivered.
-    fn reserve(&self) -> BoxFuture<'static, Reservation>;
+    /// The returned function is called with the bytes that were read, which are no more. It is dropped when the watcher
+    /// is polled again after it has delivered them.
+    fn reserve(&self, bytes: usize) -> BoxFuture<'static, Reservation>;
 }
 
 /// A part of a [`WatchBudget`].
@@ -175,7 +178,7 @@ struct FeedState {
     /// Events of the last read that were not delivered yet.
     ready: VecDeque<WatchEvent>,
     budget: Option<Arc<dyn WatchBudget>>,
-    /// For `ready`.
+    /// For `ready`, and for the event that was delivered last.
     reservation: Option<Reservation>,
     /// Wakes the feed when a `Progress` may be due.
     timer: Pin<Box<Sleep>>,
@@ -188,6 +191,7 @@ struct FeedState {
 impl FeedState {
     /// Waits for the next event.
     async fn next(&mut self) -> Result<WatchEvent, Error> {
+        self.reservation.take_if(|_| self.ready.is_empty());
         // Reads are boxed, because most feeds only wait.
         let event = loop {
             if let Some(event) = self.ready.pop_front() {
@@ -198,7 +202,8 @@ impl FeedState {
             }
             match self.next_action().await {
                 NextAction::Event(event) if self.budget.is_some() && event.size() > SMALL_BYTES => {
-                    break Box::pin(self.within_budget(ready(event), WatchEvent::size)).await;
+                    let (bytes, read) = (event.size(), move || ready(event.clone()));
+                    break Box::pin(self.within_budget(bytes, read, WatchEvent::size)).await;
                 }
                 NextAction::Event(event) => break event,
                 NextAction::Closed(cause) => return Err(cause),
@@ -217,7 +222,6 @@ impl FeedState {
         };
         // A feed that always has an event must yield to other tasks now and then.
         coop::consume_budget().await;
-        self.reservation.take_if(|_| self.ready.is_empty());
         self.delivered_at = runtime::now();
         self.hub.events.fetch_add(1, Ordering::Relaxed);
         if matches!(event, WatchEvent::Resync { .. }) {
@@ -262,27 +266,37 @@ impl FeedState {
     /// Runs `read`, which blocks on the disk, within the budget.
     async fn read_state<T: Send + 'static>(
         &mut self,
-        read: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+        read: impl FnOnce() -> Result<T, StorageError> + Clone + Send + 'static,
         size: fn(&T) -> usize,
     ) -> Result<T, Error> {
-        let hub = self.hub.clone();
-        let reading = async move { hub.reads.run(read).await.map_err(|error| halted(&error)) };
-        self.within_budget(reading, move |found| found.as_ref().map_or(0, size)).await
+        let reads = self.hub.reads.clone();
+        let read = move || {
+            let (reads, read) = (reads.clone(), read.clone());
+            async move { reads.run(read).await.map_err(|error| halted(&error)) }
+        };
+        self.within_budget(READ_BYTES, read, move |found| found.as_ref().map_or(0, size)).await
     }
 
-    /// Runs `read` when the budget has capacity, and keeps a reservation for the `size` of its result.
-    async fn within_budget<T: Send + 'static>(
+    /// Runs `read` when the budget has `bytes`, and keeps a reservation for the `size` of its result. A larger result is
+    /// dropped, and read again when the budget has that much.
+    async fn within_budget<T: Send + 'static, F: Future<Output = T> + Send>(
         &mut self,
-        read: impl Future<Output = T> + Send + 'static,
-        size: impl FnOnce(&T) -> usize + Send + 'static,
+        mut bytes: usize,
+        mut read: impl FnMut() -> F + Send + 'static,
+        size: impl Fn(&T) -> usize + Send + 'static,
     ) -> T {
-        let Some(budget) = self.budget.clone() else { return read.await };
+        let Some(budget) = self.budget.clone() else { return read().await };
         // A feed that is not polled must neither stand in the budget's queue, nor keep more than it has read.
         let reading = runtime::in_task(async move {
-            let mut reservation = budget.reserve().await;
-            let found = read.await;
-            reservation(size(&found));
-            (found, Some(reservation))
+            loop {
+                let mut reservation = budget.reserve(bytes).await;
+                let found = read().await;
+                let reserved = std::mem::replace(&mut bytes, size(&found));
+                if bytes <= reserved {
+                    reservation(bytes);
+                    break (found, Some(reservation));
+                }
+            }
         });
         let found;
         (found, self.reservation) = reading.await;
@@ -295,11 +309,10 @@ impl FeedState {
             (self.hub.reader()?, self.range.clone(), self.with_previous);
         let reading = move || {
             let view = reader.view();
-            let compacted = view.compacted_revision();
-            if from <= compacted {
-                let resync = WatchEvent::Resync { from, to: compacted };
-                return Ok((VecDeque::from([resync]), compacted));
-            }
+            let Some(from) = view.resume_watch(&range, from)? else {
+                let to = view.compacted_revision();
+                return Ok((VecDeque::from([WatchEvent::Resync { from, to }]), to));
+            };
             let found = read::step(&view, &range, from, upto, with_previous)?;
             let revised = found.revised.iter();
             let events = revised.filter_map(|revised| revised.event(&range, with_previous));

@@ -101,6 +101,26 @@ impl Index {
         }
         self.ranges.iter().filter(|(_, range)| range.contains(key)).for_each(|(id, _)| found(*id));
     }
+
+    /// Calls `found` once with each watcher of any of `keys`. Searches them for each watched range.
+    pub(super) fn each_watcher_of_any(&self, mut keys: Vec<&[u8]>, found: impl FnMut(WatcherId)) {
+        keys.sort_unstable();
+        let from = |start: &[u8]| &keys[keys.partition_point(|key| *key < start)..];
+        let of_keys = self.keys.iter().filter(|(key, _)| from(key).first() == Some(&&key[..]));
+        let of_prefixes = self.prefixes.values().flatten();
+        let of_prefixes = of_prefixes
+            .filter(|(prefix, _)| from(prefix).first().is_some_and(|key| key.starts_with(prefix)));
+        let of_ranges = self.ranges.iter().filter(|(_, range)| {
+            let start = match &range.start {
+                Bound::Included(start) | Bound::Excluded(start) => &start[..],
+                Bound::Unbounded => &[],
+            };
+            // The first one may be the excluded start.
+            from(start).iter().take(2).any(|key| range.contains(key))
+        });
+        let watchers = of_keys.chain(of_prefixes).flat_map(|(_, watchers)| watchers);
+        watchers.chain(of_ranges.map(|(id, _)| id)).copied().for_each(found);
+    }
 }
 
 #[cfg(test)]
@@ -142,6 +162,14 @@ mod tests {
             index.add(*id, range);
         }
         let check = |index: &Index, ranges: &[(WatcherId, Arc<KeyRange>)]| {
+            for keys in strings.chunks(3) {
+                let mut found = BTreeSet::new();
+                let all = keys.iter().map(|key| &key[..]).collect();
+                index.each_watcher_of_any(all, |id| assert!(found.insert(id), "each once"));
+                let expected =
+                    ranges.iter().filter(|(_, range)| keys.iter().any(|key| range.contains(key)));
+                assert_eq!(found, expected.map(|(id, _)| *id).collect(), "{keys:?}");
+            }
             for key in &strings {
                 let mut found = BTreeSet::new();
                 index.each_watcher(key, |id| assert!(found.insert(id), "each once"));

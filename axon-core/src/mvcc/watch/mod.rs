@@ -19,9 +19,9 @@
 //! * **Order**: a feed's `next` only grows. Events come in the order of revisions, all changes of a
 //!   revision together.
 //! * **Progress**: `Progress(r)` is sent only when the feed has read everything up to `r`.
-//! * **Compaction**: a feed reads no revision at or below its view's compacted one, which may be swept
-//!   in part. The hub reads those that are not swept yet: so a watcher gets current changes even if the
-//!   store keeps no history and compacts them within the same batch.
+//! * **Compaction**: a feed skips swept revisions only if they did not change its range
+//!   ([`View::resume_watch`](super::View::resume_watch)). Compacted revisions are read until they are swept: so a
+//!   watcher gets current changes even if the store keeps no history and compacts them within the same batch.
 //!
 //! Everything is bounded: what a feed buffers (the result of one read), the recent changes (in bytes),
 //! concurrent reads of the disk, and the number of feeds.
@@ -50,7 +50,7 @@ pub enum WatchEvent {
     Batch {
         /// The revision.
         revision: Revision,
-        /// The changes, in key order.
+        /// The changes, in the order of the operations that made them. Those of one range are in key order.
         changes: Vec<WatchChange>,
         /// The user who made them, if known. `None` for the initial state.
         user: Option<Arc<str>>,
@@ -59,7 +59,7 @@ pub enum WatchEvent {
     },
     /// All changes up to and including this revision were delivered: a watch can resume after it.
     Progress(Revision),
-    /// The changes of `from` to `to`, both included, were compacted before the reader got them. The
+    /// The revisions `from` to `to`, both included, were compacted before the reader got their changes. The
     /// next event is about a revision after `to`: read the range at `to`, or later, first.
     Resync {
         /// The first revision that was not delivered.

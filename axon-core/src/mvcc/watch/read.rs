@@ -47,7 +47,7 @@ pub(super) struct ScanResult {
     pub(super) through: Revision,
 }
 
-/// Reads the changes in `range` from `from`, which must not be compacted, up to and including `upto`.
+/// Reads the changes in `range` from `from`, which must be stored, up to and including `upto`.
 pub(super) fn step(
     view: &View,
     range: &KeyRange,
@@ -66,6 +66,8 @@ pub(super) fn step(
         keys += keys_bytes(&changes);
         changes.retain(|change| range.contains(&change.key));
         if !changes.is_empty() {
+            // Whether they are still stored depends on the sweep.
+            let with_previous = with_previous && revision > view.requested_compaction();
             let revised = decode(view, revision, &changes, with_previous)?;
             bytes += revised.bytes;
             found.revised.push(revised);
@@ -99,8 +101,6 @@ pub(super) fn decode(
         bytes += change.size();
         decoded.push(change);
     }
-    // A row of `changes` does not guarantee an order.
-    decoded.sort_by(|one, other| one.key().cmp(other.key()));
     let header = view.header(revision)?.unwrap_or_default();
     Ok(Revised { revision, changes: decoded, header, bytes })
 }

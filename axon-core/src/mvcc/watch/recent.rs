@@ -17,7 +17,6 @@ const RECENT_REVISIONS_MAX: usize = 8192;
 /// The watched changes of a revision.
 pub(super) struct Revised {
     pub(super) revision: Revision,
-    /// In key order.
     pub(super) changes: Vec<WatchChange>,
     pub(super) header: Header,
     /// The memory it takes, roughly.
@@ -51,6 +50,11 @@ impl Recent {
     /// Creates an empty ring that covers the revisions from `covered_from` on.
     pub(super) fn starting_at(covered_from: Revision) -> Self {
         Self { covered_from, ..Self::default() }
+    }
+
+    /// Reports whether a revision with so many changes may fit.
+    pub(super) const fn may_hold(changes: usize) -> bool {
+        changes * size_of::<WatchChange>() <= RECENT_BYTES_MAX
     }
 
     /// Adds the next revision, and drops the oldest ones beyond the limits.

@@ -480,12 +480,14 @@ impl Replica {
     pub(crate) fn add_metrics(&self, metrics: &mut crate::status::Metrics) {
         let state = self.reader.metrics();
         metrics.log = self.log_metrics();
+        metrics.pending_proposals = self.proposer.pending();
         metrics.applied_entries = state.applied_entries;
         metrics.checkpoint_micros = state.checkpoint_micros;
         metrics.overlay_bytes = state.overlay_bytes;
         metrics.state_disk_bytes = state.disk_bytes;
         let view = self.reader.view();
         metrics.state_row_bytes = view.totals().all_bytes();
+        metrics.keys = view.totals().rows[0];
         metrics.history_bytes = view.totals().history_bytes();
         metrics.compacted_revision = view.compacted_revision();
         metrics.swept_revision = view.swept_revision();

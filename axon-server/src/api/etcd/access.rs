@@ -12,6 +12,7 @@ use super::messages::{
 };
 use super::proto::Record;
 use super::status::Status;
+use super::txn::{self, ENTRIES_MAX};
 use crate::wire::key::places;
 use axon_core::KeyRange;
 use axon_core::access::Permission::{self, Read, Write};
@@ -22,6 +23,11 @@ use prost::Message;
 pub(crate) trait Needs: Record {
     /// Returns the permissions for the keys that it accesses.
     fn needed(&self) -> Vec<Permission>;
+
+    /// Returns why it is invalid. As in etcd, that is reported rather than a missing permission.
+    fn fault(&self) -> Option<Status> {
+        None
+    }
 
     /// Rejects an encoded message that would take too much memory once it is decoded.
     fn check_encoded(_message: &[u8]) -> Result<(), Status> {
@@ -53,12 +59,20 @@ fn key(key: &Bytes) -> KeyRange {
 }
 
 impl Needs for RangeRequest {
+    fn fault(&self) -> Option<Status> {
+        self.check().err()
+    }
+
     fn needed(&self) -> Vec<Permission> {
         vec![Read(range(&self.key, &self.range_end))]
     }
 }
 
 impl Needs for PutRequest {
+    fn fault(&self) -> Option<Status> {
+        self.check().err()
+    }
+
     fn needed(&self) -> Vec<Permission> {
         let read = self.prev_kv.then(|| Read(key(&self.key)));
         read.into_iter().chain([Write(key(&self.key))]).collect()
@@ -74,6 +88,10 @@ impl Needs for DeleteRangeRequest {
 }
 
 impl Needs for TxnRequest {
+    fn fault(&self) -> Option<Status> {
+        txn::plan(self).err()
+    }
+
     /// Whichever branch is chosen. A compare reads its keys.
     fn needed(&self) -> Vec<Permission> {
         let compares = self.compare.iter();
@@ -101,9 +119,6 @@ impl Needs for TxnRequest {
         Ok(())
     }
 }
-
-/// The most compares and operations of a transaction, with those of the transactions in it.
-pub(super) const ENTRIES_MAX: usize = 1024;
 
 /// A [`TxnRequest`] without the contents of its entries, which take 400 bytes each even if they are empty.
 #[derive(Message)]

@@ -28,7 +28,7 @@ type Done = Result<HeaderResponse, Status>;
 
 pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<AuthStatusResponse, Status> {
     Ok(AuthStatusResponse {
-        header: current_header(&call).await?,
+        header: current_header(&call).await,
         enabled: current(&call).await?.is_enforced(),
         auth_revision: 1,
     })
@@ -48,7 +48,7 @@ pub(crate) async fn authenticate(
         problem::Code::Unauthorized => Status::AUTH_FAILED,
         _ => problem.into(),
     })?;
-    Ok(AuthenticateResponse { header: current_header(&call).await?, token: token.token })
+    Ok(AuthenticateResponse { header: current_header(&call).await, token: token.token })
 }
 
 /// Enforces permissions. Any administrator will do; the errors name `root`, as those of etcd do.
@@ -88,12 +88,12 @@ pub(crate) async fn user(call: Arc<Call>, request: UserRequest) -> Result<RolesR
     }
     let user = access.users.get(&request.name).ok_or_else(|| refusal(reason::NO_USER))?;
     let roles = user.roles.iter().cloned().collect();
-    Ok(RolesResponse { header: current_header(&call).await?, roles })
+    Ok(RolesResponse { header: current_header(&call).await, roles })
 }
 
 pub(crate) async fn users(call: Arc<Call>, _: Empty) -> Result<UsersResponse, Status> {
     let users = current(&call).await?.users.keys().cloned().collect();
-    Ok(UsersResponse { header: current_header(&call).await?, users })
+    Ok(UsersResponse { header: current_header(&call).await, users })
 }
 
 pub(crate) async fn delete_user(call: Arc<Call>, UserRequest { name }: UserRequest) -> Done {
@@ -154,12 +154,12 @@ pub(crate) async fn role(call: Arc<Call>, request: RoleRequest) -> Result<RoleRe
         key,
         range_end,
     });
-    Ok(RoleResponse { header: current_header(&call).await?, perm: perm.collect() })
+    Ok(RoleResponse { header: current_header(&call).await, perm: perm.collect() })
 }
 
 pub(crate) async fn roles(call: Arc<Call>, _: Empty) -> Result<RolesResponse, Status> {
     let roles = current(&call).await?.roles.keys().cloned().collect();
-    Ok(RolesResponse { header: current_header(&call).await?, roles })
+    Ok(RolesResponse { header: current_header(&call).await, roles })
 }
 
 pub(crate) async fn delete_role(call: Arc<Call>, RoleRequest { role }: RoleRequest) -> Done {
@@ -226,7 +226,10 @@ async fn current(call: &Call) -> Result<Arc<Access>, Status> {
 }
 
 async fn hash(call: &Call, password: String) -> Result<String, Status> {
-    call.passwords.hash(password).await.map_err(|reason| invalid(&reason))
+    call.passwords
+        .hash(password, call.options.password_length_min.get())
+        .await
+        .map_err(|reason| invalid(&reason))
 }
 
 async fn amend(call: &Call, amendment: Amendment, object: &str) -> Done {
@@ -240,7 +243,7 @@ async fn edit(call: &Call, edit: Edit, object: &str) -> Done {
         problem::Code::NotFound | problem::Code::BadRequest => refusal(problem.message()),
         _ => problem.into(),
     })?;
-    Ok(HeaderResponse { header: current_header(call).await? })
+    Ok(HeaderResponse { header: current_header(call).await })
 }
 
 /// Returns etcd's error for a rejected edit.

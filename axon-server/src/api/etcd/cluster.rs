@@ -39,7 +39,12 @@ pub(crate) async fn promote(
     request: MemberRequest,
 ) -> Result<MembersResponse, Status> {
     call.acts_on(request.id.to_string());
-    call.cluster.promote(NodeId(request.id)).await?;
+    let id = NodeId(request.id);
+    if call.cluster.status()?.voters.contains(&id) {
+        let error = "etcdserver: can only promote a learner member";
+        return Err(Status::new(Code::FailedPrecondition, error));
+    }
+    call.cluster.promote(id).await?;
     members(&call).await
 }
 
@@ -51,7 +56,7 @@ pub(crate) fn joins_by_itself() -> Status {
 
 async fn members(call: &Call) -> Result<MembersResponse, Status> {
     let members = call.cluster.members()?.into_iter().map(member).collect();
-    Ok(MembersResponse { header: current_header(call).await?, members })
+    Ok(MembersResponse { header: current_header(call).await, members })
 }
 
 fn member(status: MemberStatus) -> Member {

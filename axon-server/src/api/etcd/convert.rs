@@ -1,7 +1,6 @@
 //! Conversions between the messages and core's types.
 
 use super::messages::{self, ResponseHeader};
-use super::status::Status;
 use crate::service::Call;
 use axon_core::{KeyRange, KeyValue, LeaseId, Revision};
 use bytes::Bytes;
@@ -20,6 +19,7 @@ pub(super) fn requested(revision: i64) -> Option<Revision> {
 /// Returns the header of a response that shows `at`.
 #[allow(clippy::unnecessary_wraps, reason = "the fields of messages are optional")]
 pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
+    call.report(at);
     let origin = call.origin();
     Some(ResponseHeader {
         cluster_id: origin.cluster_id.0 as u64,
@@ -29,10 +29,10 @@ pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
     })
 }
 
-/// Returns a header with the revision that this server has applied.
-pub(super) async fn current_header(call: &Call) -> Result<Option<ResponseHeader>, Status> {
-    let snapshot = call.local.snapshot().await?;
-    Ok(header(call, snapshot.revision()))
+/// Returns a header with the revision that this server has applied. It cannot fail, because it may follow a write.
+pub(super) async fn current_header(call: &Call) -> Option<ResponseHeader> {
+    let snapshot = call.local.snapshot().await;
+    header(call, snapshot.map_or_else(|_| call.origin().revision, |snapshot| snapshot.revision()))
 }
 
 /// Returns the keys from `key` to before `end`: only `key` if `end` is empty, and all from `key` on if it is a zero byte.
@@ -62,18 +62,8 @@ pub(super) fn key_value(key_value: KeyValue) -> messages::KeyValue {
 }
 
 /// Returns the lease of a request; `None` if there is none.
-pub(super) fn lease(id: i64) -> Result<Option<LeaseId>, Status> {
-    match u64::try_from(id) {
-        Ok(0) => Ok(None),
-        Ok(id) => Ok(Some(LeaseId(id))),
-        // Axon grants no such lease.
-        Err(_) => Err(Status::LEASE_NOT_FOUND),
-    }
-}
-
-/// Returns the lease of a request that must have one.
-pub(super) fn given_lease(id: i64) -> Result<LeaseId, Status> {
-    lease(id)?.ok_or(Status::LEASE_NOT_FOUND)
+pub(super) fn lease(id: i64) -> Option<LeaseId> {
+    (id != 0).then_some(LeaseId(id.cast_unsigned()))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use super::messages::{
     CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
     ProclaimRequest, ResignRequest,
 };
-use super::rpc::Requests;
+use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::service::Call;
 use axon_core::{Error, KeyValue, Revision};
@@ -28,7 +28,7 @@ pub(crate) async fn campaign(
     let lease = leadership.detach();
     let leader =
         LeaderKey { key: place_key(&name, lease), name, rev, lease: lease.0.cast_signed() };
-    Ok(CampaignResponse { header: current_header(&call).await?, leader: Some(leader) })
+    Ok(CampaignResponse { header: current_header(&call).await, leader: Some(leader) })
 }
 
 /// Changes the value of the leader.
@@ -51,7 +51,7 @@ pub(crate) async fn resign(
         Ok(()) | Err(Error::NotHeld { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    Ok(HeaderResponse { header: current_header(&call).await? })
+    Ok(HeaderResponse { header: current_header(&call).await })
 }
 
 fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), Status> {
@@ -69,11 +69,11 @@ pub(crate) async fn leader(
     call.reserve_page().await?;
     let leader = call.store.election(request.name).leader().await?;
     let leader = leader.ok_or_else(|| Status::new(Code::Unknown, "election: no leader"))?;
-    respond(&call, leader).await
+    Ok(respond(&call, leader).await)
 }
 
-async fn respond(call: &Call, leader: KeyValue) -> Result<LeaderResponse, Status> {
-    Ok(LeaderResponse { header: current_header(call).await?, kv: Some(convert::key_value(leader)) })
+async fn respond(call: &Call, leader: KeyValue) -> LeaderResponse {
+    LeaderResponse { header: current_header(call).await, kv: Some(convert::key_value(leader)) }
 }
 
 /// Returns the leader, then each new one, and each new value.
@@ -93,7 +93,7 @@ pub(crate) fn observe(
         };
         while let Some(leader) = leaders.next().await {
             if let Some(leader) = leader? {
-                let response = respond(&call, leader).await?;
+                let response = respond(&call, leader).await;
                 return Ok(Some((response, (call, requests, Some(leaders)))));
             }
         }

@@ -1,7 +1,7 @@
 //! The standard service for health checks of gRPC servers.
 
 use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
-use super::rpc::Requests;
+use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::service::Call;
 use futures_util::{Stream, stream};

@@ -1,32 +1,33 @@
 //! Puts, deletes and compactions.
 
 use super::convert::{self, header};
+use super::format::Format;
 use super::messages::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
-    PutResponse, RequestOp,
+    CompactionRequest, DeleteRangeRequest, HeaderResponse, PutRequest, PutResponse, RequestOp,
 };
-use super::status::{Status, mismatched};
+use super::reply::Reply;
+use super::status::Status;
 use super::txn;
 use crate::service::Call;
 use std::sync::Arc;
 
 /// Stores a value.
-pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<PutResponse, Status> {
+pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<Reply, Status> {
     request.check()?;
     if request.prev_kv || request.ignore_value || request.ignore_lease {
         let op = RequestOp { request_put: Some(request), ..RequestOp::default() };
-        let done = Box::pin(txn::single(call, op)).await?;
-        return done.response_put.ok_or_else(mismatched);
+        return Box::pin(txn::single(&call, op)).await;
     }
     let put = call.store.put(request.key, request.value);
-    let written = match convert::lease(request.lease)? {
+    let written = match convert::lease(request.lease) {
         None => put.await?,
         Some(lease) => {
             call.authorize_lease(lease).await?;
             put.lease(lease).await?
         }
     };
-    Ok(PutResponse { header: header(&call, written.revision), prev_kv: None })
+    let response = PutResponse { header: header(&call, written.revision), prev_kv: None };
+    Ok(Reply::of(Format::of(&call), &response))
 }
 
 impl PutRequest {
@@ -44,23 +45,13 @@ impl PutRequest {
     }
 }
 
-/// Removes a key or a range, under one revision unless it is larger than a transaction may remove.
+/// Removes a key or a range, under one revision.
 pub(crate) async fn delete_range(
     call: Arc<Call>,
     request: DeleteRangeRequest,
-) -> Result<DeleteRangeResponse, Status> {
-    let range = convert::range(&request.key, &request.range_end);
-    let in_steps = !request.prev_kv;
+) -> Result<Reply, Status> {
     let op = RequestOp { request_delete_range: Some(request), ..RequestOp::default() };
-    match txn::single(call.clone(), op).await {
-        Err(status) if in_steps && status == Status::TOO_MANY_OPERATIONS => {
-            let done = call.store.delete_range(range).await?;
-            let header = header(&call, done.revision);
-            let deleted = done.deleted.cast_signed();
-            Ok(DeleteRangeResponse { header, deleted, prev_kvs: Vec::new() })
-        }
-        done => done?.response_delete_range.ok_or_else(mismatched),
-    }
+    txn::single(&call, op).await
 }
 
 /// Compacts the history before a revision.
@@ -71,5 +62,5 @@ pub(crate) async fn compact(
     call.acts_on(request.revision.to_string());
     let revision = convert::requested(request.revision).ok_or(Status::COMPACTED)?;
     call.store.compact(revision).await?;
-    Ok(HeaderResponse { header: convert::current_header(&call).await? })
+    Ok(HeaderResponse { header: convert::current_header(&call).await })
 }

@@ -1,12 +1,12 @@
 //! The `Lease` service.
 
-use super::convert::{self, current_header, given_lease, header};
+use super::convert::{self, current_header, header};
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
     LeaseLeasesResponse, LeaseRequest, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use super::rpc::Requests;
+use super::requests::Requests;
 use super::status::Status;
 use crate::service::Call;
 use crate::wire::problem;
@@ -27,9 +27,9 @@ pub(crate) async fn grant(
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
     let seconds = u64::try_from(request.ttl).unwrap_or(0).max(TTL_SECONDS_MIN);
-    let id = convert::lease(request.id)?;
+    let id = convert::lease(request.id);
     let id = call.store.leases().grant(id, Duration::from_secs(seconds)).await?;
-    let header = current_header(&call).await?;
+    let header = current_header(&call).await;
     Ok(LeaseGrantResponse { header, id: id.0.cast_signed(), ttl: seconds.cast_signed() })
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn revoke(
     call: Arc<Call>,
     request: LeaseRequest,
 ) -> Result<HeaderResponse, Status> {
-    let id = given_lease(request.id)?;
+    let id = convert::lease(request.id).ok_or(Status::LEASE_NOT_FOUND)?;
     call.authorize_revoke(id).await?;
     let revoked = call.store.leases().revoke(id).await?;
     Ok(HeaderResponse { header: header(&call, revoked.revision) })
@@ -53,7 +53,6 @@ pub(crate) fn keep_alive(
     const BATCH_MAX: usize = 256;
     let batches = stream::try_unfold((call, requests), async |(call, mut requests)| {
         let Some(LeaseRequest { id }) = requests.next().await? else { return Ok(None) };
-        // No lease has a negative id, with or without its sign.
         let mut ids = vec![LeaseId(id.cast_unsigned())];
         while ids.len() < BATCH_MAX
             && let Some(Some(LeaseRequest { id })) = requests.next().now_or_never().transpose()?
@@ -70,7 +69,7 @@ pub(crate) fn keep_alive(
             }
         }
         // Read before: a client that sees this revision knows that the lease existed then.
-        let header = current_header(&call).await?;
+        let header = current_header(&call).await;
         let statuses = call.store.leases().keep_all_alive(&ids).await?;
         let responses = ids.into_iter().zip(statuses).map(move |(id, status)| {
             let ttl = status.map_or(0, |status| status.ttl.as_secs().cast_signed());
@@ -87,14 +86,14 @@ pub(crate) async fn time_to_live(
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
     let LeaseTimeToLiveRequest { id, keys } = request;
-    let found = match given_lease(id) {
-        Ok(lease) => match call.store.leases().get(lease).await {
+    let found = match convert::lease(id) {
+        Some(lease) => match call.store.leases().get(lease).await {
             Err(Error::LeaseNotFound { .. }) => None,
             status => Some(status?),
         },
-        Err(_) => None,
+        None => None,
     };
-    let header = current_header(&call).await?;
+    let header = current_header(&call).await;
     let Some(status) = found else {
         return Ok(LeaseTimeToLiveResponse {
             header,
@@ -115,10 +114,13 @@ pub(crate) async fn time_to_live(
 
 async fn all_keys(call: &Call, lease: LeaseId) -> Result<Vec<Bytes>, Status> {
     let leases = call.store.leases();
-    let mut keys: Vec<Bytes> = Vec::new();
-    let mut bytes = 0;
+    let (mut keys, mut bytes, mut reserved) = (Vec::<Bytes>::new(), 0, 0);
     loop {
-        call.reserve(bytes + PAGE_BYTES_MAX).await?;
+        if bytes >= reserved {
+            // It begins again: while it waits for more memory, it must hold none.
+            (keys, bytes, reserved) = (Vec::new(), 0, PAGE_BYTES_MAX.max(2 * bytes));
+            call.reserve(reserved).await?;
+        }
         let page = leases.keys(lease, keys.last().map(AsRef::as_ref), LEASE_LIMIT_MAX).await?;
         call.authorize_keys(Permission::Read, &page).await?;
         bytes += page.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
@@ -142,5 +144,5 @@ pub(crate) async fn leases(call: Arc<Call>, _: Empty) -> Result<LeaseLeasesRespo
         let Some(last) = page.last() else { break };
         after = Some(last.id);
     }
-    Ok(LeaseLeasesResponse { header: current_header(&call).await?, leases })
+    Ok(LeaseLeasesResponse { header: current_header(&call).await, leases })
 }

@@ -17,7 +17,7 @@ pub(crate) async fn lock(call: Arc<Call>, request: LockRequest) -> Result<LockRe
     let lease = session(&call, request.lease).await?;
     let guard = call.wait(call.store.lock(request.name.clone()).reentrant(&lease)).await?;
     let key = place_key(&request.name, guard.detach());
-    Ok(LockResponse { header: current_header(&call).await?, key })
+    Ok(LockResponse { header: current_header(&call).await, key })
 }
 
 /// Releases a lock, or leaves its queue.
@@ -31,7 +31,7 @@ pub(crate) async fn unlock(
 
 /// Returns the client's lease, or a new one.
 pub(super) async fn session(call: &Call, lease: i64) -> Result<Lease, Status> {
-    let id = match convert::lease(lease)? {
+    let id = match convert::lease(lease) {
         Some(id) => call.authorize_lease(id).await.map(|()| id)?,
         None => call.store.leases().grant(None, TTL).await?,
     };

@@ -6,7 +6,7 @@ use super::messages::{
     HashKvResponse, HashResponse, HeaderResponse, MoveLeaderRequest, SnapshotResponse,
     StatusResponse,
 };
-use super::rpc::Requests;
+use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::net::stream_permits::StreamPermit;
 use crate::service::Call;
@@ -62,7 +62,7 @@ pub(crate) async fn alarm(call: Arc<Call>, request: AlarmRequest) -> Result<Alar
 
 /// Does nothing: free space is returned in the background.
 pub(crate) async fn defragment(call: Arc<Call>, _: Empty) -> Result<HeaderResponse, Status> {
-    Ok(HeaderResponse { header: current_header(&call).await? })
+    Ok(HeaderResponse { header: current_header(&call).await })
 }
 
 /// Returns the hash of the whole state.
@@ -84,7 +84,7 @@ pub(crate) async fn hash_kv(
     let revision = snapshot.revision();
     let hash = call.store.scan(move || hash_of(&snapshot)).await?;
     Ok(HashKvResponse {
-        header: current_header(&call).await?,
+        header: current_header(&call).await,
         hash,
         compact_revision: convert::revision(call.cluster.status()?.compacted_revision),
         hash_revision: convert::revision(revision),
@@ -115,7 +115,7 @@ pub(crate) async fn move_leader(
     match call.cluster.transfer_leadership(Some(NodeId(request.target_id))).await {
         Err(Error::UnknownMember { .. }) => Err(Status::BAD_TRANSFEREE),
         Err(error) => Err(error.into()),
-        Ok(_) => Ok(HeaderResponse { header: current_header(&call).await? }),
+        Ok(_) => Ok(HeaderResponse { header: current_header(&call).await }),
     }
 }
 

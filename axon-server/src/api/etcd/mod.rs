@@ -1,21 +1,26 @@
 //! etcd's v3 API, so that its tools and client libraries work with Axon: gRPC, and its JSON gateway.
 //!
 //! A file for each service translates messages into calls of core. [`messages`] has the messages, [`rpc`] the
-//! protocols, [`convert`] what the services share. `docs/etcd.md` lists the differences from etcd.
+//! protocols, [`convert`] what the services share. [`listing`] and [`reply`] answer ranges of any size.
+//! `docs/etcd.md` lists the differences from etcd.
 
 mod access;
 pub(super) mod auth;
 pub(super) mod cluster;
 mod convert;
 pub(super) mod election;
+mod format;
 pub(super) mod health;
 pub(super) mod kv;
 pub(super) mod lease;
+mod listing;
 pub(super) mod lock;
 pub(super) mod maintenance;
 pub mod messages;
 mod proto;
 pub(super) mod range;
+mod reply;
+mod requests;
 pub(super) mod rpc;
 mod status;
 pub(super) mod txn;
@@ -24,7 +29,7 @@ pub(super) mod watch;
 use crate::service::{Api, Call};
 use axum::body::Body;
 use axum::http::Response;
-use rpc::Format;
+use format::Format;
 use status::{Code, Status};
 
 pub(super) const API: Api =

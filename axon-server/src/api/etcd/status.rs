@@ -2,7 +2,7 @@
 
 use crate::auth::caller::MISSING;
 use crate::wire::problem::{self, Problem};
-use axon_core::Error;
+use axon_core::{Error, ErrorOutcome, Revision};
 use axum::http::StatusCode;
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -104,6 +104,15 @@ impl Status {
         Self::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
     }
 
+    /// Returns this error for a write that was applied at `revision`. Its code must not look like a refusal.
+    pub(super) fn after_write(self, revision: Revision) -> Self {
+        let cause = self.message.trim_start_matches("etcdserver: ");
+        let error = format!(
+            "etcdserver: the write was applied at revision {revision}, but its result is lost: {cause}"
+        );
+        Self::new(Code::Unknown, error)
+    }
+
     pub(super) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, message: message.into() }
     }
@@ -119,7 +128,10 @@ impl From<Error> for Status {
                 Self::new(Code::InvalidArgument, "etcdserver: duplicate key given in txn request")
             }
             Error::KeyNotFound => Self::KEY_NOT_FOUND,
-            Error::Compacted { .. } | Error::ReadsCompacted { .. } => Self::COMPACTED,
+            Error::RangeTooLarge { .. } => {
+                Self::new(Code::InvalidArgument, format!("etcdserver: {error}"))
+            }
+            Error::Compacted { .. } => Self::COMPACTED,
             Error::FutureRevision { .. } => Self::new(
                 Code::OutOfRange,
                 "etcdserver: mvcc: required revision is a future revision",
@@ -137,7 +149,11 @@ impl From<Error> for Status {
                 Code::FailedPrecondition,
                 "etcdserver: re-configuration failed due to not enough started members",
             ),
-            Error::NoLeader { .. } => Self::NO_LEADER,
+            Error::NoLeader { outcome: ErrorOutcome::NotApplied } => Self::NO_LEADER,
+            Error::NoLeader { .. } => Self::new(
+                Code::Unavailable,
+                "etcdserver: request timed out, possibly due to previous leader failure",
+            ),
             Error::NoQuorum { .. } | Error::Timeout { .. } => Self::TIMED_OUT,
             Error::Overloaded { .. } => Self::TOO_MANY_REQUESTS,
             Error::DiskFull => Self::NO_SPACE,

@@ -2,18 +2,19 @@
 //!
 //! Core's transactions return single keys. Ranges, and the previous values of deleted ranges, are read from the history
 //! after the transaction was applied. For each key that is its state after the transaction if an operation before the
-//! read has changed it, and its state before the transaction otherwise.
+//! read has changed it, and its state before the transaction otherwise. If that fails, the error says that the
+//! transaction was applied.
 
-use super::access::ENTRIES_MAX;
 use super::convert::{self, header};
+use super::format::Format;
+use super::listing::{Listing, Source};
 use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
-    TxnResponse,
+    PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
-use super::range::Scan;
+use super::reply::{Field, Lister, Reply};
 use super::status::{Code, Status, mismatched};
-use crate::net::receive;
+use crate::net::{Permit, receive};
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::{
@@ -25,80 +26,87 @@ use std::vec;
 
 /// The most compares, and operations of a branch.
 const OPERATIONS_MAX: usize = 128;
-/// The most memory for all ranges that a transaction reads.
-const RANGE_BYTES_MAX: usize = 4 * PAGE_BYTES_MAX;
+/// The most compares and operations of a transaction, with those of the transactions in it.
+pub(super) const ENTRIES_MAX: usize = 1024;
 /// The memory of a compare or an operation, in all its forms.
 const ENTRY_BYTES: usize = 1 << 10;
 
-type Snapshots = BTreeMap<Revision, Snapshot>;
+type Results = vec::IntoIter<OpResult>;
 
 /// Applies a transaction.
-pub(crate) async fn txn(call: Arc<Call>, request: TxnRequest) -> Result<TxnResponse, Status> {
-    request.check(OPERATIONS_MAX)?;
-    let mut plan = Plan::default();
-    let txn = plan.txn(&request)?;
-    if plan.entries > ENTRIES_MAX {
-        return Err(Status::TOO_MANY_OPERATIONS);
-    }
+pub(crate) async fn txn(call: Arc<Call>, request: TxnRequest) -> Result<Reply, Status> {
+    let (mut reader, succeeded, results) = commit(&call, &request).await?;
+    let reply = reader.branch(&request, header(&call, reader.after), succeeded, results).await;
+    reply.map_err(|status| reader.failed(status))
+}
+
+/// Applies one operation.
+pub(super) async fn single(call: &Call, op: RequestOp) -> Result<Reply, Status> {
+    let request = TxnRequest { success: vec![op], ..TxnRequest::default() };
+    let (mut reader, _, mut results) = commit(call, &request).await?;
+    reader.single = header(call, reader.after);
+    let reply = reader.op(&request.success[0], &mut results).await;
+    reply.map(|(_, reply)| reply).map_err(|status| reader.failed(status))
+}
+
+/// Applies `request`. Returns what builds its response, whether its compares held, and the results of that branch.
+async fn commit<'a>(
+    call: &'a Call,
+    request: &TxnRequest,
+) -> Result<(Reader<'a>, bool, Results), Status> {
+    let (txn, plan) = plan(request)?;
     let mut memory = call.body_permit();
     receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;
-    call.prepare_txn(&txn, if plan.reads_ranges { RANGE_BYTES_MAX } else { 0 }).await?;
-    let mut snapshots = Snapshots::new();
+    call.prepare_txn(&txn, if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 }).await?;
+    let mut snapshots = BTreeMap::new();
     for revision in plan.revisions {
         // Fails before anything is applied.
-        snapshots.insert(revision, call.local.snapshot_at(revision).await?);
+        snapshots.insert(revision, Ok(call.local.snapshot_at(revision).await?));
     }
 
     let Txn { when, then, or_else } = txn;
     let done = call.store.txn().when(when).then(then).or_else(or_else).commit().await?;
-    let (after, succeeded) = (done.revision, done.succeeded);
-    let changes_left = count_changes(&done.results);
+    let (after, changes_left) = (done.revision, count_changes(&done.results));
     let before = Revision(after.0 - u64::from(changes_left > 0));
-    if plan.reads_ranges {
-        add_snapshots(&call, &mut snapshots, [before, after]).await?;
+    // Both at once, before they are compacted. An error counts only if that one is needed.
+    for revision in [before, after].into_iter().filter(|_| plan.reads_ranges) {
+        let snapshot = call.local.snapshot_at(revision).await;
+        snapshots.entry(revision).or_insert(snapshot);
     }
-    let mut reader = Reader {
+    let reader = Reader {
+        format: Format::of(call),
+        lister: Lister::new(call, count_bytes(&done.results)),
         snapshots,
         before,
         after,
-        changes_left,
         changed: Vec::new(),
-        bytes_left: RANGE_BYTES_MAX,
+        changes_left,
+        single: None,
+        _memory: memory,
     };
-    let responding = move || reader.branch(&request, succeeded, done.results);
-    let responses =
-        if plan.reads_ranges { call.store.scan(responding).await? } else { responding()? };
-    Ok(TxnResponse { header: header(&call, after), succeeded, responses })
+    Ok((reader, done.succeeded, done.results.into_iter()))
 }
 
-/// Applies one operation.
-pub(super) async fn single(call: Arc<Call>, op: RequestOp) -> Result<ResponseOp, Status> {
-    let request = TxnRequest { success: vec![op], ..TxnRequest::default() };
-    let TxnResponse { header, mut responses, .. } = txn(call, request).await?;
-    let mut response = responses.pop().ok_or_else(mismatched)?;
-    if let Some(put) = &mut response.response_put {
-        put.header.clone_from(&header);
+/// Checks `request`, and converts it.
+pub(super) fn plan(request: &TxnRequest) -> Result<(Txn, Plan), Status> {
+    request.check(OPERATIONS_MAX)?;
+    let mut plan = Plan::default();
+    let txn = plan.txn(request)?;
+    if plan.entries > ENTRIES_MAX {
+        return Err(Status::TOO_MANY_OPERATIONS);
     }
-    if let Some(delete) = &mut response.response_delete_range {
-        delete.header = header;
-    }
-    Ok(response)
+    txn.check()?;
+    Ok((txn, plan))
 }
 
-async fn add_snapshots(
-    call: &Call,
-    snapshots: &mut Snapshots,
-    revisions: [Revision; 2],
-) -> Result<(), Status> {
-    for revision in revisions {
-        match call.local.snapshot_at(revision).await {
-            Ok(snapshot) => drop(snapshots.insert(revision, snapshot)),
-            // It may not be needed.
-            Err(Error::Compacted { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
+/// Counts the bytes of the key-values that were read.
+fn count_bytes(results: &[OpResult]) -> usize {
+    let counts = results.iter().map(|result| match result {
+        OpResult::Get(Some(found)) => found.key.len() + found.value.len(),
+        OpResult::Txn { results, .. } => count_bytes(results),
+        _ => 0,
+    });
+    counts.sum()
 }
 
 /// Counts the operations that changed something.
@@ -142,7 +150,7 @@ impl RangeRequest {
 
 /// Converts a request to a transaction of core, and notes what must be read besides.
 #[derive(Default)]
-struct Plan {
+pub(super) struct Plan {
     /// The revisions of ranges that have one.
     revisions: BTreeSet<Revision>,
     reads_ranges: bool,
@@ -172,7 +180,7 @@ impl Plan {
             if put.prev_kv {
                 ops.push(Op::get(put.key.clone()));
             }
-            ops.push(convert_put(put)?);
+            ops.push(convert_put(put));
         } else if let Some(delete) = &request.request_delete_range {
             if !delete.range_end.is_empty() {
                 self.reads_ranges |= delete.prev_kv;
@@ -190,15 +198,15 @@ impl Plan {
     }
 }
 
-fn convert_put(put: &PutRequest) -> Result<Op, Status> {
-    let lease = match convert::lease(put.lease)? {
+fn convert_put(put: &PutRequest) -> Op {
+    let lease = match convert::lease(put.lease) {
         _ if put.ignore_lease => KeyLease::KeepExisting,
         Some(lease) => KeyLease::Attached(lease),
         None if put.ignore_value => KeyLease::None,
-        None => return Ok(Op::put(put.key.clone(), put.value.clone())),
+        None => return Op::put(put.key.clone(), put.value.clone()),
     };
     let value = (!put.ignore_value).then(|| put.value.clone());
-    Ok(Op::PutLeased { key: put.key.clone(), value, lease })
+    Op::PutLeased { key: put.key.clone(), value, lease }
 }
 
 /// A number and a relation that never hold for a key's number.
@@ -228,14 +236,7 @@ fn convert_compare(compare: &Compare) -> Result<axon_core::Compare, Status> {
             (Target::ModRevision(revision), relation)
         }
         CompareTarget::VALUE => (Target::Value(compare.value.clone()), relation),
-        CompareTarget::LEASE => {
-            if let Ok(lease) = convert::lease(compare.lease) {
-                (Target::Lease(lease), relation)
-            } else {
-                let (version, relation) = number(compare.lease, relation);
-                (Target::Version(version), relation)
-            }
-        }
+        CompareTarget::LEASE => (Target::Lease(convert::lease(compare.lease)), relation),
         _ => return Err(Status::new(Code::InvalidArgument, "etcdserver: unknown compare target")),
     };
     let key = compare.key.clone();
@@ -262,8 +263,10 @@ fn revision(value: i64, relation: Relation) -> (Revision, Relation) {
 }
 
 /// Builds the responses to the operations, in their order.
-struct Reader {
-    snapshots: Snapshots,
+struct Reader<'a> {
+    format: Format,
+    lister: Lister<'a>,
+    snapshots: BTreeMap<Revision, Result<Snapshot, Error>>,
     /// The revision of the store before the transaction.
     before: Revision,
     /// The revision of the store after the transaction.
@@ -272,73 +275,102 @@ struct Reader {
     changed: Vec<KeyRange>,
     /// How many of the operations that follow change something.
     changes_left: usize,
-    /// The memory that further ranges may take.
-    bytes_left: usize,
+    /// The header of an operation that was requested by itself.
+    single: Option<ResponseHeader>,
+    _memory: Permit,
 }
 
-impl Reader {
-    fn branch(
+impl Reader<'_> {
+    /// Returns the error for a response that cannot be built.
+    fn failed(&self, status: Status) -> Status {
+        if self.before == self.after { status } else { status.after_write(self.after) }
+    }
+
+    async fn branch(
         &mut self,
         request: &TxnRequest,
+        header: Option<ResponseHeader>,
         succeeded: bool,
-        results: Vec<OpResult>,
-    ) -> Result<Vec<ResponseOp>, Status> {
-        let ops = if succeeded { &request.success } else { &request.failure };
-        let mut results = results.into_iter();
-        ops.iter().map(|op| self.op(op, &mut results)).collect()
+        mut results: Results,
+    ) -> Result<Reply, Status> {
+        let mut responses = Vec::new();
+        for op in if succeeded { &request.success } else { &request.failure } {
+            let (field, response) = self.op(op, &mut results).await?;
+            responses.push(response.wrapped(field));
+        }
+        let response = TxnResponse { header, succeeded, responses: Vec::new() };
+        Ok(Reply::of(self.format, &response).with(Field(3, "responses"), responses))
     }
 
-    fn op(
+    /// Returns the response to an operation, and its field in `ResponseOp`.
+    async fn op(
         &mut self,
         request: &RequestOp,
-        results: &mut vec::IntoIter<OpResult>,
-    ) -> Result<ResponseOp, Status> {
-        let mut response = ResponseOp::default();
+        results: &mut Results,
+    ) -> Result<(Field, Reply), Status> {
         if let Some(range) = &request.request_range {
-            let key_values = if range.is_get() { found(results)? } else { self.range(range)? };
-            let count = key_values.len() as u64;
-            let head = RangeResponse { header: self.header(), ..RangeResponse::default() };
-            response.response_range = Some(range.respond(key_values, count, head));
+            Ok((Field(1, "response_range"), self.range(range, results).await?))
         } else if let Some(put) = &request.request_put {
-            let prev_kv = if put.prev_kv { found(results)?.pop() } else { None };
+            let prev_kv = if put.prev_kv { found(results)?.map(convert::key_value) } else { None };
             let Some(OpResult::Put { .. }) = results.next() else { return Err(mismatched()) };
             self.record(KeyRange::key(put.key.clone()));
-            let prev_kv = prev_kv.map(convert::key_value);
-            response.response_put = Some(PutResponse { header: self.header(), prev_kv });
+            let response = PutResponse { header: self.header(), prev_kv };
+            Ok((Field(2, "response_put"), Reply::of(self.format, &response)))
         } else if let Some(delete) = &request.request_delete_range {
-            response.response_delete_range = Some(self.delete(delete, results)?);
-        } else if let Some(inner) = &request.request_txn {
-            let Some(OpResult::Txn { succeeded, results }) = results.next() else {
-                return Err(mismatched());
-            };
-            let responses = self.branch(inner, succeeded, results)?;
+            Ok((Field(3, "response_delete_range"), self.delete(delete, results).await?))
+        } else if let Some(inner) = &request.request_txn
+            && let Some(OpResult::Txn { succeeded, results }) = results.next()
+        {
             let header = Some(ResponseHeader::default());
-            response.response_txn = Some(TxnResponse { header, succeeded, responses });
+            let branch = Box::pin(self.branch(inner, header, succeeded, results.into_iter()));
+            Ok((Field(4, "response_txn"), branch.await?))
+        } else {
+            Err(mismatched())
         }
-        Ok(response)
     }
 
-    fn delete(
+    async fn range(
+        &mut self,
+        request: &RangeRequest,
+        results: &mut Results,
+    ) -> Result<Reply, Status> {
+        let header = self.header();
+        if request.is_get() {
+            return Ok(Reply::of(self.format, &request.respond(found(results)?, header)));
+        }
+        let source = match convert::requested(request.revision) {
+            Some(revision) => self.snapshot(revision)?.into(),
+            None => self.current()?,
+        };
+        Box::pin(request.list(&mut self.lister, source, header)).await
+    }
+
+    async fn delete(
         &mut self,
         request: &DeleteRangeRequest,
-        results: &mut vec::IntoIter<OpResult>,
-    ) -> Result<DeleteRangeResponse, Status> {
-        let range = convert::range(&request.key, &request.range_end);
-        let previous = match (request.prev_kv, request.range_end.is_empty()) {
-            (false, _) => Vec::new(),
-            (true, true) => found(results)?,
-            (true, false) => self.current(&range)?,
-        };
+        results: &mut Results,
+    ) -> Result<Reply, Status> {
+        let DeleteRangeRequest { key, range_end, prev_kv } = request.clone();
+        let previous = if prev_kv && range_end.is_empty() { found(results)? } else { None };
         let deleted = match results.next() {
             Some(OpResult::Delete { existed }) => i64::from(existed),
             Some(OpResult::DeleteRange { deleted }) => deleted.cast_signed(),
             _ => return Err(mismatched()),
         };
+        let lists = prev_kv && !range_end.is_empty() && deleted > 0;
+        let source = lists.then(|| self.current()).transpose()?;
         if deleted > 0 {
-            self.record(range);
+            self.record(convert::range(&key, &range_end));
         }
-        let prev_kvs = previous.into_iter().map(convert::key_value).collect();
-        Ok(DeleteRangeResponse { header: self.header(), deleted, prev_kvs })
+        let header = self.header();
+        let response = |prev_kvs| DeleteRangeResponse { header, deleted, prev_kvs };
+        let Some(source) = source else {
+            let prev_kvs = previous.into_iter().map(convert::key_value).collect();
+            return Ok(Reply::of(self.format, &response(prev_kvs)));
+        };
+        let listing =
+            Listing::new(source, RangeRequest { key, range_end, ..RangeRequest::default() });
+        Box::pin(self.lister.list(listing, Field(3, "prev_kvs"), |_, found| response(found))).await
     }
 
     /// Records the change of an operation.
@@ -347,57 +379,32 @@ impl Reader {
         self.changes_left -= 1;
     }
 
-    /// Returns the header of a response to an operation: only the revision.
-    #[allow(clippy::unnecessary_wraps, reason = "the fields of messages are optional")]
+    /// Returns the header of a response to an operation. In a transaction, it has only the revision.
     fn header(&self) -> Option<ResponseHeader> {
-        let at = if self.changed.is_empty() { self.before } else { self.after };
-        Some(ResponseHeader { revision: convert::revision(at), ..ResponseHeader::default() })
+        let revision =
+            convert::revision(if self.changed.is_empty() { self.before } else { self.after });
+        self.single.clone().or(Some(ResponseHeader { revision, ..ResponseHeader::default() }))
     }
 
-    fn range(&mut self, request: &RangeRequest) -> Result<Vec<KeyValue>, Status> {
-        let range = convert::range(&request.key, &request.range_end);
-        match convert::requested(request.revision) {
-            Some(revision) => self.read(revision, &range),
-            None => self.current(&range),
-        }
-    }
-
-    /// Reads `range` as the operations so far have left it.
-    fn current(&mut self, range: &KeyRange) -> Result<Vec<KeyValue>, Status> {
+    /// Returns the store as the operations so far have left it.
+    fn current(&self) -> Result<Source, Status> {
         if self.changes_left == 0 {
-            return self.read(self.after, range);
+            return Ok(self.snapshot(self.after)?.into());
         }
-        let mut key_values = self.read(self.before, range)?;
-        if !self.changed.is_empty() {
-            let after = self.read(self.after, range)?;
-            let is_changed = |key_value: &KeyValue| {
-                self.changed.iter().any(|range| range.contains(&key_value.key))
-            };
-            key_values.retain(|key_value| !is_changed(key_value));
-            key_values.extend(after.into_iter().filter(is_changed));
-            key_values.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-        }
-        Ok(key_values)
+        let after = (!self.changed.is_empty()).then(|| self.snapshot(self.after)).transpose()?;
+        let changed = after.map(|after| (self.changed.clone(), after));
+        Ok(Source { snapshot: self.snapshot(self.before)?, changed })
     }
 
-    fn read(&mut self, revision: Revision, range: &KeyRange) -> Result<Vec<KeyValue>, Status> {
-        let snapshot = self.snapshots.get(&revision).ok_or(Status::COMPACTED)?;
-        let mut scan = Scan::new(range.clone(), usize::MAX);
-        scan.read(snapshot, self.bytes_left)?;
-        self.bytes_left = self.bytes_left.saturating_sub(scan.memory());
-        if scan.is_done {
-            return Ok(scan.key_values);
-        }
-        let error =
-            format!("etcdserver: a transaction reads at most {RANGE_BYTES_MAX} bytes of ranges");
-        Err(Status::new(Code::ResourceExhausted, error))
+    fn snapshot(&self, revision: Revision) -> Result<Snapshot, Status> {
+        Ok(self.snapshots.get(&revision).ok_or_else(mismatched)?.clone()?)
     }
 }
 
 /// Takes the result of a read of one key.
-fn found(results: &mut vec::IntoIter<OpResult>) -> Result<Vec<KeyValue>, Status> {
+fn found(results: &mut Results) -> Result<Option<KeyValue>, Status> {
     match results.next() {
-        Some(OpResult::Get(found)) => Ok(found.into_iter().collect()),
+        Some(OpResult::Get(found)) => Ok(found),
         _ => Err(mismatched()),
     }
 }

@@ -7,14 +7,14 @@ use super::convert::{self, header, revision};
 use super::messages::{
     Event, EventType, KeyValue, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use super::rpc::Requests;
+use super::requests::Requests;
 use super::status::Status;
 use crate::net::Permit;
 use crate::service::Call;
 use axon_core::{Error, KeyRange, ProgressRequester, Revision, WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::stream::{self, AbortHandle, BoxStream, SelectAll};
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
@@ -27,6 +27,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const NEVER: Duration = Duration::from_hours(24);
 /// The largest response to a watch that accepts fragments.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
+/// Up to so many bytes of revisions that are ready together share a response.
+const MERGED_BYTES_MAX: usize = 64 << 10;
 /// The memory of a watch, besides its range.
 const WATCH_BYTES: usize = 8 << 10;
 /// How long a replica that cannot serve a watch waits before it says so. Older clients try again without a pause.
@@ -46,6 +48,7 @@ pub(crate) fn watch(
         watches: BTreeMap::new(),
         next_id: 0,
         responses: VecDeque::new(),
+        error: None,
         progress: None,
     };
     stream::try_unfold(session, async |mut session| {
@@ -64,6 +67,8 @@ struct Session {
     next_id: i64,
     /// Responses that were not sent yet.
     responses: VecDeque<WatchResponse>,
+    /// Ends the stream after them.
+    error: Option<Status>,
     progress: Option<Progress>,
 }
 
@@ -100,6 +105,9 @@ impl Session {
             if let Some(response) = self.responses.pop_front() {
                 return Ok(response);
             }
+            if let Some(error) = self.error.take() {
+                return Err(error);
+            }
             let Self { requests, events, .. } = self;
             let request = async {
                 match requests {
@@ -120,7 +128,31 @@ impl Session {
             match input {
                 Input::Request(None) => self.requests = None,
                 Input::Request(Some(request)) => self.serve(request).await?,
-                Input::Event(id, event) => self.deliver(id, event?),
+                Input::Event(id, event) => self.deliver_ready(id, event),
+            }
+        }
+    }
+
+    /// Delivers `event`, and the changes that are ready after it.
+    fn deliver_ready(&mut self, id: i64, event: Result<WatchEvent, Error>) {
+        let (mut next, mut bytes) = (Some((id, event)), 0);
+        while let Some((id, event)) = next.take() {
+            let event = match event {
+                Ok(event) => event,
+                // It follows the responses before it.
+                Err(error) => {
+                    self.error = Some(error.into());
+                    break;
+                }
+            };
+            // Later changes must not be merged into a response before a notification of progress.
+            let WatchEvent::Batch { changes, .. } = &event else {
+                return self.deliver(id, event, false);
+            };
+            bytes += changes.iter().map(WatchChange::size).sum::<usize>();
+            self.deliver(id, event, bytes <= MERGED_BYTES_MAX);
+            if bytes < MERGED_BYTES_MAX {
+                next = self.events.next().now_or_never().flatten();
             }
         }
     }
@@ -130,11 +162,11 @@ impl Session {
             self.create(request).await?;
         } else if let Some(WatchCancelRequest { watch_id }) = request.cancel_request {
             if self.watches.contains_key(&watch_id) {
-                let at = self.call.local.snapshot().await?.revision();
+                let at = self.call.reported_snapshot().await?.revision();
                 self.cancel(watch_id, at, 0);
             }
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
-            let target = self.call.local.snapshot().await?.revision();
+            let target = self.call.reported_snapshot().await?.revision();
             self.request_progress(target);
         }
         Ok(())
@@ -182,7 +214,7 @@ impl Session {
     }
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
-        let newest = self.call.local.snapshot().await?.revision();
+        let newest = self.call.reported_snapshot().await?.revision();
         let (range, memory) = match self.admit(&request).await {
             Ok(admitted) => admitted,
             Err(reason) => {
@@ -302,15 +334,25 @@ impl Session {
         }
     }
 
-    fn deliver(&mut self, watch_id: i64, event: WatchEvent) {
+    /// With `merges`, changes are added to the last response of their watch that was not sent yet.
+    fn deliver(&mut self, watch_id: i64, event: WatchEvent, merges: bool) {
         let Some(watch) = self.watches.get(&watch_id) else { return };
         match event {
             WatchEvent::Batch { revision, changes, .. } if revision >= watch.start => {
                 let fragment_bytes = if watch.fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
                 let changes = changes.into_iter().map(convert_change);
                 let events = changes.filter(|event| !watch.skipped.contains(&event.kind));
-                for response in fragments(watch_id, events.collect(), fragment_bytes) {
-                    self.respond(revision, response);
+                let events: Vec<_> = events.collect();
+                match self.responses.iter_mut().rfind(|last| merges && last.watch_id == watch_id) {
+                    Some(last) => {
+                        last.header = header(&self.call, revision);
+                        last.events.extend(events);
+                    }
+                    None => {
+                        for response in fragments(watch_id, events, fragment_bytes) {
+                            self.respond(revision, response);
+                        }
+                    }
                 }
             }
             WatchEvent::Batch { .. } => {}
@@ -320,7 +362,7 @@ impl Session {
                 }
                 self.on_progress(watch_id, at);
             }
-            WatchEvent::Resync { to, .. } => self.cancel(watch_id, to, revision(to.next())),
+            WatchEvent::Resync { to, .. } => self.cancel(watch_id, to, revision(to)),
         }
     }
 }

@@ -54,7 +54,8 @@ pub(crate) async fn put_user(call: Arc<Call>, request: Request) -> Answer {
         None => PasswordChange::Keep,
         Some(None) => PasswordChange::Replace(None),
         Some(Some(password)) => {
-            let hash = call.passwords.hash(password).await.map_err(Problem::bad_request)?;
+            let hash = call.passwords.hash(password, call.options.password_length_min.get());
+            let hash = hash.await.map_err(Problem::bad_request)?;
             PasswordChange::Replace(Some(hash))
         }
     };

@@ -3,8 +3,7 @@
 //! * A response shows one snapshot, which it holds until its last byte was handed over.
 //! * It holds one chunk and the key-values of one page in memory. The next chunk is built on a blocking thread
 //!   when the client has accepted the previous one.
-//! * A response that fits into one chunk counts as a page. Only larger ones need a stream permit
-//!   ([`stream_permits`](crate::net::stream_permits)).
+//! * A response that fits into one chunk counts as a page. A larger one is a [download](Call::start_download).
 //! * After an error the chunked body ends without its terminating chunk, so the client notices that it is
 //!   incomplete.
 
@@ -97,14 +96,14 @@ impl<E: Encoder> Chunks<E> {
     }
 
     /// Responds with the chunk `first` and all that follow.
-    pub(super) fn into_response(self, first: Vec<u8>, call: &Call) -> Answer {
+    pub(super) async fn into_response(self, first: Vec<u8>, call: &Call) -> Answer {
         if self.finished {
             return Ok(Response::new(Body::from(first)));
         }
-        let permit = call.lists.acquire(call.client())?;
-        let begin = Some((Some(first), Box::new(self), permit, call.local.clone()));
+        call.start_download(first.len()).await?;
+        let begin = Some((Some(first), Box::new(self), call.local.clone()));
         let frames = stream::try_unfold(begin, async |state| {
-            let Some((first, chunks, permit, store)) = state else { return Ok(None) };
+            let Some((first, chunks, store)) = state else { return Ok(None) };
             let (chunk, chunks) = match first {
                 Some(first) => (first, chunks),
                 None if chunks.finished => {
@@ -116,8 +115,7 @@ impl<E: Encoder> Chunks<E> {
                     (chunk, Box::new(chunks))
                 }
             };
-            permit.record(chunk.len())?;
-            Ok(Some((Frame::data(Bytes::from(chunk)), Some((None, chunks, permit, store)))))
+            Ok(Some((Frame::data(Bytes::from(chunk)), Some((None, chunks, store)))))
         });
         Ok(Response::new(Body::new(StreamBody::new(frames))))
     }

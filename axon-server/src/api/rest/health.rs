@@ -53,10 +53,17 @@ pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
 /// Reports the same as `/readyz`, in etcd's format.
 #[utoipa::path(
     get, path = "/health", tag = "process",
+    params(("serializable" = Option<bool>, Query, description = "With `true`, a node is healthy if it can serve local reads, also without a quorum.")),
     responses((status = 200, description = "The node is ready.", body = wire::EtcdHealth), ReadyProblems),
 )]
-pub(crate) async fn health(call: Arc<Call>, _: Request) -> Answer {
-    call.readiness()?;
+pub(crate) async fn health(call: Arc<Call>, request: Request) -> Answer {
+    // Probes for etcd send further parameters, such as `exclude`.
+    let mut pairs = request.uri().query().unwrap_or_default().split('&');
+    if pairs.any(|pair| pair == "serializable=true") {
+        call.local.snapshot().await?;
+    } else {
+        call.readiness()?;
+    }
     Ok(json(&EtcdHealth { health: "true" }))
 }
 

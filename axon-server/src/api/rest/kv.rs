@@ -146,7 +146,7 @@ pub(crate) async fn list_text(call: Arc<Call>, _: Request) -> Answer {
     } else {
         (TRAILER, HeaderValue::from_static("x-axon-skipped"))
     };
-    let mut response = chunks.into_response(first, &call)?;
+    let mut response = chunks.into_response(first, &call).await?;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(name, value);

@@ -263,7 +263,7 @@ async fn ndjson(call: &Call, params: ListParams) -> Answer {
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
     let chunks = Chunks::new(snapshot, range, params.reverse, NdJson(params.values()));
     let (first, chunks) = chunks.next(&call.store).await?;
-    let mut response = chunks.into_response(first, call)?;
+    let mut response = chunks.into_response(first, call).await?;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
     Ok(params.freshness.add_headers(revision, applied_index, response))
 }
@@ -287,12 +287,13 @@ enum Confirm {
 
 /// Deletes the keys of a range.
 ///
-/// Up to 1,000 keys are deleted atomically, under one revision; more keys in steps of that size.
+/// They are deleted atomically, under one revision. More than 250,000 keys or 256 MiB are rejected, unless `in_steps` is set.
 #[utoipa::path(
     delete, path = "/v1/kv", tag = "data", operation_id = "delete_range",
     params(
         RangeParams,
         ("confirm" = inline(Option<Confirm>), Query, description = "Must be `all` to delete every key."),
+        ("in_steps" = Option<bool>, Query, description = "Deletes any number of keys, up to 1,000 under each revision. Not atomic: after an error, some may be deleted."),
         ("Idempotency-Key" = Option<String>, Header, description = "Repeated requests with the same key have no further effect. 1 to 128 printable ASCII characters."),
     ),
     responses(
@@ -305,6 +306,7 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
     let keys = RangeParams::take(&mut params)?;
     let confirm = params.choice("confirm", &[("all", Confirm::All)])?;
+    let in_steps = params.flag("in_steps")?;
     params.finish()?;
     conditions::reject_conditions(request.headers())?;
     let store = conditions::idempotent(&call.store, request.headers())?;
@@ -319,7 +321,11 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
         return Err(invalid("confirm", "is only allowed without `prefix`, `start` and `end`"));
     }
     call.authorize_write(range.clone()).await?;
-    let deleted = store.range(range).delete().await?;
+    let deleted = if in_steps {
+        store.delete_range_in_steps(range).await?
+    } else {
+        store.delete_range(range).await?
+    };
     let document = kv::Delete { deleted: deleted.deleted, revision: deleted.revision };
     Ok(with_revision(deleted.revision, json(&document)))
 }

@@ -20,7 +20,6 @@ use super::params::{Params, invalid, parse_digits};
 use super::range::RangeParams;
 use super::{Answer, Request};
 use super::{NDJSON, with_revision};
-use crate::net::Permit;
 use crate::service::Call;
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
@@ -108,7 +107,6 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     let mut feed = Feed::new(call.clone().guard(watcher), format, params.initial);
     feed.names_users = params.user;
     feed.shows_times = params.time;
-    feed.memory = Some(call.response_permit());
     let mut response = Response::new(Body::from_stream(feed.into_chunks()));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
@@ -207,8 +205,6 @@ struct Feed<S> {
     /// Whether events name the user who made the changes.
     names_users: bool,
     shows_times: bool,
-    /// Charges the changes that wait for a later chunk.
-    memory: Option<Permit>,
     /// The remaining changes of the current revision, and whether the first of them comes next.
     changes: Option<(vec::IntoIter<WatchChange>, bool)>,
     over: bool,
@@ -225,7 +221,6 @@ where
             initial,
             names_users: false,
             shows_times: false,
-            memory: None,
             changes: None,
             over: false,
         }
@@ -262,10 +257,6 @@ where
             };
             // A watch ends only when the replica does.
             self.begin(event.unwrap_or_else(|| Err(Error::ShutDown.into())), &mut chunk);
-        }
-        if let Some(memory) = &mut self.memory {
-            let waiting = self.changes.iter().flat_map(|(changes, _)| changes.as_slice());
-            memory.force(waiting.map(WatchChange::size).sum());
         }
         chunk
     }

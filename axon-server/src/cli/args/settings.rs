@@ -6,7 +6,7 @@ use super::{ArgsError, access, memory, missing};
 use crate::auth::credentials::{Credentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
 use crate::cli::watched_file::WatchedFile;
-use crate::net::tls::{Certificates, Tls};
+use crate::net::tls::{Certificates, Tls, TlsVersion};
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
 use axon_core::config::{History, Origin, Promotion, RuntimeChoice, Secret};
@@ -36,6 +36,7 @@ pub struct Settings {
     pub log: String,
     /// The format of the log.
     pub log_format: LogFormat,
+    tls_version_min: TlsVersion,
     /// The options of the HTTP server.
     pub options: Options,
     /// How the node gets its credentials, if it has neither these nor the cluster's secret.
@@ -225,6 +226,7 @@ impl Settings {
             log: values.log,
             log_format: values.log_format,
             options,
+            tls_version_min: values.tls_version_min,
             config,
         };
         settings.check(init).map_err(ArgsError::Usage)?;
@@ -255,7 +257,8 @@ impl Settings {
 
     fn load_certificates(&mut self) -> Result<(), String> {
         if let Some(certificates) = self.certificates() {
-            self.options.tls = Some(Arc::new(Tls::new(&certificates, self.client_ca())?));
+            self.options.tls =
+                Some(Arc::new(Tls::new(&certificates, self.client_ca(), self.tls_version_min)?));
         }
         Ok(())
     }

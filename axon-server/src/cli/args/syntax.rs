@@ -1,6 +1,7 @@
 //! How the values of settings are written. Flags, variables and the settings file use the same syntax.
 
 use super::values::LogFormat;
+use crate::net::tls::TlsVersion;
 use crate::wire::{Advertise, HostPort};
 use axon_core::config::Promotion;
 use bytesize::{ByteSize, GIB, KIB, MIB};
@@ -134,6 +135,10 @@ impl Choice for bool {
 impl Choice for Promotion {
     const NAMES: &[(&str, Self)] =
         &[("auto", Self::Auto), ("manual", Self::Manual), ("never", Self::Never)];
+}
+
+impl Choice for TlsVersion {
+    const NAMES: &[(&str, Self)] = &[("1.3", Self::V1_3), ("1.2", Self::V1_2)];
 }
 
 impl Choice for LogFormat {

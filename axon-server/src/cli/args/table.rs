@@ -110,6 +110,10 @@ settings! {
         /// CA bundle for client certificates (mTLS).
         /// A client with such a certificate needs no token. Reloaded on change.
         "tls-client-ca": path("FILE") => tls_client_ca;
+        /// Oldest version of TLS that clients may use: `1.3` or `1.2`. Peers always use 1.3.
+        "tls-version-min": choice("VERSION") => tls_version_min;
+        /// Minimum length of a new password, in characters.
+        "password-length-min": text("N") => options.password_length_min;
         /// Serve other machines without --token-file.
         "insecure": switch() => insecure, common();
     }

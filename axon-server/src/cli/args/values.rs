@@ -1,6 +1,7 @@
 //! The values of the settings, before they are combined and validated.
 
 use crate::auth::invitation::Invitation;
+use crate::net::tls::TlsVersion;
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
 use axon_core::config::History;
@@ -34,6 +35,7 @@ pub(super) struct Values {
     pub(super) tls_cert: Option<PathBuf>,
     pub(super) tls_key: Option<PathBuf>,
     pub(super) tls_client_ca: Option<PathBuf>,
+    pub(super) tls_version_min: TlsVersion,
     pub(super) insecure: bool,
     pub(super) log: String,
     pub(super) log_format: LogFormat,
@@ -67,6 +69,7 @@ impl Default for Values {
             tls_cert: None,
             tls_key: None,
             tls_client_ca: None,
+            tls_version_min: TlsVersion::default(),
             insecure: false,
             log: "info".into(),
             log_format: LogFormat::Text,

@@ -4,7 +4,7 @@
 //! certificate (`axon-server ca`), whichever node it connects to, and there is nothing to hand out or to renew. An
 //! operator can give a certificate of another authority instead, and one that clients' certificates come from.
 //!
-//! * TLS 1.3 only.
+//! * TLS 1.3, and 1.2 only if that is allowed.
 //! * [`Tls::set`] replaces everything for new connections; open ones continue.
 //! * A client that shows no certificate is served like one without TLS. One that shows a bad certificate is rejected.
 //! * Clients that ask for [`MEMBER`] get a certificate of the cluster's authority, whatever the operator has given.
@@ -72,9 +72,20 @@ pub enum Certificates {
     },
 }
 
+/// A version of TLS.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TlsVersion {
+    /// TLS 1.2, with forward secrecy and AEAD ciphers only.
+    V1_2,
+    /// TLS 1.3.
+    #[default]
+    V1_3,
+}
+
 /// Encrypts the connections of a server.
 pub struct Tls {
     current: RwLock<Current>,
+    version_min: TlsVersion,
     /// The protocols that it offers, by preference.
     protocols: &'static [&'static [u8]],
     /// Failed handshakes, by [`FAILURES`].
@@ -98,11 +109,21 @@ impl Tls {
     ///
     /// # Errors
     /// One line, if a file cannot be used.
-    pub fn new(certificates: &Certificates, client_ca: Option<&Path>) -> Result<Self, String> {
-        let current = RwLock::new(Current::load(certificates, client_ca)?);
+    pub fn new(
+        certificates: &Certificates,
+        client_ca: Option<&Path>,
+        version_min: TlsVersion,
+    ) -> Result<Self, String> {
+        let current = RwLock::new(Current::load(certificates, client_ca, version_min)?);
         // A proxy offers both, and can forward gRPC only over HTTP/2.
         let protocols = &[HTTP_2, HTTP_11];
-        Ok(Self { current, protocols, failures: Default::default(), logged: Throttle::default() })
+        Ok(Self {
+            current,
+            version_min,
+            protocols,
+            failures: Default::default(),
+            logged: Throttle::default(),
+        })
     }
 
     /// Offers only HTTP/1.1, for a server that speaks nothing else.
@@ -116,7 +137,7 @@ impl Tls {
     /// # Errors
     /// One line, if a file cannot be used. Nothing changes then.
     pub fn set(&self, certificates: &Certificates, client_ca: Option<&Path>) -> Result<(), String> {
-        let current = Current::load(certificates, client_ca)?;
+        let current = Current::load(certificates, client_ca, self.version_min)?;
         *self.current.write() = current;
         Ok(())
     }
@@ -187,11 +208,19 @@ impl fmt::Debug for Tls {
 }
 
 impl Current {
-    fn load(certificates: &Certificates, client_ca: Option<&Path>) -> Result<Self, String> {
+    fn load(
+        certificates: &Certificates,
+        client_ca: Option<&Path>,
+        version_min: TlsVersion,
+    ) -> Result<Self, String> {
         let provider = provider();
+        let versions: &[_] = match version_min {
+            TlsVersion::V1_2 => &[&version::TLS13, &version::TLS12],
+            TlsVersion::V1_3 => &[&version::TLS13],
+        };
         let builder = ServerConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&version::TLS13])
-            .expect("the provider supports TLS 1.3");
+            .with_protocol_versions(versions)
+            .expect("the provider supports these versions");
         let builder = match client_ca {
             None => builder.with_no_client_auth(),
             Some(file) => {

@@ -42,7 +42,7 @@ async fn connect(tls: &Tls, client: ClientConfig, name: &str) -> Result<Option<S
 
 #[tokio::test]
 async fn a_client_that_knows_the_cluster_accepts_every_name_of_its_nodes() {
-    let tls = Tls::new(&cluster(OLD), None).unwrap();
+    let tls = Tls::new(&cluster(OLD), None, TlsVersion::V1_3).unwrap();
     let client = || client_config(&Secret::new(OLD).unwrap());
     for name in ["localhost", "127.0.0.1", "node1.example", "any.other.name"] {
         assert_eq!(connect(&tls, client(), name).await, Ok(None), "{name}");
@@ -55,7 +55,7 @@ async fn a_client_that_knows_the_cluster_accepts_every_name_of_its_nodes() {
 
 #[tokio::test]
 async fn certificates_are_replaced_between_connections() {
-    let tls = Tls::new(&cluster(OLD), None).unwrap();
+    let tls = Tls::new(&cluster(OLD), None, TlsVersion::V1_3).unwrap();
     let both = || client_config(&Secret::new(format!("{OLD}\n{NEW}")).unwrap());
     connect(&tls, both(), "localhost").await.unwrap();
     tls.set(&cluster(NEW), None).unwrap();
@@ -90,7 +90,7 @@ async fn an_operator_can_give_certificates_and_have_clients_show_theirs() {
         key: path("key"),
         secret: Some(secret.clone()),
     };
-    let tls = Tls::new(&files, Some(&path("ca"))).unwrap();
+    let tls = Tls::new(&files, Some(&path("ca")), TlsVersion::V1_3).unwrap();
 
     let client = |shown: bool| {
         let mut roots = RootCertStore::empty();
@@ -125,8 +125,26 @@ async fn an_expired_certificate_is_noticed() {
     params.not_after = rcgen::date_time_ymd(2001, 1, 1);
     let certificate = params.self_signed(&key).unwrap().der().to_vec();
     let key = Base64(key.serialize_der());
-    let tls = Tls::new(&Certificates::Invited { certificate, key }, None).unwrap();
+    let tls =
+        Tls::new(&Certificates::Invited { certificate, key }, None, TlsVersion::V1_3).unwrap();
     assert_eq!(tls.expires(), Some(978_307_200));
     connect(&tls, client_config(&Secret::new(OLD).unwrap()), "localhost").await.unwrap_err();
     assert_eq!(tls.failures().next(), Some(("certificate_expired", 1)));
+}
+
+#[tokio::test]
+async fn an_older_version_is_accepted_only_if_it_is_allowed() {
+    let mut roots = RootCertStore::empty();
+    let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    roots.add(issued.cert.der().clone()).unwrap();
+    let (certificate, key) =
+        (issued.cert.der().to_vec(), Base64(issued.signing_key.serialize_der()));
+    let certificates = Certificates::Invited { certificate, key };
+    let client = ClientConfig::builder_with_provider(provider());
+    let client = client.with_protocol_versions(&[&version::TLS12]).unwrap();
+    let client = client.with_root_certificates(roots).with_no_client_auth();
+    for (version, is_accepted) in [(TlsVersion::V1_3, false), (TlsVersion::V1_2, true)] {
+        let tls = Tls::new(&certificates, None, version).unwrap();
+        assert_eq!(connect(&tls, client.clone(), "localhost").await.is_ok(), is_accepted);
+    }
 }

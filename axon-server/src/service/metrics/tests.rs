@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
-use crate::net::tls::{Certificates, Tls};
+use crate::net::tls::{Certificates, Tls, TlsVersion};
 use crate::service::Options;
 use crate::tests::assert_current;
 use crate::wire::Base64;
@@ -23,6 +23,8 @@ the `monitor` permission. Times are in seconds and sizes in bytes. Counters star
 
 A metric is absent while it has no value: replication lag on a follower, the age of a scrub before the first one, TLS
 metrics without TLS, the requests of a route before its first one. The `process_` metrics exist only on Linux.
+
+The `etcd_` and `grpc_server_` metrics are for dashboards and alerts that were made for etcd.
 
 | Metric | Type | Labels | Description |
 |---|---|---|---|
@@ -63,7 +65,10 @@ async fn leader_and_peer(directory: &Path) -> (Cluster, Cluster) {
 fn tls() -> Arc<Tls> {
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let (certificate, key) = (issued.cert.der().to_vec(), issued.signing_key.serialize_der());
-    Arc::new(Tls::new(&Certificates::Invited { certificate, key: Base64(key) }, None).unwrap())
+    Arc::new(
+        Tls::new(&Certificates::Invited { certificate, key: Base64(key) }, None, TlsVersion::V1_3)
+            .unwrap(),
+    )
 }
 
 fn row(family: &MetricFamily) -> String {
@@ -79,8 +84,9 @@ async fn the_reference_of_metrics_is_current() {
     let directory = tempfile::tempdir().unwrap();
     let (leader, peer) = leader_and_peer(directory.path()).await;
     let options = Options { tls: Some(tls()), ..Options::default() };
-    let node = Node::new(leader.clone(), options, crate::api::router());
+    let node = Arc::new(Node::new(leader.clone(), options, crate::api::router()));
     node.metrics.observe(&crate::routes()[0], &Method::GET, StatusCode::OK, Duration::ZERO);
+    drop(GrpcCall::new(node.clone(), "etcdserverpb.KV", "Put"));
 
     let mut rows: Vec<_> = families(&node).iter().map(row).collect();
     rows.sort();

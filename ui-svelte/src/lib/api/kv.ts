@@ -291,12 +291,15 @@ export async function deleteKey(
 	return request('DELETE', keyPath(key), { headers: conditions(options) });
 }
 
-/** Deletes the keys from `start` up to, not including, `end`. Up to 1,000 keys are one atomic change. */
+/** Deletes the keys from `start` up to, not including, `end`. Many or large keys take several revisions. */
 export function deleteRange(
 	{ start, end }: Required<Pick<Range, 'start' | 'end'>>,
 	options: Pick<PutOptions, 'idempotencyKey'> = {}
 ): Promise<Delete> {
-	return request('DELETE', KV, { query: { start, end }, headers: conditions(options) });
+	return request('DELETE', KV, {
+		query: { start, end, in_steps: true },
+		headers: conditions(options)
+	});
 }
 
 export interface HistoryPage {

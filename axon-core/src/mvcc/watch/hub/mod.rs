@@ -25,6 +25,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const READS_MAX: usize = 4;
 /// Slots that are marked under one lock, roughly.
 const MARKS_MAX: usize = 16 << 10;
+/// The keys of a larger revision are not looked up one by one, which would mark a feed for each.
+const LOOKED_UP_MAX: usize = 1_000;
 /// Recent revisions that are searched under one lock.
 const SEARCHED_MAX: usize = 256;
 
@@ -297,7 +299,11 @@ impl Hub {
         let Some(matched) = self.look_up(chunk, epoch) else { return Ok(true) };
         let mut recent = Recent::starting_at(from);
         for (revision, changes) in &matched.watched {
-            recent.push(read::decode(&view, *revision, changes, matched.with_previous)?);
+            if Recent::may_hold(changes.len()) {
+                recent.push(read::decode(&view, *revision, changes, matched.with_previous)?);
+            } else {
+                recent = Recent::starting_at(revision.next());
+            }
         }
         self.publish(recent, from, &matched);
         Ok(true)
@@ -339,12 +345,18 @@ impl Hub {
         };
         for (revision, mut changes) in chunk.revisions {
             let marks = &mut matched.marks;
-            changes.retain(|change| {
-                let before = marks.len();
-                shared.index.each_watcher(&change.key, |id| marks.push((id, revision)));
-                marks.len() > before
-            });
-            if !changes.is_empty() {
+            let before = marks.len();
+            if changes.len() > LOOKED_UP_MAX {
+                let keys = changes.iter().map(|change| &*change.key).collect();
+                shared.index.each_watcher_of_any(keys, |id| marks.push((id, revision)));
+            } else {
+                changes.retain(|change| {
+                    let before = marks.len();
+                    shared.index.each_watcher(&change.key, |id| marks.push((id, revision)));
+                    marks.len() > before
+                });
+            }
+            if marks.len() > before {
                 matched.watched.push((revision, changes));
             }
             matched.through = revision;

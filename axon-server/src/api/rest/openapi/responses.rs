@@ -40,7 +40,13 @@ pub(crate) const QUORUM: &[Code] = &[
 pub(crate) const BODY: &[Code] = &[Code::TooLarge, Code::UnsupportedMediaType, Code::Overloaded];
 
 /// Further errors of writes.
-pub(crate) const WRITE: &[Code] = &[Code::DiskFull, Code::RequestExpired, Code::UpgradeNeeded];
+pub(crate) const WRITE: &[Code] = &[
+    Code::DiskFull,
+    Code::RequestExpired,
+    Code::UpgradeNeeded,
+    Code::ResultLost,
+    Code::PartlyApplied,
+];
 
 /// Errors of requests with an idempotency key.
 pub(crate) const IDEMPOTENT: &[Code] = &[Code::IdempotencyMismatch];

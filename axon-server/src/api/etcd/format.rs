@@ -1,0 +1,149 @@
+//! Encodes responses and errors, for gRPC and for the JSON gateway.
+
+use super::proto::Record;
+use super::status::Status;
+use crate::service::{Call, Failed};
+use crate::wire;
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
+use bytes::{BufMut, Bytes};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Frame;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde_json::json;
+use std::future::ready;
+use std::sync::Arc;
+
+const GRPC: &str = "application/grpc";
+const JSON: &str = "application/json";
+const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+/// What a header cannot carry, and the escape character.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+/// The bytes before a message: whether it is compressed, and its length.
+pub(super) const PREFIX_BYTES: usize = 5;
+
+/// How messages are encoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Grpc,
+    Json,
+}
+
+/// The answer to a call with one message.
+pub(crate) trait Respond {
+    fn respond(self, call: Arc<Call>) -> Response<Body>;
+}
+
+impl<A: Record> Respond for A {
+    fn respond(self, call: Arc<Call>) -> Response<Body> {
+        let (format, mut encoded) = (Format::of(&call), Vec::new());
+        format.write(&self, &mut encoded);
+        format.complete(encoded)
+    }
+}
+
+impl Format {
+    pub(super) fn of(call: &Call) -> Self {
+        if call.is_grpc { Self::Grpc } else { Self::Json }
+    }
+
+    /// Encodes a message of a response, with what separates it from the next one.
+    fn write(self, message: &impl Record, out: &mut Vec<u8>) {
+        match self {
+            Self::Grpc => {
+                let bytes = message.encoded_len();
+                out.reserve(PREFIX_BYTES + bytes);
+                put_prefix(bytes, out);
+                message.encode(out).expect("a vector grows");
+            }
+            Self::Json => wire::append(out, message),
+        }
+    }
+
+    /// Encodes a message of a stream.
+    pub(super) fn write_item(self, message: &impl Record, out: &mut Vec<u8>) {
+        let (before, after) = if self == Self::Json { (r#"{"result":"#, "}\n") } else { ("", "") };
+        out.put(before.as_bytes());
+        self.write(message, out);
+        out.put(after.as_bytes());
+    }
+
+    pub(super) fn response(self, body: Body) -> Response<Body> {
+        let media_type = if self == Self::Grpc { GRPC } else { JSON };
+        let mut response = Response::new(body);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+        response
+    }
+
+    /// Returns a buffer for `capacity` of a message of `bytes`, with what precedes that.
+    pub(super) fn begin(self, bytes: usize, capacity: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(PREFIX_BYTES + capacity);
+        if self == Self::Grpc {
+            put_prefix(bytes, &mut out);
+        }
+        out
+    }
+
+    /// Responds with one message.
+    pub(super) fn complete(self, encoded: Vec<u8>) -> Response<Body> {
+        let body = Full::new(Bytes::from(encoded));
+        self.response(match self {
+            Self::Grpc => Body::new(body.with_trailers(ready(Some(Ok(trailers(None)))))),
+            Self::Json => Body::new(body),
+        })
+    }
+
+    /// Returns the frame that ends a response: gRPC reports the status there.
+    pub(super) fn last_frame(self, status: Option<&Status>) -> Option<Frame<Bytes>> {
+        match (self, status) {
+            (Self::Grpc, status) => Some(Frame::trailers(trailers(status))),
+            (Self::Json, None) => None,
+            (Self::Json, Some(Status { code, message })) => {
+                let http_code = code.http_status().as_u16();
+                let error =
+                    json!({"grpc_code": *code as u8, "http_code": http_code, "message": message});
+                let mut line = wire::encode(&json!({"error": error})).to_vec();
+                line.push(b'\n');
+                Some(Frame::data(line.into()))
+            }
+        }
+    }
+
+    pub(super) fn fail(self, status: &Status) -> Response<Body> {
+        match self {
+            Self::Grpc => {
+                let mut response = self.response(Body::empty());
+                response.headers_mut().extend(trailers(Some(status)));
+                response.extensions_mut().insert(Failed(status.code.http_status()));
+                response
+            }
+            Self::Json => {
+                let Status { code, message } = status;
+                // Clients look for the text under either name.
+                let document = json!({"error": message, "message": message, "code": *code as u8});
+                let mut response = self.response(Body::from(wire::encode(&document)));
+                *response.status_mut() = code.http_status();
+                response
+            }
+        }
+    }
+}
+
+fn put_prefix(bytes: usize, out: &mut Vec<u8>) {
+    out.put_u8(0);
+    out.put_u32(bytes as u32);
+}
+
+fn trailers(status: Option<&Status>) -> HeaderMap {
+    let mut trailers = HeaderMap::with_capacity(2);
+    let code = status.map_or(HeaderValue::from_static("0"), |status| (status.code as u16).into());
+    trailers.insert(STATUS, code);
+    if let Some(status) = status {
+        let message = utf8_percent_encode(&status.message, ESCAPED).to_string();
+        let message = HeaderValue::try_from(message).expect("all special characters are escaped");
+        trailers.insert(MESSAGE, message);
+    }
+    trailers
+}

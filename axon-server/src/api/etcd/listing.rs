@@ -1,0 +1,288 @@
+//! Selects the key-values that a range request asks for, in bounded steps and bounded memory. Blocks on the disk.
+//!
+//! In the order of keys that takes one pass over the range. Any other order takes a pass for every [`SORT_BYTES_MAX`] of
+//! the result: each keeps the first entries after those of the pass before. Equal entries stay in the order of their keys.
+
+use super::convert;
+use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
+use axon_core::{Error, KeyRange, Snapshot};
+use bytes::Bytes;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+/// How much a step reads, roughly.
+const STEP_BYTES: usize = 256 << 10;
+/// The memory of a key-value besides its key and its value.
+const ENTRY_BYTES: usize = 128;
+/// The memory for sorting.
+const SORT_BYTES_MAX: usize = 4 << 20;
+
+/// Returns about how much memory `key_value` takes, in bytes.
+pub(super) fn memory(key_value: &KeyValue) -> usize {
+    ENTRY_BYTES + key_value.key.len() + key_value.value.len()
+}
+
+/// The store as a read sees it.
+#[derive(Clone)]
+pub(super) struct Source {
+    pub(super) snapshot: Snapshot,
+    /// In the middle of a transaction: the keys that it has changed so far, and the store after it.
+    pub(super) changed: Option<(Vec<KeyRange>, Snapshot)>,
+}
+
+impl From<Snapshot> for Source {
+    fn from(snapshot: Snapshot) -> Self {
+        Self { snapshot, changed: None }
+    }
+}
+
+impl Source {
+    /// Reads the next key-values of `rest`, and removes their part from it. `None` is the end.
+    fn page(
+        &self,
+        rest: &mut KeyRange,
+        reverse: bool,
+        items_max: usize,
+    ) -> Result<Option<Vec<KeyValue>>, Error> {
+        let read = if reverse { Snapshot::page_back } else { Snapshot::page };
+        let order =
+            |one: &Bytes, other: &Bytes| if reverse { other.cmp(one) } else { one.cmp(other) };
+        let mut page = read(&self.snapshot, rest, items_max, STEP_BYTES)?;
+        let mut last = page.last().map(|last| last.key.clone());
+        if let Some((ranges, after)) = &self.changed {
+            let after = read(after, rest, items_max, STEP_BYTES)?;
+            // Both pages are complete up to here.
+            last = last.into_iter().chain(after.last().map(|last| last.key.clone())).min_by(order);
+            let is_changed = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
+            page.retain(|found| !is_changed(&found.key));
+            page.extend(after.into_iter().filter(|found| is_changed(&found.key)));
+            page.retain(|found| last.as_ref().is_some_and(|last| order(&found.key, last).is_le()));
+            page.sort_by(|one, other| order(&one.key, &other.key));
+        }
+        let Some(last) = last else { return Ok(None) };
+        *(if reverse { &mut rest.end } else { &mut rest.start }) = Bound::Excluded(last);
+        Ok(Some(page.into_iter().map(convert::key_value).collect()))
+    }
+}
+
+/// A range request that is being answered. A clone continues on its own, with the same result.
+#[derive(Clone)]
+pub(super) struct Listing {
+    source: Source,
+    request: RangeRequest,
+    /// The part of the range that this pass has not read yet.
+    rest: KeyRange,
+    /// The keys that this pass has read.
+    seen: usize,
+    /// How many more key-values may be returned.
+    left: usize,
+    /// `None` in the order of keys.
+    sorter: Option<Sorter>,
+    /// The number of keys in the range, once that is known. Until then, reading goes on beyond the limit.
+    pub(super) count: Option<u64>,
+    /// Whether the limit has left out a key-value.
+    pub(super) more: bool,
+    pub(super) is_done: bool,
+}
+
+impl Listing {
+    pub(super) fn new(source: Source, request: RangeRequest) -> Self {
+        let is_sorted = request.sort_target != SortTarget::KEY && !request.count_only;
+        Self {
+            source,
+            rest: convert::range(&request.key, &request.range_end),
+            seen: 0,
+            left: request.items_max(),
+            sorter: is_sorted.then(Sorter::default),
+            count: None,
+            more: false,
+            is_done: false,
+            request,
+        }
+    }
+
+    /// Returns the next key-values. There may be none although it is not done.
+    pub(super) fn step(&mut self) -> Result<Vec<KeyValue>, Error> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        while !self.is_done && bytes < STEP_BYTES {
+            bytes += match &self.sorter {
+                Some(sorter) if sorter.is_complete => self.take_sorted(&mut found)?,
+                _ => self.read_page(&mut found)?,
+            };
+            self.is_done |= self.more && self.count.is_some();
+        }
+        Ok(found)
+    }
+
+    /// Continues the pass. Returns the bytes that it has read.
+    fn read_page(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
+        let request = &self.request;
+        if self.more && self.source.changed.is_none() && request.is_of_all_keys() {
+            // The store knows their number.
+            self.count = Some(self.source.snapshot.count(&KeyRange::all())?);
+            return Ok(0);
+        }
+        let is_by_key = self.sorter.is_none();
+        let reverse = is_by_key && request.sort_order == SortOrder::DESCEND;
+        let mut items_max = STEP_BYTES / ENTRY_BYTES;
+        if is_by_key && !self.more && !request.has_filter() {
+            items_max = items_max.min(self.left.saturating_add(1));
+        }
+        let Some(page) = self.source.page(&mut self.rest, reverse, items_max)? else {
+            self.count = Some(self.seen as u64);
+            match &mut self.sorter {
+                Some(sorter) => sorter.is_complete = true,
+                None => self.is_done = true,
+            }
+            return Ok(0);
+        };
+        let bytes = page.iter().map(memory).sum::<usize>();
+        for key_value in page {
+            self.seen += 1;
+            match &mut self.sorter {
+                _ if !self.request.selects(&key_value) => {}
+                Some(_) if self.seen > self.request.sorted_max() => {}
+                Some(sorter) => sorter.add(self.request.rank(key_value), self.left),
+                None => self.select(key_value, found),
+            }
+        }
+        // In a transaction a page may be empty although it took as long as any.
+        Ok(if self.source.changed.is_some() { STEP_BYTES } else { bytes })
+    }
+
+    /// Takes the next entry of a complete pass, or begins another pass. Returns the bytes that it has read.
+    fn take_sorted(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
+        let sorter = self.sorter.as_mut().expect("the listing is sorted");
+        let Some(key) = sorter.pop() else {
+            self.is_done = sorter.cutoff.take().is_none();
+            sorter.is_complete = false;
+            (self.rest, self.seen) =
+                (convert::range(&self.request.key, &self.request.range_end), 0);
+            return Ok(0);
+        };
+        let page = self.source.page(&mut KeyRange::key(key), false, 1)?;
+        let key_value = page.and_then(|mut page| page.pop()).expect("a snapshot never changes");
+        let bytes = memory(&key_value);
+        self.select(key_value, found);
+        Ok(bytes)
+    }
+
+    fn select(&mut self, key_value: KeyValue, found: &mut Vec<KeyValue>) {
+        match self.left.checked_sub(1) {
+            Some(left) => {
+                self.left = left;
+                found.push(self.request.project(key_value));
+            }
+            None => self.more = true,
+        }
+    }
+}
+
+/// The place of a key-value in an order other than that of keys. Its key decides between equal ones.
+type Entry = (Rank, Bytes);
+
+/// The number or the value that is sorted by.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Ascending((i64, Bytes)),
+    Descending(Reverse<(i64, Bytes)>),
+}
+
+fn entry_bytes((rank, key): &Entry) -> usize {
+    let (Rank::Ascending((_, value)) | Rank::Descending(Reverse((_, value)))) = rank;
+    ENTRY_BYTES + key.len() + value.len()
+}
+
+/// The first entries of a pass.
+#[derive(Clone, Default)]
+struct Sorter {
+    entries: BTreeSet<Entry>,
+    bytes: usize,
+    /// The last entry that was returned.
+    last: Option<Entry>,
+    /// The first entry that did not fit.
+    cutoff: Option<Entry>,
+    /// Whether the pass has read the whole range.
+    is_complete: bool,
+}
+
+impl Sorter {
+    /// Keeps one entry more than `left`, if they fit.
+    fn add(&mut self, entry: Entry, left: usize) {
+        let is_new = self.last.as_ref().is_none_or(|last| entry > *last);
+        if !is_new || self.cutoff.as_ref().is_some_and(|cutoff| entry >= *cutoff) {
+            return;
+        }
+        self.bytes += entry_bytes(&entry);
+        self.entries.insert(entry);
+        while self.entries.len() > 1
+            && (self.bytes > SORT_BYTES_MAX || self.entries.len() - 1 > left)
+        {
+            self.cutoff = self.entries.pop_last();
+            self.bytes -= self.cutoff.as_ref().map_or(0, entry_bytes);
+        }
+    }
+
+    /// Removes the first entry, and returns its key.
+    fn pop(&mut self) -> Option<Bytes> {
+        let first = self.entries.pop_first()?;
+        self.bytes -= entry_bytes(&first);
+        Some(self.last.insert(first).1.clone())
+    }
+}
+
+impl RangeRequest {
+    /// Returns how many key-values the response may have.
+    pub(super) fn items_max(&self) -> usize {
+        match usize::try_from(self.limit) {
+            _ if self.count_only => 0,
+            Ok(limit @ 1..) => limit,
+            _ => usize::MAX,
+        }
+    }
+
+    /// Returns how many of the first keys are sorted. Without an order and a filter, etcd limits what it reads, and
+    /// sorts only that.
+    fn sorted_max(&self) -> usize {
+        let is_limited = self.sort_order == SortOrder::NONE && !self.has_filter();
+        if is_limited { self.items_max().saturating_add(1) } else { usize::MAX }
+    }
+
+    fn is_of_all_keys(&self) -> bool {
+        self.key[..] == [0] && self.range_end[..] == [0]
+    }
+
+    fn has_filter(&self) -> bool {
+        [
+            self.min_mod_revision,
+            self.max_mod_revision,
+            self.min_create_revision,
+            self.max_create_revision,
+        ] != [0; 4]
+    }
+
+    /// Reports whether `key_value` passes the filters.
+    pub(super) fn selects(&self, key_value: &KeyValue) -> bool {
+        let within =
+            |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+        within(key_value.mod_revision, self.min_mod_revision, self.max_mod_revision)
+            && within(key_value.create_revision, self.min_create_revision, self.max_create_revision)
+    }
+
+    /// Returns what the response has of `key_value`.
+    pub(super) fn project(&self, key_value: KeyValue) -> KeyValue {
+        if self.keys_only { KeyValue { value: Bytes::new(), ..key_value } } else { key_value }
+    }
+
+    fn rank(&self, key_value: KeyValue) -> Entry {
+        let by = match self.sort_target {
+            SortTarget::VERSION => (key_value.version, Bytes::new()),
+            SortTarget::CREATE => (key_value.create_revision, Bytes::new()),
+            SortTarget::MOD => (key_value.mod_revision, Bytes::new()),
+            _ => (0, key_value.value),
+        };
+        let descends = self.sort_order == SortOrder::DESCEND;
+        (if descends { Rank::Descending(Reverse(by)) } else { Rank::Ascending(by) }, key_value.key)
+    }
+}

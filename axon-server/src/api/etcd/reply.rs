@@ -1,0 +1,272 @@
+//! Responses with ranges, which may be larger than memory.
+//!
+//! gRPC announces the length of a message, and so does each message in it. So a large range is read twice from its
+//! snapshot: first to count its bytes, and again while it is sent.
+//!
+//! * A response holds at most [`INLINE_BYTES_MAX`] of ranges in memory, and one chunk. The next chunk is built when the
+//!   client has accepted the previous one.
+//! * A larger one is a [download](Call::start_download): it waits its turn.
+//! * After an error the stream is reset, so that the client notices that the response is incomplete.
+
+use super::format::{Format, Respond};
+use super::listing::{Listing, memory};
+use super::messages::KeyValue;
+use super::proto::Record;
+use super::status::{Code, Status};
+use crate::service::Call;
+use crate::wire;
+use axon_core::Error;
+use axum::body::Body;
+use axum::http::Response;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use prost::{Message, encode_length_delimiter, length_delimiter_len};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The most memory for the ranges of a response that is built at once.
+const INLINE_BYTES_MAX: usize = 1 << 20;
+/// The size after which a chunk is sent.
+const CHUNK_BYTES: usize = 256 << 10;
+/// The largest message of gRPC.
+const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+
+/// A field that holds messages: its tag, which is below 16, and its name in JSON.
+#[derive(Clone, Copy)]
+pub(super) struct Field(pub(super) u8, pub(super) &'static str);
+
+impl Field {
+    /// Appends what precedes a message of `bytes` in protocol buffers.
+    fn begin(self, bytes: usize, out: &mut Vec<u8>) {
+        const LENGTH_DELIMITED: u8 = 2;
+        out.push(self.0 << 3 | LENGTH_DELIMITED);
+        encode_length_delimiter(bytes, out).expect("a vector grows");
+    }
+}
+
+/// An encoded message, except for its large ranges.
+pub(crate) struct Reply {
+    format: Format,
+    parts: VecDeque<Part>,
+    /// The length of all parts in protocol buffers. JSON does not need it.
+    bytes: usize,
+}
+
+enum Part {
+    Encoded(Vec<u8>),
+    /// The items of a repeated field, and whether the first one was sent.
+    KeyValues(Field, Box<Listing>, bool),
+}
+
+impl Reply {
+    pub(super) fn of(format: Format, message: &impl Record) -> Self {
+        let encoded = match format {
+            Format::Grpc => message.encode_to_vec(),
+            Format::Json => wire::encode(message).into(),
+        };
+        Self { format, bytes: encoded.len(), parts: [Part::Encoded(encoded)].into() }
+    }
+
+    /// Returns a message whose only `field` is this one.
+    pub(super) fn wrapped(mut self, field: Field) -> Self {
+        match self.format {
+            Format::Grpc => self.delimit(field),
+            Format::Json => {
+                self.parts.push_front(Part::Encoded(format!(r#"{{"{}":"#, field.1).into()));
+                self.push("}");
+            }
+        }
+        self
+    }
+
+    /// Adds the repeated `field`, which the message does not have yet.
+    pub(super) fn with(mut self, field: Field, items: Vec<Self>) -> Self {
+        let count = items.len();
+        for (at, mut item) in items.into_iter().enumerate() {
+            match self.format {
+                Format::Grpc => item.delimit(field),
+                Format::Json if at == 0 => self.open_list(field),
+                Format::Json => self.push(","),
+            }
+            self.bytes += item.bytes;
+            self.parts.append(&mut item.parts);
+        }
+        if self.format == Format::Json && count > 0 {
+            self.push("]}");
+        }
+        self
+    }
+
+    /// Like [`with`](Self::with), for the key-values of `listing`, which take `bytes` in protocol buffers.
+    fn with_listing(mut self, field: Field, listing: Listing, bytes: usize) -> Self {
+        let part = Part::KeyValues(field, Box::new(listing), false);
+        self.bytes += bytes;
+        if self.format == Format::Grpc {
+            self.parts.push_back(part);
+        } else {
+            self.open_list(field);
+            self.parts.push_back(part);
+            self.push("]}");
+        }
+        self
+    }
+
+    fn delimit(&mut self, field: Field) {
+        let mut head = Vec::new();
+        field.begin(self.bytes, &mut head);
+        self.bytes += head.len();
+        self.parts.push_front(Part::Encoded(head));
+    }
+
+    /// Reopens the JSON object, which has at least a header, for a list.
+    fn open_list(&mut self, field: Field) {
+        if let Some(Part::Encoded(object)) = self.parts.back_mut() {
+            object.pop();
+        }
+        self.push(&format!(r#","{}":["#, field.1));
+    }
+
+    fn push(&mut self, text: &str) {
+        self.parts.push_back(Part::Encoded(text.into()));
+    }
+
+    /// Moves the encoded parts at its front into `chunk`.
+    fn take_encoded(&mut self, chunk: &mut Vec<u8>) {
+        while let Some(Part::Encoded(encoded)) = self.parts.front() {
+            chunk.extend_from_slice(encoded);
+            self.parts.pop_front();
+        }
+    }
+
+    /// Moves one step of the range at its front into `chunk`, and what follows it. Blocks on the disk.
+    fn take_step(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
+        if let Some(Part::KeyValues(field, listing, has_begun)) = self.parts.front_mut() {
+            for key_value in listing.step()? {
+                if self.format == Format::Grpc {
+                    field.begin(key_value.encoded_len(), chunk);
+                    key_value.encode(chunk).expect("a vector grows");
+                } else {
+                    chunk.extend(std::mem::replace(has_begun, true).then_some(b','));
+                    wire::append(chunk, &key_value);
+                }
+            }
+            if listing.is_done {
+                self.parts.pop_front();
+            }
+        }
+        self.take_encoded(chunk);
+        Ok(())
+    }
+
+    /// Continues `chunk` until it is full, or the message is complete.
+    async fn fill(mut self, call: &Call, mut chunk: Vec<u8>) -> Result<(Self, Vec<u8>), Error> {
+        while chunk.len() < CHUNK_BYTES && !self.parts.is_empty() {
+            let step = move || self.take_step(&mut chunk).map(|()| (self, chunk));
+            (self, chunk) = call.store.scan(step).await?;
+        }
+        Ok((self, chunk))
+    }
+}
+
+impl Respond for Reply {
+    fn respond(mut self, call: Arc<Call>) -> Response<Body> {
+        let format = self.format;
+        let encoded = self.parts.iter().map(|part| match part {
+            Part::Encoded(encoded) => encoded.len(),
+            Part::KeyValues(..) => 0,
+        });
+        let encoded = encoded.sum();
+        let mut first = format.begin(self.bytes, encoded);
+        self.take_encoded(&mut first);
+        if self.parts.is_empty() {
+            return format.complete(first);
+        }
+        let mut memory = call.response_permit();
+        memory.force(encoded);
+        let chunks = stream::try_unfold((self, first, call, memory), async |state| {
+            let (reply, chunk, call, memory) = state;
+            let (reply, chunk) = reply.fill(&call, chunk).await?;
+            let frame = (!chunk.is_empty()).then(|| Frame::data(Bytes::from(chunk)));
+            Ok::<_, Error>(frame.map(|frame| (frame, (reply, Vec::new(), call, memory))))
+        });
+        let frames = chunks.chain(stream::iter(format.last_frame(None).map(Ok)));
+        format.response(Body::new(StreamBody::new(frames)))
+    }
+}
+
+/// Reads the ranges of one response. The call must have [reserved a page](Call::reserve_page).
+pub(super) struct Lister<'a> {
+    call: &'a Call,
+    /// The memory that the response takes so far.
+    held_bytes: usize,
+    /// The length of its large ranges so far.
+    streamed_bytes: usize,
+}
+
+impl<'a> Lister<'a> {
+    /// `held_bytes`: the memory that the response takes besides its ranges.
+    pub(super) const fn new(call: &'a Call, held_bytes: usize) -> Self {
+        Self { call, held_bytes, streamed_bytes: 0 }
+    }
+
+    /// Returns the message that has the result of `listing` in `field`. `message` builds it from the listing when that is
+    /// done, and from the key-values unless they are streamed.
+    pub(super) async fn list<M: Record>(
+        &mut self,
+        mut listing: Listing,
+        field: Field,
+        message: impl FnOnce(&Listing, Vec<KeyValue>) -> M,
+    ) -> Result<Reply, Status> {
+        let format = Format::of(self.call);
+        if let Some((done, key_values)) = self.collect(listing.clone()).await? {
+            return Ok(Reply::of(format, &message(&done, key_values)));
+        }
+        self.call.start_download(self.held_bytes).await?;
+        let (done, bytes) = self.measure(listing.clone()).await?;
+        listing.count = done.count;
+        Ok(Reply::of(format, &message(&done, Vec::new())).with_listing(field, listing, bytes))
+    }
+
+    /// Returns all key-values, unless they take too much memory.
+    async fn collect(
+        &mut self,
+        mut listing: Listing,
+    ) -> Result<Option<(Listing, Vec<KeyValue>)>, Error> {
+        let (mut all, mut bytes) = (Vec::new(), self.held_bytes);
+        while !listing.is_done {
+            let found;
+            (listing, found) = self.step(listing).await?;
+            bytes += found.iter().map(memory).sum::<usize>();
+            if bytes > INLINE_BYTES_MAX && !found.is_empty() {
+                return Ok(None);
+            }
+            all.extend(found);
+        }
+        self.held_bytes = bytes;
+        Ok(Some((listing, all)))
+    }
+
+    /// Returns the length of the key-values as a field in protocol buffers.
+    async fn measure(&mut self, mut listing: Listing) -> Result<(Listing, usize), Status> {
+        let before = self.streamed_bytes;
+        while !listing.is_done {
+            let found;
+            (listing, found) = self.step(listing).await?;
+            let lengths = found.iter().map(Message::encoded_len);
+            let bytes = lengths.map(|bytes| 1 + length_delimiter_len(bytes) + bytes).sum();
+            self.call.record_download(bytes)?;
+            self.streamed_bytes += bytes;
+            if self.held_bytes + self.streamed_bytes > MESSAGE_BYTES_MAX {
+                let error = "etcdserver: the response is larger than 2 GiB: set a limit";
+                return Err(Status::new(Code::ResourceExhausted, error));
+            }
+        }
+        Ok((listing, self.streamed_bytes - before))
+    }
+
+    async fn step(&self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
+        self.call.store.scan(move || listing.step().map(|found| (listing, found))).await
+    }
+}

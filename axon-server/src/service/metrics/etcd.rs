@@ -1,0 +1,171 @@
+//! The metrics that dashboards and alerts for etcd read, where Axon has the same quantity.
+
+use super::{BOUNDS, Call, Node, Page, register};
+use crate::wire::ETCD_VERSION;
+use axon_core::status::{MeasuredValue, Measurement};
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use hyper::body::Frame;
+use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// etcd's names, each with Axon's.
+const ALIASES: [(&str, &str); 15] = [
+    ("etcd_debugging_mvcc_compact_revision", "axon_compacted_revision"),
+    ("etcd_debugging_mvcc_current_revision", "axon_revision"),
+    ("etcd_debugging_mvcc_events_total", "axon_watch_events_total"),
+    ("etcd_debugging_mvcc_keys_total", "axon_keys"),
+    ("etcd_debugging_mvcc_watcher_total", "axon_watchers"),
+    ("etcd_disk_wal_fsync_duration_seconds", "axon_log_sync_duration_seconds"),
+    ("etcd_disk_wal_write_bytes_total", "axon_log_appended_bytes_total"),
+    ("etcd_mvcc_db_total_size_in_bytes", "axon_state_disk_bytes"),
+    ("etcd_mvcc_db_total_size_in_use_in_bytes", "axon_state_row_bytes"),
+    ("etcd_server_is_leader", "axon_raft_is_leader"),
+    ("etcd_server_leader_changes_seen_total", "axon_raft_leader_changes_total"),
+    ("etcd_server_proposals_applied_total", "axon_raft_applied_index"),
+    ("etcd_server_proposals_committed_total", "axon_raft_committed_index"),
+    ("etcd_server_proposals_failed_total", "axon_proposals_failed_total"),
+    ("etcd_server_proposals_pending", "axon_proposals_pending"),
+];
+
+/// The names of gRPC's status codes, by their numbers.
+const CODES: [&str; 17] = [
+    "OK",
+    "Canceled",
+    "Unknown",
+    "InvalidArgument",
+    "DeadlineExceeded",
+    "NotFound",
+    "AlreadyExists",
+    "PermissionDenied",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Aborted",
+    "OutOfRange",
+    "Unimplemented",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+    "Unauthenticated",
+];
+
+impl Page {
+    /// Adds etcd's metrics. Axon's own must be on the page.
+    pub(super) fn etcd(&mut self, node: &Node) {
+        for (alias, name) in ALIASES {
+            let Some(mut family) = self.0.iter().find(|it| it.name() == name).cloned() else {
+                continue;
+            };
+            family.set_name(alias.into());
+            family.set_help(format!("The same as `{name}`."));
+            self.0.push(family);
+        }
+        let mut info = |name, help, label, value| {
+            let labels = vec![(label, value)];
+            self.add(Measurement { name, help, labels, value: MeasuredValue::Gauge(1.0) });
+        };
+        let help = "The version of etcd whose API is served.";
+        info("etcd_server_version", help, "server_version", ETCD_VERSION.into());
+        let Ok(status) = node.cluster.status() else { return };
+        let id = format!("{:x}", status.node_id.0);
+        info("etcd_server_id", "The id of this member, in hexadecimal.", "server_id", id);
+        self.gauge(
+            "etcd_server_has_leader",
+            "1 if a leader is known.",
+            status.leader.is_some().into(),
+        );
+        let is_learner = status.learners.contains(&status.node_id);
+        self.gauge("etcd_server_is_learner", "1 if this member is a learner.", is_learner.into());
+    }
+}
+
+/// Counts the calls of gRPC.
+pub(super) struct Grpc {
+    started: IntCounterVec,
+    handled: IntCounterVec,
+    durations: HistogramVec,
+    pub(super) received_bytes: IntCounter,
+    sent_bytes: IntCounter,
+}
+
+impl Grpc {
+    pub(super) fn new(registry: &Registry) -> Self {
+        let labels @ [method @ .., _] = &["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
+        let counters = |name: &str, help: &str, labels: &[&str]| {
+            register(registry, IntCounterVec::new(Opts::new(name, help), labels))
+        };
+        let counter = |name: &str, help: &str| register(registry, IntCounter::new(name, help));
+        let help = "Latency of gRPC calls, up to the end of the response.";
+        let latency =
+            HistogramOpts::new("grpc_server_handling_seconds", help).buckets(BOUNDS.into());
+        Self {
+            started: counters("grpc_server_started_total", "gRPC calls started.", method),
+            handled: counters("grpc_server_handled_total", "gRPC calls completed.", labels),
+            durations: register(registry, HistogramVec::new(latency, method)),
+            received_bytes: counter(
+                "etcd_network_client_grpc_received_bytes_total",
+                "Bytes received from gRPC clients.",
+            ),
+            sent_bytes: counter(
+                "etcd_network_client_grpc_sent_bytes_total",
+                "Bytes sent to gRPC clients.",
+            ),
+        }
+    }
+}
+
+/// A call of gRPC. It is counted as completed when this is dropped: as cancelled unless its response had a status.
+pub(crate) struct GrpcCall {
+    node: Arc<Node>,
+    /// The type, the service, the method and the code.
+    labels: [&'static str; 4],
+    begun: Instant,
+}
+
+impl GrpcCall {
+    /// Counts `call` as started, if it is one of a known method.
+    pub(crate) fn start(call: &Call) -> Option<Self> {
+        let path = call.route.label.strip_prefix('/').filter(|_| call.is_grpc)?;
+        let (service, method) = path.split_once('/')?;
+        Some(Self::new(call.node.clone(), service, method))
+    }
+
+    pub(super) fn new(node: Arc<Node>, service: &'static str, method: &'static str) -> Self {
+        let kind = match (service, method) {
+            ("etcdserverpb.Watch", _) | (_, "LeaseKeepAlive") => "bidi_stream",
+            (_, "Snapshot" | "Observe" | "Watch") => "server_stream",
+            _ => "unary",
+        };
+        node.metrics.grpc.started.with_label_values(&[kind, service, method]).inc();
+        let labels = [kind, service, method, CODES[1]];
+        Self { node, labels, begun: Instant::now() }
+    }
+
+    /// Takes the status from the headers or the trailers of the response, if they have it.
+    pub(crate) fn observe_status(&mut self, headers: &HeaderMap) {
+        let number = headers.get("grpc-status").and_then(|it| it.to_str().ok()?.parse().ok());
+        if let Some(code) = number.and_then(|number: usize| CODES.get(number)) {
+            self.labels[3] = code;
+        }
+    }
+
+    /// Counts a frame of the response.
+    pub(crate) fn observe(&mut self, frame: &Frame<Bytes>) {
+        if let Some(data) = frame.data_ref() {
+            self.node.metrics.grpc.sent_bytes.inc_by(data.len() as u64);
+        } else if let Some(trailers) = frame.trailers_ref() {
+            self.observe_status(trailers);
+        }
+    }
+}
+
+impl Drop for GrpcCall {
+    fn drop(&mut self) {
+        let grpc = &self.node.metrics.grpc;
+        grpc.handled.with_label_values(&self.labels).inc();
+        grpc.durations
+            .with_label_values(&self.labels[..3])
+            .observe(self.begun.elapsed().as_secs_f64());
+    }
+}
