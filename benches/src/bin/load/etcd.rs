@@ -44,6 +44,12 @@ impl Etcd {
         }
     }
 
+    /// Lists all keys of the workload, and returns only the size of the response.
+    pub async fn skim(self) -> Check<usize> {
+        let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
+        self.0.unary_len(RANGE, RangeRequest { key, range_end, ..RangeRequest::default() }).await
+    }
+
     /// Stores a value, with a lease unless that is 0.
     pub async fn put(&self, key: String, value: Bytes, lease: i64) -> Check {
         self.0

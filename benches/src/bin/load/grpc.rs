@@ -45,6 +45,17 @@ impl Channel {
         Ok(answer)
     }
 
+    /// Like [`unary`](Self::unary), but only counts the bytes of the answer.
+    pub async fn unary_len(&self, path: PathAndQuery, message: impl Message) -> Check<usize> {
+        let (response, mut requests) = self.open(path).await?;
+        requests.send_data(encode([message]), true).map_err(broken)?;
+        let (mut responses, mut bytes) = (Responses::new(response).await?, 0);
+        while let Some(data) = responses.data().await? {
+            bytes += data.len();
+        }
+        responses.end().await.map(|()| bytes)
+    }
+
     /// Opens a stream in both directions, with its first message.
     pub async fn stream(
         &self,
@@ -117,12 +128,17 @@ impl Responses {
                 return A::decode(self.buffer.split_to(end).freeze().slice(PREFIX_BYTES..))
                     .map_err(broken);
             }
-            let Some(data) = self.body.data().await.transpose().map_err(broken)? else {
+            let Some(data) = self.data().await? else {
                 return self.end().await.and(Err("a stream ended".into()));
             };
-            self.body.flow_control().release_capacity(data.len()).map_err(broken)?;
             self.buffer.extend_from_slice(&data);
         }
+    }
+
+    async fn data(&mut self) -> Check<Option<Bytes>> {
+        let data = self.body.data().await.transpose().map_err(broken)?;
+        let bytes = data.as_ref().map_or(0, Bytes::len);
+        self.body.flow_control().release_capacity(bytes).map_err(broken).map(|()| data)
     }
 
     async fn end(&mut self) -> Check {

@@ -1,8 +1,8 @@
 //! A load generator that compares Axon with etcd; `docs/performance.md` describes its use.
 //!
 //! `load` alone runs the comparison ([`compare`]). `load scale` measures Axon with more keys, clients or
-//! replicas; `load tail` measures puts during checkpoints, snapshots and restarts. All use the same loop of
-//! requests ([`drive`]) and the same tables ([`report`]).
+//! replicas; `load tail` measures puts during checkpoints, snapshots and restarts. These use the same loop of
+//! requests ([`drive`]). `load lists` compares large lists. All use the same tables ([`report`]).
 
 mod client;
 mod compare;
@@ -10,6 +10,7 @@ mod drive;
 mod etcd;
 mod grpc;
 mod http;
+mod lists;
 mod plot;
 mod report;
 mod scale;
@@ -24,7 +25,7 @@ use std::time::Duration;
 
 pub use axon_testkit::harness::Check;
 
-/// Compares Axon and etcd under the same load. The commands measure Axon alone.
+/// Compares Axon and etcd under the same load.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Program {
@@ -40,6 +41,8 @@ enum Command {
     Scale(scale::Args),
     /// Measure puts at a steady rate during checkpoints, compaction, snapshots and restarts
     Tail(tail::Args),
+    /// Compare Axon and etcd while many clients list a large range
+    Lists(lists::Args),
     /// Run a replica until it is killed, for `scale`
     #[command(hide = true)]
     Worker(scale::keys::Worker),
@@ -52,6 +55,7 @@ async fn main() -> ExitCode {
         None => compare::run(&args).await,
         Some(Command::Scale(args)) => scale::run(args).await,
         Some(Command::Tail(args)) => tail::run(args).await,
+        Some(Command::Lists(args)) => lists::run(args).await,
         Some(Command::Worker(worker)) => worker.run().await,
     };
     match ended {

@@ -218,6 +218,11 @@ impl System {
         self.pids.iter().try_fold(f64::NAN, |most, pid| Ok(most.max(proc::memory_mib(*pid)?)))
     }
 
+    /// Returns the memory of the process of one node.
+    pub fn node_memory_mib(&self, node: usize) -> Check<f64> {
+        proc::memory_mib(*self.pids.get(node).ok_or("the node runs elsewhere")?)
+    }
+
     /// Stops the nodes that were started.
     pub async fn stop(self) {
         if let Api::Embedded(replicas) = self.api {
