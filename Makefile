@@ -22,8 +22,8 @@ CLIPPY := cargo clippy --workspace --all-targets -- -D warnings
 NPM := AXON_LAUNCHER_BIN=$(TARGET)/debug/axon-launcher npm --prefix ui-svelte run
 PARALLEL = $(MAKE) $(MFLAGS) -j2
 # These take long and find little, so only `test-deep` runs them.
-SLOW := a_seed_replays an_interrupted_deletion bank_transfers copies_the_keys_of_axon large_heads listed_as_dead \
-	responses_that_nobody_reads ten_thousand_leases the_rust_client
+SLOW := a_seed_replays remove_too_many_keys an_interrupted_deletion bank_transfers copies_the_keys_of_axon large_heads listed_as_dead \
+	ten_thousand_leases the_rust_client
 IGNORED = --skip planted_bugs $(if $(wildcard $(TARGET)/etcd-clients/ready),--include-ignored)
 SKIP := { echo 'Tests that need a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
 SIM := --test sim --config profile.dev.package.axon-core.opt-level=1 --config profile.dev.package.validit.debug-assertions=true
@@ -47,6 +47,7 @@ test-deep: tools ## Run what takes long: all browser tests, simulations, fault t
 	@$(PARALLEL) deep-tests deep-builds
 	@$(MAKE) $(MFLAGS) faults ARGS="hostile paused removed processes network"
 	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies"
+	@$(MAKE) $(MFLAGS) kubernetes
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
 	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
 
@@ -57,7 +58,7 @@ check: doc ## Run the quick checks: format, lints, documentation, layers
 
 bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
 	cargo bench -p axon-benches -- $(ARGS)
-bench-etcd: ## Compare puts and gets with etcd (ARGS=scale and ARGS=tail measure Axon alone)
+bench-etcd: ## Compare puts and gets with etcd (ARGS=lists: large lists; ARGS=scale, ARGS=tail: Axon alone)
 	cargo build --release -p axon-server -p axon-benches --bin axon-server --bin load
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
@@ -80,6 +81,12 @@ fuzz: build ## Test a running server against its /openapi.json; needs Python (FU
 	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
 etcd-diff: etcd-clients ## Compare Axon's responses with those of a real etcd (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
 	AXON_ETCD_SEQUENCES=$${AXON_ETCD_SEQUENCES-10000} $(TEST) --test etcd -- --ignored --nocapture answers_are_those_of_etcd
+etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
+	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
+kubernetes: release ## Run a real Kubernetes on Axon; installs it from conda-forge if micromamba is there
+	command -v kube-apiserver >/dev/null || [ -d $(TARGET)/kubernetes ] || \
+		micromamba create -qy -p $(TARGET)/kubernetes -c conda-forge kubernetes-server kubernetes-client || $(SKIP)
+	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) kubernetes
 
 screenshots: tools build ui ## Update the screenshots in docs/
 	$(NPM) screenshots

@@ -14,6 +14,7 @@ mod faults;
 mod flips;
 mod hostile;
 mod kills;
+mod kubernetes;
 mod lessees;
 mod members;
 mod names;
@@ -49,7 +50,7 @@ struct Args {
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`, megabytes of
-    /// `slow-join`; the one round trip of `distance`, in milliseconds
+    /// `slow-join` and `kubernetes`; the one round trip of `distance`, in milliseconds
     #[arg(long)]
     count: Option<usize>,
     /// Run only the requests of `hostile` whose names contain this
@@ -123,6 +124,8 @@ enum Test {
     Names,
     /// Watches pass through nginx, and gRPC through haproxy
     Proxies,
+    /// Kubernetes with many and large objects survives a restart of its API server, a killed leader, and an outage
+    Kubernetes,
 }
 
 /// What the tests of a run share.
@@ -200,6 +203,7 @@ impl Run {
             Test::SlowJoin => distance::slow_join(self).await,
             Test::Names => names::run(self).await,
             Test::Proxies => proxies::run(self).await,
+            Test::Kubernetes => kubernetes::run(self).await,
         }
     }
 }
