@@ -163,7 +163,7 @@ async fn fall_behind(
         store.put("config/manual", vec![b' '; 1 << 20]).await?;
     }
     store.delete("config/manual").await?;
-    wait_until_compacted(&replica, store.put("config/size", "small").await?.revision).await?;
+    wait_until_swept(&replica, store.put("config/size", "small").await?.revision).await?;
     settings.until("config/size", "small").await?;
     println!("was too slow, but has {:?}", settings.values);
     assert!(!settings.values.contains_key("config/limit"), "the missed deletion is applied");
@@ -172,24 +172,23 @@ async fn fall_behind(
     // This time it has no watch at all.
     settings.watcher = None;
     store.delete("config/color").await?;
-    wait_until_compacted(&replica, store.put("config/size", "large").await?.revision).await?;
+    wait_until_swept(&replica, store.put("config/size", "large").await?.revision).await?;
     settings.until("config/size", "large").await?;
     println!("was away for too long, but has {:?}", settings.values);
     assert_eq!((settings.values.len(), settings.full_reads), (1, 2));
     Ok(replica.shutdown().await?)
 }
 
-/// Waits until everything up to `revision` is compacted.
-async fn wait_until_compacted(
+/// Waits until everything up to `revision` is compacted, and its changes are deleted.
+async fn wait_until_swept(
     replica: &Cluster,
     revision: Revision,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let mut ticks = tokio::time::interval(Duration::from_millis(20));
-    let compacted = async {
-        while replica.status()?.compacted_revision < revision {
+    let swept = async {
+        while replica.metrics().swept_revision < revision {
             ticks.tick().await;
         }
-        Ok::<(), Error>(())
     };
-    Ok(timeout(DEADLINE, compacted).await??)
+    Ok(timeout(DEADLINE, swept).await?)
 }

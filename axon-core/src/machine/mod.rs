@@ -297,10 +297,11 @@ impl StateMachine {
         Ok(Self { metadata, joiners, sessions, access: Arc::new(access) })
     }
 
-    /// Applies one entry of the log; `command` is `None` for a blank or membership entry.
+    /// Decodes and applies one entry of the log.
     ///
     /// # Errors
-    /// A row that cannot be read, or a command that this Axon does not know: the replica must halt.
+    /// A row that cannot be read, or a command that this Axon does not know.
+    #[cfg(any(test, feature = "testing"))]
     pub fn apply(
         &mut self,
         rows: &impl ReadRows,
@@ -313,7 +314,8 @@ impl StateMachine {
         self.apply_decoded(rows, batch, index, stamp, command)
     }
 
-    /// Like [`apply`](Self::apply), for the result of [`decode`].
+    /// Applies one entry of the log; `command` is `None` for a blank or membership entry. After an error the replica
+    /// must halt.
     pub(crate) fn apply_decoded(
         &mut self,
         rows: &impl ReadRows,
