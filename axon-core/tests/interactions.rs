@@ -1,10 +1,11 @@
 //! Features of the library in combination.
 
+use axon_core::internals::transport::memory::{Cut, MemNetwork};
 use axon_core::testing::TestCluster;
 use axon_core::{
     Cluster, Codec, Error, Expect, KeyRange, LeaseId, LockGuard, Op, Store, Swap, Transaction,
 };
-use axon_testkit::until;
+use axon_testkit::{replicas, until};
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use std::time::Duration;
@@ -299,4 +300,19 @@ async fn a_hot_key_takes_few_proposals_for_each_update() {
     assert_eq!(cluster.store(0).typed::<u32>("count/").get("hot").await, Ok(Some(total)));
     let calls = calls.into_inner();
     assert!(calls < 6 * total, "{calls} attempts for {total} updates");
+}
+
+#[test]
+fn a_leader_is_not_reported_after_an_election_timeout_of_silence() {
+    axon_testkit::simulate(1, async {
+        let network = MemNetwork::new();
+        let cluster = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+        replicas::converge(&cluster).await;
+        let has_leader = |replica: &Cluster| replica.status().unwrap().leader.is_some();
+        assert!(cluster.iter().all(has_leader));
+        network.isolate("n1", Some(Cut::Stall));
+        network.isolate("n2", Some(Cut::Stall));
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        assert!(!cluster.iter().any(has_leader));
+    });
 }

@@ -83,7 +83,7 @@ pub struct Status {
     pub raft_state: RaftState,
     /// Its role in the membership, as far as it knows.
     pub membership: Membership,
-    /// The leader that it follows, and the leader's entry in the membership.
+    /// The leader that it follows, and the leader's entry in the membership; `None` after an election timeout of silence.
     pub leader: Option<(NodeId, Member)>,
     /// Its Raft term.
     pub term: u64,

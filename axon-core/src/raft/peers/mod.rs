@@ -163,6 +163,11 @@ impl Peers {
         self.contact.is_within(self.timing.election_timeout().end)
     }
 
+    /// Reports whether the last contact with a leader that has a quorum is older than an election timeout.
+    pub(crate) fn is_leader_silent(&self) -> bool {
+        self.contact.last().is_some() && !self.is_acknowledged()
+    }
+
     /// Returns this replica's wall clock, but within a second of the median of all members' clocks. The times of
     /// revisions never decrease, so a single clock in the future would hold them there.
     pub(crate) fn wall_clock_millis(&self) -> u64 {

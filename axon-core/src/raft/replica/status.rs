@@ -36,8 +36,8 @@ impl Replica {
                 () if learners.contains(&id) => Membership::Learner,
                 () => Membership::None,
             },
-            // Raft remembers the last leader; without a quorum there is none.
-            leader: self.leader().filter(|_| !lost),
+            // Raft remembers the last leader until an election succeeds.
+            leader: self.leader().filter(|_| !lost && !self.peers.is_leader_silent()),
             term: metrics.current_term,
             revision: view.revision(),
             compacted_revision: view.compacted_revision(),
