@@ -257,7 +257,8 @@ pub(crate) async fn run_timer(inner: Weak<SharedState>) {
         let due = {
             let Some(inner) = inner.upgrade() else { return };
             let interval = inner.config.checkpoint_interval;
-            let mut core = inner.core();
+            // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
+            let mut core = runtime::block_in_place(|| inner.core());
             let is_old = |since: &Instant| since.elapsed() >= interval;
             if core.dirty_since.as_ref().is_some_and(is_old) {
                 begin(&inner, &mut core);
