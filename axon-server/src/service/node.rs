@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::sync::watch::Sender;
 use tokio::time::Instant;
 
@@ -24,6 +25,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 const BACKUPS_MAX: usize = 8;
 /// The most memory that a download takes. As many may run at once as would fit into the budget of responses.
 const DOWNLOAD_BYTES: usize = 8 << 20;
+/// The most threads for the later steps of ranges: half of those that the replica has for scans.
+const RANGE_THREADS_MAX: usize = 4;
 /// How long a local read waits for a revision that is committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How old an [`Origin`] may be.
@@ -39,6 +42,8 @@ pub(crate) struct Node {
     pub(crate) backups: StreamPermits,
     /// For [downloads](super::Call::start_download).
     pub(super) downloads: StreamPermits,
+    /// For [`continue_scan`](Self::continue_scan).
+    range_threads: Semaphore,
     pub(crate) passwords: Passwords,
     pub(crate) metrics: Metrics,
     pub(crate) usage: Usage,
@@ -87,12 +92,14 @@ impl Node {
             streams: Budget::new(quarter),
         };
         let (owner, launcher) = (options.token.clone(), options.launcher_token.clone());
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             local: cluster.store().with_consistency(ReadConsistency::Local),
             authenticator: Authenticator::new(cluster.clone(), owner, launcher),
             cluster,
             backups: StreamPermits::new(BACKUPS_MAX),
             downloads: StreamPermits::new((memory.responses.capacity() / DOWNLOAD_BYTES).max(2)),
+            range_threads: Semaphore::new(cores.min(RANGE_THREADS_MAX)),
             passwords: Passwords::default(),
             metrics: Metrics::new(),
             usage: Usage::default(),
@@ -115,6 +122,16 @@ impl Node {
             return Err(shutting_down());
         }
         self.cluster.readiness()
+    }
+
+    /// Like [`Store::scan`], for a step of a range after its first one. With more such steps than cores, they would end no
+    /// sooner, but each write would wait for the CPU.
+    pub(crate) async fn continue_scan<T: Send + 'static>(
+        &self,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let _turn = self.range_threads.acquire().await;
+        self.local.scan(step).await
     }
 
     /// Records that a response reports `revision`. A follower answers a write before it has applied it.

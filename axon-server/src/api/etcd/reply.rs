@@ -164,7 +164,7 @@ impl Reply {
     async fn fill(mut self, call: &Call, mut chunk: Vec<u8>) -> Result<(Self, Vec<u8>), Error> {
         while chunk.len() < CHUNK_BYTES && !self.parts.is_empty() {
             let step = move || self.take_step(&mut chunk).map(|()| (self, chunk));
-            (self, chunk) = call.store.scan(step).await?;
+            (self, chunk) = call.continue_scan(step).await?;
         }
         Ok((self, chunk))
     }
@@ -203,12 +203,14 @@ pub(super) struct Lister<'a> {
     held_bytes: usize,
     /// The length of its large ranges so far.
     streamed_bytes: usize,
+    /// Whether it has read its first step.
+    has_begun: bool,
 }
 
 impl<'a> Lister<'a> {
     /// `held_bytes`: the memory that the response takes besides its ranges.
     pub(super) const fn new(call: &'a Call, held_bytes: usize) -> Self {
-        Self { call, held_bytes, streamed_bytes: 0 }
+        Self { call, held_bytes, streamed_bytes: 0, has_begun: false }
     }
 
     /// Returns the message that has the result of `listing` in `field`. `message` builds it from the listing when that is
@@ -266,7 +268,12 @@ impl<'a> Lister<'a> {
         Ok((listing, self.streamed_bytes - before))
     }
 
-    async fn step(&self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
-        self.call.store.scan(move || listing.step().map(|found| (listing, found))).await
+    async fn step(&mut self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
+        let step = move || listing.step().map(|found| (listing, found));
+        if std::mem::replace(&mut self.has_begun, true) {
+            self.call.continue_scan(step).await
+        } else {
+            self.call.store.scan(step).await
+        }
     }
 }

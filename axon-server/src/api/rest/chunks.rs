@@ -9,7 +9,7 @@
 
 use super::Answer;
 use crate::service::Call;
-use axon_core::{Error, KeyRange, KeyValue, Snapshot, Store};
+use axon_core::{Error, KeyRange, KeyValue, Snapshot};
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use futures_util::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// The target size of a chunk: large enough to outweigh the switch to a blocking thread, small enough for ten
 /// slow clients.
@@ -58,17 +59,18 @@ impl<E: Encoder> Chunks<E> {
         Self { snapshot, range, reverse, encoder, begun: false, finished: false }
     }
 
-    /// Builds the next chunk on a blocking thread.
-    pub(super) async fn next(mut self, store: &Store) -> Result<(Vec<u8>, Self), Error> {
-        store
-            .scan(move || {
-                let mut chunk = Vec::with_capacity(CHUNK_BYTES + (CHUNK_BYTES >> 2));
-                self.fill(&mut chunk)?;
-                // Many small responses may be waiting for slow clients.
-                chunk.shrink_to_fit();
-                Ok((chunk, self))
-            })
-            .await
+    /// Builds the first chunk on a blocking thread.
+    pub(super) async fn first(self, call: &Call) -> Result<(Vec<u8>, Self), Error> {
+        call.store.scan(move || self.next()).await
+    }
+
+    /// Builds the next chunk. Blocks on the disk.
+    fn next(mut self) -> Result<(Vec<u8>, Self), Error> {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES + (CHUNK_BYTES >> 2));
+        self.fill(&mut chunk)?;
+        // Many small responses may be waiting for slow clients.
+        chunk.shrink_to_fit();
+        Ok((chunk, self))
     }
 
     fn fill(&mut self, chunk: &mut Vec<u8>) -> Result<(), Error> {
@@ -96,14 +98,14 @@ impl<E: Encoder> Chunks<E> {
     }
 
     /// Responds with the chunk `first` and all that follow.
-    pub(super) async fn into_response(self, first: Vec<u8>, call: &Call) -> Answer {
+    pub(super) async fn into_response(self, first: Vec<u8>, call: &Arc<Call>) -> Answer {
         if self.finished {
             return Ok(Response::new(Body::from(first)));
         }
         call.start_download(first.len()).await?;
-        let begin = Some((Some(first), Box::new(self), call.local.clone()));
+        let begin = Some((Some(first), Box::new(self), call.clone()));
         let frames = stream::try_unfold(begin, async |state| {
-            let Some((first, chunks, store)) = state else { return Ok(None) };
+            let Some((first, chunks, call)) = state else { return Ok(None) };
             let (chunk, chunks) = match first {
                 Some(first) => (first, chunks),
                 None if chunks.finished => {
@@ -111,11 +113,11 @@ impl<E: Encoder> Chunks<E> {
                     return Ok::<_, Error>(trailers.map(|trailers| (trailers, None)));
                 }
                 None => {
-                    let (chunk, chunks) = chunks.next(&store).await?;
+                    let (chunk, chunks) = call.continue_scan(move || chunks.next()).await?;
                     (chunk, Box::new(chunks))
                 }
             };
-            Ok(Some((Frame::data(Bytes::from(chunk)), Some((None, chunks, store)))))
+            Ok(Some((Frame::data(Bytes::from(chunk)), Some((None, chunks, call)))))
         });
         Ok(Response::new(Body::new(StreamBody::new(frames))))
     }

@@ -138,7 +138,7 @@ pub(crate) async fn list_text(call: Arc<Call>, _: Request) -> Answer {
     let (applied_index, revision) = (snapshot.applied_index(), snapshot.revision());
     let object = FlatObject { empty: true, skipped: 0 };
     let (first, chunks) =
-        Chunks::new(snapshot, KeyRange::all(), false, object).next(&call.store).await?;
+        Chunks::new(snapshot, KeyRange::all(), false, object).first(&call).await?;
     // Of a response with several chunks, the number of skipped keys is known only at the end. Then it is a
     // trailer, for clients that send `TE: trailers`.
     let (name, value) = if chunks.finished {

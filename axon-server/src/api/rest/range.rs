@@ -253,7 +253,7 @@ async fn count(call: &Call, params: ListParams) -> Answer {
 }
 
 /// Streams all key-values, one envelope per line.
-async fn ndjson(call: &Call, params: ListParams) -> Answer {
+async fn ndjson(call: &Arc<Call>, params: ListParams) -> Answer {
     let reason = "is not supported for NDJSON, which streams all items";
     params.reject_paging(reason)?;
     reject_given(&[("count_only", params.count_only)], reason)?;
@@ -262,7 +262,7 @@ async fn ndjson(call: &Call, params: ListParams) -> Answer {
     let snapshot = params.freshness.snapshot(call).await?;
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
     let chunks = Chunks::new(snapshot, range, params.reverse, NdJson(params.values()));
-    let (first, chunks) = chunks.next(&call.store).await?;
+    let (first, chunks) = chunks.first(call).await?;
     let mut response = chunks.into_response(first, call).await?;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
     Ok(params.freshness.add_headers(revision, applied_index, response))
