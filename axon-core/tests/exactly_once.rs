@@ -1,11 +1,11 @@
 //! Writes are applied once although responses get lost: three replicas in memory, on a network whose
 //! channels keep breaking, in simulated time.
 
-use axon_core::internals::transport::memory::{Faults, MemNetwork};
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::status::Status;
 use axon_core::{
-    Cluster, Compare, Error, Expect, KeyRange, Op, OpResult, Relation, Revision, Store, Swap, Txn,
-    TxnRequest, TxnResult,
+    Cluster, Compare, Error, ErrorOutcome, Expect, KeyRange, Op, OpResult, ReadConsistency,
+    Relation, Revision, Store, Swap, Txn, TxnRequest, TxnResult,
 };
 use axon_testkit::replicas;
 use bytes::Bytes;
@@ -294,6 +294,33 @@ fn a_range_is_deleted_in_steps_and_once_under_a_key() {
         let nothing = store.delete_range(KeyRange::all()).await.unwrap();
         assert_eq!((nothing.deleted, nothing.revision), (0, Revision(2_507)));
         world.converge().await;
+    });
+}
+
+#[test]
+fn a_delete_that_is_cut_off_between_its_steps_says_so() {
+    simulate(7, async |world| {
+        let store = world.store(2);
+        try_join_all((0..2_500).map(|number| store.put(format!("k{number}"), "v"))).await.unwrap();
+        let delay = Duration::from_millis(5);
+        let slow = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
+        world.network.set_all_faults(slow);
+        let first = Revision(2_502);
+        let cutting = async {
+            store
+                .with_consistency(ReadConsistency::AtLeast(first.next()))
+                .snapshot()
+                .await
+                .unwrap();
+            world.network.isolate("n2", Some(Cut::Stall));
+        };
+        let (done, ()) = tokio::join!(store.delete_range_in_steps(KeyRange::all()), cutting);
+        let error = done.unwrap_err();
+        assert!(
+            matches!(error, Error::PartlyApplied { revision, .. } if revision >= first),
+            "{error}"
+        );
+        assert_ne!(error.outcome(), ErrorOutcome::NotApplied);
     });
 }
 

@@ -297,8 +297,11 @@ fn lose_and_restore_the_quorum(survivor_leads: bool) {
             scope.spawn(|| last.fails_without_quorum("DELETE", ""));
         });
     }
-    let (status, body) = last.running().request("GET", "/readyz", "", WAIT_MAX).unwrap();
-    assert_eq!(status, 503, "{body}");
+    for (path, expected) in [("/readyz", 503), ("/health", 503), ("/health?serializable=true", 200)]
+    {
+        let (status, body) = last.running().request("GET", path, "", WAIT_MAX).unwrap();
+        assert_eq!(status, expected, "{path}: {body}");
+    }
     assert_eq!(last.status().unwrap()["leader"], Value::Null, "there is no leader");
     assert_eq!(
         last.running().get_json("/kv").expect("local reads are still served")["k"],
