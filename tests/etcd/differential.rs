@@ -12,7 +12,7 @@ use axon_testkit::harness::ports;
 use axon_testkit::harness::process::Process;
 use axon_testkit::server::{Client, Server};
 use axon_testkit::until;
-use requests::{ROLES, ROOT, Random, Scene, USERS};
+use requests::{REVISIONS_BACK_MAX, ROLES, ROOT, Random, Scene, USERS};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -184,6 +184,10 @@ impl Comparison {
         if let Scene::Large { .. } = random.scene {
             let all = json!({"key": encoded("l/"), "range_end": encoded("l0"), "prev_kv": true});
             self.call(ROOT, "kv/deleterange", &all).await;
+            // Undefined: the order of so many equal key-values. The next sequence sorts them if it reads back this far.
+            for _ in 0..REVISIONS_BACK_MAX {
+                self.call(ROOT, "kv/put", &json!({"key": encoded("d")})).await;
+            }
         }
         // Every watch ends with these events. The next one may start with them, and then gets no large revision again.
         self.call(ROOT, "kv/put", &json!({"key": encoded("d")})).await;

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 pub(super) const ROOT: &str = "root";
 pub(super) const USERS: [&str; 2] = ["ada", "bob"];
 pub(super) const ROLES: [&str; 2] = ["one", "two"];
+/// How far before the current revision a request reads.
+pub(super) const REVISIONS_BACK_MAX: u64 = 5;
 
 /// What a sequence of requests is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +83,11 @@ impl Random {
 
     /// 0, or a revision close to `now`.
     fn revision(&mut self, now: u64) -> u64 {
-        if self.one_in(2) { 0 } else { (now + 2).saturating_sub(self.below(8)).max(1) }
+        if self.one_in(2) {
+            0
+        } else {
+            (now + 2).saturating_sub(self.below(REVISIONS_BACK_MAX + 3)).max(1)
+        }
     }
 
     fn range(&mut self, now: Option<u64>) -> Value {
