@@ -67,7 +67,7 @@
 			label={user?.has_password ? 'New password' : 'Password'}
 			hint={user
 				? 'Leave empty to keep the password. A new one signs the user out.'
-				: 'At least 8 characters'}
+				: 'At least 8 characters by default'}
 			{error}
 		>
 			<Input bind:value={password} type="password" autocomplete="new-password" />
