@@ -72,7 +72,7 @@ pub struct Metrics {
     pub snapshot_receipts: Transfers,
     /// Current watchers.
     pub watchers: u64,
-    /// Events delivered to watchers.
+    /// Changes of keys delivered to watchers.
     pub watch_events: u64,
     /// Watchers that fell behind the compacted history.
     pub watch_resyncs: u64,
@@ -320,7 +320,7 @@ impl List {
             counter "axon_snapshots_installed_bytes_total", installed.bytes, "Bytes of snapshots installed.";
             histogram "axon_snapshots_installed_duration_seconds", (installed.micros, MICROS_PER_SECOND), "Time of each snapshot installed.";
             gauge "axon_watchers", metrics.watchers, "Watchers.";
-            counter "axon_watch_events_total", metrics.watch_events, "Events sent to watchers.";
+            counter "axon_watch_events_total", metrics.watch_events, "Changes of keys sent to watchers.";
             counter "axon_watch_resyncs_total", metrics.watch_resyncs, "Watchers that fell behind the compacted history.";
         }
     }

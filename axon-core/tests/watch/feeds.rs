@@ -93,7 +93,7 @@ fn a_reader_slower_than_the_history_gets_a_resync() {
         }
         assert_eq!(soon(&mut feed).await, None);
         assert_eq!(world.hub.metrics().resyncs, 1);
-        assert_eq!(world.hub.metrics().events, 14);
+        assert_eq!(world.hub.metrics().events, 13);
     });
 }
 

@@ -223,9 +223,12 @@ impl FeedState {
         // A feed that always has an event must yield to other tasks now and then.
         coop::consume_budget().await;
         self.delivered_at = runtime::now();
-        self.hub.events.fetch_add(1, Ordering::Relaxed);
-        if matches!(event, WatchEvent::Resync { .. }) {
-            self.hub.resyncs.fetch_add(1, Ordering::Relaxed);
+        match &event {
+            WatchEvent::Batch { changes, .. } => {
+                self.hub.events.fetch_add(changes.len() as u64, Ordering::Relaxed);
+            }
+            WatchEvent::Resync { .. } => drop(self.hub.resyncs.fetch_add(1, Ordering::Relaxed)),
+            WatchEvent::Progress(_) => {}
         }
         Ok(event)
     }

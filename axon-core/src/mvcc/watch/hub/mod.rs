@@ -35,9 +35,9 @@ const SEARCHED_MAX: usize = 256;
 pub struct HubMetrics {
     /// Current watchers.
     pub watchers: u64,
-    /// Events delivered.
+    /// Changes of keys that were delivered.
     pub events: u64,
-    /// `Resync` events among them.
+    /// `Resync` events that were delivered.
     pub resyncs: u64,
     /// Times that a watcher was woken.
     pub wakes: u64,
