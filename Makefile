@@ -47,7 +47,7 @@ test-deep: tools ## Run what takes long: all browser tests, simulations, fault t
 	@$(PARALLEL) deep-tests deep-builds
 	@$(MAKE) $(MFLAGS) faults ARGS="hostile paused removed processes network"
 	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies"
-	@$(MAKE) $(MFLAGS) kubernetes
+	@$(MAKE) $(MFLAGS) etcd-suite kubernetes
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
 	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
 

@@ -281,13 +281,24 @@ impl Txn {
         changed_by(&self.or_else).map(drop)
     }
 
-    /// Reports whether it compares or removes a range.
-    pub(crate) fn has_ranges(&self) -> bool {
-        self.when.iter().any(|compare| matches!(compare.target, Target::Each { .. }))
-            || self.then.iter().chain(&self.or_else).any(|op| match op {
-                Op::Txn(inner) => inner.has_ranges(),
-                other => matches!(other, Op::DeleteRange { .. }),
-            })
+    /// Returns the ranges that it may compare or remove, whichever branches are chosen. A replica applies nothing else
+    /// while it visits their keys.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<KeyRange> {
+        let mut ranges = Vec::new();
+        for Compare { key, target, .. } in &self.when {
+            if let Target::Each { end, .. } = target {
+                ranges.push(KeyRange { start: Bound::Included(key.clone()), end: end.clone() });
+            }
+        }
+        for op in self.then.iter().chain(&self.or_else) {
+            match op {
+                Op::DeleteRange { range } => ranges.push(range.clone()),
+                Op::Txn(inner) => ranges.extend(inner.ranges()),
+                _ => {}
+            }
+        }
+        ranges
     }
 
     fn count(&self, depth: usize, ops: &mut usize, compares: &mut usize) -> Result<(), Error> {

@@ -295,9 +295,9 @@ impl Call {
         self.permit(&self.memory.responses)
     }
 
-    /// Returns the budget for a watch: it reads on when the client has read its other responses.
+    /// Returns the budget for a watch: it reads on when the client has read the events of its other watches.
     pub(crate) fn watch_budget(&self) -> Arc<dyn WatchBudget> {
-        Arc::new(Share(self.memory.responses.clone(), self.account()))
+        Arc::new(Share(self.memory.events.clone(), self.account()))
     }
 
     /// Returns the largest body that the caller may send to a route that accepts `limit` bytes.
@@ -343,7 +343,7 @@ impl Call {
     }
 
     /// Returns how long a request waits its turn: longer than it takes to disconnect clients that do not read.
-    fn turn_timeout(&self) -> Duration {
+    pub(super) fn turn_timeout(&self) -> Duration {
         (2 * self.options.timeouts.stall).max(TURN_TIMEOUT_MIN)
     }
 

@@ -225,6 +225,7 @@ impl Page {
             ("stranger_connections", &connections.strangers),
             ("request_bytes", &memory.requests),
             ("response_bytes", &memory.responses),
+            ("event_bytes", &memory.events),
             ("stream_bytes", &memory.streams),
             ("stranger_bytes", &memory.strangers),
         ];

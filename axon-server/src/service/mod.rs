@@ -17,6 +17,7 @@ mod exchange;
 pub(crate) mod metrics;
 mod node;
 mod options;
+mod range_writes;
 mod request_id;
 mod route;
 mod usage;

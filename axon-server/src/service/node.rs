@@ -1,6 +1,7 @@
 //! What all requests share: the replica, the options, the budgets and the counters.
 
 use super::metrics::Metrics;
+use super::range_writes::RangeWrites;
 use super::usage::Usage;
 use super::{Options, Router};
 use crate::auth::audit::Audit;
@@ -44,6 +45,7 @@ pub(crate) struct Node {
     pub(super) downloads: StreamPermits,
     /// For [`continue_scan`](Self::continue_scan).
     range_threads: Semaphore,
+    pub(super) range_writes: RangeWrites,
     pub(crate) passwords: Passwords,
     pub(crate) metrics: Metrics,
     pub(crate) usage: Usage,
@@ -62,13 +64,15 @@ pub(crate) struct Node {
     origin: Mutex<(Option<Instant>, Origin)>,
 }
 
-/// The budgets of memory, in bytes. They are separate, so that a client's watches do not hold up its writes.
+/// The budgets of memory, in bytes. They are separate, so that a client's watches do not hold up its writes and lists.
 pub(super) struct Memory {
     pub(super) strangers: Budget,
     /// Heads and bodies of requests.
     pub(super) requests: Budget,
     /// Responses, from when they are built until the client has read them.
     pub(super) responses: Budget,
+    /// What watches have read, until the client has read it.
+    pub(super) events: Budget,
     /// Requests that [wait](super::Route::waits).
     pub(super) streams: Budget,
 }
@@ -88,7 +92,8 @@ impl Node {
         let memory = Memory {
             strangers: Budget::new(STRANGERS_BYTES),
             requests: Budget::new(quarter.min(IN_FLIGHT_BYTES_MAX)),
-            responses: Budget::new(quarter.min(IN_FLIGHT_BYTES_MAX)),
+            responses: Budget::new((quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
+            events: Budget::new((quarter / 2).min(IN_FLIGHT_BYTES_MAX)),
             streams: Budget::new(quarter),
         };
         let (owner, launcher) = (options.token.clone(), options.launcher_token.clone());
@@ -100,6 +105,7 @@ impl Node {
             backups: StreamPermits::new(BACKUPS_MAX),
             downloads: StreamPermits::new((memory.responses.capacity() / DOWNLOAD_BYTES).max(2)),
             range_threads: Semaphore::new(cores.min(RANGE_THREADS_MAX)),
+            range_writes: RangeWrites::default(),
             passwords: Passwords::default(),
             metrics: Metrics::new(),
             usage: Usage::default(),

@@ -19,8 +19,8 @@ pub struct Options {
     /// gets 503. Default 10,000, or fewer if the process may not open that many files; some are reserved for the
     /// replica.
     pub connections_max: usize,
-    /// The memory that clients can make the node hold, in bytes: a quarter each for requests, responses and streams,
-    /// and one that is meant for connections. Default 2 GiB.
+    /// The memory that clients can make the node hold, in bytes: a quarter each for requests, for responses and events,
+    /// and for streams, and one that is meant for connections. Default 2 GiB.
     pub client_memory_bytes: usize,
     /// The node's own token, which allows everything. Without it and without users, everybody may do everything.
     /// Default none.

@@ -7,14 +7,20 @@ use axon_core::{KeyRange, Op, Store};
 use axon_server::Options;
 use axon_server::etcd::{
     Compare, CompareResult, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RangeRequest,
-    RangeResponse, RequestOp, SortOrder, SortTarget, TxnRequest, TxnResponse,
+    RangeResponse, RequestOp, SortOrder, SortTarget, TxnRequest, TxnResponse, WatchCreateRequest,
+    WatchRequest,
 };
-use axon_testkit::server::Server;
+use axon_server::net::Timeouts;
+use axon_testkit::server::{Server, WAIT_MAX};
+use axon_testkit::until;
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use http_body_util::Full;
 use prost::Message;
 use serde_json::json;
+use tokio::time::timeout;
 
 /// Calls a method of the `KV` service. An error has the status and its text.
 async fn call<A: Message + Default>(
@@ -60,6 +66,11 @@ fn sorted(sort_target: i32, limit: i64) -> RangeRequest {
 
 fn delete_all(prev_kv: bool) -> DeleteRangeRequest {
     DeleteRangeRequest { key: "big/".into(), range_end: "big0".into(), prev_kv }
+}
+
+fn all_exist() -> Compare {
+    let (key, range_end) = ("big/".into(), "big0".into());
+    Compare { key, range_end, result: CompareResult::GREATER, ..Compare::default() }
 }
 
 fn put(key: impl Into<Bytes>) -> RequestOp {
@@ -122,6 +133,47 @@ async fn paused_readers_hold_up_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paused_watcher_holds_up_no_list() {
+    let timeouts = Timeouts { stall: 10 * WAIT_MAX, ..Timeouts::default() };
+    let options = Options { client_memory_bytes: 64 << 20, timeouts, ..Options::default() };
+    let server = Server::with(options).await;
+    let store = server.cluster.store();
+    fill(&store, 14, 1_000_000).await;
+    let revision = store.delete_range(KeyRange::prefix("big/")).await.unwrap().revision;
+    let (key, range_end) = ("big/".into(), "big0".into());
+    let (start_revision, prev_kv) = (revision.0.cast_signed(), true);
+    let create =
+        WatchCreateRequest { key, range_end, start_revision, prev_kv, ..Default::default() };
+    let create = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
+    let watch = request("etcdserverpb.Watch/Watch", Full::new(framed(&create.encode_to_vec())));
+    let mut client = connect(server.address).await;
+    let _paused = client.send_request(watch).await.unwrap();
+    let has_events = async || (server.cluster.metrics().watch_events > 0).then_some(());
+    until("the watcher has read the delete", has_events).await;
+    let listing = call::<RangeResponse>(&server, "Range", all());
+    assert_eq!(timeout(WAIT_MAX, listing).await.expect("in time").unwrap().count, 0);
+    assert_eq!(server.cluster.metrics().watch_events, 14, "one for each key");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_put_passes_writes_with_large_ranges() {
+    let server = Server::start().await;
+    let store = server.cluster.store();
+    fill(&store, 4_000, 8).await;
+    let writes = (0..8).map(async |number| {
+        let success = vec![put(format!("done/{number}"))];
+        let txn = TxnRequest { compare: vec![all_exist(); 2], success, ..TxnRequest::default() };
+        call::<TxnResponse>(&server, "Txn", txn).await.unwrap().header.unwrap().revision
+    });
+    let mut writes: FuturesUnordered<_> = writes.collect();
+    writes.next().await.unwrap();
+    let (rest, put) = tokio::join!(writes.collect::<Vec<_>>(), store.put("small", "1"));
+    let put = put.unwrap().revision.0.cast_signed();
+    let overtaken = rest.iter().filter(|revision| **revision > put).count();
+    assert!(overtaken >= 4, "the put has revision {put}, and the others {rest:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_returns_large_ranges() {
     let mut etcd = Gateway::start().await;
     fill(&etcd.server.cluster.store(), 20, 1_000_000).await;
@@ -172,9 +224,7 @@ async fn a_large_range_is_compared_and_deleted_under_one_revision() {
         let before = store.snapshot().await.unwrap().revision();
         match api {
             "etcd" => {
-                let (key, range_end) = ("big/".into(), "big0".into());
-                let result = CompareResult::GREATER;
-                let compare = vec![Compare { key, range_end, result, ..Compare::default() }];
+                let compare = vec![all_exist()];
                 let request_delete_range = Some(delete_all(false));
                 let success = vec![RequestOp { request_delete_range, ..RequestOp::default() }];
                 let txn = TxnRequest { compare, success, ..TxnRequest::default() };

@@ -92,7 +92,7 @@ impl ReplicatedCommand for Txn {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
     fn may_take_long(&self) -> bool {
-        self.has_ranges()
+        !self.ranges().is_empty()
     }
 
     fn check(&self, limits: &Limits) -> Checked {

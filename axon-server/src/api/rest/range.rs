@@ -324,7 +324,7 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let deleted = if in_steps {
         store.delete_range_in_steps(range).await?
     } else {
-        store.delete_range(range).await?
+        call.write_ranges(vec![range.clone()], store.delete_range(range)).await?
     };
     let document = kv::Delete { deleted: deleted.deleted, revision: deleted.revision };
     Ok(with_revision(deleted.revision, json(&document)))
