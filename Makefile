@@ -79,8 +79,9 @@ torture: ## Cut the power at every disk operation, and damage every file (AXON_F
 		$(TEST) --test integration -- log::corruption:: log::power_cuts:: state::
 fuzz: build ## Test a running server against its /openapi.json; needs Python (FUZZ_SEED=2 FUZZ_EXAMPLES=100)
 	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
-etcd-diff: etcd-clients ## Compare Axon's responses with those of a real etcd (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
-	AXON_ETCD_SEQUENCES=$${AXON_ETCD_SEQUENCES-10000} $(TEST) --test etcd -- --ignored --nocapture answers_are_those_of_etcd
+etcd-diff: release etcd-clients ## Compare Axon's responses with those of a real etcd (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
+	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_ETCD_SEQUENCES=$${AXON_ETCD_SEQUENCES-10000} \
+		$(TEST) --test etcd -- --ignored --nocapture answers_are_those_of_etcd
 etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
 	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
 kubernetes: release ## Run a real Kubernetes on Axon; installs it from conda-forge if micromamba is there

@@ -8,14 +8,17 @@
 mod requests;
 
 use super::encoded;
-use axon_testkit::harness::ports;
 use axon_testkit::harness::process::Process;
-use axon_testkit::server::{Client, Server};
+use axon_testkit::harness::running::{Running, run_to_end};
+use axon_testkit::harness::{WAIT_MAX, ports};
+use axon_testkit::server::Client;
 use axon_testkit::until;
 use requests::{REVISIONS_BACK_MAX, ROLES, ROOT, Random, Scene, USERS};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::{env, fmt};
 use tokio::net::TcpStream;
@@ -50,6 +53,21 @@ impl Etcd {
     }
 }
 
+/// Starts a node with a secret, which users need.
+fn start_axon(directory: &Path) -> Running {
+    let mut secret = tempfile::NamedTempFile::new_in(directory).unwrap();
+    secret.write_all(b"86a3f7d0c1e95b24d1e0937ab5c2f846").unwrap();
+    let (data, secret) = (directory.join("data"), secret.keep().unwrap().1);
+    let (data, secret) = (data.to_str().unwrap(), secret.to_str().unwrap());
+    let node = ["--name", "axon", "--data-dir", data, "--secret-file", secret];
+    assert_eq!(run_to_end(&[&["init"], &node[..]].concat()).0, 0);
+    // Large writes take seconds on a busy machine.
+    let flags = ["--listen", "127.0.0.1:0", "--request-timeout", "1m"];
+    let running = Running::start(&[&node[..], &flags].concat());
+    running.call("GET", "/readyz", "");
+    running
+}
+
 /// A server, and the tokens of its users.
 struct Side {
     address: SocketAddr,
@@ -60,7 +78,7 @@ struct Side {
 impl Side {
     /// Creates the users and roles, and enables them.
     async fn prepare(address: SocketAddr) -> Self {
-        let mut side = Self { address, client: Client::to(address).await, tokens: BTreeMap::new() };
+        let mut side = Self { address, client: connect(address).await, tokens: BTreeMap::new() };
         let users = || USERS.into_iter().chain([ROOT]);
         let sign_in = |name| json!({"name": name, "password": "a password"});
         let roles =
@@ -91,7 +109,7 @@ impl Side {
     /// Returns the events of a watch up to revision `now`, or the compacted revision that cancels it.
     async fn events(&self, watch: &Value, now: u64) -> Result<Vec<Value>, Value> {
         let (client, body) =
-            (Client::to(self.address).await, json!({"create_request": watch}).to_string());
+            (connect(self.address).await, json!({"create_request": watch}).to_string());
         let headers = [("authorization", &*self.tokens[ROOT])];
         let (_, mut stream) = client.open_with("POST", "/v3/watch", &headers, &body).await;
         let mut events = Vec::<Value>::new();
@@ -105,6 +123,13 @@ impl Side {
         }
         Ok(events)
     }
+}
+
+async fn connect(address: SocketAddr) -> Client {
+    let mut client = Client::to(address).await;
+    // A transaction may return tens of thousands of keys several times.
+    client.wait_max = WAIT_MAX;
+    client
 }
 
 fn number(text: &Value) -> Option<u64> {
@@ -215,8 +240,9 @@ async fn answers_are_those_of_etcd() {
     let number = |name: &str| env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
     let sequences = number("AXON_ETCD_SEQUENCES").unwrap_or(SEQUENCES);
     let first = number("AXON_ETCD_SEED").unwrap_or(1);
-    let (real, own) = tokio::join!(Etcd::start(), Server::start());
-    let (etcd, axon) = tokio::join!(Side::prepare(real.address), Side::prepare(own.address));
+    let directory = tempfile::tempdir().unwrap();
+    let (real, own) = (Etcd::start().await, start_axon(directory.path()));
+    let (etcd, axon) = tokio::join!(Side::prepare(real.address), Side::prepare(own.api));
     let mut comparison = Comparison { etcd, axon, now: 1, compacted: 1, context: String::new() };
     for seed in first..first + sequences {
         comparison.context = format!("AXON_ETCD_SEED={first}, sequence {seed}");

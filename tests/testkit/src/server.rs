@@ -76,6 +76,8 @@ impl Server {
 /// A connection.
 pub struct Client {
     pub stream: TcpStream,
+    /// How long it waits for a response, or for the next part of one.
+    pub wait_max: Duration,
     pending: Vec<u8>,
 }
 
@@ -85,7 +87,7 @@ impl Client {
     }
 
     pub fn from(stream: TcpStream) -> Self {
-        Self { stream, pending: Vec::new() }
+        Self { stream, wait_max: WAIT_MAX, pending: Vec::new() }
     }
 
     pub async fn call(&mut self, method: &str, path: &str, body: &str) -> Answer {
@@ -119,7 +121,7 @@ impl Client {
 
     /// Reads one response; `None` if the connection is closed instead.
     pub async fn answer(&mut self, to_head: bool) -> Option<Answer> {
-        timeout(WAIT_MAX, self.read_answer(to_head)).await.expect("a response in time")
+        timeout(self.wait_max, self.read_answer(to_head)).await.expect("a response in time")
     }
 
     /// Waits until the server closes the connection; returns the remaining bytes.
@@ -148,7 +150,7 @@ impl Client {
         }
         write!(request, "content-length: {}\r\n\r\n{body}", body.len()).unwrap();
         self.send(request.as_bytes()).await;
-        let head = timeout(WAIT_MAX, self.read_head()).await.expect("a head in time").unwrap();
+        let head = timeout(self.wait_max, self.read_head()).await.expect("a head in time").unwrap();
         (head, Stream { client: self, text: String::new() })
     }
 
@@ -250,7 +252,9 @@ impl Stream {
                 found.truncate(at);
                 return Some(found);
             }
-            let chunk = timeout(WAIT_MAX, self.client.read_chunk()).await.expect("more in time")?;
+            let chunk = timeout(self.client.wait_max, self.client.read_chunk())
+                .await
+                .expect("more in time")?;
             if chunk.is_empty() {
                 assert_eq!(self.text, "", "the body ends after a complete event");
                 return None;
