@@ -75,7 +75,7 @@ async fn data_model(store: &Store) -> Result<(), Error> {
     assert_eq!(color.version, 2);
 
     let then = store.snapshot_at(first.revision).await?;
-    assert_eq!(then.get(b"color")?.expect("it was there").value, "red");
+    assert_eq!(then.get("color").await?.expect("it was there").value, "red");
     Ok(())
 }
 

@@ -7,7 +7,8 @@
 
 use crate::types::{LeaseId, NodeId, Revision};
 use bytes::Bytes;
-use std::fmt::Display;
+use std::borrow::Cow;
+use std::fmt::{self, Display};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,6 +39,32 @@ pub enum ErrorKind {
     Expired,
     /// This replica has stopped or cannot start. Use another one.
     Stopped,
+    /// The client's credentials are missing or wrong, or its user lacks a permission.
+    Denied,
+}
+
+/// The stage at which a request to a node has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// Resolving its host name.
+    Dns,
+    /// Connecting.
+    Tcp,
+    /// The TLS handshake.
+    Tls,
+    /// Sending the request, or receiving a valid response.
+    Http,
+}
+
+impl Display for Stage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Dns => "DNS lookup",
+            Self::Tcp => "TCP connection",
+            Self::Tls => "TLS handshake",
+            Self::Http => "HTTP request",
+        })
+    }
 }
 
 /// Why a call on [`Store`](crate::Store) or [`Cluster`](crate::Cluster) failed.
@@ -74,7 +101,7 @@ pub enum Error {
     #[error("{what} has {got} bytes, the limit is {limit}")]
     TooLarge {
         /// What is too large: `key`, `value` or `command`.
-        what: &'static str,
+        what: Cow<'static, str>,
         /// The limit in bytes.
         limit: usize,
         /// Its size in bytes.
@@ -84,7 +111,7 @@ pub enum Error {
     #[error("more than {limit} {what}")]
     TooMany {
         /// The items, such as `operations in a transaction`.
-        what: &'static str,
+        what: Cow<'static, str>,
         /// The limit.
         limit: u64,
     },
@@ -270,6 +297,50 @@ pub enum Error {
         /// Why.
         reason: String,
     },
+    /// A client cannot reach a node.
+    #[error("{endpoint}: {stage} failed: {reason}")]
+    Unreachable {
+        /// The node's URL.
+        endpoint: String,
+        /// How far the request got.
+        stage: Stage,
+        /// What went wrong.
+        reason: String,
+    },
+    /// The node belongs to another cluster than the one that the client expects.
+    #[error("{endpoint} belongs to another cluster, or its cluster was restored or recovered")]
+    OtherCluster {
+        /// The node's URL.
+        endpoint: String,
+    },
+    /// The client's token or password is missing or wrong.
+    #[error("authentication failed: {reason}")]
+    Unauthenticated {
+        /// What the node reports.
+        reason: String,
+    },
+    /// The client's user lacks a permission.
+    #[error("permission denied: {reason}")]
+    Forbidden {
+        /// What the node reports.
+        reason: String,
+    },
+    /// A node has answered a client with an error that has no variant of its own.
+    #[error("{message}")]
+    Server {
+        /// The `code` of the problem document.
+        code: String,
+        /// Its description.
+        message: String,
+        /// What the caller can do about it.
+        kind: ErrorKind,
+    },
+    /// A client has sent a write, and could not find out whether it was applied.
+    #[error("the write may have been applied: {cause}")]
+    Indeterminate {
+        /// Why its attempts have failed.
+        cause: Box<Self>,
+    },
     /// The data directory cannot be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -297,6 +368,19 @@ impl Error {
         Self::PartlyApplied { revision, cause: Box::new(self) }
     }
 
+    /// Returns this error for a write that may have been applied.
+    #[cfg(feature = "client")]
+    pub(crate) fn after_attempt(mut self) -> Self {
+        match &mut self {
+            Self::NoLeader { outcome }
+            | Self::NoQuorum { outcome, .. }
+            | Self::Timeout { outcome, .. } => *outcome = ErrorOutcome::Unknown,
+            error if error.outcome() == ErrorOutcome::Unknown => {}
+            _ => return Self::Indeterminate { cause: Box::new(self) },
+        }
+        self
+    }
+
     /// Returns the kind of the error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
@@ -307,6 +391,7 @@ impl Error {
             | Self::Overloaded { .. }
             | Self::DiskFull
             | Self::NotReady { .. }
+            | Self::Unreachable { .. }
             | Self::UpgradeNeeded { .. } => ErrorKind::Unavailable,
             Self::TooLarge { .. }
             | Self::TooMany { .. }
@@ -317,6 +402,7 @@ impl Error {
             | Self::InvalidTtl
             | Self::EmptyKey
             | Self::Value { .. }
+            | Self::OtherCluster { .. }
             | Self::Config(_) => ErrorKind::InvalidInput,
             Self::LeaseNotFound { .. } | Self::KeyNotFound | Self::UnknownMember { .. } => {
                 ErrorKind::NotFound
@@ -333,7 +419,9 @@ impl Error {
             Self::Compacted { .. } | Self::ResultLost { .. } | Self::RequestExpired => {
                 ErrorKind::Expired
             }
-            Self::PartlyApplied { cause, .. } => cause.kind(),
+            Self::Unauthenticated { .. } | Self::Forbidden { .. } => ErrorKind::Denied,
+            Self::Server { kind, .. } => *kind,
+            Self::PartlyApplied { cause, .. } | Self::Indeterminate { cause } => cause.kind(),
             Self::Halted { .. }
             | Self::Removed { .. }
             | Self::ShutDown
@@ -352,6 +440,7 @@ impl Error {
             Self::RequestExpired
             | Self::ResultLost { .. }
             | Self::PartlyApplied { .. }
+            | Self::Indeterminate { .. }
             | Self::Halted { .. }
             | Self::ShutDown => ErrorOutcome::Unknown,
             _ => ErrorOutcome::NotApplied,
@@ -373,6 +462,11 @@ impl From<serde_json::Error> for Error {
     fn from(error: serde_json::Error) -> Self {
         Self::Value { key: Bytes::new(), reason: error.to_string() }
     }
+}
+
+/// Checks the length of `what`.
+pub(crate) fn check_len(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
+    if got > limit { Err(Error::TooLarge { what: what.into(), limit, got }) } else { Ok(()) }
 }
 
 fn humanized(duration: Duration) -> String {

@@ -3,7 +3,7 @@
 //! A service links this crate and runs a replica: reads use local memory and disk, writes are agreed on by a
 //! majority of replicas. Start with [`Cluster::open`] (one durable replica, without a network or
 //! configuration) or [`Cluster::builder`] (a replica of a cluster). [`Store`] reads and writes data.
-//! `docs/guide.md` is an introduction.
+//! A program without a replica gets the same [`Store`] from `Store::connect`. `docs/guide.md` is an introduction.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -45,8 +45,8 @@
 //!
 //! # Features
 //!
-//! A single replica needs none.
-//!
+//! * `replica` (default): a replica in this process. A single one needs nothing else.
+//! * `client`: `Store::connect`. Needs a C compiler. Without `replica`, neither openraft nor redb is built.
 //! * `tcp`: the built-in transport between replicas, always encrypted. Needs a C compiler.
 //! * `discovery`: finds members that have moved to new addresses, by gossip.
 //! * `testing`: a cluster in memory, for the tests of a service.
@@ -55,11 +55,19 @@
 //!
 //! What a service names is here at the root. [`config`] has the settings, [`status`] what a replica reports, and
 //! [`limits`] the bounds of calls. [`access`] has the users and roles, which servers of a replica enforce. [`backup`]
-//! and [`recovery`] work on data directories offline. Plug-ins implement the traits of [`storage`] and [`transport`].
+//! and [`recovery`] work on data directories offline. `client` connects to servers, which use [`serve`] and `wire`. Plug-ins implement the traits of [`storage`] and [`transport`].
 //! `ARCHITECTURE.md` follows a write and a read through the rest.
 
 #![deny(missing_docs, missing_debug_implementations)]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+#![cfg_attr(
+    not(feature = "replica"),
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "the lower modules also have what only a replica uses"
+    )
+)]
 
 /// Implements `Debug` for types that have nothing to show but their name.
 macro_rules! opaque_debug {
@@ -72,50 +80,75 @@ macro_rules! opaque_debug {
     };
 }
 
-pub mod access;
-pub mod config;
-pub mod status;
-pub mod storage;
+#[cfg(feature = "client")]
+pub mod client;
 #[cfg(feature = "testing")]
 #[allow(clippy::disallowed_methods, reason = "for tests, which run on real time")]
 pub mod testing;
-pub mod transport;
+#[cfg(feature = "client")]
+pub mod wire;
 
-mod cluster;
 #[cfg(feature = "discovery")]
 mod discovery;
 mod error;
-mod lifecycle;
-#[allow(missing_debug_implementations, reason = "public only through `internals`")]
-mod machine;
-#[allow(missing_debug_implementations, reason = "public only through `internals`")]
-mod mvcc;
-mod raft;
 #[allow(clippy::disallowed_methods, reason = "the one place that calls them")]
 mod runtime;
+mod session;
 mod store;
-mod tasks;
 mod txn;
 mod types;
+mod watch;
+
+#[cfg(feature = "replica")]
+pub mod access;
+#[cfg(feature = "replica")]
+mod cluster;
+#[cfg(feature = "replica")]
+pub mod config;
+#[cfg(feature = "replica")]
+mod lifecycle;
+#[cfg(feature = "replica")]
+mod local;
+#[cfg(feature = "replica")]
+#[allow(missing_debug_implementations, reason = "public only through `internals`")]
+mod machine;
+#[cfg(feature = "replica")]
+#[allow(missing_debug_implementations, reason = "public only through `internals`")]
+mod mvcc;
+#[cfg(feature = "replica")]
+mod raft;
+#[cfg(feature = "replica")]
+pub mod status;
+#[cfg(feature = "replica")]
+pub mod storage;
+#[cfg(feature = "replica")]
+mod tasks;
+#[cfg(feature = "replica")]
+pub mod transport;
+
+#[cfg(feature = "replica")]
+pub use {
+    cluster::{Builder, Cluster},
+    config::Config,
+    lifecycle::{backup, recovery},
+    local::LocalSnapshot,
+    machine::commands::CLUSTER_VERSION,
+};
 
 pub use bytes::Bytes;
-pub use cluster::{Builder, Cluster};
-pub use config::Config;
-pub use error::{Error, ErrorKind, ErrorOutcome};
-pub use lifecycle::{backup, recovery};
-pub use machine::commands::CLUSTER_VERSION;
+pub use error::{Error, ErrorKind, ErrorOutcome, Stage};
 pub use runtime::block_on;
 pub use runtime::trace::Trace;
 pub use store::{
     Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Expect, Json, KeyValueStream,
     KeyVersion, Leadership, Lease, LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest,
-    OpResult, Page, PendingPut, ProgressRequester, PutRequest, Query, ReadConsistency, Reservation,
-    Restore, SkipReason, Skipped, Snapshot, Store, Swap, Transaction, TxnRequest, TxnResult, Typed,
-    TypedTransaction, Undo, UndoPlan, Watch, WatchBudget, WatchChange, WatchEvent, Watcher,
-    Written,
+    OpResult, Page, PendingPut, PutRequest, Query, ReadConsistency, Restore, SkipReason, Skipped,
+    Snapshot, Store, Swap, Transaction, TxnRequest, TxnResult, Typed, TypedTransaction, Undo,
+    UndoPlan, Watch, Watcher, Written,
 };
 pub use txn::{Compare, KeyLease, Op, Relation, Target, Txn};
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
+pub use watch::{ProgressRequester, Reservation, WatchBudget, WatchChange, WatchEvent};
 
 /// The fixed limits of calls. Those of keys and values are settings: [`config::Limits`].
 pub mod limits {
@@ -127,6 +160,13 @@ pub mod limits {
         ANSWER_BYTES_MAX, COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX, RANGE_BYTES_MAX, RANGE_KEYS_MAX,
         READ_BYTES_MAX, READ_KEYS_MAX,
     };
+}
+
+/// Writes as data, for a server that applies those of its clients with [`Cluster::write`].
+pub mod serve {
+    pub use crate::store::{Write, WriteRequest, WriteResult};
+    pub use crate::txn::{Commit, Read};
+    pub use crate::types::{RequestId, SessionId};
 }
 
 #[cfg(feature = "testing")]

@@ -301,6 +301,14 @@ impl Txn {
         ranges
     }
 
+    /// Counts the operations of all its branches, up to the limit.
+    #[cfg(feature = "client")]
+    pub(crate) fn operations(&self) -> usize {
+        let mut operations = 0;
+        let counted = self.count(1, &mut operations, &mut 0);
+        counted.map_or(OPERATIONS_MAX, |()| operations.min(OPERATIONS_MAX))
+    }
+
     fn count(&self, depth: usize, ops: &mut usize, compares: &mut usize) -> Result<(), Error> {
         at_most("levels of nested transactions", depth, DEPTH_MAX)?;
         *ops += self.then.len() + self.or_else.len();
@@ -312,8 +320,61 @@ impl Txn {
     }
 }
 
+/// Applies `writes` under one revision, unless something in `reads` has changed since `revision`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    /// The revision of the snapshot that was read.
+    pub revision: Revision,
+    /// What was read.
+    pub reads: Vec<Read>,
+    /// The writes, each of another key.
+    pub writes: Vec<Op>,
+    /// Stored with the idempotency key: the result that a repeated call returns.
+    pub memo: Bytes,
+}
+
+/// A read of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Read {
+    /// One key.
+    Key {
+        /// The key.
+        key: Bytes,
+        /// Whether it existed.
+        existed: bool,
+    },
+    /// All keys of a range.
+    Range {
+        /// The range.
+        range: KeyRange,
+        /// How many keys it had.
+        keys: u64,
+    },
+}
+
+impl Read {
+    /// Counts the keys that its validation visits.
+    pub(crate) fn cost(&self) -> u64 {
+        match self {
+            Self::Key { .. } => 1,
+            Self::Range { keys, .. } => (*keys).max(1),
+        }
+    }
+
+    /// Checks the total [`cost`](Self::cost) of the reads of a transaction.
+    pub(crate) fn check_cost(cost: u64) -> Result<(), Error> {
+        let error =
+            Error::TooMany { what: "keys read by a transaction".into(), limit: READ_KEYS_MAX };
+        if cost > READ_KEYS_MAX { Err(error) } else { Ok(()) }
+    }
+}
+
 fn at_most(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
-    if got > limit { Err(Error::TooMany { what, limit: limit as u64 }) } else { Ok(()) }
+    if got > limit {
+        Err(Error::TooMany { what: what.into(), limit: limit as u64 })
+    } else {
+        Ok(())
+    }
 }
 
 /// The keys that a list of operations may change.

@@ -52,8 +52,23 @@ number! {
     Revision
 }
 number! {
-    /// Identifies a client session: the index of the log entry that opened it.
+    /// Identifies a session. That of a replica is the index of the log entry that opened it.
     SessionId
+}
+
+impl SessionId {
+    /// The sequence numbers that a session may have in flight. A transaction takes one for each of its operations.
+    pub const WINDOW: u64 = 4_096;
+
+    /// Returns the id of a client's session, from 62 of the `bits`. No session of a replica has it.
+    #[must_use]
+    pub const fn of_client(bits: u64) -> Self {
+        Self(bits >> 2 | 1 << 62)
+    }
+
+    pub(crate) const fn is_of_client(self) -> bool {
+        self.0 >> 62 == 1
+    }
 }
 
 impl Revision {
@@ -183,6 +198,15 @@ impl KeyRange {
         let prefix = key_bytes(prefix);
         let end = successor(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
         Self { start: Bound::Included(prefix), end }
+    }
+
+    /// Returns the prefix whose keys are exactly those of the range, if there is one.
+    pub(crate) fn as_prefix(&self) -> Option<Bytes> {
+        match &self.start {
+            Bound::Unbounded if *self == Self::all() => Some(Bytes::new()),
+            Bound::Included(prefix) if *self == Self::prefix(prefix) => Some(prefix.clone()),
+            _ => None,
+        }
     }
 
     /// Reports whether `key` lies in the range.

@@ -435,6 +435,6 @@ async fn users_and_authors_are_known_on_every_replica_and_after_a_restart() {
         .unwrap();
     assert_eq!(one.access().unwrap(), changed);
     let local = one.store().with_consistency(axon_core::ReadConsistency::Local);
-    let versions = local.snapshot().await.unwrap().history(b"k", None, 1).unwrap();
+    let versions = local.snapshot().await.unwrap().history(b"k", None, 1).await.unwrap();
     assert_eq!(versions[0].user.as_deref(), Some("ada"));
 }

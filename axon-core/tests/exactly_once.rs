@@ -113,7 +113,8 @@ fn two_clients_count_by_compare_and_swap() {
 async fn increment_both(store: &Store) {
     loop {
         let snapshot = store.snapshot().await.unwrap();
-        let [left, right] = ["left", "right"].map(|key| snapshot.get(key.as_bytes()).unwrap());
+        let [left, right] =
+            [snapshot.get("left").await.unwrap(), snapshot.get("right").await.unwrap()];
         assert_eq!(
             left.as_ref().map(|pair| &pair.value),
             right.as_ref().map(|pair| &pair.value),
@@ -149,10 +150,10 @@ fn two_keys_that_change_together_are_always_equal() {
         let looking = async {
             while !done.load(Ordering::Relaxed) {
                 let snapshot = looker.snapshot().await.unwrap();
-                let [left, right] = ["left", "right"].map(|key| {
-                    let found = snapshot.get(key.as_bytes()).unwrap();
-                    found.map(|pair| (pair.value, pair.mod_revision, pair.version))
-                });
+                let [left, right] =
+                    [snapshot.get("left").await, snapshot.get("right").await].map(|found| {
+                        found.unwrap().map(|pair| (pair.value, pair.mod_revision, pair.version))
+                    });
                 assert_eq!(left, right, "different at revision {}", snapshot.revision());
                 looks += 1;
                 tokio::time::sleep(Duration::from_millis(3)).await;
@@ -332,18 +333,21 @@ fn invalid_writes_are_rejected_without_effect() {
         let twice = commit(vec![Op::put("k", "1"), Op::delete_range(KeyRange::prefix("k"))]).await;
         assert_eq!(twice, Error::DuplicateKey { key: "k".into() });
         let limit = 512;
-        let what = "operations in a transaction";
+        let what = "operations in a transaction".into();
         assert_eq!(commit(vec![Op::get("k"); 513]).await, Error::TooMany { what, limit });
         assert_eq!(commit(vec![Op::get("")]).await, Error::EmptyKey);
         let inner = Txn { when: vec![Compare::absent(vec![b'k'; 5_000])], ..Txn::default() };
         let (limit, got) = (4_096, 5_000);
-        assert_eq!(commit(vec![Op::txn(inner)]).await, Error::TooLarge { what: "key", limit, got });
+        assert_eq!(
+            commit(vec![Op::txn(inner)]).await,
+            Error::TooLarge { what: "key".into(), limit, got }
+        );
         let (limit, got) = (3 << 19, (3 << 19) + 1);
         let large = commit(vec![Op::put("k", vec![0; got])]).await;
-        assert_eq!(large, Error::TooLarge { what: "value", limit, got });
+        assert_eq!(large, Error::TooLarge { what: "value".into(), limit, got });
         let many = (0..20_u8).map(|number| Op::put(vec![number], vec![0; limit])).collect();
         let large = commit(many).await;
-        assert!(matches!(large, Error::TooLarge { what: "command", .. }), "{large}");
+        assert!(matches!(&large, Error::TooLarge { what, .. } if what == "command"), "{large}");
         let empty = store.put_if("", Expect::Absent, "v").await;
         assert_eq!(empty, Err(Error::EmptyKey));
         assert_eq!(store.get("k").await.unwrap(), None);

@@ -60,7 +60,10 @@ async fn a_directory_of_format_1_keeps_its_history_and_continues_it() {
         }
         for revision in 2..=known + 30 {
             let snapshot = store.snapshot_at(Revision(revision)).await.unwrap();
-            assert_eq!(snapshot.get(key(revision)).unwrap().unwrap().value, revision.to_string());
+            assert_eq!(
+                snapshot.get(key(revision)).await.unwrap().unwrap().value,
+                revision.to_string()
+            );
         }
         let member = &cluster.members().unwrap()[0].member;
         assert_eq!(member.cluster_version, axon_core::CLUSTER_VERSION);

@@ -174,7 +174,7 @@ async fn every_write_is_right_with_every_modifier() {
                 assert_eq!(call(&lost).await.unwrap(), first, "{key}");
                 assert_eq!(handle.put("other", "").await, Err(Error::IdempotencyMismatch), "{key}");
             }
-            let versions = store.snapshot().await.unwrap().history(&key, None, 2).unwrap();
+            let versions = store.snapshot().await.unwrap().history(&key, None, 2).await.unwrap();
             assert_eq!(versions[1].revision, before, "{key} is changed once");
             assert_eq!(versions[0].user.as_deref(), authored.then_some("ada"), "{key}");
             let kept = (effect == Effect::Keeps).then_some(old);

@@ -21,6 +21,5 @@ mod recovery;
 mod state;
 mod transactions;
 mod transport;
-mod undo;
 mod views;
 mod watch;

@@ -8,13 +8,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules of each crate, lowest first. A module uses only those before it.
-const LAYERS: [(&str, &str); 3] = [
+const LAYERS: [(&str, &str); 4] = [
     (
         "axon-core",
-        "types error runtime txn access transport storage config status machine mvcc raft discovery tasks \
-         lifecycle store cluster testing",
+        "types error runtime txn watch session store wire client access transport storage config status machine \
+         mvcc raft discovery tasks lifecycle local cluster testing",
     ),
     ("axon-server", "wire net auth service api cli"),
+    ("axon-cli", "values failure interrupt terminal context connection commands help"),
     (
         "axon-launcher",
         "wire error data_dir args journal supervisor actions monitor auth launcher http",
@@ -22,12 +23,14 @@ const LAYERS: [(&str, &str); 3] = [
 ];
 
 /// The files of `axon-core/src` that declare its public calls.
-const PUBLIC: [&str; 10] = [
+const PUBLIC: [&str; 12] = [
     "access/",
+    "client/",
     "cluster/",
     "config.rs",
     "lifecycle/backup.rs",
     "lifecycle/recovery.rs",
+    "local/snapshot.rs",
     "storage/mod.rs",
     "store/",
     "testing/cluster.rs",
@@ -35,7 +38,7 @@ const PUBLIC: [&str; 10] = [
     "txn.rs",
 ];
 
-/// Dependencies, and the only path under `axon-core/src` that uses them.
+/// Dependencies, and the only paths under `axon-core/src` that use them.
 const ONLY_IN: [(&str, &str); 9] = [
     ("openraft", "raft/"),
     ("chitchat", "discovery/"),
@@ -44,7 +47,7 @@ const ONLY_IN: [(&str, &str); 9] = [
     ("redb", "storage/redb"),
     ("rustix", "runtime/system.rs"),
     ("ring", "transport/secret.rs"),
-    ("rustls", "transport/tls.rs"),
+    ("rustls", "transport/tls.rs client/"),
     ("tokio_rustls", "transport/tls.rs"),
 ];
 
@@ -202,7 +205,7 @@ fn dependencies_are_used_only_where_they_belong() {
                 |at| code[..at].ends_with(|c: char| c.is_alphanumeric() || "_:".contains(c));
             let name = format!("{name}::");
             let used = code.match_indices(&name).any(|(at, _)| !path_continues(at));
-            assert!(!used || path.starts_with(place), "{path} uses {name}");
+            assert!(!used || place.split(' ').any(|it| path.starts_with(it)), "{path} uses {name}");
         }
     }
 }

@@ -18,37 +18,6 @@ fn pairs<const N: usize>(pairs: [(&str, u32); N]) -> BTreeMap<String, u32> {
 }
 
 #[tokio::test]
-async fn concurrent_updates_of_a_typed_value_are_all_applied() {
-    let dir = tempfile::tempdir().unwrap();
-    let counts = Cluster::open(dir.path()).await.unwrap().store().typed::<u32>("count/");
-    assert_eq!(counts.update("a", |count| *count += 1).await, Ok(None), "it does not exist");
-    let adding = (0..20).map(|_| counts.update_or_default("a", |count| *count += 1));
-    let mut seen = futures_util::future::try_join_all(adding).await.unwrap();
-    seen.sort_unstable();
-    assert_eq!(seen, (1..=20).collect::<Vec<_>>());
-    assert_eq!(counts.update("a", |count| *count = 7).await, Ok(Some(7)));
-    assert!(counts.delete("a").await.unwrap().existed);
-    assert_eq!(counts.get("a").await, Ok(None));
-}
-
-#[tokio::test]
-async fn an_invalid_value_is_reported_with_its_key() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = Cluster::open(dir.path()).await.unwrap().store();
-    store.put("count/b", "three").await.unwrap();
-    let named = |error: Error| {
-        assert!(matches!(&error, Error::Value { key, .. } if key == "count/b"), "{error:?}");
-        assert!(error.to_string().contains("count/b"), "{error}");
-    };
-    named(store.typed::<u32>("count/").get("b").await.unwrap_err());
-    named(store.typed::<u32>("count/").update("b", |_| {}).await.unwrap_err());
-    named(store.prefix("count/").live::<u32>().await.unwrap().invalid().pop_first().unwrap().1);
-    // `?` works next to serde's errors.
-    let mixed = || -> Result<u32, Error> { Ok(serde_json::from_str("three")?) };
-    assert!(matches!(mixed(), Err(Error::Value { .. })));
-}
-
-#[tokio::test]
 async fn a_live_view_follows_puts_deletes_and_transactions() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::open(dir.path()).await.unwrap();

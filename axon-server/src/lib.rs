@@ -141,6 +141,3 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

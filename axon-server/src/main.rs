@@ -9,7 +9,7 @@ use axon_core::status::Status;
 use axon_core::storage::StorageError;
 use axon_core::{Cluster, Config, Error};
 use axon_server::cli::args::{self, ArgsError, Command, LogFormat, Settings};
-use axon_server::cli::{import, logging, offline, reload};
+use axon_server::cli::{logging, offline, reload};
 use axon_server::net::tls::Authority;
 use axon_server::wire::HostPort;
 use axon_server::{exit_code, net};
@@ -103,11 +103,9 @@ fn main() -> ExitCode {
     let (log, format) = match &command {
         Command::Init(settings) | Command::Run(settings) => (&*settings.log, settings.log_format),
         // Their output includes their errors.
-        Command::Restore(_)
-        | Command::Recover(_)
-        | Command::Ca(_)
-        | Command::Invite(_)
-        | Command::Import(_) => ("error", LogFormat::Text),
+        Command::Restore(_) | Command::Recover(_) | Command::Ca(_) | Command::Invite(_) => {
+            ("error", LogFormat::Text)
+        }
     };
     end(execute(&command, log, format), format)
 }
@@ -135,7 +133,6 @@ fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failur
                 );
                 print(&format!("{invitation}\n"))
             }
-            Command::Import(options) => import::run(options).await.map_err(Failure::fault),
         }
     });
     // A thread that hangs in a disk operation must not prevent the exit.

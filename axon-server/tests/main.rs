@@ -17,5 +17,7 @@ mod process;
 mod recovery;
 mod rotation;
 mod routes;
+mod shapes;
+mod store;
 mod v1;
 mod watch;

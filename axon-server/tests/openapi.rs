@@ -71,8 +71,8 @@ async fn every_example_of_a_body_is_accepted() {
         }
     }
     assert_eq!(
-        accepted, 7,
-        "a put, a transaction, a transfer, a lease, a lock, a candidate, an invitation"
+        accepted, 8,
+        "a put, a transaction, a batch, a transfer, a lease, a lock, a candidate, an invitation"
     );
 }
 

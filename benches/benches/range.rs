@@ -86,7 +86,7 @@ fn range(criterion: &mut Criterion) {
             bencher.iter(|| {
                 let get = async {
                     let snapshot = store.snapshot_at(at).await?;
-                    snapshot.get(key(next()))
+                    snapshot.get(key(next())).await
                 };
                 runtime.block_on(get).expect("the replica runs").expect("no key was removed")
             });

@@ -8,50 +8,20 @@
 mod requests;
 
 use super::encoded;
-use axon_testkit::harness::process::Process;
+use axon_testkit::harness::WAIT_MAX;
+use axon_testkit::harness::etcd::Etcd;
 use axon_testkit::harness::running::{Running, run_to_end};
-use axon_testkit::harness::{WAIT_MAX, ports};
 use axon_testkit::server::Client;
-use axon_testkit::until;
 use requests::{REVISIONS_BACK_MAX, ROLES, ROOT, Random, Scene, USERS};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::{env, fmt};
-use tokio::net::TcpStream;
 
 const SEQUENCES: u64 = 50;
 const REQUESTS: u64 = 12;
-
-/// A real etcd. It is killed when dropped.
-pub(super) struct Etcd {
-    _process: Process,
-    pub(super) address: SocketAddr,
-    _directory: tempfile::TempDir,
-}
-
-impl Etcd {
-    pub(super) async fn start() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let port = ports::find(1).unwrap();
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let peer = format!("http://127.0.0.1:{}", port + 1);
-        let client = format!("http://{address}");
-        let mut command = Command::new("etcd");
-        command.arg("--data-dir").arg(directory.path().join("data"));
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &format!("default={peer}"), "--log-level", "error"]);
-        command.args(["--bcrypt-cost", "4"]);
-        let process =
-            Process::spawn("etcd", &mut command, &directory.path().join("etcd.log")).unwrap();
-        until("etcd listens", async || TcpStream::connect(address).await.ok()).await;
-        Self { _process: process, address, _directory: directory }
-    }
-}
 
 /// Starts a node with a secret, which users need.
 fn start_axon(directory: &Path) -> Running {

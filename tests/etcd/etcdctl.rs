@@ -137,7 +137,7 @@ const AUTH_COMMANDS: &str = "
 #[tokio::test]
 #[ignore = "needs etcdctl and etcd"]
 async fn etcdctl_manages_users_and_roles_as_with_etcd() {
-    let (server, etcd) = (Server::start().await, super::differential::Etcd::start().await);
+    let (server, etcd) = (Server::start().await, axon_testkit::harness::etcd::Etcd::start().await);
     for line in AUTH_COMMANDS.trim().lines() {
         let line = line.replace("ROOT", "--user root:root-password");
         let line = line.replace("APP", "--user app:app-password");

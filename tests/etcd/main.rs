@@ -8,7 +8,6 @@
 mod clients;
 mod differential;
 mod etcdctl;
-mod import;
 mod kubernetes;
 
 use axon_testkit::gateway::{call, encoded, keys};

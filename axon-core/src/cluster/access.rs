@@ -4,6 +4,7 @@ use super::Cluster;
 use crate::access::{Access, Amendment, Author, Edit};
 use crate::error::Error;
 use crate::lifecycle::life::WITHOUT_SECRET;
+use crate::machine::commands::{EditAccess, Outcome};
 use std::sync::Arc;
 
 impl Cluster {
@@ -91,10 +92,13 @@ impl Cluster {
                 reason: format!("users require a cluster secret: {WITHOUT_SECRET}"),
             });
         }
-        let store = self.store();
-        store.edit_access(author, edit).await?;
+        let command = EditAccess { edit, author }.into();
+        let editing = self.local.propose(command, None, self.request_timeout());
+        if let Outcome::Refused(reason) = self.inner.runtime.run(editing).await? {
+            return Err(Error::Refused { reason });
+        }
         // It is applied: the outcome does not depend on whether this replica reaches the leader now.
-        let _ = store.snapshot().await;
+        let _ = self.store().snapshot().await;
         Ok(())
     }
 }

@@ -271,6 +271,6 @@ impl Builder {
                 "is required with a custom storage engine: the replica's identity is stored there";
             return Err(ConfigError { setting: "data_dir", reason: reason.into() }.into());
         }
-        Ok(Cluster { inner: Handle::launch(config, plugins).await? })
+        Handle::launch(config, plugins).await.map(Cluster::new)
     }
 }

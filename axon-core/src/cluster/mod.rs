@@ -11,12 +11,14 @@ mod builder;
 mod certificates;
 mod observe;
 mod seen_nodes;
+mod serve;
 
 pub use builder::Builder;
 
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;
 use crate::lifecycle::life::{Phase, StopMode};
+use crate::local::Local;
 use crate::storage::identity::DataDir;
 use crate::store::Store;
 use std::fmt;
@@ -38,6 +40,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct Cluster {
     inner: Arc<Handle>,
+    local: Arc<Local>,
 }
 
 impl fmt::Debug for Cluster {
@@ -48,11 +51,20 @@ impl fmt::Debug for Cluster {
             Ok(()) => text.field("ready", &true),
             Err(reason) => text.field("not_ready", &reason.to_string()),
         };
-        text.finish()
+        text.finish_non_exhaustive()
     }
 }
 
 impl Cluster {
+    fn new(inner: Arc<Handle>) -> Self {
+        Self { local: Arc::new(Local::new(inner.clone())), inner }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn local(&self) -> &Local {
+        &self.local
+    }
+
     /// Opens a durable single replica without a network. The first call creates its cluster.
     ///
     /// Cancel safe, like [`Builder::start`].
@@ -76,7 +88,7 @@ impl Cluster {
 
     /// Returns the store.
     pub fn store(&self) -> Store {
-        Store::new(self.inner.clone(), self.inner.config.request_timeout)
+        Store::new(self.local.clone(), self.inner.config.request_timeout)
     }
 
     /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]), removed

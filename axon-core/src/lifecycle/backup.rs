@@ -152,6 +152,10 @@ pub struct Restored {
     pub node_id: NodeId,
     /// The store's revision: greater than all revisions of the old cluster.
     pub revision: Revision,
+    /// The cluster of the backup; `None` if it had no id yet.
+    pub backup_cluster_id: Option<ClusterId>,
+    /// The revision of the backup.
+    pub backup_revision: Revision,
     /// Keys in the store.
     pub keys: u64,
     /// The names of the users, who have the passwords and roles of the time of the backup.
@@ -312,9 +316,10 @@ impl PendingRestore {
         directory.begin_creation()?;
         engine.create(&self.path, log_id)?;
         let storage = engine.open(&self.path, log_id)?;
-        let (former, revision) = load_state(&*storage.state, || next_chunk(source))?;
+        let (backup_cluster_id, backup_revision) =
+            load_state(&*storage.state, || next_chunk(source))?;
         let cluster_id = cluster_id.unwrap_or_else(|| ClusterId(runtime::random_u128()));
-        if former == Some(cluster_id) {
+        if backup_cluster_id == Some(cluster_id) {
             return Err(Error::mismatch(
                 &self.path,
                 format!(
@@ -328,13 +333,15 @@ impl PendingRestore {
         let Access { users, tokens, .. } = Summary::restore_access(&*storage.state, *drop_tokens)?;
         let now = runtime::wall_clock_millis() / 1_000;
         let tokens = tokens.into_values().filter(|token| now < token.expires).collect();
-        let used = (NodeId(0), revision);
+        let used = (NodeId(0), backup_revision);
         let begun = start_new_cluster(directory, storage, cluster_id, member, used, log_id)?;
         let NewCluster { node_id, revision, keys } = begun;
         Ok(Restored {
             cluster_id,
             node_id,
             revision,
+            backup_cluster_id,
+            backup_revision,
             keys,
             users: users.into_keys().collect(),
             tokens,

@@ -8,8 +8,9 @@ use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error};
 use crate::mvcc::watch::Hub;
 use crate::raft::replica::Replica;
-use crate::raft::session::Session;
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
+use crate::session::Session;
+use crate::store::Contention;
 use crate::transport::Transport;
 use futures_util::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
@@ -20,16 +21,13 @@ use tokio::sync::{oneshot, watch};
 const RUNTIME_THREADS: usize = 2;
 /// Threads that scan the state for callers.
 const SCAN_THREADS: usize = 8;
-/// Queues for contended keys: enough that two hot keys rarely share one.
-const CONTENTION_QUEUES: usize = 256;
 
 /// A handle on a replica in any phase of its lifecycle.
 pub(crate) struct Handle {
     pub(crate) config: Arc<Config>,
     session: Session,
     scans: ScanPool,
-    /// The queues of transactions that conflict, by the hash of the key.
-    pub(crate) contention: Box<[tokio::sync::Mutex<()>]>,
+    pub(crate) contention: Contention,
     /// Set before the replica is returned.
     pub(crate) transport: OnceLock<Arc<dyn Transport>>,
     pub(crate) phase: watch::Sender<Phase>,
@@ -70,7 +68,7 @@ impl Handle {
                 config: Arc::new(config),
                 session: Session::default(),
                 scans: ScanPool::new(SCAN_THREADS),
-                contention: (0..CONTENTION_QUEUES).map(|_| tokio::sync::Mutex::default()).collect(),
+                contention: Contention::default(),
                 transport: OnceLock::new(),
                 phase: phase.clone(),
                 stop,

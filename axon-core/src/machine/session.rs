@@ -5,19 +5,21 @@
 //! * A request whose outcome is in the window is answered with it, and not applied again.
 //! * A request below the window, or of an unknown session, is answered with [`Outcome::Expired`] and
 //!   not applied. Whether it was applied before is no longer known.
-//! * A window spans at most [`WINDOW`] sequence numbers, and at most [`SESSIONS_MAX`] sessions are
+//! * A window spans at most [`WINDOW`] sequence numbers, and at most [`SESSIONS_MAX`] sessions of replicas are
 //!   open. A session that was idle for [`IDLE_MAX`] may expire, the longest idle first. All of this
 //!   depends on the log alone, so that it happens on every replica alike.
+//! * Clients of servers are not trusted to acknowledge outcomes. So their sessions are bounded by [weight](weight), each
+//!   and together, and never displace those of replicas.
 //! * A session's row is written once a batch, and its content depends only on the log up to there.
 //!
-//! The sender is not checked: a session's id is no secret.
+//! The sender is not checked here: a server derives the id of a client's session from its user.
 //!
 //! The row: `1`, lowest sequence number, time of the last request (varints), then for each outcome, in
 //! order: the distance of its sequence number from the one before (at first from the lowest) as a
 //! varint, and the outcome ([`Outcome::put`]).
 
 use super::clock::ClusterTime;
-use super::commands::Outcome;
+use super::commands::{OpOutcome, Outcome};
 use super::rows::{self, Reader, put_varint};
 use super::{Batch, ReadRows, corrupt};
 use crate::storage::{Result, Space};
@@ -27,9 +29,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Sequence numbers in a window: the most requests that a client may have in flight.
-pub const WINDOW: u64 = 4_096;
-/// The most sessions that are open.
+pub const WINDOW: u64 = SessionId::WINDOW;
+/// The most sessions of replicas that are open.
 pub const SESSIONS_MAX: usize = 100_000;
+/// The most weight of all sessions of clients: about 50 MB.
+pub const CLIENTS_WEIGHT_MAX: u64 = 400_000;
+/// The weight of a client's session without outcomes.
+const SESSION_WEIGHT: u64 = 4;
 /// Cluster time after which an idle session may expire.
 pub const IDLE_MAX: Duration = Duration::from_hours(1);
 /// Sessions that expire when one opens, at most. More than one, so that a backlog shrinks; bounded, so
@@ -44,13 +50,29 @@ struct SessionState {
     floor: u64,
     /// Sorted by sequence; nearly always appended to.
     outcomes: VecDeque<(u64, Outcome)>,
+    /// The sum of their [weights](weight).
+    weight: u64,
+}
+
+/// Returns about how much memory an outcome takes: 1, or the number of a transaction's operations.
+fn weight(outcome: &Outcome) -> u64 {
+    fn count(results: &[OpOutcome]) -> u64 {
+        let inner = |result: &OpOutcome| match result {
+            OpOutcome::Txn { results, .. } => count(results),
+            _ => 0,
+        };
+        results.len() as u64 + results.iter().map(inner).sum::<u64>()
+    }
+    if let Outcome::Txn(done) = outcome { count(&done.results).max(1) } else { 1 }
 }
 
 /// All open sessions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
     open: BTreeMap<SessionId, SessionState>,
-    by_idleness: BTreeSet<(ClusterTime, SessionId)>,
+    /// Those of replicas, and those of clients.
+    by_idleness: [BTreeSet<(ClusterTime, SessionId)>; 2],
+    clients_weight: u64,
     /// Changed since the last flush.
     dirty: BTreeSet<SessionId>,
 }
@@ -62,9 +84,7 @@ impl Sessions {
         for row in rows {
             let (key, row) = row?;
             let id = SessionId(rows::number(&key)?);
-            let session = SessionState::decode(&row)?;
-            sessions.by_idleness.insert((session.last_active, id));
-            sessions.open.insert(id, session);
+            sessions.insert(id, SessionState::decode(&row)?);
         }
         Ok(sessions)
     }
@@ -74,20 +94,22 @@ impl Sessions {
         self.open.len()
     }
 
-    /// Opens a session, and expires some that are idle.
+    /// Opens a session, unless it is open, and expires some of its kind that are idle.
     pub fn open(&mut self, id: SessionId, now: ClusterTime) {
+        if self.open.contains_key(&id) {
+            return;
+        }
         for _ in 0..EXPIRED_PER_OPEN {
-            let Some(&(since, oldest)) = self.by_idleness.first() else { break };
-            if now.since(since) < IDLE_MAX && self.open.len() < SESSIONS_MAX {
+            let kind = self.kind(id);
+            let Some(&(since, oldest)) = kind.first() else { break };
+            if now.since(since) < IDLE_MAX && kind.len() < SESSIONS_MAX {
                 break;
             }
-            self.by_idleness.pop_first();
-            self.open.remove(&oldest);
-            self.dirty.insert(oldest);
+            self.expire(oldest);
         }
-        self.open.insert(id, SessionState { last_active: now, ..SessionState::default() });
-        self.by_idleness.insert((now, id));
+        self.insert(id, SessionState { last_active: now, ..SessionState::default() });
         self.dirty.insert(id);
+        self.bound_clients();
     }
 
     /// Returns the outcome of a request that must not be applied. A new one must be applied, and its
@@ -95,30 +117,75 @@ impl Sessions {
     pub fn admit(&mut self, request: RequestId, now: ClusterTime) -> Option<Outcome> {
         let id = request.session;
         let Some(session) = self.open.get_mut(&id) else { return Some(Outcome::Expired) };
-        if session.last_active != now {
-            let listed = self.by_idleness.remove(&(session.last_active, id));
-            assert!(listed, "an open session cannot expire");
-            self.by_idleness.insert((now, id));
-            session.last_active = now;
+        let since = std::mem::replace(&mut session.last_active, now);
+        if since != now {
+            assert!(self.kind(id).remove(&(since, id)), "an open session cannot expire");
+            self.kind(id).insert((now, id));
         }
         self.dirty.insert(id);
-        session.raise_floor(request.lowest_unacknowledged.min(request.sequence));
-        if request.sequence < session.floor {
-            return Some(Outcome::Expired);
-        }
-        let known = session.find(request.sequence).ok()?;
-        Some(session.outcomes[known].1.clone())
+        self.change(id, |session| {
+            session.raise_floor(request.lowest_unacknowledged.min(request.sequence));
+            if request.sequence < session.floor {
+                return Some(Outcome::Expired);
+            }
+            let known = session.find(request.sequence).ok()?;
+            Some(session.outcomes[known].1.clone())
+        })?
     }
 
     /// Stores the outcome of a request that was admitted.
     pub fn record(&mut self, request: RequestId, outcome: &Outcome) {
-        let Some(session) = self.open.get_mut(&request.session) else { return };
-        assert!(request.sequence >= session.floor, "an expired request is applied");
-        let position = session.find(request.sequence).expect_err("a request is applied twice");
-        session.outcomes.insert(position, (request.sequence, outcome.clone()));
-        // A client that keeps to the window loses nothing here. For any other, a request that drops out
-        // of the window is answered `Expired`: an unknown outcome is correct, applying it twice is not.
-        session.raise_floor(request.sequence.saturating_sub(WINDOW - 1));
+        self.change(request.session, |session| {
+            assert!(request.sequence >= session.floor, "an expired request is applied");
+            let position = session.find(request.sequence).expect_err("a request is applied twice");
+            session.outcomes.insert(position, (request.sequence, outcome.clone()));
+            session.weight += weight(outcome);
+            // A client that keeps to the window loses nothing here. For any other, a request that drops out
+            // of the window is answered `Expired`: an unknown outcome is correct, applying it twice is not.
+            session.raise_floor(request.sequence.saturating_sub(WINDOW - 1));
+            while request.session.is_of_client() && session.weight > WINDOW {
+                // It is not the last outcome, so its number is not the highest possible one.
+                session.raise_floor(session.outcomes[0].0 + 1);
+            }
+        });
+        self.bound_clients();
+    }
+
+    /// Returns the sessions of the same kind as `id`, the longest idle first.
+    fn kind(&mut self, id: SessionId) -> &mut BTreeSet<(ClusterTime, SessionId)> {
+        &mut self.by_idleness[usize::from(id.is_of_client())]
+    }
+
+    fn insert(&mut self, id: SessionId, session: SessionState) {
+        self.kind(id).insert((session.last_active, id));
+        self.clients_weight += session.client_weight(id);
+        self.open.insert(id, session);
+    }
+
+    fn change<T>(
+        &mut self,
+        id: SessionId,
+        change: impl FnOnce(&mut SessionState) -> T,
+    ) -> Option<T> {
+        let session = self.open.get_mut(&id)?;
+        self.clients_weight -= session.client_weight(id);
+        let result = change(session);
+        self.clients_weight += session.client_weight(id);
+        Some(result)
+    }
+
+    fn expire(&mut self, id: SessionId) {
+        let session = self.open.remove(&id).expect("a listed session is open");
+        self.kind(id).remove(&(session.last_active, id));
+        self.clients_weight -= session.client_weight(id);
+        self.dirty.insert(id);
+    }
+
+    fn bound_clients(&mut self) {
+        while self.clients_weight > CLIENTS_WEIGHT_MAX {
+            let [_, clients] = &self.by_idleness;
+            self.expire(clients.first().expect("the weight belongs to sessions").1);
+        }
     }
 
     /// Writes the rows of the sessions that changed.
@@ -138,9 +205,15 @@ impl Sessions {
 impl SessionState {
     fn raise_floor(&mut self, floor: u64) {
         self.floor = self.floor.max(floor);
-        while self.outcomes.front().is_some_and(|(sequence, _)| *sequence < self.floor) {
-            self.outcomes.pop_front();
+        let floor = self.floor;
+        while let Some((_, outcome)) = self.outcomes.pop_front_if(|(sequence, _)| *sequence < floor)
+        {
+            self.weight -= weight(&outcome);
         }
+    }
+
+    fn client_weight(&self, id: SessionId) -> u64 {
+        if id.is_of_client() { SESSION_WEIGHT + self.weight } else { 0 }
     }
 
     /// Returns the position of the outcome of `sequence`, or `Err` with the one to insert it at.
@@ -178,6 +251,7 @@ impl SessionState {
             before = sequence.ok_or_else(|| corrupt("a session", "sequences out of order"))?;
             outcomes.push_back((before, Outcome::take(&mut reader)?));
         }
-        Ok(Self { last_active, floor, outcomes })
+        let weight = outcomes.iter().map(|(_, outcome)| weight(outcome)).sum();
+        Ok(Self { last_active, floor, outcomes, weight })
     }
 }

@@ -22,6 +22,5 @@ pub(crate) mod peers;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
 pub(crate) mod replica;
-pub(crate) mod session;
 
 pub(crate) use replica::{Parts, start};

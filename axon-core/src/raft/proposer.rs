@@ -285,6 +285,10 @@ impl BatchSender {
         let mut again = Vec::new();
         for (mut pending, result) in batch.drain(..).zip(results) {
             match result {
+                // The session may have had the outcome of an earlier attempt.
+                Proposed::Done(Outcome::Expired) if pending.attempted => {
+                    pending.finish(Err(Error::RequestExpired));
+                }
                 Proposed::Done(outcome) => pending.finish(Ok(outcome)),
                 Proposed::Refused(reason) => pending.finish(Err(Error::Refused { reason })),
                 Proposed::DiskFull if !pending.attempted => pending.finish(Err(Error::DiskFull)),

@@ -1,8 +1,7 @@
-//! Compaction on request. The history is also compacted by its age and size: see [`History`](crate::config::History).
+//! Compaction on request. The history is also compacted by its age and size: see `config::History`.
 
-use super::{Store, unexpected};
+use super::Store;
 use crate::error::Error;
-use crate::machine::commands::{Compact, Outcome};
 use crate::types::Revision;
 
 impl Store {
@@ -29,18 +28,6 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn compact(&self, revision: Revision) -> Result<(), Error> {
-        let view = self.snapshot().await?.into_view();
-        let (newest, oldest) = (view.revision(), view.compacted_revision());
-        if revision > newest {
-            return Err(Error::FutureRevision { requested: revision, newest });
-        }
-        if revision <= view.requested_compaction() {
-            return Err(Error::Compacted { requested: revision, oldest });
-        }
-        match self.runtime().run(self.write(Compact { upto: revision, is_requested: true })).await?
-        {
-            Outcome::Compacted(_) => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        self.runtime().run(self.backend.compact(self.reading(None), revision)).await
     }
 }

@@ -1,8 +1,8 @@
 //! Conditional writes of one key.
 
 use super::put::PutRequest;
-use super::txn::{OpResult, TxnResult, mismatched};
-use super::{Deleted, Store, Written};
+use super::txn::{OpResult, TxnResult};
+use super::{Deleted, Store, Written, unexpected};
 use crate::error::Error;
 use crate::txn::{Compare, KeyLease, Op, Relation};
 use crate::types::{KeyValue, Revision, key_bytes};
@@ -135,6 +135,6 @@ impl Store {
             Some(result) => done(revision, result).map(Swap::Done),
             None => None,
         };
-        swap.ok_or_else(mismatched)
+        swap.ok_or_else(|| unexpected(&"that of another operation"))
     }
 }

@@ -53,16 +53,16 @@ const TEXT_BYTES_MAX: usize =
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
-    pub(super) cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The [`fingerprint`] of the query.
-    pub(super) query: u64,
-    pub(super) revision: Revision,
-    pub(super) place: CursorPosition,
+    pub(crate) query: u64,
+    pub(crate) revision: Revision,
+    pub(crate) place: CursorPosition,
 }
 
 /// The position after which a query continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum CursorPosition {
+pub(crate) enum CursorPosition {
     /// After this key.
     Key(Bytes),
     /// After all keys with this prefix.
@@ -70,14 +70,14 @@ pub(super) enum CursorPosition {
 }
 
 impl CursorPosition {
-    pub(super) fn bytes(&self) -> &Bytes {
+    pub(crate) fn bytes(&self) -> &Bytes {
         match self {
             Self::Key(bytes) | Self::Child(bytes) => bytes,
         }
     }
 
     /// Returns the part of `range` after this position; `None` when it is empty.
-    pub(super) fn rest(&self, range: &KeyRange, reverse: bool) -> Option<KeyRange> {
+    pub(crate) fn rest(&self, range: &KeyRange, reverse: bool) -> Option<KeyRange> {
         let KeyRange { start, end } = range.clone();
         let before = Bound::Excluded(self.bytes().clone());
         Some(match self {
@@ -92,7 +92,7 @@ impl CursorPosition {
 }
 
 /// Hashes the parts of a query that must be the same for all pages of a listing.
-pub(super) fn fingerprint(
+pub(crate) fn fingerprint(
     range: &KeyRange,
     reverse: bool,
     keys_only: bool,
@@ -115,7 +115,7 @@ pub(super) fn fingerprint(
 
 impl Cursor {
     /// Checks that it belongs to this cluster and query.
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         cluster: ClusterId,
         query: u64,
@@ -131,7 +131,7 @@ impl Cursor {
     }
 }
 
-pub(super) fn bad_cursor(reason: &str) -> Error {
+pub(crate) fn bad_cursor(reason: &str) -> Error {
     Error::BadCursor { reason: reason.to_owned() }
 }
 

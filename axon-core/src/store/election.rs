@@ -1,9 +1,10 @@
 //! Elections: one of several processes leads.
 
 use super::queue::{self, Place, QueueRequest};
-use super::{Lease, Store, Transaction, TxnRequest, WatchEvent, Watcher};
+use super::{Lease, Store, Transaction, TxnRequest, Watcher};
 use crate::error::Error;
 use crate::types::{KeyValue, LeaseId, Revision};
+use crate::watch::WatchEvent;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};

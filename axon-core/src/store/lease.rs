@@ -40,7 +40,8 @@ struct LeaseInner {
     store: Store,
     id: LeaseId,
     ttl: Duration,
-    lost: watch::Receiver<bool>,
+    /// Until when the cluster is known to keep it. The channel is closed when it is lost.
+    expiry: watch::Receiver<Instant>,
     /// Whether dropping it revokes the lease.
     owned: AtomicBool,
     _keeper: AbortOnDrop,
@@ -70,15 +71,11 @@ impl Store {
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let granted = self.runtime().poll(runtime::now);
         let id = self.leases().grant(None, ttl).await?;
-        let (lost_sender, lost) = watch::channel(false);
+        let (sender, expiry) = watch::channel(granted + ttl);
         let store = self.plain();
-        let keeping = keep_alive(store.clone(), id, ttl, granted);
-        let keeper = self.runtime().spawn(async move {
-            keeping.await;
-            lost_sender.send_replace(true);
-        });
+        let keeper = self.runtime().spawn(keep_alive(store.clone(), id, ttl, sender));
         let owned = AtomicBool::new(true);
-        let inner = LeaseInner { store, id, ttl, lost, owned, _keeper: AbortOnDrop(keeper) };
+        let inner = LeaseInner { store, id, ttl, expiry, owned, _keeper: AbortOnDrop(keeper) };
         Ok(Lease(Arc::new(inner)))
     }
 
@@ -100,15 +97,12 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn foreign_lease(&self, id: LeaseId) -> Result<Lease, Error> {
+        let asked = self.runtime().poll(runtime::now);
         let status = self.leases().get(id).await?;
-        let (lost_sender, lost) = watch::channel(false);
-        let ended = end(self.clone(), id, status.remaining);
-        let observer = self.runtime().spawn(async move {
-            ended.await;
-            lost_sender.send_replace(true);
-        });
+        let (sender, expiry) = watch::channel(asked + status.remaining);
+        let observer = self.runtime().spawn(observe(self.clone(), id, sender));
         let (store, ttl, owned) = (self.clone(), status.ttl, AtomicBool::new(false));
-        let inner = LeaseInner { store, id, ttl, lost, owned, _keeper: AbortOnDrop(observer) };
+        let inner = LeaseInner { store, id, ttl, expiry, owned, _keeper: AbortOnDrop(observer) };
         Ok(Lease(Arc::new(inner)))
     }
 }
@@ -129,8 +123,14 @@ impl Lease {
     /// Reports whether it is lost.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        // The task that keeps it alive may have ended with the replica.
-        *self.0.lost.borrow() || self.0.lost.has_changed().is_err()
+        self.0.expiry.has_changed().is_err()
+    }
+
+    /// Returns how long it lasts at least, unless it is revoked. Each keepalive extends that.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        let now = self.0.store.runtime().poll(runtime::now);
+        if self.is_lost() { Duration::ZERO } else { self.0.expiry.borrow().duration_since(now) }
     }
 
     /// Reports whether there are other clones.
@@ -142,7 +142,7 @@ impl Lease {
     ///
     /// Cancel safe.
     pub async fn lost(&self) {
-        let _ = self.0.lost.clone().wait_for(|lost| *lost).await;
+        let _ = self.0.expiry.clone().wait_for(|_| false).await;
     }
 
     /// Revokes it now, and removes its keys. Other clones are lost.
@@ -180,29 +180,32 @@ impl Drop for LeaseInner {
     }
 }
 
-/// Waits for the end of a lease, which is `remaining` away or later.
-async fn end(store: Store, id: LeaseId, mut remaining: Duration) {
+/// Updates the `expiry` of a lease until it has ended.
+async fn observe(store: Store, id: LeaseId, expiry: watch::Sender<Instant>) {
     loop {
-        tokio::time::sleep(remaining.max(RETRY_INTERVAL)).await;
-        remaining = match store.leases().get(id).await {
-            Ok(status) => status.remaining,
+        let next = (runtime::now() + RETRY_INTERVAL).max(*expiry.borrow());
+        tokio::time::sleep_until(next).await;
+        match store.leases().get(id).await {
+            Ok(status) => drop(expiry.send_replace(next + status.remaining)),
             Err(Error::LeaseNotFound { .. }) => return,
-            Err(_) => RETRY_INTERVAL,
-        };
+            Err(_) => {}
+        }
     }
 }
 
-/// Keeps a lease alive until that fails for its time to live, counted from `confirmed`.
-async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, mut confirmed: Instant) {
-    let leases = store.leases();
-    let mut next = confirmed + ttl / RENEWALS;
+/// Keeps a lease alive and updates its `expiry`, until that has passed.
+async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sender<Instant>) {
+    // What is left of the TTL when a renewal is due.
+    let margin = ttl / RENEWALS * (RENEWALS - 1);
+    // A client tries another node after a part of its timeout.
+    let leases = store.with_timeout(store.timeout.min(margin)).leases();
+    let mut next = *expiry.borrow() - margin;
     loop {
         tokio::time::sleep_until(next).await;
-        let begun = runtime::now();
-        let attempt = tokio::time::timeout_at(confirmed + ttl, leases.keep_alive(id)).await;
-        match attempt {
+        let (begun, deadline) = (runtime::now(), *expiry.borrow());
+        match tokio::time::timeout_at(deadline, leases.keep_alive(id)).await {
             Ok(Ok(_)) => {
-                confirmed = begun;
+                expiry.send_replace(begun + ttl);
                 next = begun + ttl / RENEWALS;
             }
             Ok(Err(Error::LeaseNotFound { .. })) | Err(_) => return,

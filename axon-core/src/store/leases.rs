@@ -2,17 +2,10 @@
 //! itself alive.
 
 use super::put::millis;
-use super::{DeletedRange, Store, unexpected};
+use super::{DeletedRange, Store, Write, WriteResult, unexpected};
 use crate::error::Error;
-use crate::machine::commands::{GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome};
-use crate::machine::leases;
-use crate::raft::lease::client::CALL_QUERIES_MAX;
-use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
-use crate::storage::Space;
-use crate::types::{LeaseId, Revision};
+use crate::types::LeaseId;
 use bytes::Bytes;
-use futures_util::future::try_join_all;
-use std::ops::Bound;
 use std::time::Duration;
 
 /// The most leases, or keys of a lease, that one call returns.
@@ -73,9 +66,9 @@ impl Leases {
     /// # Errors
     /// [`Error::LeaseExists`], [`Error::InvalidTtl`]; and as [`Store::put`].
     pub async fn grant(&self, id: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
-        let granting = self.store.write(GrantLease { lease: id, ttl_millis: millis(ttl) });
+        let granting = self.store.write(Write::GrantLease { id, ttl_millis: millis(ttl) });
         match self.store.runtime().run(granting).await? {
-            Outcome::LeaseGranted(id) => Ok(id),
+            WriteResult::LeaseGranted(id) => Ok(id),
             other => Err(unexpected(&other)),
         }
     }
@@ -119,34 +112,7 @@ impl Leases {
     /// [`Error::LeaseNotFound`]; and as [`Store::put`]. More than 10,000 keys are removed in steps: after the first one,
     /// [`Error::PartlyApplied`].
     pub async fn revoke(&self, id: LeaseId) -> Result<DeletedRange, Error> {
-        self.store.runtime().run(self.revoke_in_steps(id)).await
-    }
-
-    async fn revoke_in_steps(&self, id: LeaseId) -> Result<DeletedRange, Error> {
-        let mut all = DeletedRange { revision: Revision(0), deleted: 0 };
-        for step in 0.. {
-            let command = RevokeLease { lease: id }.into();
-            let outcome = if step == 0 {
-                self.store.write_step(command, step).await?
-            } else {
-                let failed = |error: Error| error.after_step(all.revision);
-                match self.store.write_next_step(command, step).await {
-                    // The leader has removed the rest.
-                    Err(Error::LeaseNotFound { .. }) => {
-                        let revision = self.store.snapshot().await.map_err(failed)?.revision();
-                        return Ok(DeletedRange { revision, ..all });
-                    }
-                    result => result.map_err(failed)?,
-                }
-            };
-            let Outcome::LeaseRevoked(done) = outcome else { return Err(unexpected(&outcome)) };
-            let RevokeLeaseOutcome { revision, deleted, more } = done;
-            all = DeletedRange { revision, deleted: all.deleted + deleted };
-            if !more {
-                break;
-            }
-        }
-        Ok(all)
+        self.store.runtime().run(self.store.delete_in_steps(Write::RevokeLease(id))).await
     }
 
     /// Returns the leases in order of their ids: those after `after`, at most `limit` and
@@ -161,9 +127,9 @@ impl Leases {
         after: Option<LeaseId>,
         limit: usize,
     ) -> Result<Vec<LeaseStatus>, Error> {
-        let (start, end) = leases::rows_after(after);
-        let rows = self.rows(Bound::Included(start), Bound::Excluded(end), limit).await?;
-        let ids: Vec<_> = rows.iter().filter_map(|key| leases::lease_of(key)).collect();
+        let (store, limit) = (&self.store, limit.min(LEASE_LIMIT_MAX));
+        let listing = store.backend.lease_ids(store.reading(None), after, limit);
+        let ids = store.runtime().run(listing).await?;
         let found = self.ask(&ids, false).await?;
         Ok(found.into_iter().flatten().collect())
     }
@@ -181,45 +147,12 @@ impl Leases {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Bytes>, Error> {
-        let (start, end) = leases::key_rows_after(id, after);
-        let rows = self.rows(start, end, limit).await?;
-        rows.into_iter().map(|key| Ok(leases::leased_key(key)?)).collect()
-    }
-
-    /// Reads the keys of rows.
-    async fn rows(
-        &self,
-        start: Bound<Bytes>,
-        end: Bound<Bytes>,
-        limit: usize,
-    ) -> Result<Vec<Bytes>, Error> {
-        let view = self.store.snapshot().await?.into_view();
-        let reading = move || {
-            let (start, end) = (start.as_ref(), end.as_ref());
-            let rows =
-                view.rows(Space::Sessions, start.map(AsRef::as_ref), end.map(AsRef::as_ref))?;
-            rows.take(limit.min(LEASE_LIMIT_MAX)).map(|row| Ok(row?.0)).collect()
-        };
-        self.store.scan(reading).await
+        let (store, limit) = (&self.store, limit.min(LEASE_LIMIT_MAX));
+        store.runtime().run(store.backend.lease_keys(store.reading(None), id, after, limit)).await
     }
 
     async fn ask(&self, ids: &[LeaseId], renew: bool) -> Result<Vec<Option<LeaseStatus>>, Error> {
-        let asking = async {
-            let (replica, left) = self.store.replica(self.store.timeout).await?;
-            let calls = ids.chunks(CALL_QUERIES_MAX).map(|ids| {
-                let queries = ids.iter().map(|&lease| LeaseQuery { lease, renew });
-                replica.lease_client().ask(queries.collect(), left)
-            });
-            try_join_all(calls).await
-        };
-        let times = self.store.runtime().run(asking).await?.into_iter().flatten();
-        let statuses = ids.iter().zip(times).map(|(&id, times)| {
-            times.map(|LeaseTimes { ttl_millis, remaining_millis }| LeaseStatus {
-                id,
-                ttl: Duration::from_millis(ttl_millis),
-                remaining: Duration::from_millis(remaining_millis),
-            })
-        });
-        Ok(statuses.collect())
+        let store = &self.store;
+        store.runtime().run(store.backend.lease_times(store.timeout, ids, renew)).await
     }
 }

@@ -4,10 +4,11 @@
 //! After a resync it reads the whole range again, and replaces the map in one step. The content of a view depends only
 //! on its revision, not on when it started.
 
-use super::{Store, WatchChange, WatchEvent, Watcher};
+use super::{Store, Watcher};
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime::{AbortOnDrop, catch_panic, lock, read_lock, write_lock};
 use crate::types::{KeyRange, KeyValue, Revision};
+use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};

@@ -4,10 +4,13 @@
 //! (compares and changes several keys atomically), [`Query`] (reads ranges, page by page or as a
 //! stream), [`Snapshot`] (consistent reads of the current or an earlier revision) and [`Watch`] (delivers
 //! changes). [`Typed`] encodes and decodes values, and [`Live`] is a map in memory that follows the store.
+//!
+//! All of it is built on the few calls of a [`Backend`]: a replica in this process (`local`), or a connection (`client`).
 
+mod backend;
 mod compact;
 mod conditional;
-mod cursor;
+pub(crate) mod cursor;
 mod election;
 mod lease;
 mod leases;
@@ -16,20 +19,17 @@ mod lock;
 mod put;
 mod query;
 mod queue;
-mod scan;
 mod snapshot;
 mod stream;
 mod transact;
 mod transaction;
 mod txn;
 mod typed;
-mod undo;
+pub(crate) mod undo;
 mod watch;
+mod write;
 
-pub use crate::machine::commands::PutOutcome as Written;
-pub use crate::mvcc::watch::{
-    ProgressRequester, Reservation, WatchBudget, WatchChange, WatchEvent,
-};
+pub(crate) use backend::{Backend, Deadline, RangeRead, Reading};
 pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
@@ -38,35 +38,26 @@ pub use leases::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
 pub use live::Live;
 pub use lock::{LockGuard, LockRequest};
 pub use put::PutRequest;
-pub use query::{Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query};
-pub use scan::Child;
+pub use query::{Child, Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query};
 pub use snapshot::{KeyVersion, Snapshot};
 pub use stream::KeyValueStream;
+pub(crate) use transact::Contention;
 pub use transact::RESULT_BYTES_MAX;
 pub use transaction::{PendingPut, Transaction};
 pub use txn::{OpResult, TxnRequest, TxnResult};
 pub use typed::{Codec, Json, Typed, TypedTransaction};
 pub use undo::{Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo, UndoPlan};
+pub(crate) use watch::WatchStart;
 pub use watch::{Watch, Watcher};
+pub use write::{Deleted, DeletedRange, Write, WriteRequest, WriteResult, Written};
 
-use crate::access::{Author, Edit, NAME_BYTES_MAX};
-use crate::error::{Error, ErrorOutcome};
-use crate::lifecycle::handle::Handle;
-use crate::machine::commands::idempotency::KEY_BYTES_MAX;
-use crate::machine::commands::{
-    Authored, Command, Delete, DeleteOutcome, EditAccess, Idempotent, Outcome, RangeTooLarge,
-    check_key_value, check_len,
-};
-use crate::mvcc::View;
-use crate::raft::replica::Replica;
+use crate::error::{Error, check_len};
 use crate::runtime::TaskRuntime;
-use crate::runtime::codec;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use xxhash_rust::xxh3::xxh3_128;
 
 /// How fresh a read must be.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -77,39 +68,19 @@ pub enum ReadConsistency {
     Linearizable,
     /// Sees at least this revision.
     AtLeast(Revision),
-    /// Sees what this replica has applied. It may be stale, and older after a restart than before.
+    /// Sees what this replica has applied. It may be stale, and older after a restart than before. A client sees what
+    /// its node has applied, but never less than it has seen or written before.
     Local,
-}
-
-/// What a delete did.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Deleted {
-    /// The store's revision after it; unchanged when the key was absent.
-    pub revision: Revision,
-    /// Whether the key existed.
-    pub existed: bool,
-}
-
-/// What a range delete did.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DeletedRange {
-    /// The store's revision after it; unchanged when there was nothing to delete.
-    pub revision: Revision,
-    /// How many keys were removed.
-    pub deleted: u64,
 }
 
 /// The longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
-const _: () =
-    assert!(IDEMPOTENCY_KEY_BYTES_MAX + 6 + NAME_BYTES_MAX <= KEY_BYTES_MAX, "see `stored_key`");
 
-/// A handle on the replicated store. Cheap to clone.
+/// A handle on the replicated store: of a replica in this process (`Cluster::store`), or of a cluster elsewhere
+/// (`Store::connect`). Cheap to clone.
 #[derive(Clone)]
 pub struct Store {
-    inner: Arc<Handle>,
+    backend: Arc<dyn Backend>,
     consistency: ReadConsistency,
     timeout: Duration,
     /// Set by [`with_idempotency_key`](Self::with_idempotency_key).
@@ -121,7 +92,7 @@ pub struct Store {
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Store")
-            .field("replica", &self.inner.config().name)
+            .field("backend", &self.backend)
             .field("consistency", &self.consistency)
             .field("timeout", &self.timeout)
             .finish_non_exhaustive()
@@ -129,9 +100,9 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    pub(crate) fn new(inner: Arc<Handle>, timeout: Duration) -> Self {
+    pub(crate) fn new(backend: Arc<dyn Backend>, timeout: Duration) -> Self {
         let consistency = ReadConsistency::default();
-        Self { inner, consistency, timeout, idempotency_key: None, user: None }
+        Self { backend, consistency, timeout, idempotency_key: None, user: None }
     }
 
     /// Returns a handle that reads with `consistency`.
@@ -199,15 +170,16 @@ impl Store {
     }
 
     /// Returns a handle whose writes name `user`: in the history ([`KeyVersion`]) and to watchers
-    /// ([`WatchEvent`]). The user [owns](Snapshot::lease_owner) the leases that it creates. The handle does not check
-    /// what the user may do.
+    /// ([`WatchEvent`](crate::WatchEvent)). The user owns the leases that it creates. The handle does not check what the user may do.
+    ///
+    /// It has no effect on a client: its writes name the user whose credentials it has.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
     /// store.as_user("ada").put("color", "red").await?;
-    /// let versions = store.snapshot().await?.history(b"color", None, 1)?;
+    /// let versions = store.snapshot().await?.history("color", None, 1).await?;
     /// assert_eq!(versions[0].user.as_deref(), Some("ada"));
     /// # Ok(()) }
     /// ```
@@ -258,7 +230,7 @@ impl Store {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key.as_ref();
         self.check_key(key)?;
-        self.snapshot().await?.get(key)
+        self.runtime().run(self.backend.get(self.reading(None), key)).await
     }
 
     /// Removes `key`, if it exists. Returns once a majority has that on disk.
@@ -278,10 +250,8 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Deleted, Error> {
-        match self.runtime().run(self.write(Delete { key: key_bytes(key) })).await? {
-            Outcome::Deleted(DeleteOutcome { revision, previous }) => {
-                Ok(Deleted { revision, existed: previous.is_some() })
-            }
+        match self.runtime().run(self.write(Write::Delete { key: key_bytes(key) })).await? {
+            WriteResult::Deleted(deleted) => Ok(deleted),
             other => Err(unexpected(&other)),
         }
     }
@@ -373,33 +343,14 @@ impl Store {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::KeyRange;
-    ///
     /// store.put("a", "1").await?;
     /// let snapshot = store.snapshot().await?;
     /// store.put("b", "2").await?;
-    /// assert_eq!(snapshot.page(&KeyRange::all(), 10, 1 << 20)?.len(), 1);
+    /// assert_eq!(snapshot.prefix("").count().await?.count, 1);
     /// # Ok(()) }
     /// ```
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
-        self.runtime().run(self.take_snapshot()).await
-    }
-
-    async fn take_snapshot(&self) -> Result<Snapshot, Error> {
-        let (replica, left) = self.replica(self.join_timeout()).await?;
-        match self.consistency {
-            ReadConsistency::Linearizable => {
-                replica.linearize(left).await?;
-            }
-            ReadConsistency::AtLeast(revision) => {
-                self.await_revision(&replica, revision, left).await?;
-            }
-            ReadConsistency::Local => {}
-        }
-        if let Some(fault) = replica.fault() {
-            return Err(fault);
-        }
-        Ok(Snapshot::new(replica.reader().view(), replica.id()))
+        Snapshot::take(self, None).await
     }
 
     /// Returns a snapshot of the store at `revision`. Waits for the revision on a replica that is
@@ -420,17 +371,11 @@ impl Store {
     /// let first = store.put("a", "1").await?;
     /// store.delete("a").await?;
     /// let then = store.snapshot_at(first.revision).await?;
-    /// assert!(then.get(b"a")?.is_some());
+    /// assert!(then.get("a").await?.is_some());
     /// # Ok(()) }
     /// ```
     pub async fn snapshot_at(&self, revision: Revision) -> Result<Snapshot, Error> {
-        self.runtime().run(self.take_snapshot_at(revision)).await
-    }
-
-    async fn take_snapshot_at(&self, revision: Revision) -> Result<Snapshot, Error> {
-        let (replica, left) = self.replica(self.timeout).await?;
-        let view = self.view_of(&replica, revision, left).await?;
-        Snapshot::of(view, revision, replica.id())
+        Snapshot::take(self, Some(revision)).await
     }
 
     /// Returns the revision that the store had at `time`.
@@ -451,35 +396,16 @@ impl Store {
     ///
     /// store.put("a", "1").await?;
     /// let then = store.revision_at(SystemTime::now() - Duration::from_secs(600)).await?;
-    /// assert_eq!(store.snapshot_at(then).await?.get("a")?, None);
+    /// assert_eq!(store.snapshot_at(then).await?.get("a").await?, None);
     /// # Ok(()) }
     /// ```
     pub async fn revision_at(&self, time: SystemTime) -> Result<Revision, Error> {
-        let snapshot = self.snapshot().await?;
-        self.scan(move || snapshot.revision_at(time)).await
+        self.runtime().run(self.backend.revision_at(self.reading(None), time)).await
     }
 
-    /// Runs `read`, a long read of a [`Snapshot`], on a thread that may block. A few such reads run at a time, and the
-    /// others wait their turn.
-    ///
-    /// Cancel safe: a read that has begun ends by itself.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// let snapshot = store.snapshot().await?;
-    /// let keys = store.scan(move || snapshot.count(&axon_core::KeyRange::all())).await?;
-    /// assert_eq!(keys, 0);
-    /// # Ok(()) }
-    /// ```
-    pub async fn scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
-        self.runtime().run(self.inner.scans().run(read)).await
-    }
-
-    /// Returns the replica's runtime: every public call is polled in it.
+    /// Returns the runtime in which every public call is polled.
     fn runtime(&self) -> &TaskRuntime {
-        self.inner.runtime()
+        self.backend.runtime()
     }
 
     /// Returns a handle for several calls of one operation: without an idempotency key, which is for one write.
@@ -488,112 +414,34 @@ impl Store {
         Self { consistency, idempotency_key: None, ..self.clone() }
     }
 
-    /// Returns the replica, and the rest of the timeout. If the replica is still joining, waits for it up to
-    /// `join_timeout`.
-    async fn replica(&self, join_timeout: Duration) -> Result<(Arc<Replica>, Duration), Error> {
-        let (replica, waited) = self.inner.replica_within(join_timeout).await?;
-        Ok((replica, self.timeout.saturating_sub(waited)))
+    fn reading(&self, at: Option<Revision>) -> Reading {
+        Reading { consistency: self.consistency, at, timeout: self.timeout }
     }
 
-    /// Returns how long a read may wait for this replica to join: a local read does not wait.
-    fn join_timeout(&self) -> Duration {
-        match self.consistency {
-            ReadConsistency::Local => Duration::ZERO,
-            ReadConsistency::Linearizable | ReadConsistency::AtLeast(_) => self.timeout,
-        }
+    async fn write(&self, write: Write) -> Result<WriteResult, Error> {
+        self.write_step(write, 0).await
     }
 
-    /// Returns a view that has `revision`, or else one as fresh as a linearizable read.
-    async fn view_of(
-        &self,
-        replica: &Replica,
-        revision: Revision,
-        timeout: Duration,
-    ) -> Result<View, Error> {
-        if replica.reader().view().revision() < revision {
-            tokio::select! {
-                reached = self.await_revision(replica, revision, timeout) => reached?,
-                linearized = replica.linearize(timeout) => linearized.map(drop)?,
-            }
-        }
-        match replica.fault() {
-            Some(fault) => Err(fault),
-            None => Ok(replica.reader().view()),
-        }
-    }
-
-    async fn await_revision(
-        &self,
-        replica: &Replica,
-        revision: Revision,
-        timeout: Duration,
-    ) -> Result<(), Error> {
-        let mut applied = replica.reader().applied();
-        let reached = async {
-            while replica.reader().view().revision() < revision {
-                if applied.changed().await.is_err() {
-                    return Err(Error::ShutDown);
-                }
-            }
-            Ok(())
-        };
-        let late = Error::Timeout { waited: self.timeout, outcome: ErrorOutcome::NotApplied };
-        tokio::time::timeout(timeout, reached).await.unwrap_or(Err(late))
-    }
-
-    pub(crate) async fn edit_access(&self, author: Author, edit: Edit) -> Result<(), Error> {
-        self.runtime().run(self.write(EditAccess { edit, author })).await.map(drop)
-    }
-
-    async fn write(&self, command: impl Into<Command>) -> Result<Outcome, Error> {
-        self.write_step(command.into(), 0).await
-    }
-
-    /// Proposes one step of a write that has several; the first is step 0.
-    async fn write_step(&self, command: Command, step: u32) -> Result<Outcome, Error> {
-        command.check(&self.inner.config().limits)?;
-        let command = match &self.idempotency_key {
-            None => command,
-            Some(key) => with_key(self.user.as_deref().unwrap_or_default(), key, step, command),
-        };
-        let command = match &self.user {
-            None => command,
-            Some(user) => Authored { user: (**user).into(), command: Box::new(command) }.into(),
-        };
-        let (replica, left) = self.replica(self.timeout).await?;
-        match self.inner.session().write(&replica, command, left).await? {
-            Outcome::KeyReused => Err(Error::IdempotencyMismatch),
-            Outcome::RangeTooLarge(RangeTooLarge { limit, bytes }) => {
-                Err(Error::RangeTooLarge { what: if bytes { "bytes" } else { "keys" }, limit })
-            }
-            Outcome::Refused(reason) => Err(Error::Refused { reason }),
-            Outcome::LeaseExists(lease) => Err(Error::LeaseExists { lease }),
-            Outcome::LeaseNotFound(lease) => Err(Error::LeaseNotFound { lease }),
-            Outcome::KeyNotFound => Err(Error::KeyNotFound),
-            Outcome::NotANumber => Err(Error::NotANumber),
-            Outcome::Overflow => Err(Error::Overflow),
-            outcome => Ok(outcome),
+    /// Applies one step of a write that has several; the first is step 0.
+    async fn write_step(&self, write: Write, step: u32) -> Result<WriteResult, Error> {
+        let (user, timeout) = (self.user.clone(), self.timeout);
+        let idempotency_key = self.idempotency_key.clone().map(|key| (key, step));
+        let request = WriteRequest { write, user, idempotency_key, id: None, timeout };
+        match self.backend.write(request).await? {
+            WriteResult::Rejected(error) => Err(error),
+            result => Ok(result),
         }
     }
 
     fn check_key(&self, key: &[u8]) -> Result<(), Error> {
-        check_key_value(key, &[], &self.inner.config().limits)
+        if key.is_empty() {
+            return Err(Error::EmptyKey);
+        }
+        check_len("key", key.len(), self.backend.key_bytes_max())
     }
 }
 
-/// Wraps a step of a write so that it is applied once under the `key` of `user`, who may be empty.
-fn with_key(user: &str, key: &Bytes, step: u32, command: Command) -> Command {
-    let fingerprint = xxh3_128(&codec::encode(&command));
-    Idempotent { key: stored_key(user, key, step), fingerprint, command: Box::new(command) }.into()
-}
-
-/// Returns the idempotency key of a step as the state machine stores it.
-fn stored_key(user: &str, key: &Bytes, step: u32) -> Bytes {
-    // With their lengths, no two sets of parts are equal.
-    let lengths = [user.len() as u8, key.len() as u8];
-    [&lengths, user.as_bytes(), key, &step.to_be_bytes()].concat().into()
-}
-
-fn unexpected(outcome: &Outcome) -> Error {
-    Error::Halted { cause: format!("unexpected outcome: {outcome:?}") }
+/// Returns the error for a result that does not belong to its call.
+pub(crate) fn unexpected(result: &impl fmt::Debug) -> Error {
+    Error::Halted { cause: format!("unexpected result: {result:?}") }
 }

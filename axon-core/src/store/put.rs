@@ -1,10 +1,8 @@
 //! Puts, with or without a lease.
 
-use super::txn::mismatched;
-use super::{Lease, Store, Written, unexpected};
+use super::{Lease, Store, Write, WriteResult, Written, unexpected};
 use crate::error::Error;
-use crate::machine::commands::{OpOutcome, Outcome, Put, TxnOutcome};
-use crate::txn::{KeyLease, Op, Txn};
+use crate::txn::KeyLease;
 use crate::types::LeaseId;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -37,7 +35,10 @@ impl<T> fmt::Debug for PutRequest<T> {
 impl PutRequest {
     pub(super) fn unconditional(store: Store, key: Bytes, value: Bytes) -> Self {
         Self::new(KeyLease::None, move |lease| async move {
-            store.runtime().run(apply(&store, key, value, lease)).await
+            match store.runtime().run(store.write(Write::Put { key, value, lease })).await? {
+                WriteResult::Put(written) => Ok(written),
+                other => Err(unexpected(&other)),
+            }
         })
     }
 }
@@ -114,22 +115,5 @@ impl<T> Future for PutRequest<T> {
             self.state = PutState::Running(running);
         }
         polled
-    }
-}
-
-async fn apply(store: &Store, key: Bytes, value: Bytes, lease: KeyLease) -> Result<Written, Error> {
-    if lease == KeyLease::None {
-        return match store.write(Put { key, value }).await? {
-            Outcome::Put(written) => Ok(written),
-            other => Err(unexpected(&other)),
-        };
-    }
-    let put = Op::put_leased(key, value, lease);
-    match store.write(Txn { then: vec![put], ..Txn::default() }).await? {
-        Outcome::Txn(TxnOutcome { revision, results, .. }) => match results[..] {
-            [OpOutcome::Put { previous, .. }] => Ok(Written { revision, previous }),
-            _ => Err(mismatched()),
-        },
-        other => Err(unexpected(&other)),
     }
 }

@@ -5,15 +5,12 @@
 //! content of a revision never changes, so that any replica that has applied it can serve the later
 //! pages.
 
-use super::cursor::{CursorPosition, bad_cursor, fingerprint};
-use super::scan::{Budget, Capacity, Child, Collector, Count, Deadline, Folder, KeyValues, Scan};
 use super::typed::decode;
-use super::{Cursor, DeletedRange, Json, KeyValueStream, Live, Snapshot, Store, Watch};
+use super::{Cursor, DeletedRange, Json, KeyValueStream, Live, RangeRead, Store, Watch};
 use crate::error::{ConfigError, Error};
-use crate::types::{ClusterId, KeyRange, KeyValue, LogIndex, NodeId, Revision, key_bytes};
+use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use std::ops::Bound;
 
 /// The default number of items in a page.
 pub const LIMIT_DEFAULT: usize = 100;
@@ -26,13 +23,8 @@ pub const PAGE_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Clone)]
 pub struct Query {
     store: Store,
-    range: KeyRange,
-    limit: usize,
-    bytes_max: usize,
-    reverse: bool,
-    keys_only: bool,
     at: Option<Revision>,
-    cursor: Option<Cursor>,
+    read: RangeRead,
 }
 
 /// A page of the key-values of a range, at one revision.
@@ -45,10 +37,6 @@ pub struct Page {
     pub next: Option<Cursor>,
     /// The revision, the same for all pages of this listing.
     pub revision: Revision,
-    /// The last entry of the log that the serving replica had applied.
-    pub applied_index: LogIndex,
-    /// The replica that served it.
-    pub served_by: NodeId,
 }
 
 /// The number of keys in a range, at one revision.
@@ -59,8 +47,6 @@ pub struct Counted {
     pub count: u64,
     /// The revision at which they were counted.
     pub revision: Revision,
-    /// The last entry of the log that the serving replica had applied.
-    pub applied_index: LogIndex,
 }
 
 /// A folder of keys: its own key-values, and the folders in it.
@@ -75,17 +61,28 @@ pub struct Listing {
     pub next: Option<Cursor>,
     /// The revision, the same for all pages of this listing.
     pub revision: Revision,
-    /// The last entry of the log that the serving replica had applied.
-    pub applied_index: LogIndex,
-    /// The replica that served it.
-    pub served_by: NodeId,
+}
+
+/// A folder inside a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Child {
+    /// The common prefix of its keys, including the delimiter.
+    pub prefix: Bytes,
+    /// The number of its keys, counted up to [`Child::COUNT_MAX`].
+    pub count: u64,
+}
+
+impl Child {
+    /// The highest count: a child with this count may have more keys.
+    pub const COUNT_MAX: u64 = 10_000;
 }
 
 impl Query {
     pub(super) fn new(store: Store, range: KeyRange) -> Self {
         let (limit, bytes_max) = (LIMIT_DEFAULT, PAGE_BYTES_MAX);
         let (reverse, keys_only) = (false, false);
-        Self { store, range, limit, bytes_max, reverse, keys_only, at: None, cursor: None }
+        let read = RangeRead { range, limit, bytes_max, reverse, keys_only, cursor: None };
+        Self { store, at: None, read }
     }
 
     /// Limits a page to `items` key-values: 1 to [`LIMIT_MAX`], default [`LIMIT_DEFAULT`].
@@ -100,7 +97,7 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub fn limit(mut self, items: usize) -> Self {
-        self.limit = items;
+        self.read.limit = items;
         self
     }
 
@@ -117,7 +114,7 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub fn bytes_max(mut self, bytes: usize) -> Self {
-        self.bytes_max = bytes;
+        self.read.bytes_max = bytes.min(PAGE_BYTES_MAX);
         self
     }
 
@@ -133,7 +130,7 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub fn reverse(mut self) -> Self {
-        self.reverse = true;
+        self.read.reverse = true;
         self
     }
 
@@ -148,7 +145,7 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub fn keys_only(mut self) -> Self {
-        self.keys_only = true;
+        self.read.keys_only = true;
         self
     }
 
@@ -184,7 +181,7 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub fn cursor(mut self, cursor: Cursor) -> Self {
-        self.cursor = Some(cursor);
+        self.read.cursor = Some(cursor);
         self
     }
 
@@ -215,24 +212,8 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub async fn page(self) -> Result<Page, Error> {
-        self.store.runtime().run(self.read_page()).await
-    }
-
-    async fn read_page(&self) -> Result<Page, Error> {
-        let capacity = self.capacity()?;
-        let deadline = Deadline::after(self.store.timeout);
-        let started = self.start(&[]).await?;
-        let collector = KeyValues { items: Vec::new(), capacity, keys_only: self.keys_only };
-        let (KeyValues { items, .. }, more) =
-            started.collect(collector, self.is_small(), deadline).await?;
-        let last = items.last().filter(|_| more);
-        Ok(Page {
-            next: last.map(|last| started.cursor(CursorPosition::Key(last.key.clone()))),
-            items,
-            revision: started.snapshot.revision(),
-            applied_index: started.snapshot.applied_index(),
-            served_by: started.snapshot.served_by(),
-        })
+        let Listing { items, next, revision, .. } = self.read_listing(Bytes::new()).await?;
+        Ok(Page { items, next, revision })
     }
 
     /// Counts the keys. The limits do not apply; with a [`cursor`](Self::cursor), it counts the keys
@@ -253,20 +234,8 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub async fn count(self) -> Result<Counted, Error> {
-        self.store.runtime().run(self.read_count()).await
-    }
-
-    async fn read_count(&self) -> Result<Counted, Error> {
-        let deadline = Deadline::after(self.store.timeout);
-        let started = self.start(&[]).await?;
-        let revision = started.snapshot.revision();
-        let applied_index = started.snapshot.applied_index();
-        let is_all = is_everything(&self.range) && self.cursor.is_none();
-        if let Some(count) = started.snapshot.total().filter(|_| is_all) {
-            return Ok(Counted { count, revision, applied_index });
-        }
-        let (Count(count), _) = started.collect(Count(0), false, deadline).await?;
-        Ok(Counted { count, revision, applied_index })
+        let Self { store, at, read } = self;
+        store.runtime().run(store.backend.count(store.reading(at), &read)).await
     }
 
     /// Lists the range as a folder: keys with a `delimiter` after the range's prefix are grouped into
@@ -293,42 +262,19 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub async fn list(self, delimiter: impl AsRef<[u8]>) -> Result<Listing, Error> {
-        self.store.runtime().run(self.read_listing(key_bytes(delimiter))).await
-    }
-
-    async fn read_listing(&self, delimiter: Bytes) -> Result<Listing, Error> {
-        let capacity = self.capacity()?;
-        if delimiter.is_empty() {
+        if delimiter.as_ref().is_empty() {
             return Err(invalid("delimiter", "must have at least one byte"));
         }
-        let prefix = prefix_of(&self.range)
-            .ok_or_else(|| invalid("range", "must be a prefix, or all keys"))?;
-        let deadline = Deadline::after(self.store.timeout);
-        let started = self.start(&delimiter).await?;
-        let collector = Folder {
-            prefix,
-            delimiter,
-            items: Vec::new(),
-            children: Vec::new(),
-            last: None,
-            capacity,
-            keys_only: self.keys_only,
-        };
-        let (folder, more) = started.collect(collector, false, deadline).await?;
-        Ok(Listing {
-            items: folder.items,
-            children: folder.children,
-            next: folder.last.filter(|_| more).map(|last| started.cursor(last)),
-            revision: started.snapshot.revision(),
-            applied_index: started.snapshot.applied_index(),
-            served_by: started.snapshot.served_by(),
-        })
+        if self.read.range.as_prefix().is_none() {
+            return Err(invalid("range", "must be a prefix, or all keys"));
+        }
+        self.read_listing(key_bytes(delimiter)).await
     }
 
     /// Streams all key-values at one revision, in bounded memory. The limits do not apply; with a
     /// [`cursor`](Self::cursor), it returns the key-values after it.
     ///
-    /// The stream holds a view of the store until it is dropped, as a [`Snapshot`] does.
+    /// The stream holds a view of the store until it is dropped, as a [`Snapshot`](super::Snapshot) does.
     ///
     /// Cancel safe.
     ///
@@ -352,12 +298,8 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub async fn stream(self) -> Result<KeyValueStream, Error> {
-        let starting = async {
-            let started = self.start(&[]).await?;
-            let runtime = self.store.runtime().clone();
-            Ok(KeyValueStream::start(started.scan(), self.keys_only, &started.snapshot, runtime))
-        };
-        self.store.runtime().run(starting).await
+        let Self { store, at, read } = self;
+        store.runtime().run(store.backend.clone().stream(store.reading(at), read)).await
     }
 
     /// Removes all keys of the range atomically; other settings of the query do not apply. See
@@ -378,7 +320,7 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub async fn delete(self) -> Result<DeletedRange, Error> {
-        self.store.delete_range(self.range).await
+        self.store.delete_range(self.read.range).await
     }
 
     /// Reads all key-values of the range into a map in memory that follows the store; see [`Live`]. Values are JSON
@@ -407,8 +349,8 @@ impl Query {
     where
         T: DeserializeOwned + Send + Sync + 'static,
     {
-        let prefix = prefix_of(&self.range).map_or(0, |prefix| prefix.len());
-        Live::start(self.store, self.range, prefix, decode::<T, Json>).await
+        let prefix = self.read.range.as_prefix().map_or(0, |prefix| prefix.len());
+        Live::start(self.store, self.read.range, prefix, decode::<T, Json>).await
     }
 
     /// Creates a watch of the range. Other settings of the query, as a limit or an order, do not apply.
@@ -430,101 +372,21 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub fn watch(self) -> Watch {
-        Watch::new(self.store, self.range)
+        Watch::new(self.store, self.read.range)
     }
 
-    /// Returns how much a page may hold, or an error for an invalid limit.
-    fn capacity(&self) -> Result<Capacity, Error> {
-        match self.limit {
-            0 => Err(invalid("limit", "must be at least 1")),
-            items @ 1..=LIMIT_MAX => {
-                Ok(Capacity { items, bytes: self.bytes_max.min(PAGE_BYTES_MAX) })
-            }
-            _ => Err(Error::TooMany { what: "items in a page", limit: LIMIT_MAX as u64 }),
+    async fn read_listing(self, delimiter: Bytes) -> Result<Listing, Error> {
+        let Self { store, at, read } = self;
+        if read.limit == 0 {
+            return Err(invalid("limit", "must be at least 1"));
         }
-    }
-
-    /// Reports whether a page costs little more than a get. The scan reads one key-value more than the
-    /// limit.
-    fn is_small(&self) -> bool {
-        self.limit < Budget::IN_PLACE.rows
-    }
-
-    /// Takes the snapshot, and determines the part of the range that is left to read.
-    async fn start(&self, delimiter: &[u8]) -> Result<StartedQuery, Error> {
-        let Self { store, range, reverse, keys_only, at, cursor, .. } = self;
-        let (replica, left) = store.replica(store.join_timeout()).await?;
-        let cluster = replica.peers().myself().cluster_id;
-        let store = store.with_timeout(left);
-        let query = fingerprint(range, *reverse, *keys_only, delimiter);
-        let (at, rest) = match cursor {
-            None => (*at, Some(range.clone())),
-            Some(cursor) => {
-                cursor.check(cluster, query, range)?;
-                if at.is_some_and(|at| at != cursor.revision) {
-                    return Err(bad_cursor("issued for another revision"));
-                }
-                (Some(cursor.revision), cursor.place.rest(range, *reverse))
-            }
-        };
-        let snapshot = match at {
-            Some(revision) => store.snapshot_at(revision).await?,
-            None => store.snapshot().await?,
-        };
-        Ok(StartedQuery { snapshot, rest, reverse: *reverse, cluster, query })
-    }
-}
-
-/// A query with its snapshot.
-struct StartedQuery {
-    snapshot: Snapshot,
-    /// The part of the range that is left to read; `None` when it is empty.
-    rest: Option<KeyRange>,
-    reverse: bool,
-    cluster: ClusterId,
-    query: u64,
-}
-
-impl StartedQuery {
-    fn scan(&self) -> Option<Scan> {
-        Some(self.snapshot.scan(self.rest.clone()?, self.reverse))
-    }
-
-    /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
-    async fn collect<C: Collector>(
-        &self,
-        collector: C,
-        in_place: bool,
-        deadline: Deadline,
-    ) -> Result<(C, bool), Error> {
-        match self.scan() {
-            Some(scan) => scan.collect(collector, in_place, deadline).await,
-            None => Ok((collector, false)),
+        if read.limit > LIMIT_MAX {
+            return Err(Error::TooMany { what: "items in a page".into(), limit: LIMIT_MAX as u64 });
         }
-    }
-
-    /// Returns the cursor of the next page when this one ended at `place`.
-    fn cursor(&self, place: CursorPosition) -> Cursor {
-        let Self { cluster, query, .. } = *self;
-        Cursor { cluster, query, revision: self.snapshot.revision(), place }
+        store.runtime().run(store.backend.list(store.reading(at), &read, delimiter)).await
     }
 }
 
 fn invalid(setting: &'static str, reason: &str) -> Error {
     Error::Config(ConfigError { setting, reason: reason.to_owned() })
-}
-
-pub(super) fn is_everything(range: &KeyRange) -> bool {
-    prefix_of(range).is_some_and(|prefix| prefix.is_empty())
-}
-
-/// Returns the prefix whose keys are exactly those of `range`, if there is one.
-fn prefix_of(range: &KeyRange) -> Option<Bytes> {
-    match &range.start {
-        Bound::Unbounded if *range == KeyRange::all() => Some(Bytes::new()),
-        Bound::Included(prefix) if *range == KeyRange::prefix(prefix.clone()) => {
-            Some(prefix.clone())
-        }
-        _ => None,
-    }
 }

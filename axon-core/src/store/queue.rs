@@ -7,14 +7,14 @@
 //!   So every next holder has a higher token.
 //! * A place ends with its lease, or when its key is deleted.
 
-use super::{Lease, OpResult, Store, Transaction, TxnRequest, WatchChange, WatchEvent};
+use super::{Lease, OpResult, Store, Transaction, TxnRequest};
 use crate::error::Error;
 use crate::runtime;
 use crate::txn::{Compare, KeyLease, Op, Relation};
-use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
+use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
+use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use std::ops::Bound;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -22,8 +22,6 @@ use tokio::time::Instant;
 pub(super) const TTL_DEFAULT: Duration = Duration::from_secs(10);
 /// Places that are read at once.
 const PAGE_ITEMS: usize = 1_000;
-/// Bytes of places that are read at once.
-const PAGE_BYTES: usize = 1 << 20;
 /// The pause after a read that failed, for example because there is no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -36,19 +34,15 @@ pub(super) async fn places(
 ) -> Result<(Revision, Vec<KeyValue>), Error> {
     let snapshot = store.snapshot().await?;
     let prefix = key_prefix(name);
-    let reading = move || {
-        let (mut places, mut range) = (Vec::new(), KeyRange::prefix(prefix.clone()));
-        loop {
-            let page = snapshot.page(&range, PAGE_ITEMS, PAGE_BYTES)?;
-            let Some(last) = page.last() else { break };
-            range.start = Bound::Excluded(last.key.clone());
-            places
-                .extend(page.into_iter().filter(|key_value| queue_of(key_value) == Some(&prefix)));
-        }
-        places.sort_unstable_by_key(|place| place.create_revision);
-        Ok((snapshot.revision(), places))
-    };
-    store.scan(reading).await
+    let (mut places, mut query) = (Vec::new(), snapshot.prefix(&prefix).limit(PAGE_ITEMS));
+    loop {
+        let page = query.clone().page().await?;
+        places.extend(page.items.into_iter().filter(|item| queue_of(item) == Some(&prefix)));
+        let Some(next) = page.next else { break };
+        query = query.cursor(next);
+    }
+    places.sort_unstable_by_key(|place| place.create_revision);
+    Ok((snapshot.revision(), places))
 }
 
 pub(super) fn key_prefix(name: &[u8]) -> Bytes {
@@ -244,7 +238,7 @@ impl Place {
     async fn is_removed(&self) -> Result<bool, Error> {
         let snapshot = self.store.snapshot().await?;
         let is_mine = |found: &KeyValue| found.create_revision == self.token;
-        if !snapshot.get(&self.key)?.is_some_and(|found| is_mine(&found)) {
+        if !snapshot.get(&self.key).await?.is_some_and(|found| is_mine(&found)) {
             return Ok(true);
         }
         deleted(&self.store, &self.key, snapshot.revision().next()).await

@@ -1,27 +1,19 @@
-//! Streams the key-values of a range in bounded memory.
-//!
-//! While the reader takes the key-values of one chunk, a thread that may block reads the next one. So at
-//! most two chunks are in memory, each of about 1,000 key-values or 1 MiB.
+//! The key-values of a range as a stream, in bounded memory.
 
-use super::Snapshot;
-use super::scan::{Budget, Capacity, KeyValues, Scan, StepEnd};
 use crate::error::Error;
-use crate::runtime::{self, TaskRuntime};
-use crate::types::{KeyValue, LogIndex, NodeId, Revision};
+use crate::runtime::TaskRuntime;
+use crate::types::{KeyValue, Revision};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use tokio::task::JoinHandle;
 
 /// The key-values of a range at one revision. Created by [`Query::stream`](super::Query::stream).
 ///
 /// It holds a view of the store, and thereby memory and disk space, until it ends or is dropped.
 pub struct KeyValueStream {
     revision: Revision,
-    applied_index: LogIndex,
-    served_by: NodeId,
     key_values: BoxStream<'static, Result<KeyValue, Error>>,
     /// Dropped last: the key-values are read on it.
     runtime: TaskRuntime,
@@ -33,35 +25,14 @@ impl fmt::Debug for KeyValueStream {
     }
 }
 
-/// Key-values, and the scan that continues after them.
-type StreamChunk = (Vec<KeyValue>, Option<Scan>);
-
 impl KeyValueStream {
-    pub(super) fn start(
-        scan: Option<Scan>,
-        keys_only: bool,
-        snapshot: &Snapshot,
+    pub(crate) fn new(
+        revision: Revision,
+        chunks: impl Stream<Item = Result<Vec<KeyValue>, Error>> + Send + 'static,
         runtime: TaskRuntime,
     ) -> Self {
-        let first = scan.map(|scan| read(scan, keys_only));
-        let chunks = stream::try_unfold(first, move |reading| async move {
-            let Some(reading) = reading else { return Ok(None) };
-            let (key_values, rest) = match reading.await {
-                Ok(chunk) => chunk?,
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime, or the node of a simulation, shuts down.
-                Err(_) => return Err(Error::ShutDown),
-            };
-            let next = rest.map(|rest| read(rest, keys_only));
-            Ok(Some((stream::iter(key_values).map(Ok::<_, Error>), next)))
-        });
-        Self {
-            revision: snapshot.revision(),
-            applied_index: snapshot.applied_index(),
-            served_by: snapshot.served_by(),
-            key_values: Box::pin(chunks.try_flatten()),
-            runtime,
-        }
+        let key_values = chunks.map_ok(|chunk| stream::iter(chunk).map(Ok)).try_flatten().boxed();
+        Self { revision, key_values, runtime }
     }
 
     /// Returns the revision of the key-values.
@@ -78,29 +49,6 @@ impl KeyValueStream {
     pub fn revision(&self) -> Revision {
         self.revision
     }
-
-    /// Returns the last entry of the log that the replica had applied when the stream was created.
-    #[must_use]
-    pub fn applied_index(&self) -> LogIndex {
-        self.applied_index
-    }
-
-    /// Returns the replica that serves it.
-    #[must_use]
-    pub fn served_by(&self) -> NodeId {
-        self.served_by
-    }
-}
-
-/// Starts to read a chunk, before the stream is polled for it.
-fn read(mut scan: Scan, keys_only: bool) -> JoinHandle<Result<StreamChunk, Error>> {
-    runtime::spawn(runtime::blocking(move || {
-        let capacity = Capacity { items: usize::MAX, bytes: usize::MAX };
-        let mut collector = KeyValues { items: Vec::new(), capacity, keys_only };
-        let step = scan.step(&mut collector, Budget::STEP)?;
-        let rest = (step == StepEnd::More).then_some(scan);
-        Ok((collector.items, rest))
-    }))
 }
 
 impl Stream for KeyValueStream {

@@ -2,18 +2,16 @@
 //!
 //! * An attempt reads one snapshot, and buffers its writes. Its [`Commit`] is applied only if the reads are still
 //!   current, so transactions are serializable.
-//! * Transactions of one replica that conflict on a key take turns. A hot key has about one contender for each
-//!   replica, however many tasks write it. Turns only save work: nothing depends on them.
+//! * Transactions of one replica or client that conflict on a key take turns. A hot key has about one contender for each
+//!   of them, however many tasks write it. Turns only save work: nothing depends on them.
 //! * Under an idempotency key the result is stored with the commit. Each attempt looks for it first, because the closure
 //!   may decide differently once its own writes are applied.
 
-use super::scan::Deadline;
 use super::transaction::Transaction;
-use super::{ReadConsistency, Snapshot, Store, stored_key, unexpected};
-use crate::error::{Error, ErrorOutcome};
-use crate::machine::commands::{Commit, MEMO_BYTES_MAX, Outcome, Read, check_len, idempotency};
+use super::{Deadline, ReadConsistency, Snapshot, Store, Write, WriteResult, unexpected};
+use crate::error::{Error, ErrorOutcome, check_len};
 use crate::runtime;
-use crate::storage::Space;
+use crate::txn::{Commit, Read};
 use crate::types::Revision;
 use bytes::Bytes;
 use serde::Serialize;
@@ -26,7 +24,18 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The longest result of a transaction under an idempotency key, in bytes of JSON.
 pub const RESULT_BYTES_MAX: usize = 4 << 10;
-const _: () = assert!(RESULT_BYTES_MAX + 16 <= MEMO_BYTES_MAX, "a memo has a header");
+/// Queues for contended keys: enough that two hot keys rarely share one.
+const QUEUES: usize = 256;
+
+/// The queues of transactions that conflict, by the hash of the key.
+#[derive(Debug)]
+pub(crate) struct Contention(Box<[Mutex<()>]>);
+
+impl Default for Contention {
+    fn default() -> Self {
+        Self((0..QUEUES).map(|_| Mutex::default()).collect())
+    }
+}
 
 /// How a transaction has ended.
 pub(super) enum Committed<T> {
@@ -105,16 +114,24 @@ impl Store {
         encode: impl Fn(&T) -> Result<Vec<u8>, Error>,
     ) -> Result<Committed<T>, E> {
         let name = xxh3_64(name).to_be_bytes();
-        // `body` is not polled in the replica's runtime: its timers and tasks belong to the caller's.
+        // `body` is not polled in the backend's runtime: its timers and tasks belong to the caller's.
         let runtime = self.runtime();
         let mut attempts = runtime.poll(|| Attempts::new(self));
         loop {
             let snapshot = runtime.run(attempts.begin()).await?;
-            if let Some((revision, result)) = self.earlier_commit(&snapshot, name)? {
+            if let Some((revision, result)) =
+                runtime.run(self.earlier_commit(&snapshot, name)).await?
+            {
                 return Ok(Committed::Earlier(revision, result));
             }
-            let transaction = Transaction::new(self.clone(), snapshot);
-            let result = body.clone()(&transaction).await?;
+            let transaction = Transaction::new(snapshot);
+            let result = body.clone()(&transaction).await;
+            if transaction.is_compacted() {
+                drop(result);
+                runtime.run(attempts.back_off(None)).await?;
+                continue;
+            }
+            let result = result?;
             let mut commit = transaction.into_commit();
             if self.idempotency_key.is_some() {
                 commit.memo = [&name[..], &encode(&result)?].concat().into();
@@ -128,23 +145,19 @@ impl Store {
     }
 
     /// Returns the revision and the result of the transaction that has used this handle's idempotency key.
-    fn earlier_commit(
+    async fn earlier_commit(
         &self,
         snapshot: &Snapshot,
         name: [u8; 8],
     ) -> Result<Option<(Revision, Bytes)>, Error> {
         let Some(key) = &self.idempotency_key else { return Ok(None) };
-        let key = stored_key(self.user.as_deref().unwrap_or_default(), key, 0);
-        let (view, now) = (snapshot.view(), snapshot.view().moment.metadata.clock);
-        let Some(record) = idempotency::used(&key, now, |row| view.row(Space::Sessions, row))?
-        else {
-            return Ok(None);
-        };
-        match record.outcome {
-            Outcome::Committed(revision) if record.memo.starts_with(&name) => {
-                Ok(Some((revision, record.memo.slice(name.len()..))))
+        let (store, user) = (snapshot.store(), self.user.as_deref());
+        match store.backend.committed(store.reading(None), user, key).await? {
+            None => Ok(None),
+            Some((revision, memo)) if memo.starts_with(&name) => {
+                Ok(Some((revision, memo.slice(name.len()..))))
             }
-            _ => Err(Error::IdempotencyMismatch),
+            Some(_) => Err(Error::IdempotencyMismatch),
         }
     }
 }
@@ -184,9 +197,9 @@ impl<'a> Attempts<'a> {
         let is_busy = |queue: &&Mutex<()>| !self.has_queued && queue.try_lock().is_err();
         let mut contended = queues.iter().copied().find(is_busy);
         if contended.is_none() {
-            match self.store()?.write(commit).await {
-                Ok(Outcome::Committed(revision)) => return Ok(Some(revision)),
-                Ok(Outcome::Conflict(read)) => contended = queues.get(read as usize).copied(),
+            match self.store()?.write(Write::Commit(commit)).await {
+                Ok(WriteResult::Committed(revision)) => return Ok(Some(revision)),
+                Ok(WriteResult::Conflict(read)) => contended = queues.get(read as usize).copied(),
                 Ok(other) => return Err(unexpected(&other)),
                 // A concurrent call has used the key: the next attempt finds its result.
                 Err(Error::IdempotencyMismatch) => {}
@@ -228,7 +241,6 @@ impl<'a> Attempts<'a> {
                 Bound::Unbounded => &[],
             },
         };
-        let queues = &self.store.inner.contention;
-        &queues[xxh3_64(key) as usize % queues.len()]
+        &self.store.backend.contention().0[xxh3_64(key) as usize % QUEUES]
     }
 }

@@ -1,12 +1,10 @@
 //! One attempt of a transaction: a snapshot, what was read from it, and the buffered writes.
 
 use super::put::millis;
-use super::scan::{Capacity, Deadline, KeyValues};
-use super::{Snapshot, Store};
+use super::{LIMIT_MAX, Snapshot};
 use crate::error::Error;
-use crate::machine::commands::{Commit, Read};
 use crate::runtime::lock;
-use crate::txn::{KeyLease, Op, READ_BYTES_MAX, READ_KEYS_MAX, sum};
+use crate::txn::{Commit, KeyLease, Op, READ_BYTES_MAX, READ_KEYS_MAX, Read, sum};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +12,12 @@ use std::ops::Bound;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The reads and writes of a transaction. Passed to the closure of [`Store::transact`].
+/// The reads and writes of a transaction. Passed to the closure of [`Store::transact`](super::Store::transact).
 ///
 /// Reads see one snapshot and the transaction's own writes. A key that it has written has no revision yet: its
 /// `mod_revision` is 0, and so is the `create_revision` of a new key.
 #[derive(Debug)]
 pub struct Transaction {
-    store: Store,
     snapshot: Snapshot,
     reads: Mutex<Reads>,
     writes: Mutex<BTreeMap<Bytes, Write>>,
@@ -32,6 +29,8 @@ struct Reads {
     /// The single keys among them.
     keys: BTreeSet<Bytes>,
     cost: u64,
+    /// Whether one has failed because the snapshot is compacted. Only that of a client can be.
+    is_compacted: bool,
 }
 
 /// The combined effect of all writes of a key.
@@ -43,8 +42,8 @@ enum Write {
 }
 
 impl Transaction {
-    pub(super) fn new(store: Store, snapshot: Snapshot) -> Self {
-        Self { store, snapshot, reads: Mutex::default(), writes: Mutex::default() }
+    pub(super) fn new(snapshot: Snapshot) -> Self {
+        Self { snapshot, reads: Mutex::default(), writes: Mutex::default() }
     }
 
     pub(super) fn snapshot(&self) -> &Snapshot {
@@ -56,12 +55,10 @@ impl Transaction {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`], [`Error::TooMany`]; as [`Store::add`] after an [`add`](Self::add).
-    #[allow(clippy::unused_async, reason = "it may read from the disk")]
+    /// [`Error::EmptyKey`], [`Error::TooLarge`], [`Error::TooMany`]; as [`Store::add`](super::Store::add) after an [`add`](Self::add).
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key_bytes(key);
-        self.store.check_key(&key)?;
-        let stored = self.snapshot.get(&key)?;
+        let stored = self.snapshot.get(&key).await.inspect_err(|error| self.failed(error))?;
         self.record(Read::Key { key: key.clone(), existed: stored.is_some() })?;
         match lock(&self.writes).get(&key) {
             Some(write) => write.apply(key, stored.as_ref()),
@@ -94,7 +91,8 @@ impl Transaction {
         writes.retain(|key, _| range.contains(key));
         let deletes = writes.values().filter(|write| matches!(write, Write::Delete)).count();
         let items = limit.saturating_add(deletes).min(READ_KEYS_MAX as usize + 1);
-        let stored = self.read_range(range.clone(), items).await?;
+        let stored = self.read_range(range.clone(), items).await;
+        let stored = stored.inspect_err(|error| self.failed(error))?;
         if let Some(last) = stored.last().filter(|_| stored.len() == items) {
             range.end = Bound::Included(last.key.clone());
             writes.retain(|key, _| key <= &last.key);
@@ -117,11 +115,11 @@ impl Transaction {
         PendingPut { transaction: self, key }
     }
 
-    /// Adds `amount` to the number under `key`, like [`Store::add`]. It does not read the key, so it causes no
+    /// Adds `amount` to the number under `key`, like [`Store::add`](super::Store::add). It does not read the key, so it causes no
     /// conflict.
     ///
     /// # Errors
-    /// As [`Store::add`] if the transaction has written the key. Otherwise its commit fails with these errors.
+    /// As [`Store::add`](super::Store::add) if the transaction has written the key. Otherwise its commit fails with these errors.
     pub fn add(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<(), Error> {
         let key = key_bytes(key);
         let mut writes = lock(&self.writes);
@@ -145,6 +143,14 @@ impl Transaction {
         lock(&self.writes).insert(key_bytes(key), Write::Delete);
     }
 
+    pub(super) fn is_compacted(&self) -> bool {
+        lock(&self.reads).is_compacted
+    }
+
+    fn failed(&self, error: &Error) {
+        lock(&self.reads).is_compacted |= matches!(error, Error::Compacted { .. });
+    }
+
     pub(super) fn into_commit(self) -> Commit {
         let writes = std::mem::take(&mut *lock(&self.writes)).into_iter();
         let writes = writes.map(|(key, write)| match write {
@@ -159,18 +165,20 @@ impl Transaction {
 
     /// Reads `items` key-values of the snapshot; fewer only at the end of `range`.
     async fn read_range(&self, range: KeyRange, items: usize) -> Result<Vec<KeyValue>, Error> {
-        let capacity = Capacity { items, bytes: READ_BYTES_MAX };
-        let collector = KeyValues { items: Vec::new(), capacity, keys_only: false };
-        let reading = async {
-            let deadline = Deadline::after(self.store.timeout);
-            self.snapshot.scan(range, false).collect(collector, true, deadline).await
-        };
-        let (found, more) = self.store.runtime().run(reading).await?;
-        if more && found.items.len() < items {
-            let what = "bytes in a range that a transaction reads";
-            return Err(Error::TooMany { what, limit: READ_BYTES_MAX as u64 });
+        let (mut query, mut found, mut bytes) = (self.snapshot.range(range), Vec::new(), 0);
+        loop {
+            let page = query.clone().limit((items - found.len()).min(LIMIT_MAX)).page().await?;
+            bytes += page.items.iter().map(|it| it.key.len() + it.value.len()).sum::<usize>();
+            if bytes > READ_BYTES_MAX {
+                let what = "bytes in a range that a transaction reads".into();
+                return Err(Error::TooMany { what, limit: READ_BYTES_MAX as u64 });
+            }
+            found.extend(page.items);
+            match page.next {
+                Some(next) if found.len() < items => query = query.cursor(next),
+                _ => return Ok(found),
+            }
         }
-        Ok(found.items)
     }
 
     fn record(&self, read: Read) -> Result<(), Error> {

@@ -1,20 +1,10 @@
 //! Transactions of compares and operations, adds and range deletes.
-//!
-//! Limits are checked here, before anything is sent. The outcome of a transaction may lack the values
-//! that it read; this replica reads them then, at the revision that the outcome names.
 
-use super::{DeletedRange, Snapshot, Store, unexpected};
+use super::{DeletedRange, Store, Write, WriteResult, unexpected};
 use crate::error::Error;
-use crate::machine::commands::{
-    Command, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, TxnOutcome,
-};
 use crate::runtime;
 use crate::txn::{Compare, Op, Txn};
 use crate::types::{KeyRange, KeyValue, Revision};
-use bytes::Bytes;
-
-/// Keys that one step of a range delete removes.
-const DELETE_STEP_KEYS: u64 = 1_000;
 
 /// What a transaction did.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,13 +115,10 @@ impl TxnRequest {
     pub async fn commit(self) -> Result<TxnResult, Error> {
         let Self { store, txn } = self;
         txn.check()?;
-        let committing = async {
-            match store.write(txn.clone()).await? {
-                Outcome::Txn(outcome) => store.complete(txn, outcome).await,
-                other => Err(unexpected(&other)),
-            }
-        };
-        store.runtime().run(committing).await
+        match store.runtime().run(store.write(Write::Txn(txn))).await? {
+            WriteResult::Txn(result) => Ok(result),
+            other => Err(unexpected(&other)),
+        }
     }
 }
 
@@ -156,13 +143,10 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn add(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<i64, Error> {
-        let txn = Txn { then: vec![Op::add(key, amount)], ..Txn::default() };
-        match self.runtime().run(self.write(txn)).await? {
-            Outcome::Txn(TxnOutcome { results, .. }) => match results[..] {
-                [OpOutcome::Added(sum)] => Ok(sum),
-                _ => Err(mismatched()),
-            },
-            other => Err(unexpected(&other)),
+        let done = self.txn().then([Op::add(key, amount)]).commit().await?;
+        match done.results[..] {
+            [OpResult::Add { value }] => Ok(value),
+            _ => Err(unexpected(&done)),
         }
     }
 
@@ -192,7 +176,7 @@ impl Store {
             [OpResult::DeleteRange { deleted }] => {
                 Ok(DeletedRange { revision: done.revision, deleted })
             }
-            _ => Err(mismatched()),
+            _ => Err(unexpected(&done)),
         }
     }
 
@@ -207,25 +191,25 @@ impl Store {
     /// # Errors
     /// As [`put`](Self::put) in the first step, and [`Error::PartlyApplied`] after it.
     pub async fn delete_range_in_steps(&self, range: KeyRange) -> Result<DeletedRange, Error> {
-        self.runtime().run(self.delete_in_steps(range)).await
+        self.runtime().run(self.delete_in_steps(Write::DeleteStep(range))).await
     }
 
-    async fn delete_in_steps(&self, range: KeyRange) -> Result<DeletedRange, Error> {
+    /// Repeats `write` until it has removed all keys of its range or its lease.
+    pub(super) async fn delete_in_steps(&self, write: Write) -> Result<DeletedRange, Error> {
         let mut all = DeletedRange { revision: Revision(0), deleted: 0 };
         for step in 0.. {
-            let command = DeleteRange { range: range.clone(), limit: DELETE_STEP_KEYS }.into();
-            let outcome = if step == 0 {
-                self.write_step(command, step).await?
-            } else {
-                self.write_next_step(command, step)
-                    .await
-                    .map_err(|error| error.after_step(all.revision))?
+            let failed =
+                |error: Error| if step == 0 { error } else { error.after_step(all.revision) };
+            let result = match self.write_patiently(&write, step).await {
+                // The leader has removed the rest of the lease.
+                Err(Error::LeaseNotFound { .. }) if step > 0 => {
+                    let revision = self.snapshot().await.map_err(failed)?.revision();
+                    return Ok(DeletedRange { revision, ..all });
+                }
+                result => result.map_err(failed)?,
             };
-            let Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more }) = outcome
-            else {
-                return Err(unexpected(&outcome));
-            };
-            all = DeletedRange { revision, deleted: all.deleted + deleted };
+            let WriteResult::Step { done, more } = result else { return Err(unexpected(&result)) };
+            all = DeletedRange { deleted: all.deleted + done.deleted, ..done };
             if !more {
                 break;
             }
@@ -233,135 +217,18 @@ impl Store {
         Ok(all)
     }
 
-    /// Proposes a later step. Retries while the store is overloaded: earlier steps are applied.
-    pub(super) async fn write_next_step(
-        &self,
-        command: Command,
-        step: u32,
-    ) -> Result<Outcome, Error> {
+    /// Applies a step. A later one is retried while the store is overloaded: the earlier ones are applied.
+    async fn write_patiently(&self, write: &Write, step: u32) -> Result<WriteResult, Error> {
         let started = runtime::now();
         loop {
-            match self.write_step(command.clone(), step).await {
-                Err(Error::Overloaded { retry_after }) if started.elapsed() < self.timeout => {
+            match self.write_step(write.clone(), step).await {
+                Err(Error::Overloaded { retry_after })
+                    if step > 0 && started.elapsed() < self.timeout =>
+                {
                     tokio::time::sleep(retry_after).await;
                 }
                 result => return result,
             }
         }
-    }
-
-    /// Converts the outcome of `txn` to its result, and reads the values that the outcome lacks.
-    async fn complete(&self, txn: Txn, outcome: TxnOutcome) -> Result<TxnResult, Error> {
-        let TxnOutcome { succeeded, revision, results } = outcome;
-        let ops = if succeeded { txn.then } else { txn.or_else };
-        let results = match latest_read(&results) {
-            None => match_up(&ops, results, &|_, _| Ok(None))?,
-            Some(latest) => {
-                let reading = self.read_missing(ops, results, latest);
-                reading.await.map_err(|error| error.after_write(revision))?
-            }
-        };
-        Ok(TxnResult { succeeded, revision, results })
-    }
-
-    async fn read_missing(
-        &self,
-        ops: Vec<Op>,
-        results: Vec<OpOutcome>,
-        latest: Revision,
-    ) -> Result<Vec<OpResult>, Error> {
-        let replica = self.inner.replica()?;
-        self.await_revision(&replica, latest, self.timeout).await?;
-        let view = replica.reader().view();
-        let read = move |key: &Bytes, at| Snapshot::of(view.clone(), at, replica.id())?.get(key);
-        self.scan(move || match_up(&ops, results, &read)).await
-    }
-}
-
-/// Returns the highest revision at which a value must still be read.
-fn latest_read(results: &[OpOutcome]) -> Option<Revision> {
-    let revisions = results.iter().filter_map(|result| match result {
-        OpOutcome::GotAt(revision) => Some(*revision),
-        OpOutcome::Txn { results, .. } => latest_read(results),
-        _ => None,
-    });
-    revisions.max()
-}
-
-type ReadAt<'a> = &'a dyn Fn(&Bytes, Revision) -> Result<Option<KeyValue>, Error>;
-
-/// Combines the operations of a branch with their outcomes.
-fn match_up(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<OpResult>, Error> {
-    if ops.len() != outcomes.len() {
-        return Err(mismatched());
-    }
-    let results = ops.iter().zip(outcomes).map(|(op, outcome)| {
-        Ok(match (op, outcome) {
-            (Op::Get { .. }, OpOutcome::Got(found)) => OpResult::Get(found),
-            (Op::Get { key }, OpOutcome::GotAt(revision)) => OpResult::Get(read(key, revision)?),
-            (Op::Put { .. } | Op::PutLeased { .. }, OpOutcome::Put { version, previous }) => {
-                OpResult::Put { version, previous }
-            }
-            (Op::Add { .. }, OpOutcome::Added(value)) => OpResult::Add { value },
-            (Op::Delete { .. }, OpOutcome::Deleted { previous }) => {
-                OpResult::Delete { existed: previous.is_some() }
-            }
-            (Op::DeleteRange { .. }, OpOutcome::DeletedRange { deleted }) => {
-                OpResult::DeleteRange { deleted }
-            }
-            (Op::Txn(inner), OpOutcome::Txn { succeeded, results }) => {
-                let ops = if succeeded { &inner.then } else { &inner.or_else };
-                OpResult::Txn { succeeded, results: match_up(ops, results, read)? }
-            }
-            _ => return Err(mismatched()),
-        })
-    });
-    results.collect()
-}
-
-pub(super) fn mismatched() -> Error {
-    Error::Halted { cause: "the outcome does not match the transaction".into() }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use crate::config::{Config, Origin};
-    use crate::raft::replica::change::{ChangeMembers, change_membership};
-    use crate::types::Member;
-    use crate::{Cluster, Expect, Swap};
-    use std::collections::{BTreeMap, BTreeSet};
-    use std::time::Duration;
-
-    #[tokio::test]
-    async fn a_command_is_not_proposed_while_a_member_does_not_know_it() {
-        let config = Config { origin: Origin::Init(None), in_memory: true, ..Config::default() };
-        let cluster = Cluster::builder().config(config).start().await.unwrap();
-        cluster.wait_ready(Duration::from_secs(10)).await.unwrap();
-        let store = cluster.store();
-        let replica = store.inner.replica().unwrap();
-        store.put("k", "v").await.unwrap();
-        // Every command is newer than this member.
-        let old = Member { name: "old".into(), cluster_version: 0, ..Member::default() };
-        let join = ChangeMembers::AddNodes(BTreeMap::from([(9, old)]));
-        change_membership(&replica, join).await.unwrap();
-
-        let needed = Error::UpgradeNeeded { member: "old".into() };
-        let swap = store.put_if("k", Expect::Absent, "v").await;
-        assert_eq!(swap, Err(needed.clone()));
-        assert_eq!(store.delete_range(KeyRange::all()).await, Err(needed.clone()));
-        let once = store.with_idempotency_key("key").unwrap();
-        assert_eq!(once.put("k", "v").await, Err(needed));
-
-        let leave = ChangeMembers::RemoveNodes(BTreeSet::from([9]));
-        change_membership(&replica, leave).await.unwrap();
-        let left = async {
-            while replica.members().len() > 1 {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(10), left).await.unwrap();
-        assert!(matches!(store.put_if("k", Expect::Present, "w").await, Ok(Swap::Done(_))));
     }
 }

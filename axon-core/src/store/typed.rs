@@ -370,12 +370,14 @@ where
 
     async fn written_by(&self, revision: Revision, key: &Bytes) -> Result<Option<T>, Error> {
         let snapshot = self.store.plain().snapshot().await?;
-        let oldest = snapshot.view().compacted_revision();
         // The version that was current at the compacted revision stays in the history.
-        let version = snapshot.history(key, Some(revision.next()), 1)?.pop();
-        let written = version.and_then(|version| version.key_value);
-        let written = written.ok_or(Error::Compacted { requested: revision, oldest })?;
-        decode::<T, C>(&written).map(Some)
+        let version = snapshot.history(key, Some(revision.next()), 1).await?.pop();
+        let written = match version.and_then(|version| version.key_value) {
+            Some(written) => Some(written),
+            // Returns the error that says how far the history reaches.
+            None => self.store.snapshot_at(revision).await?.get(key).await?,
+        };
+        written.as_ref().map(decode::<T, C>).transpose()
     }
 
     fn full(&self, key: impl AsRef<[u8]>) -> Bytes {

@@ -4,23 +4,20 @@
 //! a change that was not selected is never overwritten.
 
 use super::queue::queue_of;
-use super::scan::Deadline;
 use super::transact::Committed;
-use super::{Snapshot, Store, Transaction};
+use super::{Store, Transaction};
 use crate::error::Error;
-use crate::machine::leases::{self, LeaseRow};
-use crate::mvcc::View;
-use crate::storage::Space;
 use crate::txn::{KeyLease, OPERATIONS_MAX};
-use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision, key_bytes};
+use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 /// The most memory for the keys of one undo, in bytes. Each key counts 100 bytes more than its length.
 pub const UNDO_BYTES_MAX: usize = 32 << 20;
-const KEY_OVERHEAD_BYTES: usize = 100;
+/// The keys that are read at once.
+const CONCURRENT_KEYS: usize = 32;
 /// Bytes of keys and values that one transaction restores, unless a single key has more.
 const STEP_BYTES_MAX: usize = Limits::COMMAND_BYTES_MAX / 2;
 
@@ -28,14 +25,14 @@ const STEP_BYTES_MAX: usize = Limits::COMMAND_BYTES_MAX / 2;
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Undo {
-    start: Start,
-    until: Option<Revision>,
-    range: KeyRange,
-    user: Option<Arc<str>>,
+    pub(crate) start: Start,
+    pub(crate) until: Option<Revision>,
+    pub(crate) range: KeyRange,
+    pub(crate) user: Option<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Start {
+pub(crate) enum Start {
     Revision(Revision),
     Time(SystemTime),
 }
@@ -104,7 +101,7 @@ pub struct Restore {
     /// The lease that it is attached to again, if that is not the one that it has.
     pub attaches: Option<LeaseId>,
     /// Bytes of the key and the value.
-    bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 /// A key that an undo does not restore.
@@ -161,10 +158,10 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub async fn undo(&self, changes: impl Into<Undo>) -> Result<UndoPlan, Error> {
-        let (store, undo) = (self.plain(), changes.into());
-        let deadline = self.runtime().poll(|| Deadline::after(self.timeout));
-        let snapshot = store.snapshot().await?;
-        self.scan(move || plan(store, &snapshot, &undo, deadline)).await
+        let store = self.plain();
+        let planning = store.backend.plan_undo(store.reading(None), changes.into());
+        let (revision, restore, skipped) = self.runtime().run(planning).await?;
+        Ok(UndoPlan { store, revision, restore, skipped })
     }
 }
 
@@ -196,18 +193,14 @@ impl UndoPlan {
                 };
             done.revision = revision;
             for (restore, reason) in step.iter().cloned().zip(reasons) {
-                done.add(restore, reason);
+                match reason {
+                    Some(reason) => done.skipped.push(Skipped { key: restore.key, reason }),
+                    None => done.restore.push(restore),
+                }
             }
         }
         done.skipped.sort_by(|one, other| one.key.cmp(&other.key));
         Ok(done)
-    }
-
-    fn add(&mut self, restore: Restore, skip: Option<SkipReason>) {
-        match skip {
-            Some(reason) => self.skipped.push(Skipped { key: restore.key, reason }),
-            None => self.restore.push(restore),
-        }
     }
 }
 
@@ -228,139 +221,47 @@ async fn restore_all(
     keys: &[Restore],
     planned: Revision,
 ) -> Result<Vec<Option<SkipReason>>, Error> {
-    let view = tx.snapshot().view();
-    let mut reasons = Vec::with_capacity(keys.len());
-    for Restore { key, to, .. } in keys {
-        check_readable(view, *to)?;
-        let (old, current) = (view.get_at(key, *to)?, tx.get(key).await?);
-        let reason = obstacle(tx.snapshot(), key, planned, old.as_ref(), current.as_ref())?;
-        match (&reason, old) {
-            (Some(_), _) => {}
-            (None, None) => tx.delete(key),
-            (None, Some(old)) => {
-                tx.put(key, old.value)
-                    .key_lease(old.lease.map_or(KeyLease::None, KeyLease::Attached));
-            }
-        }
-        reasons.push(reason);
-    }
-    Ok(reasons)
+    let restoring: Vec<_> = keys.iter().map(|key| restore(tx, key, planned).boxed()).collect();
+    stream::iter(restoring).buffered(CONCURRENT_KEYS).try_collect().await
 }
 
-/// The last consecutive changes of a key that are selected.
-struct Run {
-    first: Revision,
-    last: Revision,
-}
-
-fn plan(
-    store: Store,
-    snapshot: &Snapshot,
-    undo: &Undo,
-    deadline: Deadline,
-) -> Result<UndoPlan, Error> {
-    let (view, revision) = (snapshot.view(), snapshot.revision());
-    let mut plan = UndoPlan { store, revision, restore: Vec::new(), skipped: Vec::new() };
-    for (key, run) in selected(snapshot, undo, deadline)? {
-        deadline.check()?;
-        let to = Revision(run.first.0 - 1);
-        let (old, current) = (view.get_at(&key, to)?, snapshot.get(&key)?);
-        let content = |it: &Option<KeyValue>| it.as_ref().map(|it| (it.value.clone(), it.lease));
-        if content(&old) != content(&current) {
-            let reason = obstacle(snapshot, &key, run.last, old.as_ref(), current.as_ref())?;
-            let bytes = key.len() + old.as_ref().map_or(0, |old| old.value.len());
-            let [lease, has] = [&old, &current].map(|it| it.as_ref().and_then(|it| it.lease));
-            let attaches = lease.filter(|_| lease != has);
-            plan.add(Restore { key, to, deletes: old.is_none(), attaches, bytes }, reason);
-        }
-    }
-    Ok(plan)
-}
-
-/// Reads the selected changes from the history.
-fn selected(
-    snapshot: &Snapshot,
-    undo: &Undo,
-    deadline: Deadline,
-) -> Result<BTreeMap<Bytes, Run>, Error> {
-    let (view, newest) = (snapshot.view(), snapshot.revision());
-    let until = undo.until.unwrap_or(newest);
-    if until > newest {
-        return Err(Error::FutureRevision { requested: until, newest });
-    }
-    let first = match undo.start {
-        Start::Revision(revision) => revision,
-        Start::Time(time) => {
-            let before = time.checked_sub(Duration::from_millis(1)).unwrap_or(time);
-            snapshot.revision_at(before)?.next()
-        }
-    };
-    check_readable(view, Revision(first.0.saturating_sub(1)))?;
-    let (mut runs, mut bytes) = (BTreeMap::<Bytes, Run>::new(), 0);
-    for changed in view.changes(first)?.take(until.0.saturating_sub(first.0 - 1) as usize) {
-        deadline.check()?;
-        let (revision, mut changes) = changed?;
-        changes.retain(|change| undo.range.contains(&change.key));
-        if changes.is_empty()
-            || undo.user.is_some() && view.header(revision)?.and_then(|it| it.author) != undo.user
-        {
-            continue;
-        }
-        for change in changes {
-            let run = Run { first: revision, last: revision };
-            if let Some(known) = runs.get_mut(&change.key) {
-                let continues = match change.previous {
-                    Some(previous) => previous == known.last,
-                    None => last_change(view, &change.key, Some(revision))? == Some(known.last),
-                };
-                *known = if continues { Run { first: known.first, ..run } } else { run };
-            } else {
-                bytes += change.key.len() + KEY_OVERHEAD_BYTES;
-                runs.insert(key_bytes(&change.key), run);
-            }
-        }
-        if bytes > UNDO_BYTES_MAX {
-            return Err(Error::TooMany {
-                what: "bytes of keys to undo",
-                limit: UNDO_BYTES_MAX as u64,
-            });
-        }
-    }
-    Ok(runs)
-}
-
-/// Returns why `key` cannot be restored from `current` to `old`. It must not have changed after `until`.
-fn obstacle(
-    snapshot: &Snapshot,
-    key: &Bytes,
-    until: Revision,
-    old: Option<&KeyValue>,
-    current: Option<&KeyValue>,
+async fn restore(
+    tx: &Transaction,
+    Restore { key, to, .. }: &Restore,
+    planned: Revision,
 ) -> Result<Option<SkipReason>, Error> {
-    let view = snapshot.view();
-    if let Some(revision) = last_change(view, key, None)?.filter(|last| *last > until) {
-        let user = view.header(revision)?.and_then(|header| header.author);
-        return Ok(Some(SkipReason::Changed { revision, user }));
+    let (snapshot, store) = (tx.snapshot(), tx.snapshot().store());
+    let old = store.runtime().run(store.backend.get(store.reading(Some(*to)), key)).await?;
+    let current = tx.get(key).await?;
+    let may_have_changed =
+        current.as_ref().map_or(snapshot.revision(), |current| current.mod_revision) > planned;
+    if may_have_changed
+        && let Some(last) = snapshot.history(key, None, 1).await?.pop()
+        && last.revision > planned
+    {
+        return Ok(Some(SkipReason::Changed { revision: last.revision, user: last.user }));
     }
-    if old.into_iter().chain(current).any(|key_value| queue_of(key_value).is_some()) {
+    if is_lock(old.as_ref(), current.as_ref()) {
         return Ok(Some(SkipReason::Lock));
     }
-    let Some(lease) = old.and_then(|old| old.lease) else { return Ok(None) };
-    let row = view.row(Space::Sessions, &leases::row_key(lease))?;
-    let row = row.as_ref().map(LeaseRow::decode).transpose()?;
-    Ok(row.is_none_or(|row| row.is_ending()).then_some(SkipReason::LeaseEnded))
+    let Some(old) = old else {
+        tx.delete(key);
+        return Ok(None);
+    };
+    let lease = match old.lease {
+        None => KeyLease::None,
+        // That needs no permission to use the lease.
+        lease if lease == current.and_then(|current| current.lease) => KeyLease::Keep,
+        Some(lease) => match store.leases().get(lease).await {
+            Err(Error::LeaseNotFound { .. }) => return Ok(Some(SkipReason::LeaseEnded)),
+            status => KeyLease::Attached(status?.id),
+        },
+    };
+    tx.put(key, old.value).key_lease(lease);
+    Ok(None)
 }
 
-/// Returns the last revision below `below` that stored or removed `key`.
-fn last_change(
-    view: &View,
-    key: &[u8],
-    below: Option<Revision>,
-) -> Result<Option<Revision>, Error> {
-    Ok(view.history(key, below)?.next().transpose()?.map(|(revision, _)| revision))
-}
-
-fn check_readable(view: &View, requested: Revision) -> Result<(), Error> {
-    let oldest = view.compacted_revision();
-    if requested < oldest { Err(Error::Compacted { requested, oldest }) } else { Ok(()) }
+/// Reports whether a key was or is a place in the queue of a lock or an election.
+pub(crate) fn is_lock(old: Option<&KeyValue>, current: Option<&KeyValue>) -> bool {
+    old.into_iter().chain(current).any(|key_value| queue_of(key_value).is_some())
 }

@@ -2,10 +2,10 @@
 
 use super::Store;
 use crate::error::{ConfigError, Error};
-use crate::mvcc::watch::{Feed, Interest, ProgressRequester, WatchBudget, WatchEvent};
-use crate::raft::replica::Replica;
 use crate::runtime::TaskRuntime;
 use crate::types::{KeyRange, Revision};
+use crate::watch::{Interest, ProgressRequester, WatchBudget, WatchEvent};
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use std::ops::Bound;
 use std::pin::Pin;
@@ -36,16 +36,29 @@ pub struct Watch {
 /// It also ends, with a [retryable](Error::is_retryable) error, when the replica has been without a leader for three
 /// election timeouts (3 s by default), or takes no writes because of its disk. Resume [`from`](Watch::from) the next
 /// revision, here or on another replica. An ordinary election ends no watch.
+///
+/// The watch of a client resumes on another node by itself. It ends with a retryable error if none has served it for
+/// the store's timeout, or if it is interrupted in the middle of the initial state.
 pub struct Watcher {
-    feed: Feed,
-    /// Dropped last: the feed's timers and reads use it.
-    runtime: TaskRuntime,
+    pub(crate) events: BoxStream<'static, Result<WatchEvent, Error>>,
+    pub(crate) progress: ProgressRequester,
+    /// Dropped last: the timers and reads of the events use it.
+    pub(crate) runtime: TaskRuntime,
+}
+
+/// The first event of a watch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WatchStart {
+    NextChange,
+    From(Revision),
+    InitialState,
 }
 
 opaque_debug!(Watcher);
 
 impl Watcher {
-    /// Returns a handle that asks for [`WatchEvent::Progress`] before the interval is over.
+    /// Returns a handle that asks for [`WatchEvent::Progress`] before the interval is over. A client gets it
+    /// within 2 s.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -61,7 +74,7 @@ impl Watcher {
     /// ```
     #[must_use]
     pub fn progress_requester(&self) -> ProgressRequester {
-        self.feed.progress_requester()
+        self.progress.clone()
     }
 }
 
@@ -69,8 +82,8 @@ impl Stream for Watcher {
     type Item = Result<WatchEvent, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { feed, runtime } = &mut *self;
-        runtime.poll(|| feed.poll_next_unpin(context))
+        let Self { events, runtime, .. } = &mut *self;
+        runtime.poll(|| events.poll_next_unpin(context))
     }
 }
 
@@ -109,7 +122,7 @@ impl Watch {
     }
 
     /// Starts with the existing key-values: batches of puts, all with the current revision, then
-    /// [`Progress`](super::WatchEvent::Progress) of that revision, then the changes. Excludes [`from`](Self::from).
+    /// [`Progress`](WatchEvent::Progress) of that revision, then the changes. Excludes [`from`](Self::from).
     ///
     /// Until that `Progress` the watcher holds a [`Snapshot`](super::Snapshot): read that far without
     /// delay.
@@ -173,8 +186,8 @@ impl Watch {
         self
     }
 
-    /// Sets how often the watch sends [`Progress`](super::WatchEvent::Progress) while nothing changes:
-    /// at least a millisecond, default [`PROGRESS_INTERVAL_DEFAULT`].
+    /// Sets how often the watch sends [`Progress`](WatchEvent::Progress) while nothing changes:
+    /// at least a millisecond (for a client, 100 ms), default [`PROGRESS_INTERVAL_DEFAULT`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -224,12 +237,6 @@ impl Watch {
     /// # Ok(()) }
     /// ```
     pub async fn start(self) -> Result<Watcher, Error> {
-        let runtime = self.store.runtime().clone();
-        let feed = runtime.run(self.start_feed()).await?;
-        Ok(Watcher { feed, runtime })
-    }
-
-    async fn start_feed(self) -> Result<Feed, Error> {
         let Self { store, interest, from, initial_state } = self;
         let KeyRange { start, end } = &interest.range;
         if let (Bound::Included(start), Bound::Included(end)) = (start, end)
@@ -237,40 +244,16 @@ impl Watch {
         {
             store.check_key(start)?;
         }
-        if from.is_some() && initial_state {
-            let reason = "cannot be combined with the initial state".into();
-            return Err(Error::Config(ConfigError { setting: "from", reason }));
-        }
-        let (replica, left) = store.replica(store.timeout).await?;
-        let store = store.with_timeout(left);
-        let next = match from {
-            Some(from) => wait_for_start(&store, &replica, &interest.range, from).await?,
-            None => store.snapshot().await?.revision().next(),
+        let start = match (from, initial_state) {
+            (None, false) => WatchStart::NextChange,
+            (Some(from), false) => WatchStart::From(from),
+            (None, true) => WatchStart::InitialState,
+            (Some(_), true) => {
+                let reason = "cannot be combined with the initial state".into();
+                return Err(Error::Config(ConfigError { setting: "from", reason }));
+            }
         };
-        let hub = store.inner.hub()?;
-        if initial_state {
-            return Feed::with_initial_state(&hub, interest, replica.reader().view());
-        }
-        Feed::from(&hub, interest, next)
+        let starting = store.backend.clone().watch(store.reading(None), interest, start);
+        store.runtime().run(starting).await
     }
-}
-
-/// Waits until a watch can start with the changes of `from` on this replica. Returns the first revision to deliver.
-async fn wait_for_start(
-    store: &Store,
-    replica: &Replica,
-    range: &KeyRange,
-    from: Revision,
-) -> Result<Revision, Error> {
-    let view = store.view_of(replica, Revision(from.0.saturating_sub(1)), store.timeout).await?;
-    let (newest, oldest) = (view.revision(), view.compacted_revision());
-    if from > newest.next() {
-        return Err(Error::FutureRevision { requested: from, newest });
-    }
-    if from > view.swept_revision().max(view.requested_compaction()) {
-        return Ok(from);
-    }
-    let range = range.clone();
-    let first = store.scan(move || view.resume_watch(&range, from)).await?;
-    first.ok_or(Error::Compacted { requested: from, oldest })
 }

@@ -10,13 +10,13 @@ mod txn;
 
 use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{
-    AllocateNode, Bootstrap, Command, Delete, DeleteOutcome, LoggedCommand, OpenSession, Outcome,
-    Put, PutOutcome,
+    AllocateNode, Bootstrap, Command, Delete, DeleteOutcome, LoggedCommand, OpenClientSession,
+    OpenSession, Outcome, Put, PutOutcome,
 };
 use axon_core::internals::machine::leases::{LeaseRow, ROWS_FROM};
 use axon_core::internals::machine::nodes::Joiners;
 use axon_core::internals::machine::rows::{self, Version};
-use axon_core::internals::machine::session::{IDLE_MAX, SESSIONS_MAX, WINDOW};
+use axon_core::internals::machine::session::{CLIENTS_WEIGHT_MAX, IDLE_MAX, SESSIONS_MAX, WINDOW};
 use axon_core::internals::machine::{Batch, Change, Metadata, ReadRows, StateMachine};
 use axon_core::internals::runtime::codec;
 use axon_core::internals::types::{RequestId, SessionId};
@@ -335,6 +335,25 @@ fn sessions_are_bounded_and_the_longest_idle_expires_first() {
     assert_eq!(replica.machine.sessions.count(), SESSIONS_MAX);
     assert_eq!(replica.apply(request(second, 1, 1), put(b"k", b"v")), Outcome::Expired);
     assert!(matches!(replica.apply(request(first, 1, 1), put(b"k", b"v")), Outcome::Put(_)));
+}
+
+#[test]
+fn the_sessions_of_clients_displace_only_each_other() {
+    let mut replica = Replica::default();
+    let own = replica.open_session();
+    let client = |number: u64| SessionId::of_client(number << 2);
+    let full = CLIENTS_WEIGHT_MAX / WINDOW;
+    for id in (0..=full).map(client) {
+        replica.apply(None, OpenClientSession { id }.into());
+        for sequence in 1..=WINDOW {
+            replica.apply(request(id, sequence, 0), put(b"k", b"v"));
+        }
+    }
+    let mut expired =
+        |id| replica.apply(request(id, WINDOW + 1, 0), put(b"k", b"v")) == Outcome::Expired;
+    assert_eq!([client(0), client(full), own].map(&mut expired), [true, false, false]);
+    replica.end_batch();
+    assert_eq!(replica.reload(), replica.machine);
 }
 
 #[test]

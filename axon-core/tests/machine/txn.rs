@@ -186,7 +186,7 @@ fn a_transaction_is_bounded() {
         Err(other) => panic!("{other:?}"),
     };
     assert_eq!(too_many(&puts(OPERATIONS_MAX)), None);
-    let operations = Some(("operations in a transaction", OPERATIONS_MAX));
+    let operations = Some(("operations in a transaction".into(), OPERATIONS_MAX));
     assert_eq!(too_many(&puts(OPERATIONS_MAX + 1)), operations);
     let inner = Txn { or_else: vec![TxnOp::txn(puts(OPERATIONS_MAX))], ..Txn::default() };
     assert_eq!(
@@ -199,10 +199,10 @@ fn a_transaction_is_bounded() {
     let txn = Txn { when: compares(COMPARES_MAX), ..Txn::default() };
     assert_eq!(too_many(&txn), None);
     let txn = Txn { when: compares(1), then: vec![TxnOp::txn(txn)], ..Txn::default() };
-    assert_eq!(too_many(&txn), Some(("compares in a transaction", COMPARES_MAX)));
+    assert_eq!(too_many(&txn), Some(("compares in a transaction".into(), COMPARES_MAX)));
 
     assert_eq!(too_many(&nested(DEPTH_MAX)), None);
-    let depth = Some(("levels of nested transactions", DEPTH_MAX));
+    let depth = Some(("levels of nested transactions".into(), DEPTH_MAX));
     assert_eq!(too_many(&nested(DEPTH_MAX + 1)), depth);
     let outcome = Replica::default().apply(None, Command::Txn(nested(DEPTH_MAX + 1)));
     assert_eq!(outcome, Outcome::Refused("more than 32 levels of nested transactions".into()));

@@ -81,6 +81,9 @@ pub(super) fn rest() -> Vec<Route> {
         undo::apply: Keys, Write, "undo";
         txn::transact: Keys, Write;
         watch::watch: Keys, Read, Waits;
+        batch::batch: Keys, Mixed;
+        batch::open_session: User, Write;
+        history::compact: Operator, Admin, "compact";
 
         leases::list: ReadAll, Read;
         leases::grant: User, Write;
@@ -95,6 +98,7 @@ pub(super) fn rest() -> Vec<Route> {
         election::campaign: Keys, Write, Waits;
         election::resign: Keys, Write;
 
+        cluster::endpoints: User, Read;
         cluster::status: Monitor, Read;
         cluster::members: Monitor, Read;
         events::events: Monitor, Read;

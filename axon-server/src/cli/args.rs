@@ -6,7 +6,6 @@
 //! the settings file, secrets, certificates and the memory limit.
 
 pub mod access;
-mod import;
 mod memory;
 mod offline;
 mod settings;
@@ -15,7 +14,6 @@ mod syntax;
 mod table;
 mod values;
 
-pub use import::Import;
 pub use offline::{Recover, Restore};
 pub use settings::Settings;
 pub use values::LogFormat;
@@ -124,8 +122,6 @@ pub enum Command {
     Ca(Secret),
     /// Print an invitation.
     Invite(Invitation),
-    /// Copy the keys of an etcd cluster.
-    Import(Import),
 }
 
 /// Why there is no command to execute.
@@ -152,7 +148,6 @@ pub fn parse(
         "restore" => return Restore::from(flags, environment).map(Command::Restore),
         "recover" => return Recover::from(flags, environment).map(Command::Recover),
         "ca" => return ca(flags, environment),
-        "import-etcd" => return Import::from(flags, environment).map(Command::Import),
         _ => {}
     }
     let init = verb == "init";
@@ -218,7 +213,7 @@ fn parser() -> Parser {
         .max_term_width(100)
         .args_conflicts_with_subcommands(true)
         .subcommands([run, init, invite_parser(), ca])
-        .subcommands([Restore::parser(), Recover::parser(), Import::parser()])
+        .subcommands([Restore::parser(), Recover::parser()])
 }
 
 fn invite_parser() -> Parser {

@@ -1,7 +1,6 @@
 //! The parts of the `axon-server` program: its settings, its log, and its commands besides `run`.
 
 pub mod args;
-pub mod import;
 pub mod logging;
 pub mod offline;
 pub mod reload;

@@ -8,7 +8,7 @@ use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Author, Edit, NewToken, Permission, reason};
 use axon_core::limits::LEASE_LIMIT_MAX;
-use axon_core::{Error, KeyLease, KeyRange, LeaseId, Op, Store, Txn};
+use axon_core::{Error, KeyLease, KeyRange, LeaseId, Op, ReadConsistency, Txn};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -20,11 +20,15 @@ impl Call {
     /// [revoke](Self::authorize_revoke) it. Its id is no secret.
     pub(crate) async fn authorize_lease(&self, lease: LeaseId) -> Result<(), Problem> {
         // The local read spares the owner a round trip to the leader.
-        if self.caller.name().is_none() || self.owns(&self.local, lease).await == Ok(true) {
+        if self.caller.name().is_none()
+            || self.owns(ReadConsistency::Local, lease).await == Ok(true)
+        {
             return Ok(());
         }
         Box::pin(async {
-            if self.owns(&self.store, lease).await? || self.authorize_attached(lease).await? {
+            if self.owns(ReadConsistency::Linearizable, lease).await?
+                || self.authorize_attached(lease).await?
+            {
                 return Ok(());
             }
             self.authorize_write(KeyRange::all()).await
@@ -37,7 +41,7 @@ impl Call {
     pub(crate) async fn authorize_revoke(&self, lease: LeaseId) -> Result<(), Problem> {
         if self.caller.name().is_none()
             || self.authorize_attached(lease).await?
-            || self.owns(&self.store, lease).await?
+            || self.owns(ReadConsistency::Linearizable, lease).await?
         {
             return Ok(());
         }
@@ -56,8 +60,8 @@ impl Call {
         Ok(has_keys)
     }
 
-    async fn owns(&self, store: &Store, lease: LeaseId) -> Result<bool, Error> {
-        let owner = store.snapshot().await?.lease_owner(lease)?;
+    async fn owns(&self, consistency: ReadConsistency, lease: LeaseId) -> Result<bool, Error> {
+        let owner = self.cluster.snapshot(consistency).await?.lease_owner(lease)?;
         Ok(owner.is_some_and(|owner| self.caller.is(&owner)))
     }
 
@@ -71,19 +75,29 @@ impl Call {
         self.authorize(&needed).await
     }
 
-    /// Checks the leases of a transaction, whichever branches are chosen, and reserves memory for the values that it
-    /// may return and `more_bytes`.
-    pub(crate) async fn prepare_txn(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
+    /// Like [`authorize_lease`](Self::authorize_lease). For whoever may use every lease, one that does not exist matters only
+    /// once the put is applied.
+    pub(crate) async fn authorize_lease_of_put(&self, lease: LeaseId) -> Result<(), Problem> {
+        if self.caller.check(&self.cluster, &[Permission::Write(KeyRange::all())]).is_ok() {
+            return Ok(());
+        }
+        self.authorize_lease(lease).await
+    }
+
+    /// Checks the leases of a transaction, whichever branches are chosen. Returns the bytes of the values that it may
+    /// return.
+    pub(crate) async fn authorize_leases(&self, txn: &Txn) -> Result<usize, Problem> {
         let mut leases = BTreeSet::new();
         let values = collect_leases(txn, &mut leases);
-        // For whoever may use every lease, one that does not exist matters only if its branch is chosen.
-        let everything = [Permission::Write(KeyRange::all())];
-        if !leases.is_empty() && self.caller.check(&self.cluster, &everything).is_err() {
-            for lease in leases {
-                self.authorize_lease(lease).await?;
-            }
+        for lease in leases {
+            self.authorize_lease_of_put(lease).await?;
         }
-        match values.saturating_mul(self.options.limits.value_bytes_max) + more_bytes {
+        Ok(values.saturating_mul(self.options.limits.value_bytes_max))
+    }
+
+    /// Checks the leases of a transaction, and reserves memory for the values that it may return and `more_bytes`.
+    pub(crate) async fn prepare_txn(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
+        match self.authorize_leases(txn).await? + more_bytes {
             0 => Ok(()),
             bytes => self.reserve(bytes).await,
         }
@@ -130,7 +144,7 @@ impl Call {
         password: String,
     ) -> Result<wire::access::NewToken, Problem> {
         // A user who was just created on another node can sign in here.
-        self.store.snapshot().await?;
+        self.latest_snapshot().await?;
         let known = self.cluster.access()?.users.get(&user).map(|user| user.password.clone());
         // An unknown name is not logged: it may be a password.
         let name = known.is_some().then_some(&*user);

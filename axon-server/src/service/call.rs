@@ -12,6 +12,7 @@ use crate::wire::usage::Load;
 use axon_core::access::Permission;
 use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::{Error, KeyRange, Reservation, Store, WatchBudget};
+use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -70,6 +71,8 @@ pub(super) struct Notes {
     pub(super) received_bytes: u64,
     /// Whether it is counted. A stream is counted when it opens, and its bytes as they pass.
     pub(super) is_recorded: bool,
+    /// Whether its calls are counted in its place.
+    pub(super) has_calls: bool,
 }
 
 impl Deref for Call {
@@ -102,26 +105,27 @@ impl Call {
         self.notes.lock()
     }
 
-    /// Brings the replica's users and permissions up to date, if they are too old for this request.
+    /// Brings the replica's users and permissions up to date, if they are too old for a request of `class`.
     ///
     /// A write fails if that is impossible. A read proceeds with the permissions that the replica knows.
-    pub(crate) async fn catch_up(&self) -> Result<(), Problem> {
-        if !self.must_catch_up() {
+    pub(crate) async fn catch_up(&self, class: Class) -> Result<(), Problem> {
+        let class = if class == Class::Mixed { Class::Read } else { class };
+        if !self.must_catch_up(class) {
             return Ok(());
         }
-        let caught_up = Box::pin(self.store.snapshot()).await;
+        let caught_up = Box::pin(self.latest_snapshot()).await;
         self.recheck()?;
         match caught_up {
-            Err(error) if self.route.class != Class::Read => Err(error.into()),
+            Err(error) if class != Class::Read => Err(error.into()),
             _ => Ok(()),
         }
     }
 
     /// A partitioned replica serves local reads without trying to catch up, unless it has never been current since it
     /// started.
-    fn must_catch_up(&self) -> bool {
+    fn must_catch_up(&self, class: Class) -> bool {
         let was_current = self.was_current.load(Ordering::Relaxed);
-        match (self.route.class, &self.caller) {
+        match (class, &self.caller) {
             (Class::Admin, Caller::User(_)) => return true,
             (_, Caller::Owner(..)) => return false,
             (Class::Read, _) if was_current => return false,
@@ -145,7 +149,7 @@ impl Call {
         if self.caller.check(&self.cluster, needed).is_ok() {
             return Ok(());
         }
-        let _ = Box::pin(self.store.snapshot()).await;
+        let _ = Box::pin(self.latest_snapshot()).await;
         self.caller.check(&self.cluster, needed).map_err(|problem| self.refuse(problem))
     }
 
@@ -330,6 +334,27 @@ impl Call {
         }
     }
 
+    /// Lets the calls of a batch be counted, instead of the request that carries them.
+    pub(crate) fn begin_calls(&self) {
+        self.notes().has_calls = true;
+    }
+
+    /// Counts one call of a batch as a request. `needed` is its first permission.
+    pub(crate) fn count_call(
+        &self,
+        class: Class,
+        needed: Option<&Permission>,
+        (status, elapsed): (StatusCode, Duration),
+        (received_bytes, sent_bytes): (u64, u64),
+    ) {
+        let prefix = match needed {
+            Some(Permission::Read(keys) | Permission::Write(keys)) => Some(first_segment(keys)),
+            _ => None,
+        };
+        self.usage.add(self, prefix, Load::of_request(status.as_u16(), received_bytes, sent_bytes));
+        self.metrics.observe_keys(class, status, elapsed);
+    }
+
     /// Reads `body`, which may have `limit` bytes.
     pub(crate) async fn receive(
         &self,
@@ -355,6 +380,13 @@ impl Call {
         let waited = Box::pin(timeout(self.turn_timeout(), permit.acquire(bytes))).await;
         self.notes().reserved = Some(permit);
         waited.map_err(|_| too_many_responses())
+    }
+
+    /// Returns a permit for `bytes` of a response that has several parts, and waits for it like [`reserve`](Self::reserve).
+    pub(crate) async fn reserve_part(&self, bytes: usize) -> Result<Permit, Problem> {
+        let mut permit = self.response_permit();
+        let waited = Box::pin(timeout(self.turn_timeout(), permit.acquire(bytes))).await;
+        waited.map(|()| permit).map_err(|_| too_many_responses())
     }
 
     /// Reserves `bytes` for a response that is built already, unless it would have to wait. Returns whether it may be sent.

@@ -9,7 +9,8 @@ use crate::auth::guard::{Hosts, add_security_headers};
 use crate::net::{Connection, RequestBody, map_data};
 use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Load;
-use axon_core::Trace;
+use axon_core::wire::CLUSTER_ID;
+use axon_core::{ClusterId, Trace};
 use axum::body::{Body, HttpBody};
 use axum::http::header::{CONNECTION, CONTENT_TYPE, ORIGIN};
 use axum::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
@@ -154,11 +155,14 @@ impl Exchange {
 
     async fn serve(&mut self, request: Request<RequestBody>) -> Result<Response<Body>, Problem> {
         let route = self.call.route;
+        if let Some(expected) = request.headers().get(CLUSTER_ID) {
+            check_cluster(&self.call, expected)?;
+        }
         if route.access != Access::Public {
             if self.call.caller.is_stranger() {
                 self.call = Box::pin(identify_again(&self.call, &request)).await?;
             } else {
-                self.call.catch_up().await?;
+                self.call.catch_up(route.class).await?;
             }
             self.call.authorize(&route.access.needed()).await?;
         }
@@ -199,7 +203,7 @@ impl Exchange {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         tracing::trace!(target: "axon_steps", "response ready");
-        let is_stream = bytes == 0;
+        let is_stream = bytes == 0 && !call.notes().has_calls;
         let charge = move |data: bytes::Bytes| {
             if is_stream {
                 // A download ends with its permission. Other streams say why: see `Call::guard`.
@@ -238,10 +242,11 @@ impl Drop for Exchange {
 
         let (mut notes, status) = (call.notes(), status.as_u16());
         notes.is_recorded = true;
-        let errors = u64::from(status >= 400 && status != 404);
         let received_bytes = notes.received_bytes;
-        let load = Load { requests: 1, errors, received_bytes, sent_bytes };
-        call.usage.add(call, notes.prefix.as_deref(), load);
+        if !notes.has_calls {
+            let load = Load::of_request(status, received_bytes, sent_bytes);
+            call.usage.add(call, notes.prefix.as_deref(), load);
+        }
 
         // What a stranger did not achieve is a refusal, or nothing.
         let counts = !notes.is_refused && (status < 400 || !call.caller.is_stranger());
@@ -276,12 +281,25 @@ impl Drop for Exchange {
     }
 }
 
+/// Rejects a request for another cluster. That comes first: its token would be unknown here as well.
+fn check_cluster(call: &Call, expected: &HeaderValue) -> Result<(), Problem> {
+    let expected = expected.to_str().unwrap_or_default().parse::<ClusterId>();
+    let expected = expected.map_err(Problem::bad_request)?;
+    if call.origin().cluster_id == expected || call.cluster.status()?.cluster_id == expected {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Code::OtherCluster,
+        format!("this node is not a member of cluster {expected}"),
+    ))
+}
+
 /// Identifies a stranger once more, after the replica has caught up: its token may be new, or the replica may be.
 async fn identify_again(call: &Call, request: &Request<RequestBody>) -> Result<Arc<Call>, Problem> {
     let caller = match call.authenticator.identify(request) {
         Err(problem) if problem.message() == MISSING => Err(problem),
         _ => {
-            let caught_up = call.store.snapshot().await;
+            let caught_up = call.latest_snapshot().await;
             let caller = call.authenticator.identify(request);
             caller.and_then(|caller| Ok(caught_up.map(|_| caller)?))
         }

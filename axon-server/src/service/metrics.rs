@@ -97,9 +97,15 @@ impl Metrics {
         let labels =
             [if is_known { method.as_str() } else { "other" }, &route.label, status.as_str()];
         self.durations.with_label_values(&labels).observe(elapsed.as_secs_f64());
+        if !route.waits && matches!(route.access, Access::Keys | Access::ReadAll) {
+            self.observe_keys(route.class, status, elapsed);
+        }
+    }
+
+    /// Counts a request for keys, or a call of a batch, in the [`Counters`].
+    pub(super) fn observe_keys(&self, class: Class, status: StatusCode, elapsed: Duration) {
         let [reads, writes, errors] = &self.of_keys;
-        let of_keys = match route.class {
-            _ if route.waits || !matches!(route.access, Access::Keys | Access::ReadAll) => return,
+        let of_keys = match class {
             Class::Read | Class::Write if status.is_server_error() => errors,
             Class::Read => reads,
             Class::Write if status.is_success() => writes,

@@ -9,7 +9,9 @@ use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
 use crate::net::{Budget, Connections, Throttle};
-use axon_core::{Cluster, ClusterId, Error, NodeId, ReadConsistency, Revision, Snapshot, Store};
+use axon_core::{
+    Cluster, ClusterId, Error, LocalSnapshot, NodeId, ReadConsistency, Revision, Store,
+};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -130,14 +132,24 @@ impl Node {
         self.cluster.readiness()
     }
 
-    /// Like [`Store::scan`], for a step of a range after its first one. With more such steps than cores, they would end no
+    /// Like [`Cluster::scan`], for a step of a range after its first one. With more such steps than cores, they would end no
     /// sooner, but each write would wait for the CPU.
     pub(crate) async fn continue_scan<T: Send + 'static>(
         &self,
         step: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         let _turn = self.range_threads.acquire().await;
-        self.local.scan(step).await
+        self.cluster.scan(step).await
+    }
+
+    /// Returns a snapshot of what this node has applied.
+    pub(crate) async fn local_snapshot(&self) -> Result<LocalSnapshot, Error> {
+        self.cluster.snapshot(ReadConsistency::Local).await
+    }
+
+    /// Returns a snapshot that has every acknowledged write.
+    pub(crate) async fn latest_snapshot(&self) -> Result<LocalSnapshot, Error> {
+        self.cluster.snapshot(ReadConsistency::Linearizable).await
     }
 
     /// Records that a response reports `revision`. A follower answers a write before it has applied it.
@@ -147,14 +159,15 @@ impl Node {
 
     /// Returns a local snapshot that has every revision that was [reported](Self::report), unless the replica does not get
     /// there in time: it may be cut off.
-    pub(crate) async fn reported_snapshot(&self) -> Result<Snapshot, Error> {
+    pub(crate) async fn reported_snapshot(&self) -> Result<LocalSnapshot, Error> {
         let reported = Revision(self.reported.load(Ordering::Relaxed));
-        let snapshot = self.local.snapshot().await?;
+        let snapshot = self.local_snapshot().await?;
         if snapshot.revision() >= reported {
             return Ok(snapshot);
         }
-        let store = self.local.with_consistency(ReadConsistency::AtLeast(reported));
-        Ok(Box::pin(store.with_timeout(APPLY_TIMEOUT).snapshot()).await.unwrap_or(snapshot))
+        let later = self.cluster.snapshot(ReadConsistency::AtLeast(reported));
+        let later = Box::pin(tokio::time::timeout(APPLY_TIMEOUT, later)).await;
+        Ok(later.ok().and_then(Result::ok).unwrap_or(snapshot))
     }
 
     /// Returns the replica as it was a moment ago. Much cheaper than its status.

@@ -8,7 +8,7 @@ use super::Call;
 use crate::net::{Client, Turns};
 use crate::wire::problem::Problem;
 use axon_core::limits::OPERATIONS_MAX;
-use axon_core::{Error, KeyRange, Snapshot};
+use axon_core::{Error, KeyRange, LocalSnapshot};
 use std::ops::Bound;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -62,13 +62,13 @@ impl Call {
     }
 
     async fn are_small(&self, ranges: Vec<KeyRange>) -> Result<bool, Error> {
-        let snapshot = self.local.snapshot().await?;
-        self.store.scan(move || are_small(&snapshot, ranges)).await
+        let snapshot = self.local_snapshot().await?;
+        self.cluster.scan(move || are_small(&snapshot, ranges)).await
     }
 }
 
 /// Reports whether all `ranges` together are small. Blocks on the disk.
-fn are_small(snapshot: &Snapshot, ranges: Vec<KeyRange>) -> Result<bool, Error> {
+fn are_small(snapshot: &LocalSnapshot, ranges: Vec<KeyRange>) -> Result<bool, Error> {
     let (mut keys, mut bytes) = (0, 0);
     for mut rest in ranges {
         loop {

@@ -70,6 +70,8 @@ pub enum Class {
     Read,
     /// Changes keys or leases. A node that is behind catches up before it authorizes it.
     Write,
+    /// Carries reads and writes. Its handler treats each as a request of that class.
+    Mixed,
     /// Changes the cluster or its users, or copies all of it. A node always catches up before it authorizes it.
     Admin,
 }

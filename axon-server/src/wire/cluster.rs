@@ -99,6 +99,10 @@ pub struct Status {
     /// The free disk space; null if it is not monitored.
     #[schema(required = true)]
     pub disk: Option<Disk>,
+    /// When the certificate of the API expires, in Unix milliseconds; omitted if the node has none, or issues its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub certificate_expires: Option<u64>,
     /// What an operator should attend to.
     pub warnings: Vec<Warning>,
     /// The version of the server.
@@ -170,6 +174,10 @@ pub struct Peer {
     /// The round trip to it: the upper quartile of recent pings; null until it is measured.
     #[schema(required = true)]
     pub round_trip_ms: Option<f64>,
+    /// How far its wall clock was ahead of this node's at its last response; omitted until it is measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub clock_offset_ms: Option<i64>,
     /// Why it cannot be reached; null if it can. It may still be alive on an earlier connection.
     #[schema(required = true)]
     pub error: Option<String>,
@@ -218,7 +226,8 @@ impl From<status::Status> for Status {
             let status::PeerStatus { id, matched, lag, alive, last_contact, .. } = *peer;
             let (last_contact_ms, error) = (last_contact.map(millis), peer.error.clone());
             let round_trip_ms = peer.round_trip.map(|time| time.as_micros() as f64 / 1e3);
-            Peer { id, matched, lag, alive, last_contact_ms, round_trip_ms, error }
+            let clock_offset_ms = peer.clock_offset_millis;
+            Peer { id, matched, lag, alive, last_contact_ms, round_trip_ms, clock_offset_ms, error }
         };
         let warning =
             |status::Warning { kind, text, .. }| Warning { kind: kind.as_str().into(), text };
@@ -258,6 +267,7 @@ impl From<status::Status> for Status {
                 corruption: status.integrity.corruption,
             },
             disk: status.disk.map(disk),
+            certificate_expires: None,
             warnings: status.warnings.into_iter().map(warning).collect(),
             version: VERSION.into(),
         }

@@ -4,12 +4,12 @@
 //! is the three characters `%2F`, and `..` or `//` are part of the key. A `+` is a plus sign. Decoding never
 //! panics.
 
+pub use axon_core::wire::range::range;
+
 use crate::wire::problem::Problem;
 use axon_core::KeyRange;
-use bytes::Bytes;
 use percent_encoding::percent_decode;
 use std::borrow::Cow;
-use std::ops::Bound;
 
 /// Decodes the key in `path`, the part of the request path after `/kv/`, into bytes.
 ///
@@ -59,39 +59,11 @@ pub(crate) fn places(name: &[u8]) -> KeyRange {
     KeyRange::prefix([name, b"/"].concat())
 }
 
-/// Returns the range of keys that begin with `prefix`, or of those from `start` to before `end`. A missing or
-/// empty bound is no limit.
-///
-/// # Errors
-/// The parameter at fault and a description, if they do not form a range.
-pub fn range(
-    prefix: Option<Bytes>,
-    start: Option<Bytes>,
-    end: Option<Bytes>,
-) -> Result<KeyRange, (&'static str, &'static str)> {
-    let given = |text: Option<Bytes>| text.filter(|text| !text.is_empty());
-    let (start, end) = (given(start), given(end));
-    if prefix.is_some() && (start.is_some() || end.is_some()) {
-        return Err(("prefix", "`prefix` cannot be combined with `start` and `end`"));
-    }
-    if let Some(prefix) = given(prefix) {
-        return Ok(KeyRange::prefix(prefix));
-    }
-    if let (Some(start), Some(end)) = (&start, &end)
-        && start >= end
-    {
-        return Err(("end", "`end` must be greater than `start`"));
-    }
-    Ok(KeyRange {
-        start: start.map_or(Bound::Unbounded, Bound::Included),
-        end: end.map_or(Bound::Unbounded, Bound::Excluded),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use bytes::Bytes;
     use proptest::prelude::*;
 
     #[test]

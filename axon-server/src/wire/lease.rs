@@ -1,8 +1,10 @@
 //! The types of leases, locks and elections. Times are in whole seconds.
 
+pub use axon_core::wire::lease::{Key, Lease, Leases};
+
 use super::parse_object;
 use super::text::{Encoding, Text, decode};
-use axon_core::{KeyValue, LeaseId, LeaseStatus, Revision};
+use axon_core::{KeyValue, LeaseId, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -48,59 +50,6 @@ pub struct Granted {
     pub id: String,
     /// The TTL in seconds.
     pub ttl: u64,
-}
-
-/// A lease.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Lease<'a> {
-    /// The id, in hexadecimal digits.
-    id: String,
-    /// The TTL in seconds.
-    ttl: u64,
-    /// The remaining TTL in seconds.
-    remaining: u64,
-    /// Its keys, or the first of them.
-    keys: Vec<Key<'a>>,
-    /// Whether there are more keys.
-    more: bool,
-}
-
-/// A key of a lease.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = LeasedKey)]
-pub struct Key<'a> {
-    /// The key.
-    #[schema(value_type = String)]
-    key: Text<'a>,
-    /// The encoding of `key` if it is not text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    key_encoding: Option<Encoding>,
-}
-
-impl<'a> Lease<'a> {
-    /// Converts a lease with the first `keys_max` of `keys`.
-    #[must_use]
-    pub fn new(status: &LeaseStatus, keys: &'a [Bytes], keys_max: usize) -> Self {
-        let shown = keys.iter().take(keys_max).map(|key| Text::new(key));
-        Self {
-            id: status.id.to_string(),
-            ttl: status.ttl.as_secs(),
-            remaining: status.remaining.as_secs(),
-            keys: shown.map(|key| Key { key, key_encoding: key.encoding() }).collect(),
-            more: keys.len() > keys_max,
-        }
-    }
-}
-
-/// The response to `GET /v1/leases`: a page.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Leases<'a> {
-    /// The leases in order of their ids, each with its first keys.
-    pub leases: Vec<Lease<'a>>,
-    /// The value of `after` for the next page; null on the last page.
-    #[schema(required = true)]
-    pub next: Option<String>,
 }
 
 /// The response to a keepalive.
@@ -225,7 +174,7 @@ impl<'a> Place<'a> {
     #[must_use]
     pub fn of_election(key_value: &'a KeyValue) -> Self {
         let value = Text::new(&key_value.value);
-        Self { value: Some(value), encoding: value.encoding(), ..Self::of_lock(key_value) }
+        Self { encoding: value.encoding(), value: Some(value), ..Self::of_lock(key_value) }
     }
 }
 

@@ -2,10 +2,9 @@
 //!
 //! The names and the order of the fields are part of the API; `tests/fixtures` has the documented form of
 //! each type. Types borrow their data, so that a response is encoded once, into the buffer that is sent.
-//! [`simple`] has the types of `/kv`; [`kv`], [`txn`], [`undo`] and [`watch`] those of keys under `/v1`; [`lease`]
-//! those of leases, locks and elections; [`access`], [`cluster`], [`events`], [`usage`] and [`counters`] the others.
-//! [`problem`] has the errors. [`text`] represents
-//! bytes in JSON.
+//! The types of keys are in [`axon_core::wire`], which the client shares. [`simple`] has those of `/kv`; [`lease`] those
+//! of leases, locks and elections; [`access`], [`cluster`], [`events`], [`usage`] and [`counters`] the others. [`problem`]
+//! has the errors.
 
 pub mod access;
 mod address;
@@ -14,17 +13,14 @@ pub mod counters;
 pub mod events;
 pub mod join;
 pub mod key;
-pub mod kv;
 pub mod lease;
 pub mod problem;
 pub mod simple;
-pub mod text;
-pub mod txn;
-pub mod undo;
 pub mod usage;
-pub mod watch;
 
 pub use address::{Advertise, HostPort};
+pub use axon_core::wire::problem::{NOT_APPLIED, ProblemDocument};
+pub use axon_core::wire::{batch, kv, text, txn, undo, watch};
 pub use cluster::{
     Check, EtcdHealth, Health, Members, Peer, Quorum, Status, TransferRequest, Version, cluster_id,
 };
@@ -37,8 +33,6 @@ pub use simple::{Pair, PutRequest, Success};
 use bytes::Bytes;
 use problem::{Code, Problem};
 use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
-use utoipa::ToSchema;
 
 /// The version that this server reports.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -72,9 +66,8 @@ pub(crate) fn parse_object<'a, T: Deserialize<'a>>(
     parsed.map_err(|reason| format!("the body must be {expected}: {reason}"))
 }
 
-/// Rejects a JSON document with more values than any request has: parsed, each takes a hundred times its size.
-pub(crate) fn check_complexity(document: &[u8]) -> Result<(), Problem> {
-    const VALUES_MAX: usize = 20_000;
+/// Counts the values in a JSON document: parsed, each takes a hundred times its size.
+pub(crate) fn count_values(document: &[u8]) -> usize {
     let (mut values, mut is_text, mut is_escaped) = (0, false, false);
     for byte in document {
         match byte {
@@ -85,37 +78,18 @@ pub(crate) fn check_complexity(document: &[u8]) -> Result<(), Problem> {
             _ => {}
         }
     }
-    if values <= VALUES_MAX {
+    values
+}
+
+/// Rejects a JSON document with more values than any request has.
+pub(crate) fn check_complexity(document: &[u8]) -> Result<(), Problem> {
+    const VALUES_MAX: usize = 20_000;
+    if count_values(document) <= VALUES_MAX {
         return Ok(());
     }
     let what = "JSON values in a request";
     let problem = Problem::new(Code::TooLarge, format!("more than {VALUES_MAX} {what}"));
     Err(problem.detail("what", what).detail("limit", VALUES_MAX))
-}
-
-/// The `outcome` of a request that changed nothing.
-pub const NOT_APPLIED: &str = "not_applied";
-
-/// An error (RFC 9457, with additional members).
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[schema(as = Problem)]
-pub struct ProblemDocument<'a> {
-    /// Always `about:blank`; programs should use `code`.
-    pub r#type: Cow<'a, str>,
-    /// The meaning of `code` in words.
-    pub title: Cow<'a, str>,
-    /// The HTTP status code.
-    pub status: u16,
-    /// A description of the error.
-    pub error: Cow<'a, str>,
-    /// The kind of error.
-    pub code: Cow<'a, str>,
-    /// Whether the same request may succeed later.
-    pub retryable: bool,
-    /// Whether a write may have happened: `not_applied` or `unknown`.
-    pub outcome: Cow<'a, str>,
-    /// Further information, depending on `code`.
-    pub details: Cow<'a, serde_json::Map<String, serde_json::Value>>,
 }
 
 #[cfg(test)]

@@ -96,6 +96,8 @@ codes! {
     TooLarge = PAYLOAD_TOO_LARGE, "too_large", "Too large";
     /// The media type of the body is not supported.
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", "Unsupported media type";
+    /// The node is not a member of the cluster in `X-Axon-Cluster-Id`.
+    OtherCluster = MISDIRECTED_REQUEST, "other_cluster", "Other cluster";
     /// The idempotency key was used for another request.
     IdempotencyMismatch = UNPROCESSABLE_ENTITY, "idempotency_mismatch", "Idempotency mismatch";
     /// Too many requests are in flight.
@@ -249,12 +251,17 @@ impl Problem {
     /// Encodes the JSON document.
     #[must_use]
     pub fn document(&self) -> Bytes {
+        wire::encode(&self.to_document())
+    }
+
+    /// Returns the JSON document.
+    pub(crate) fn to_document(&self) -> wire::ProblemDocument<'static> {
         let Fields { code, error, retryable, outcome, details, .. } = self.0.as_ref();
-        wire::encode(&wire::ProblemDocument {
+        wire::ProblemDocument {
             r#type: "about:blank".into(),
             title: code.title().into(),
             status: code.status().as_u16(),
-            error: error.as_ref().into(),
+            error: error.clone(),
             code: code.as_str().into(),
             retryable: *retryable,
             outcome: match outcome {
@@ -262,8 +269,8 @@ impl Problem {
                 ErrorOutcome::Unknown => "unknown",
             }
             .into(),
-            details: Cow::Borrowed(details),
-        })
+            details: Cow::Owned(details.clone()),
+        }
     }
 
     /// Encodes a complete response that closes the connection, for places without an HTTP library.
@@ -313,7 +320,7 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let (code, details) = describe! { &error;
             NoLeader => NoLeader;
-            NoQuorum => NoQuorum alive needed;
+            NoQuorum => NoQuorum alive needed voters;
             Timeout => Timeout;
             TooLarge => TooLarge what limit got;
             TooMany => TooLarge what limit;
@@ -322,12 +329,12 @@ impl From<Error> for Problem {
             PartlyApplied => PartlyApplied revision;
             RangeTooLarge => TooLarge what limit;
             FutureRevision => FutureRevision requested newest;
-            BadCursor => BadCursor;
+            BadCursor => BadCursor reason;
             DuplicateKey => DuplicateKey;
             IdempotencyMismatch => IdempotencyMismatch;
             UpgradeNeeded => UpgradeNeeded member;
             EmptyKey => BadRequest;
-            Refused => BadRequest;
+            Refused => BadRequest reason;
             InvalidTtl => BadRequest;
             KeyNotFound => NotFound;
             LeaseNotFound => LeaseNotFound;
@@ -342,7 +349,7 @@ impl From<Error> for Problem {
             Halted => Halted;
             Removed => Removed id;
             ShutDown => NotReady;
-            NotReady => NotReady;
+            NotReady => NotReady reason;
             UnknownMember => NotFound member;
             WouldLoseQuorum => Conflict alive needed voters;
             Conflict => Conflict;
@@ -398,7 +405,21 @@ mod tests {
     fn check(cases: impl IntoIterator<Item = (Error, Expected)>) {
         for (error, (status, code, retryable, outcome)) in cases {
             let sentence = error.to_string();
-            let problem = Problem::from(error);
+            let problem = Problem::from(error.clone());
+            let back = problem.to_document().into_error();
+            assert_eq!(back.outcome(), error.outcome(), "{sentence}");
+            let is_for_client = !matches!(
+                code,
+                "internal"
+                    | "halted"
+                    | "removed"
+                    | "conflict"
+                    | "held"
+                    | "not_held"
+                    | "partly_applied"
+                    | "result_lost"
+            );
+            assert!(back == error || !is_for_client || error == Error::ShutDown, "{back:?}");
             let document = parsed(&problem);
             assert_eq!(document["status"], status, "{sentence}");
             assert_eq!(document["code"], code, "{sentence}");
@@ -453,8 +474,8 @@ mod tests {
         let rejected = |status, code| (status, code, false, "not_applied");
         let (requested, oldest, newest) = (Revision(7), Revision(8), Revision(6));
         check([
-            (Error::TooLarge { what: "key", limit: 1, got: 2 }, rejected(413, "too_large")),
-            (Error::TooMany { what: "operations", limit: 1 }, rejected(413, "too_large")),
+            (Error::TooLarge { what: "key".into(), limit: 1, got: 2 }, rejected(413, "too_large")),
+            (Error::TooMany { what: "operations".into(), limit: 1 }, rejected(413, "too_large")),
             (Error::EmptyKey, rejected(400, "bad_request")),
             (Error::Refused { reason: reason.clone() }, rejected(400, "bad_request")),
             (Error::Compacted { requested, oldest }, rejected(410, "compacted")),

@@ -1,11 +1,11 @@
 //! The load on a node, by consumer.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 use utoipa::ToSchema;
 
 /// The response to `GET /v1/usage`. Each list has the heaviest 100, heaviest first.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Usage {
     /// The time that it covers, in seconds.
     pub seconds: u64,
@@ -18,7 +18,7 @@ pub struct Usage {
 }
 
 /// A user, an address or a prefix with its requests.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Consumer {
     /// Its name. Bytes of a prefix that are not printable ASCII are escaped.
     pub name: String,
@@ -28,9 +28,9 @@ pub struct Consumer {
 }
 
 /// Requests and their bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Load {
-    /// Requests that were answered or cancelled.
+    /// Requests that were answered or cancelled. Each call of a batch counts as one.
     pub requests: u64,
     /// Those with a status of 400 or more, except 404.
     pub errors: u64,
@@ -41,6 +41,12 @@ pub struct Load {
 }
 
 impl Load {
+    /// Returns the load of one request that was answered with `status`.
+    pub(crate) fn of_request(status: u16, received_bytes: u64, sent_bytes: u64) -> Self {
+        let errors = u64::from(status >= 400 && status != 404);
+        Self { requests: 1, errors, received_bytes, sent_bytes }
+    }
+
     /// Returns how heavy it is: a request weighs as much as 1 KiB.
     pub(crate) fn weight(&self) -> u64 {
         (self.requests << 10) + self.received_bytes + self.sent_bytes

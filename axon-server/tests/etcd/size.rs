@@ -235,7 +235,7 @@ async fn a_large_range_is_compared_and_deleted_under_one_revision() {
         }
         let after = store.snapshot().await.unwrap();
         assert_eq!(
-            (after.count(&KeyRange::all()), after.revision()),
+            (after.range(KeyRange::all()).count().await.map(|it| it.count), after.revision()),
             (Ok(0), before.next()),
             "{api}"
         );

@@ -19,7 +19,8 @@ async fn a_history_lists_versions_and_deletions_newest_first() {
         json!({"key":"a/k","value":"/w==","encoding":"base64","create_revision":2,"mod_revision":3,"version":2}),
         json!({"key":"a/k","value":"1","create_revision":2,"mod_revision":2,"version":1}),
     ];
-    let stored = server.cluster.store().snapshot().await.unwrap().history("a/k", None, 4).unwrap();
+    let stored =
+        server.cluster.store().snapshot().await.unwrap().history("a/k", None, 4).await.unwrap();
     for (version, stored) in versions.iter_mut().zip(stored) {
         let time = stored.time.unwrap().duration_since(std::time::UNIX_EPOCH).unwrap();
         version["time"] = json!(time.as_millis() as u64);

@@ -45,6 +45,19 @@ pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
 }
 
+/// Checks that the file at `path` in the repository contains `text`. With `UPDATE` set, writes the file instead.
+#[track_caller]
+pub fn assert_current(path: &str, text: &str) {
+    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path);
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(&file, text).expect("the repository is writable");
+    }
+    assert!(
+        std::fs::read_to_string(file).is_ok_and(|found| found == text),
+        "{path} is stale; regenerate it with: UPDATE=1 cargo test --workspace the_reference_of"
+    );
+}
+
 /// A struct expression for a `#[non_exhaustive]` type. Fields that are not named are those of `..base`, or the defaults.
 #[macro_export]
 macro_rules! fill {

@@ -6,66 +6,18 @@
 //! A range is unchanged if none of its keys is newer than the snapshot, and it has as many keys as before. That
 //! finds inserts, updates and deletes, and needs no history.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_len};
-use crate::error::Error;
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand};
+use crate::error::check_len;
 use crate::machine::kv::{self, Current};
 use crate::machine::{Context, ReadRows};
 use crate::storage::Result;
-use crate::txn::{Op, READ_KEYS_MAX, Txn};
-use crate::types::{KeyRange, Limits, Revision};
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use crate::txn::{Commit, Read, Txn};
+use crate::types::{Limits, Revision};
 
 /// The longest [`Commit::memo`].
 pub const MEMO_BYTES_MAX: usize = 8 << 10;
 
-/// Applies `writes` under one revision, unless something in `reads` has changed since `revision`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Commit {
-    /// The revision of the snapshot that was read.
-    pub revision: Revision,
-    /// What was read.
-    pub reads: Vec<Read>,
-    /// The writes, each of another key.
-    pub writes: Vec<Op>,
-    /// Stored with the idempotency key: the result that a repeated call returns.
-    pub memo: Bytes,
-}
-
-/// A read of a transaction.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Read {
-    /// One key.
-    Key {
-        /// The key.
-        key: Bytes,
-        /// Whether it existed.
-        existed: bool,
-    },
-    /// All keys of a range.
-    Range {
-        /// The range.
-        range: KeyRange,
-        /// How many keys it had.
-        keys: u64,
-    },
-}
-
 impl Read {
-    /// Counts the keys that its validation visits.
-    pub fn cost(&self) -> u64 {
-        match self {
-            Self::Key { .. } => 1,
-            Self::Range { keys, .. } => (*keys).max(1),
-        }
-    }
-
-    /// Checks the total [`cost`](Self::cost) of the reads of a transaction.
-    pub(crate) fn check_cost(cost: u64) -> Checked {
-        let error = Error::TooMany { what: "keys read by a transaction", limit: READ_KEYS_MAX };
-        if cost > READ_KEYS_MAX { Err(error) } else { Ok(()) }
-    }
-
     fn is_unchanged<R: ReadRows>(&self, context: &Context<'_, R>, since: Revision) -> Result<bool> {
         let is_old = |current: Current| current.version.mod_revision <= since;
         match self {

@@ -2,7 +2,7 @@
 //!
 //! A command's file has its arguments, its limits, what it does to the state and its outcome. To add
 //! a command: write its file, append it to the table of [`Command`]s and its outcome to the table of
-//! [`Outcome`]s, and call it from `store/`.
+//! [`Outcome`]s, and call it from `local/`.
 //!
 //! * Both tables are append-only, and a field is never removed: a command's position in its table
 //!   is in every log, an outcome's number in stored rows and in messages between replicas.
@@ -27,6 +27,7 @@ mod grant_lease;
 mod hashes;
 pub mod idempotency;
 mod idempotent;
+mod open_client_session;
 mod open_session;
 mod outcome;
 pub mod packed;
@@ -40,7 +41,7 @@ pub use allocate_node::AllocateNode;
 pub use authored::Authored;
 pub use bootstrap::Bootstrap;
 pub use checkpoint_leases::CheckpointLeases;
-pub use commit::{Commit, MEMO_BYTES_MAX, Read};
+pub use commit::MEMO_BYTES_MAX;
 pub use compact::Compact;
 pub use delete::{Delete, DeleteOutcome};
 pub use delete_range::{DeleteRange, DeleteRangeOutcome};
@@ -49,6 +50,7 @@ pub use expire_leases::ExpireLeases;
 pub use grant_lease::GrantLease;
 pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
 pub use idempotent::Idempotent;
+pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
 pub use outcome::CommandResult;
 pub use put::{Put, PutOutcome};
@@ -60,10 +62,10 @@ pub use sweep::{SWEEP_REVISIONS_MAX, Sweep, SweepOutcome};
 pub use txn::{OpOutcome, RangeTooLarge, TxnOutcome};
 
 use super::{Context, ReadRows};
-use crate::error::Error;
+use crate::error::{Error, check_len};
 use crate::runtime::codec;
 use crate::storage;
-use crate::txn::Txn;
+use crate::txn::{Commit, Txn};
 use crate::types::{LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +93,7 @@ commands! {
     EditAccess,
     Authored,
     Commit,
+    OpenClientSession,
 }
 
 outcomes! {
@@ -224,11 +227,6 @@ pub(crate) fn check_key_value(key: &[u8], value: &[u8], limits: &Limits) -> Chec
     check_len("value", value.len(), limits.value_bytes_max)
 }
 
-/// Checks the length of `what`.
-pub(crate) fn check_len(what: &'static str, got: usize, limit: usize) -> Checked {
-    if got > limit { Err(Error::TooLarge { what, limit, got }) } else { Ok(()) }
-}
-
 /// Checks the id of a lease.
 fn check_lease(lease: LeaseId) -> Checked {
     if lease.0 > 0 { Ok(()) } else { Err(refused("a lease id must not be 0")) }
@@ -343,7 +341,7 @@ mod tests {
         let get = Txn { then: vec![txn::Op::get("k")], ..Txn::default() };
         let leased = txn::Op::put_leased("k", "v", LeaseId(9));
         let leased = Txn { then: vec![leased], ..Txn::default() };
-        let reads = vec![Read::Key { key: "k".into(), existed: true }];
+        let reads = vec![crate::txn::Read::Key { key: "k".into(), existed: true }];
         let writes = vec![txn::Op::add("k", -1)];
         let commands: [Command; 21] = [
             OpenSession.into(),

@@ -3,22 +3,21 @@
 use super::hub::{Hub, NextAction, halted};
 use super::index::WatcherId;
 use super::read;
-use super::{WatchChange, WatchEvent};
 use crate::error::{Error, StorageError};
 use crate::mvcc::View;
 use crate::runtime;
 use crate::types::{KeyRange, KeyValue, Revision};
+use crate::watch::{
+    Interest, ProgressRequester, Reservation, WatchBudget, WatchChange, WatchEvent,
+};
 use futures_util::Stream;
-use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use futures_util::task::AtomicWaker;
 use std::collections::VecDeque;
-use std::fmt::Debug;
 use std::future::{poll_fn, ready};
 use std::ops::Bound;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::task::coop;
@@ -37,65 +36,10 @@ const SMALL_BYTES: usize = 64 << 10;
 /// What is reserved for a read whose size is not known yet.
 const READ_BYTES: usize = 4 << 20;
 
-/// Limits the memory of watchers that nobody polls: see [`Watch::budget`](crate::store::Watch::budget).
-pub trait WatchBudget: Debug + Send + Sync {
-    /// Waits until the budget has `bytes` for a watcher's next read. That is a few MiB, or one revision if that is larger.
-    ///
-    /// The returned function is called with the bytes that were read, which are no more. It is dropped when the watcher
-    /// is polled again after it has delivered them.
-    fn reserve(&self, bytes: usize) -> BoxFuture<'static, Reservation>;
-}
-
-/// A part of a [`WatchBudget`].
-pub type Reservation = Box<dyn FnMut(usize) + Send>;
-
-/// What a watcher subscribes to.
-#[derive(Debug, Clone)]
-pub struct Interest {
-    /// The keys.
-    pub range: KeyRange,
-    /// Whether changes carry the previous version as well.
-    pub with_previous: bool,
-    /// The longest time without an event: after that comes a [`WatchEvent::Progress`].
-    pub progress_interval: Duration,
-    /// What its reads wait for.
-    pub budget: Option<Arc<dyn WatchBudget>>,
-}
-
 /// The events of a watch; see [`Watcher`](crate::store::Watcher). Must be polled inside a runtime.
 pub struct Feed {
     events: BoxStream<'static, Result<WatchEvent, Error>>,
     progress: ProgressRequester,
-}
-
-/// Asks a watcher for [`WatchEvent::Progress`]. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct ProgressRequester(Arc<ProgressRequest>);
-
-#[derive(Debug, Default)]
-struct ProgressRequest {
-    pending: AtomicBool,
-    waker: AtomicWaker,
-}
-
-impl ProgressRequester {
-    /// Lets the watcher send [`WatchEvent::Progress`] once it has delivered all changes so far. Several requests
-    /// may get one event.
-    pub fn request(&self) {
-        self.0.pending.store(true, Ordering::SeqCst);
-        self.0.waker.wake();
-    }
-
-    /// Reports whether there is a request. If not, the next one wakes the task.
-    fn poll(&self, context: &mut Context<'_>) -> bool {
-        self.0.waker.register(context.waker());
-        self.0.pending.load(Ordering::SeqCst)
-    }
-
-    /// Takes the request, if there is one.
-    fn take(&self) -> bool {
-        self.0.pending.swap(false, Ordering::SeqCst)
-    }
 }
 
 impl Feed {

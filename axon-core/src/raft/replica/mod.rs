@@ -223,7 +223,7 @@ impl Replica {
         let encoded = codec::encode(command);
         let (limit, got) = (Limits::COMMAND_BYTES_MAX, encoded.len());
         if got > limit {
-            return Err(Error::TooLarge { what: "command", limit, got });
+            return Err(Error::TooLarge { what: "command".into(), limit, got });
         }
         let Some(trace) = Trace::current() else {
             return self.proposer.propose(encoded, timeout, None).await;

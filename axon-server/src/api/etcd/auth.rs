@@ -220,7 +220,7 @@ fn keys_and_kind(permission: &Permission) -> Option<((Bytes, Bytes), i32)> {
 
 /// Reads the users and roles, linearizably.
 async fn current(call: &Call) -> Result<Arc<Access>, Status> {
-    call.store.snapshot().await?;
+    call.latest_snapshot().await?;
     call.recheck()?;
     Ok(call.cluster.access()?)
 }

@@ -15,7 +15,7 @@ pub(crate) async fn list(
     request: MemberListRequest,
 ) -> Result<MembersResponse, Status> {
     if request.linearizable {
-        call.store.snapshot().await?;
+        call.latest_snapshot().await?;
     }
     members(&call).await
 }

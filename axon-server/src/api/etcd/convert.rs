@@ -31,7 +31,7 @@ pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
 
 /// Returns a header with the revision that this server has applied. It cannot fail, because it may follow a write.
 pub(super) async fn current_header(call: &Call) -> Option<ResponseHeader> {
-    let snapshot = call.local.snapshot().await;
+    let snapshot = call.local_snapshot().await;
     header(call, snapshot.map_or_else(|_| call.origin().revision, |snapshot| snapshot.revision()))
 }
 

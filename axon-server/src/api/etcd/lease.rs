@@ -8,7 +8,7 @@ use super::messages::{
 };
 use super::requests::Requests;
 use super::status::Status;
-use crate::service::Call;
+use crate::service::{Call, Class};
 use crate::wire::problem;
 use axon_core::access::Permission;
 use axon_core::limits::{LEASE_LIMIT_MAX, PAGE_BYTES_MAX};
@@ -60,7 +60,7 @@ pub(crate) fn keep_alive(
             ids.push(LeaseId(id.cast_unsigned()));
         }
         // The replica may have fallen behind since the stream was opened.
-        call.catch_up().await?;
+        call.catch_up(Class::Write).await?;
         for id in &ids {
             match call.authorize_lease(*id).await {
                 // Its response says so.

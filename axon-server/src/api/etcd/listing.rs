@@ -5,7 +5,7 @@
 
 use super::convert;
 use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
-use axon_core::{Error, KeyRange, Snapshot};
+use axon_core::{Error, KeyRange, LocalSnapshot};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -26,13 +26,13 @@ pub(super) fn memory(key_value: &KeyValue) -> usize {
 /// The store as a read sees it.
 #[derive(Clone)]
 pub(super) struct Source {
-    pub(super) snapshot: Snapshot,
+    pub(super) snapshot: LocalSnapshot,
     /// In the middle of a transaction: the keys that it has changed so far, and the store after it.
-    pub(super) changed: Option<(Vec<KeyRange>, Snapshot)>,
+    pub(super) changed: Option<(Vec<KeyRange>, LocalSnapshot)>,
 }
 
-impl From<Snapshot> for Source {
-    fn from(snapshot: Snapshot) -> Self {
+impl From<LocalSnapshot> for Source {
+    fn from(snapshot: LocalSnapshot) -> Self {
         Self { snapshot, changed: None }
     }
 }
@@ -45,7 +45,7 @@ impl Source {
         reverse: bool,
         items_max: usize,
     ) -> Result<Option<Vec<KeyValue>>, Error> {
-        let read = if reverse { Snapshot::page_back } else { Snapshot::page };
+        let read = if reverse { LocalSnapshot::page_back } else { LocalSnapshot::page };
         let order =
             |one: &Bytes, other: &Bytes| if reverse { other.cmp(one) } else { one.cmp(other) };
         let mut page = read(&self.snapshot, rest, items_max, STEP_BYTES)?;

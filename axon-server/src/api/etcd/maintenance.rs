@@ -13,7 +13,7 @@ use crate::service::Call;
 use crate::wire::ETCD_VERSION;
 use axon_core::backup::{Backup, PADDING_ALIGNMENT};
 use axon_core::status::Membership;
-use axon_core::{Error, KeyRange, NodeId, Snapshot};
+use axon_core::{Error, KeyRange, LocalSnapshot, NodeId};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use prost::Message;
@@ -78,11 +78,11 @@ pub(crate) async fn hash_kv(
 ) -> Result<HashKvResponse, Status> {
     let _permit = call.backups.acquire(call.client())?;
     let snapshot = match convert::requested(request.revision) {
-        Some(revision) => call.local.snapshot_at(revision).await?,
-        None => call.local.snapshot().await?,
+        Some(revision) => call.cluster.snapshot_at(revision).await?,
+        None => call.local_snapshot().await?,
     };
     let revision = snapshot.revision();
-    let hash = call.store.scan(move || hash_of(&snapshot)).await?;
+    let hash = call.cluster.scan(move || hash_of(&snapshot)).await?;
     Ok(HashKvResponse {
         header: current_header(&call).await,
         hash,
@@ -91,7 +91,7 @@ pub(crate) async fn hash_kv(
     })
 }
 
-fn hash_of(snapshot: &Snapshot) -> Result<u32, Error> {
+fn hash_of(snapshot: &LocalSnapshot) -> Result<u32, Error> {
     let (mut digest, mut rest) = (Sha256::new(), KeyRange::all());
     loop {
         let page = snapshot.page(&rest, PAGE_ITEMS, PAGE_BYTES)?;

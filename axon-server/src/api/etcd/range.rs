@@ -7,7 +7,7 @@ use super::messages::{RangeRequest, RangeResponse, ResponseHeader, SortOrder, So
 use super::reply::{Field, Lister, Reply};
 use super::status::Status;
 use crate::service::Call;
-use axon_core::{KeyValue, Revision, Snapshot};
+use axon_core::{KeyValue, LocalSnapshot, Revision};
 use prost::Message;
 use std::sync::Arc;
 
@@ -31,15 +31,18 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Repl
 }
 
 /// Returns the snapshot that `request` reads, and the revision of the store.
-async fn snapshot(call: &Call, request: &RangeRequest) -> Result<(Snapshot, Revision), Status> {
+async fn snapshot(
+    call: &Call,
+    request: &RangeRequest,
+) -> Result<(LocalSnapshot, Revision), Status> {
     let mut snapshot = if request.serializable {
         call.reported_snapshot().await?
     } else {
-        call.store.snapshot().await?
+        call.latest_snapshot().await?
     };
     let newest = snapshot.revision();
     if let Some(revision) = convert::requested(request.revision) {
-        snapshot = Box::pin(call.local.snapshot_at(revision)).await?;
+        snapshot = Box::pin(call.cluster.snapshot_at(revision)).await?;
     }
     Ok((snapshot, newest))
 }

@@ -273,7 +273,7 @@ impl<'a> Lister<'a> {
         if std::mem::replace(&mut self.has_begun, true) {
             self.call.continue_scan(step).await
         } else {
-            self.call.store.scan(step).await
+            self.call.cluster.scan(step).await
         }
     }
 }

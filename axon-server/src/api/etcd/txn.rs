@@ -18,7 +18,8 @@ use crate::net::{Permit, receive};
 use crate::service::Call;
 use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::{
-    Error, KeyLease, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Snapshot, Target, Txn,
+    Error, KeyLease, KeyRange, KeyValue, LocalSnapshot, Op, OpResult, Relation, Revision, Target,
+    Txn,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,7 +62,7 @@ async fn commit<'a>(
     let mut snapshots = BTreeMap::new();
     for revision in plan.revisions {
         // Fails before anything is applied.
-        snapshots.insert(revision, Ok(call.local.snapshot_at(revision).await?));
+        snapshots.insert(revision, Ok(call.cluster.snapshot_at(revision).await?));
     }
 
     let (ranges, Txn { when, then, or_else }) = (txn.ranges(), txn);
@@ -71,7 +72,7 @@ async fn commit<'a>(
     let before = Revision(after.0 - u64::from(changes_left > 0));
     // Both at once, before they are compacted. An error counts only if that one is needed.
     for revision in [before, after].into_iter().filter(|_| plan.reads_ranges) {
-        let snapshot = call.local.snapshot_at(revision).await;
+        let snapshot = call.cluster.snapshot_at(revision).await;
         snapshots.entry(revision).or_insert(snapshot);
     }
     let reader = Reader {
@@ -267,7 +268,7 @@ fn revision(value: i64, relation: Relation) -> (Revision, Relation) {
 struct Reader<'a> {
     format: Format,
     lister: Lister<'a>,
-    snapshots: BTreeMap<Revision, Result<Snapshot, Error>>,
+    snapshots: BTreeMap<Revision, Result<LocalSnapshot, Error>>,
     /// The revision of the store before the transaction.
     before: Revision,
     /// The revision of the store after the transaction.
@@ -397,7 +398,7 @@ impl Reader<'_> {
         Ok(Source { snapshot: self.snapshot(self.before)?, changed })
     }
 
-    fn snapshot(&self, revision: Revision) -> Result<Snapshot, Status> {
+    fn snapshot(&self, revision: Revision) -> Result<LocalSnapshot, Status> {
         Ok(self.snapshots.get(&revision).ok_or_else(mismatched)?.clone()?)
     }
 }

@@ -9,7 +9,7 @@
 
 use super::Answer;
 use crate::service::Call;
-use axon_core::{Error, KeyRange, KeyValue, Snapshot};
+use axon_core::{Error, KeyRange, KeyValue, LocalSnapshot};
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use bytes::Bytes;
@@ -44,7 +44,7 @@ pub(super) trait Encoder: Send + 'static {
 
 /// The key-values of a range, encoded in chunks.
 pub(super) struct Chunks<E> {
-    snapshot: Snapshot,
+    snapshot: LocalSnapshot,
     range: KeyRange,
     reverse: bool,
     pub(super) encoder: E,
@@ -55,13 +55,13 @@ pub(super) struct Chunks<E> {
 
 impl<E: Encoder> Chunks<E> {
     /// Starts with the last key-value if `reverse`.
-    pub(super) fn new(snapshot: Snapshot, range: KeyRange, reverse: bool, encoder: E) -> Self {
+    pub(super) fn new(snapshot: LocalSnapshot, range: KeyRange, reverse: bool, encoder: E) -> Self {
         Self { snapshot, range, reverse, encoder, begun: false, finished: false }
     }
 
     /// Builds the first chunk on a blocking thread.
     pub(super) async fn first(self, call: &Call) -> Result<(Vec<u8>, Self), Error> {
-        call.store.scan(move || self.next()).await
+        call.cluster.scan(move || self.next()).await
     }
 
     /// Builds the next chunk. Blocks on the disk.

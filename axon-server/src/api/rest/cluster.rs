@@ -9,6 +9,7 @@ use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::NodeId;
 use axon_core::config::validate_name;
+use axon_core::wire::Endpoints;
 use std::sync::Arc;
 
 /// The largest body of an administrative request.
@@ -26,8 +27,26 @@ problems! {
     responses((status = 200, description = "The status.", body = wire::Status), StatusProblems),
 )]
 pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
-    let status = call.cluster.status()?;
-    Ok(json(&wire::Status::from(status)))
+    let expires = call.options.tls.as_ref().and_then(|tls| tls.expires());
+    let certificate_expires = expires.map(|seconds| seconds.saturating_mul(1_000));
+    Ok(json(&wire::Status { certificate_expires, ..call.cluster.status()?.into() }))
+}
+
+/// Returns what a client needs to find the other nodes. Needs no leader.
+#[utoipa::path(
+    get, path = "/v1/endpoints", tag = "cluster",
+    responses((status = 200, description = "The addresses of the members' APIs.", body = Endpoints), StatusProblems),
+)]
+pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
+    let (status, mut members) = (call.cluster.status()?, call.cluster.members()?);
+    members.retain(|it| !it.member.address.is_empty());
+    let address = |id| members.iter().find(|it| it.id == id).map(|it| it.member.address.clone());
+    Ok(json(&Endpoints {
+        cluster_id: status.cluster_id.to_string(),
+        address: address(status.node_id).unwrap_or_default(),
+        leader: status.leader.and_then(|(id, _)| address(id)),
+        members: members.iter().map(|it| it.member.address.clone()).collect(),
+    }))
 }
 
 /// Lists the members of the cluster and the nodes known from gossip. Needs no leader.

@@ -4,10 +4,9 @@ use super::params::{Params, invalid};
 use super::{APPLIED_INDEX, with_revision};
 use crate::service::Call;
 use crate::wire::problem::Problem;
-use axon_core::{Error, LogIndex, ReadConsistency, Revision, Snapshot, Store};
+use axon_core::{Error, LocalSnapshot, LogIndex, ReadConsistency, Revision};
 use axum::body::Body;
 use axum::http::{HeaderValue, Response};
-use std::borrow::Cow;
 use utoipa::{IntoParams, ToSchema};
 
 /// The consistency and the revision of a read.
@@ -57,23 +56,19 @@ impl Freshness {
         Ok(Self { consistency, min_revision, revision: None })
     }
 
-    /// Returns a store with this consistency; `revision` is not considered.
-    pub(super) fn store<'a>(&self, call: &'a Call) -> Cow<'a, Store> {
+    /// Returns its consistency; `revision` is not considered.
+    pub(super) fn consistency(&self) -> ReadConsistency {
         match (self.min_revision, self.consistency) {
-            (Some(revision), _) => {
-                let at_least = ReadConsistency::AtLeast(revision);
-                Cow::Owned(call.store.with_consistency(at_least))
-            }
-            (None, Some(Consistency::Local)) => Cow::Borrowed(&call.local),
-            (None, _) => Cow::Borrowed(&call.store),
+            (Some(revision), _) => ReadConsistency::AtLeast(revision),
+            (None, Some(Consistency::Local)) => ReadConsistency::Local,
+            (None, _) => ReadConsistency::Linearizable,
         }
     }
 
-    pub(super) async fn snapshot(&self, call: &Call) -> Result<Snapshot, Error> {
-        let store = self.store(call);
+    pub(super) async fn snapshot(&self, call: &Call) -> Result<LocalSnapshot, Error> {
         match self.revision {
-            Some(revision) => store.snapshot_at(revision).await,
-            None => store.snapshot().await,
+            Some(revision) => call.cluster.snapshot_at(revision).await,
+            None => call.cluster.snapshot(self.consistency()).await,
         }
     }
 

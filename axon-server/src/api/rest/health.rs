@@ -60,7 +60,7 @@ pub(crate) async fn health(call: Arc<Call>, request: Request) -> Answer {
     // Probes for etcd send further parameters, such as `exclude`.
     let mut pairs = request.uri().query().unwrap_or_default().split('&');
     if pairs.any(|pair| pair == "serializable=true") {
-        call.local.snapshot().await?;
+        call.local_snapshot().await?;
     } else {
         call.readiness()?;
     }

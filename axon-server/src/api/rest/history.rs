@@ -1,7 +1,7 @@
-//! The stored history: the versions of one key, and the times of revisions.
+//! The stored history: the versions of one key, the times of revisions, and compaction.
 
 use super::freshness::{Consistency, Freshness};
-use super::openapi::responses::{QUORUM, problems};
+use super::openapi::responses::{QUORUM, WRITE, problems};
 use super::params::{Params, invalid};
 use super::{Answer, Request};
 use super::{json, json_document, path_key};
@@ -9,7 +9,7 @@ use crate::service::Call;
 use crate::wire::problem::Code;
 use crate::wire::{self, kv};
 use axon_core::limits::PAGE_BYTES_MAX;
-use axon_core::{Error, KeyRange, KeyVersion, Revision, Snapshot};
+use axon_core::{Error, KeyRange, KeyVersion, LocalSnapshot, Revision};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ const LIMIT_MAX: usize = 1000;
 problems! {
     HistoryProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge], QUORUM;
     RevisionProblems = [Code::Compacted, Code::FutureRevision], QUORUM;
+    CompactProblems = [Code::Compacted, Code::FutureRevision], WRITE, QUORUM;
 }
 
 /// Lists the versions of a key in the stored history, newest first.
@@ -56,7 +57,7 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
     // large as possible.
     let step = (PAGE_BYTES_MAX / call.options.limits.value_bytes_max.max(1)).clamp(1, limit);
     let read = move || read(&snapshot, &key, before, limit, step);
-    let document = call.store.scan(read);
+    let document = call.cluster.scan(read);
     let response = json_document(document.await?);
     Ok(freshness.add_headers(revision, applied_index, response))
 }
@@ -90,12 +91,27 @@ pub(crate) async fn revision(call: Arc<Call>, request: Request) -> Answer {
             time: snapshot.time_of(revision)?.map(kv::millis),
         })
     };
-    Ok(json(&call.store.scan(read).await?))
+    Ok(json(&call.cluster.scan(read).await?))
+}
+
+/// Compacts the history before a revision: earlier ones can no longer be read, watched or undone.
+#[utoipa::path(
+    post, path = "/v1/compact", tag = "data", operation_id = "compact",
+    params(("revision" = u64, Query, description = "The oldest revision that stays readable.")),
+    responses((status = 200, description = "The history is compacted.", body = wire::Success), CompactProblems),
+)]
+pub(crate) async fn compact(call: Arc<Call>, request: Request) -> Answer {
+    let mut params = Params::parse(request.uri().query())?;
+    let revision = params.revision("revision")?.ok_or_else(|| invalid("revision", "is missing"))?;
+    params.finish()?;
+    call.acts_on(revision.to_string());
+    call.store.compact(revision).await?;
+    Ok(json(&wire::Success::PLAIN))
 }
 
 /// Reads up to `limit` versions, `step` at a time, until they have the size of a page.
 fn read(
-    snapshot: &Snapshot,
+    snapshot: &LocalSnapshot,
     key: &Bytes,
     before: Option<Revision>,
     limit: usize,

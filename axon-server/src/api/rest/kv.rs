@@ -47,7 +47,7 @@ pub(crate) async fn get_text(call: Arc<Call>, request: Request) -> Answer {
     path_key(&call, &request)?;
     let key = &*key::text(parameter(&call, &request))?;
     call.authorize_read(KeyRange::key(key)).await?;
-    let snapshot = call.store.snapshot().await?;
+    let snapshot = call.latest_snapshot().await?;
     let revision = snapshot.revision();
     let response = match snapshot.get(key.as_bytes())? {
         Some(key_value) => encode_pair(&call, snapshot, key_value, encode).await?,
@@ -134,7 +134,7 @@ pub(crate) async fn delete_text(call: Arc<Call>, request: Request) -> Answer {
 )]
 pub(crate) async fn list_text(call: Arc<Call>, _: Request) -> Answer {
     call.reserve_page().await?;
-    let snapshot = call.local.snapshot().await?;
+    let snapshot = call.local_snapshot().await?;
     let (applied_index, revision) = (snapshot.applied_index(), snapshot.revision());
     let object = FlatObject { empty: true, skipped: 0 };
     let (first, chunks) =

@@ -83,15 +83,21 @@ pub(crate) async fn list(call: Arc<Call>, request: Request) -> Answer {
 /// Returns a lease with its remaining TTL and its keys.
 #[utoipa::path(
     get, path = "/v1/leases/{id}", tag = "coordination", operation_id = "get_lease",
-    params(("id" = String, Path, description = "The id of a lease, in hexadecimal digits.")),
+    params(
+        ("id" = String, Path, description = "The id of a lease, in hexadecimal digits."),
+        ("after" = Option<String>, Query, description = "Lists the keys after this one."),
+    ),
     responses((status = 200, description = "The lease, with up to 500 keys.", body = lease::Lease<'_>), LeaseProblems),
 )]
 pub(crate) async fn lease(call: Arc<Call>, request: Request) -> Answer {
     let id = lease_id(&call, &request)?;
+    let mut params = Params::parse(request.uri().query())?;
+    let after = params.bytes("after")?;
+    params.finish()?;
     call.reserve_page().await?;
     let leases = call.store.leases();
     let status = leases.get(id).await?;
-    let keys = leases.keys(id, None, KEYS_MAX + 1).await?;
+    let keys = leases.keys(id, after.as_deref(), KEYS_MAX + 1).await?;
     call.authorize_keys(Permission::Read, &keys).await?;
     Ok(json(&lease::Lease::new(&status, &keys, KEYS_MAX)))
 }

@@ -7,6 +7,7 @@
 
 pub(crate) mod access;
 pub(crate) mod backup;
+pub(crate) mod batch;
 mod chunks;
 pub(crate) mod cluster;
 mod conditions;
@@ -32,7 +33,8 @@ use crate::service::{Api, Call};
 use crate::wire;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
-use axon_core::{Error, KeyValue, Revision, Snapshot};
+use axon_core::wire::NDJSON;
+use axon_core::{Error, KeyValue, LocalSnapshot, Revision};
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -41,7 +43,6 @@ use bytes::Bytes;
 use serde::Serialize;
 use std::borrow::Cow;
 
-const NDJSON: &str = "application/x-ndjson";
 const APPLIED_INDEX: HeaderName = HeaderName::from_static("x-axon-applied-index");
 const REVISION: HeaderName = HeaderName::from_static("x-axon-revision");
 
@@ -84,13 +85,17 @@ fn with_revision(revision: Revision, mut response: Response<Body>) -> Response<B
 fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Problem> {
     let key = key::bytes(parameter(call, request))?;
     let (limit, got) = (call.options.limits.key_bytes_max, key.len());
-    if got > limit { Err(Error::TooLarge { what: "key", limit, got }.into()) } else { Ok(key) }
+    if got > limit {
+        Err(Error::TooLarge { what: "key".into(), limit, got }.into())
+    } else {
+        Ok(key)
+    }
 }
 
 /// Responds with `key_value` of `snapshot` in JSON. That takes long for a large value, which is treated like a page.
 async fn encode_pair(
     call: &Call,
-    snapshot: Snapshot,
+    snapshot: LocalSnapshot,
     key_value: KeyValue,
     encode: fn(&KeyValue) -> Response<Body>,
 ) -> Answer {
@@ -103,7 +108,7 @@ async fn encode_pair(
     drop(key_value);
     call.reserve_page().await?;
     let read = move || snapshot.get(&key)?.as_ref().map(encode).ok_or(Error::KeyNotFound);
-    Ok(Box::pin(call.store.scan(read)).await?)
+    Ok(Box::pin(call.cluster.scan(read)).await?)
 }
 
 /// Rejects a body with another media type than JSON. A missing `Content-Type` is accepted.

@@ -106,6 +106,8 @@ struct ListParams {
     /// The maximum number of items in a page: 1 to 10,000, default 100. A page of large items has fewer.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
+    /// Ends a page before its keys and values exceed this many bytes, but not before its first item. At most 4 MiB.
+    limit_bytes: Option<usize>,
     /// The start of the page: `next` of the previous page.
     #[param(value_type = Option<String>)]
     cursor: Option<Cursor>,
@@ -133,6 +135,7 @@ impl ListParams {
         let parsed = Self {
             keys: RangeParams::take(&mut params)?,
             limit: params.count("limit", LIMIT_MAX)?,
+            limit_bytes: params.number("limit_bytes")?.map(|bytes| bytes as usize),
             cursor: params.bytes("cursor")?.map(|text| cursor(&text)).transpose()?,
             reverse: params.flag("reverse")?,
             keys_only: params.flag("keys_only")?,
@@ -171,6 +174,7 @@ impl ListParams {
     fn reject_paging(&self, reason: &str) -> Result<(), Problem> {
         let paging = [
             ("limit", self.limit.is_some()),
+            ("limit_bytes", self.limit_bytes.is_some()),
             ("cursor", self.cursor.is_some()),
             ("delimiter", self.delimiter.is_some()),
         ];
@@ -187,8 +191,10 @@ impl ListParams {
     }
 
     fn query(&self, call: &Call) -> Result<Query, Problem> {
-        let mut query = self.freshness.store(call).range(self.keys.range()?);
+        let mut query =
+            call.store.with_consistency(self.freshness.consistency()).range(self.keys.range()?);
         query = query.limit(self.limit.unwrap_or(LIMIT_DEFAULT));
+        query = self.limit_bytes.into_iter().fold(query, Query::bytes_max);
         if let Some(cursor) = &self.cursor {
             query = query.cursor(cursor.clone());
         }
@@ -219,18 +225,18 @@ async fn page(call: &Call, params: ListParams) -> Answer {
     let values = params.values();
     let query = params.query(call)?;
     call.reserve_page().await?;
-    let (items, children, next, revision, applied_index) = match params.delimiter {
+    let (items, children, next, revision) = match params.delimiter {
         None => {
             let page = query.page().await?;
-            (page.items, None, page.next, page.revision, page.applied_index)
+            (page.items, None, page.next, page.revision)
         }
         Some(delimiter) => {
             let page = query.list(delimiter).await?;
-            (page.items, Some(page.children), page.next, page.revision, page.applied_index)
+            (page.items, Some(page.children), page.next, page.revision)
         }
     };
     // Encoding megabytes would block the runtime like a slow disk.
-    let document = call.store.scan(move || {
+    let document = call.cluster.scan(move || {
         wire::encode(&kv::Page {
             items: items.iter().map(|key_value| kv::Envelope::with(key_value, values)).collect(),
             prefixes: children.as_ref().map(|all| all.iter().map(kv::Folder::from).collect()),
@@ -240,6 +246,7 @@ async fn page(call: &Call, params: ListParams) -> Answer {
         })
     });
     let response = json_document(document.await);
+    let applied_index = call.local_snapshot().await?.applied_index();
     Ok(params.freshness.add_headers(revision, applied_index, response))
 }
 
@@ -247,7 +254,8 @@ async fn count(call: &Call, params: ListParams) -> Answer {
     let query = params.query(call)?;
     // A count needs little memory but reads as much as many pages, so it is limited like a page.
     call.reserve_page().await?;
-    let Counted { count, revision, applied_index, .. } = query.count().await?;
+    let Counted { count, revision, .. } = query.count().await?;
+    let applied_index = call.local_snapshot().await?.applied_index();
     let page = kv::Page { items: vec![], prefixes: None, next: None, revision, count: Some(count) };
     Ok(params.freshness.add_headers(revision, applied_index, json(&page)))
 }

@@ -9,9 +9,9 @@ use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, txn};
 use axon_core::access::Permission;
-use axon_core::config::Limits;
-use axon_core::{KeyRange, Op, Txn};
+use axon_core::{Compare, KeyRange, Op, Target, Txn};
 use bytes::Bytes;
+use std::ops::Bound;
 use std::sync::Arc;
 
 problems! {
@@ -44,9 +44,7 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     require_json(request.headers())?;
     conditions::reject_conditions(request.headers())?;
     let store = conditions::idempotent(&call.store, request.headers())?;
-    // A complete command in base64, unless that is too much of a small budget.
-    let limit = (2 * Limits::COMMAND_BYTES_MAX).min(call.options.client_memory_bytes / 16);
-    let received = call.receive(request.into_body(), limit).await?;
+    let received = call.receive(request.into_body(), body_limit(&call)).await?;
     wire::check_complexity(received.bytes())?;
     let txn = txn::parse(received.bytes()).map_err(malformed)?;
     call.authorize(&needed(&txn)).await?;
@@ -57,10 +55,21 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     Ok(with_revision(result.revision, json(&txn::TxnAnswer::from(&result))))
 }
 
-/// Returns what a transaction needs, whichever branches are chosen: a compare reads its key.
-fn needed(txn: &Txn) -> Vec<Permission> {
+/// Returns the size of a complete command in base64, unless that is too much of a small budget.
+pub(super) fn body_limit(call: &Call) -> usize {
+    wire::batch::BODY_BYTES_MAX.min(call.options.client_memory_bytes / 16)
+}
+
+/// Returns what a transaction needs, whichever branches are chosen: a compare reads its keys.
+pub(super) fn needed(txn: &Txn) -> Vec<Permission> {
     let read = |key: &Bytes| Permission::Read(KeyRange::key(key));
-    let mut needed: Vec<_> = txn.when.iter().map(|compare| read(&compare.key)).collect();
+    let compared = |Compare { key, target, .. }: &Compare| match target {
+        Target::Each { end, .. } => {
+            Permission::Read(KeyRange { start: Bound::Included(key.clone()), end: end.clone() })
+        }
+        _ => read(key),
+    };
+    let mut needed: Vec<_> = txn.when.iter().map(compared).collect();
     for op in txn.then.iter().chain(&txn.or_else) {
         match op {
             Op::Get { key } => needed.push(read(key)),

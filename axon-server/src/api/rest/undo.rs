@@ -17,6 +17,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use utoipa::IntoParams;
 
+/// The keys in each list of a response, by default.
+const LIMIT_DEFAULT: usize = 1_000;
+
 problems! {
     PlanProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge], QUORUM;
     ApplyProblems = [Code::Compacted, Code::FutureRevision, Code::TooLarge, Code::LeaseNotFound], WRITE, QUORUM;
@@ -31,7 +34,7 @@ struct Selection {
     /// Selects the changes from this time on: milliseconds since 1970, or RFC 3339 in UTC.
     #[param(value_type = Option<String>)]
     since: Option<SystemTime>,
-    /// With `since`: the last selected revision. `POST` requires it: pass the `revision` of the plan.
+    /// The last selected revision. With `since`, `POST` requires it: pass the `revision` of the plan.
     #[param(value_type = Option<u64>)]
     until: Option<Revision>,
     /// Selects only the keys with this prefix. The caller needs permission for all of them.
@@ -40,6 +43,9 @@ struct Selection {
     /// Selects only the changes of this user.
     #[param(min_length = 1)]
     user: Option<String>,
+    /// The most keys in each list of the response. Default 1,000.
+    #[param(required = false)]
+    limit: usize,
 }
 
 impl Selection {
@@ -49,8 +55,9 @@ impl Selection {
         let (since, prefix) = (params.time("since")?, params.bytes("prefix")?);
         // An empty name must not select the changes of everybody.
         let user = params.bytes("user")?.map(|user| String::from_utf8_lossy(&user).into_owned());
+        let limit = params.number("limit")?.map_or(LIMIT_DEFAULT, |limit| limit as usize);
         params.finish()?;
-        Ok(Self { revision, since, until, prefix, user })
+        Ok(Self { revision, since, until, prefix, user, limit })
     }
 
     fn range(&self) -> KeyRange {
@@ -58,15 +65,16 @@ impl Selection {
     }
 
     fn undo(self) -> Result<Undo, Problem> {
-        let undo = match (self.revision, self.since, self.until) {
-            (Some(revision), None, None) => Undo::revision(revision),
-            (None, Some(time), until) => until.into_iter().fold(Undo::since(time), Undo::until),
-            (Some(_), ..) => {
-                return Err(invalid("revision", "cannot be combined with `since` or `until`"));
+        let undo = match (self.revision, self.since) {
+            (Some(revision), None) => Undo::revision(revision),
+            (None, Some(time)) => Undo::since(time),
+            (Some(_), Some(_)) => {
+                return Err(invalid("revision", "cannot be combined with `since`"));
             }
-            (None, None, _) => return Err(invalid("revision", "or `since` is required")),
+            (None, None) => return Err(invalid("revision", "or `since` is required")),
         };
-        let undo = undo.prefix(self.prefix.unwrap_or_default());
+        let undo =
+            self.until.into_iter().fold(undo, Undo::until).prefix(self.prefix.unwrap_or_default());
         Ok(self.user.into_iter().fold(undo, Undo::user))
     }
 }
@@ -80,8 +88,9 @@ impl Selection {
 pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
     let selection = Selection::parse(&request)?;
     call.authorize_read(selection.range()).await?;
+    let limit = selection.limit;
     let plan = make_plan(&call, selection).await?;
-    Ok(json(&wire::undo::Undo::from(&plan)))
+    Ok(call.cluster.scan(move || json(&wire::undo::Undo::new(&plan, limit))).await)
 }
 
 /// Restores keys to what they were before the selected changes.
@@ -111,6 +120,7 @@ pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
         let error = "an undo takes no `Idempotency-Key`: it is safe to repeat without one";
         return Err(Problem::bad_request(error).detail("header", "Idempotency-Key"));
     }
+    let limit = selection.limit;
     let plan = make_plan(&call, selection).await?;
     // Whoever may write all keys of a lease may also revoke it.
     let leases: BTreeSet<_> = plan.restore.iter().filter_map(|restore| restore.attaches).collect();
@@ -118,7 +128,7 @@ pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
         call.authorize_lease(lease).await?;
     }
     let done = plan.apply().await?;
-    Ok(with_revision(done.revision, json(&wire::undo::Undo::from(&done))))
+    Ok(with_revision(done.revision, json(&wire::undo::Undo::new(&done, limit))))
 }
 
 async fn make_plan(call: &Call, selection: Selection) -> Result<UndoPlan, Problem> {

@@ -71,7 +71,7 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
         (snapshot.get(key)?, snapshot)
     } else {
         let key = Bytes::copy_from_slice(key);
-        call.store.scan(move || snapshot.get(&key).map(|found| (found, snapshot))).await?
+        call.cluster.scan(move || snapshot.get(&key).map(|found| (found, snapshot))).await?
     };
     let current = found.as_ref().map(|key_value| key_value.mod_revision);
     let mut response = match (conditions::evaluate(request.headers(), current)?, found) {

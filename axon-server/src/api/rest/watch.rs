@@ -43,6 +43,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// The longest progress interval that a client can request.
 const PROGRESS_SECONDS_MAX: usize = 60;
+/// The shortest one.
+const PROGRESS_MILLIS_MIN: usize = 100;
 
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 
@@ -99,11 +101,12 @@ pub(crate) async fn watch(call: Arc<Call>, request: Request) -> Answer {
     if params.previous {
         watch = watch.with_previous();
     }
-    if let Some(interval) = params.progress {
+    let millis = params.progress_ms.map(|millis| Duration::from_millis(millis as u64));
+    if let Some(interval) = params.progress.or(millis) {
         watch = watch.progress_interval(interval);
     }
     let watcher = watch.start().await?.map_err(Problem::from);
-    let revision = call.local.snapshot().await?.revision();
+    let revision = call.local_snapshot().await?.revision();
     let mut feed = Feed::new(call.clone().guard(watcher), format, params.initial);
     feed.names_users = params.user;
     feed.shows_times = params.time;
@@ -155,6 +158,9 @@ pub(crate) struct WatchParams {
     /// The interval of `progress` events while nothing changes, in seconds. Default 10.
     #[param(value_type = Option<u64>, minimum = 1, maximum = 60)]
     progress: Option<Duration>,
+    /// The same in milliseconds, instead of `progress`.
+    #[param(minimum = 100, maximum = 60_000)]
+    progress_ms: Option<usize>,
 }
 
 impl WatchParams {
@@ -166,7 +172,11 @@ impl WatchParams {
         let previous = params.flag("previous")?;
         let (user, time) = (params.flag("user")?, params.flag("time")?);
         let progress = params.count("progress", PROGRESS_SECONDS_MAX)?;
+        let progress_ms = params.count("progress_ms", PROGRESS_SECONDS_MAX * 1_000)?;
         params.finish()?;
+        if progress_ms.is_some_and(|millis| millis < PROGRESS_MILLIS_MIN || progress.is_some()) {
+            return Err(invalid("progress_ms", "must be at least 100, and excludes `progress`"));
+        }
         let range = match key {
             None => keys.range()?,
             Some(_) if keys.is_given() => {
@@ -191,6 +201,7 @@ impl WatchParams {
             user,
             time,
             progress: progress.map(|seconds| Duration::from_secs(seconds as u64)),
+            progress_ms,
         })
     }
 }

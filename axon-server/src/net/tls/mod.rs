@@ -14,7 +14,6 @@ mod client;
 
 pub use authority::Authority;
 pub(crate) use authority::PublicKey;
-pub(crate) use client::grpc_config;
 pub use client::{client_config, trusting};
 
 use super::Throttle;

@@ -5,10 +5,10 @@
 use super::*;
 use crate::net::tls::{Certificates, Tls, TlsVersion};
 use crate::service::Options;
-use crate::tests::assert_current;
 use crate::wire::Base64;
 use axon_core::config::Origin;
 use axon_core::{Cluster, Config};
+use axon_testkit::assert_current;
 use axon_testkit::until;
 use std::path::Path;
 use std::sync::Arc;

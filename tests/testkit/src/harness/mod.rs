@@ -1,17 +1,19 @@
 //! Starts real processes and talks to them.
 //!
 //! * [`process`]: any child process, on which the rest builds; [`ports`]: free ports for it;
-//! * [`running`]: one `axon-server` with the arguments of a test; [`cluster`]: a cluster of them;
+//! * [`running`]: one `axon-server` with the arguments of a test; [`cluster`]: a cluster of them; [`etcd`];
 //! * [`http`], [`v1`], [`events`]: clients of the API;
 //! * [`load`], [`stream`], [`ledger`]: writers, and the check that no acknowledged write is lost;
-//! * [`network`], [`relay`], [`mount`], [`clocks`]: what surrounds a node, so that it can fail.
+//! * [`network`], [`relay`], [`lossy`], [`mount`], [`clocks`]: what surrounds a node, so that it can fail.
 
 pub mod clocks;
 pub mod cluster;
+pub mod etcd;
 pub mod events;
 pub mod http;
 pub mod ledger;
 pub mod load;
+pub mod lossy;
 pub mod mount;
 pub mod network;
 pub mod node;

@@ -17,6 +17,7 @@ pub(super) const ANY: &[Code] = &[
     Code::Unauthorized,
     Code::Forbidden,
     Code::RequestTimeout,
+    Code::OtherCluster,
     Code::HeadersTooLarge,
     Code::Internal,
     Code::TooManyConnections,

@@ -2,8 +2,8 @@
 
 use crate::cli::args::sources::key;
 use crate::cli::args::table::SETTINGS;
-use crate::tests::assert_current;
 use axon_core::Config;
+use axon_testkit::assert_current;
 
 const INTRODUCTION: &str = "\
 # Settings

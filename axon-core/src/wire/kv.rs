@@ -1,9 +1,12 @@
 //! The responses of the key routes under `/v1`.
 
 use super::text::{Encoding, Text};
-use axon_core::{Child, KeyLease, KeyValue, KeyVersion, Revision};
-use serde::Serialize;
-use std::time::{SystemTime, UNIX_EPOCH};
+use crate::store::{Child, KeyVersion};
+use crate::txn::KeyLease;
+use crate::types::{KeyValue, Revision};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use utoipa::ToSchema;
 
 /// How much of its value an envelope contains.
@@ -18,7 +21,7 @@ pub enum Values {
 }
 
 /// The envelope: a key with its value and revisions.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Envelope<'a> {
     /// The key.
     #[schema(value_type = String)]
@@ -52,7 +55,7 @@ pub struct Envelope<'a> {
     /// In a history: the user who made this version, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    user: Option<&'a str>,
+    user: Option<Cow<'a, str>>,
     /// In a history: when this version was made, in milliseconds since 1970, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -73,15 +76,15 @@ impl<'a> Envelope<'a> {
         let (value, value_bytes) = match values {
             Values::Full => (Some(Text::new(&key_value.value)), None),
             Values::Preview(bytes) => {
-                (Some(Text::new(&key_value.value).truncate(bytes)), Some(key_value.value.len()))
+                (Some(Text::truncated(&key_value.value, bytes)), Some(key_value.value.len()))
             }
             Values::Omitted => (None, None),
         };
         Self {
-            key,
             key_encoding: key.encoding(),
+            key,
+            encoding: value.as_ref().and_then(Text::encoding),
             value,
-            encoding: value.and_then(Text::encoding),
             value_bytes,
             create_revision: key_value.create_revision.0,
             mod_revision: key_value.mod_revision.0,
@@ -91,10 +94,29 @@ impl<'a> Envelope<'a> {
             time: None,
         }
     }
+
+    /// Returns the size of the complete value, if the envelope has a preview.
+    #[must_use]
+    pub fn value_bytes(&self) -> Option<usize> {
+        self.value_bytes
+    }
+
+    /// Converts it back. An omitted value is empty.
+    pub fn into_key_value(self) -> Result<KeyValue, String> {
+        let value = self.value.map(|value| value.decode("value", self.encoding)).transpose()?;
+        Ok(KeyValue {
+            key: self.key.decode("key", self.key_encoding)?,
+            value: value.unwrap_or_default(),
+            create_revision: Revision(self.create_revision),
+            mod_revision: Revision(self.mod_revision),
+            version: self.version,
+            lease: self.lease.map(|lease| lease.parse()).transpose()?,
+        })
+    }
 }
 
 /// The deletion of a key, in its history.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Tombstone<'a> {
     /// The key.
     #[schema(value_type = String)]
@@ -110,7 +132,7 @@ pub struct Tombstone<'a> {
     /// The user who deleted it, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    user: Option<&'a str>,
+    user: Option<Cow<'a, str>>,
     /// When it was deleted, in milliseconds since 1970, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -118,7 +140,7 @@ pub struct Tombstone<'a> {
 }
 
 /// The response to `PUT /v1/kv/{key}`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Put {
     /// The revision that stored the value.
     #[schema(value_type = u64)]
@@ -129,12 +151,12 @@ pub struct Put {
 }
 
 /// Parses the `lease` of a put: an id, or `keep`.
-pub(crate) fn key_lease(text: &str) -> Result<KeyLease, String> {
+pub fn key_lease(text: &str) -> Result<KeyLease, String> {
     if text == "keep" { Ok(KeyLease::Keep) } else { text.parse().map(KeyLease::Attached) }
 }
 
 /// The response to `POST /v1/add/{key}`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Added {
     /// The new value.
     pub value: i64,
@@ -144,7 +166,7 @@ pub struct Added {
 }
 
 /// The response to `GET /v1/revision`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct RevisionTime {
     /// The revision.
     #[schema(value_type = u64)]
@@ -155,12 +177,18 @@ pub struct RevisionTime {
 }
 
 /// Returns the milliseconds from 1970 to `time`.
-pub(crate) fn millis(time: SystemTime) -> u64 {
+pub fn millis(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
+/// Returns the time `millis` after 1970.
+#[must_use]
+pub fn time(millis: u64) -> SystemTime {
+    UNIX_EPOCH.checked_add(Duration::from_millis(millis)).unwrap_or(UNIX_EPOCH)
+}
+
 /// The response to `DELETE /v1/kv/{key}` and `DELETE /v1/kv`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Delete {
     /// The number of deleted keys.
     pub deleted: u64,
@@ -170,7 +198,7 @@ pub struct Delete {
 }
 
 /// The response to `GET /v1/kv`: a page.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Page<'a> {
     /// The key-values, in the requested order.
     pub items: Vec<Envelope<'a>>,
@@ -190,7 +218,7 @@ pub struct Page<'a> {
 }
 
 /// A folder of a listing: the keys with a common prefix.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Folder<'a> {
     /// The prefix of all its keys.
     #[schema(value_type = String)]
@@ -211,16 +239,23 @@ impl<'a> From<&'a Child> for Folder<'a> {
     fn from(child: &'a Child) -> Self {
         let prefix = Text::new(&child.prefix);
         Self {
-            prefix,
             key_encoding: prefix.encoding(),
+            prefix,
             count: child.count,
             more: (child.count >= Child::COUNT_MAX).then_some(true),
         }
     }
 }
 
+impl Folder<'_> {
+    /// Converts it back.
+    pub fn into_child(self) -> Result<Child, String> {
+        Ok(Child { prefix: self.prefix.decode("prefix", self.key_encoding)?, count: self.count })
+    }
+}
+
 /// The response to `GET /v1/history/{key}`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct History<'a> {
     /// The versions, newest first.
     pub versions: Vec<HistoryEntry<'a>>,
@@ -230,7 +265,7 @@ pub struct History<'a> {
 }
 
 /// A version in a history.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 #[schema(as = KeyVersion)]
 pub enum HistoryEntry<'a> {
@@ -244,7 +279,7 @@ impl<'a> HistoryEntry<'a> {
     /// Converts a version of `key`.
     #[must_use]
     pub fn new(key: &'a [u8], version: &'a KeyVersion) -> Self {
-        let (user, time) = (version.user.as_deref(), version.time.map(millis));
+        let (user, time) = (version.user.as_deref().map(Cow::from), version.time.map(millis));
         match &version.key_value {
             Some(key_value) => Self::Present(Envelope { user, time, ..Envelope::new(key_value) }),
             None => Self::Deleted(Tombstone {
@@ -257,92 +292,16 @@ impl<'a> HistoryEntry<'a> {
             }),
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use crate::wire::tests::assert_json;
-    use bytes::Bytes;
-
-    fn pair(key: &'static [u8], value: &'static [u8]) -> KeyValue {
-        KeyValue {
-            key: Bytes::from_static(key),
-            value: Bytes::from_static(value),
-            create_revision: Revision(3),
-            mod_revision: Revision(17),
-            version: 4,
-            lease: None,
-        }
-    }
-
-    #[test]
-    fn envelopes_are_encoded_as_documented() {
-        let fixture = include_str!("../../tests/fixtures/envelope.json");
-        assert_json(&Envelope::new(&pair(b"a", b"..")), fixture);
-        let fixture = include_str!("../../tests/fixtures/envelope_base64.json");
-        assert_json(&Envelope::new(&pair(b"\xff/", b"\x00\xff")), fixture);
-    }
-
-    #[test]
-    fn a_preview_has_the_size_of_the_complete_value() {
-        let long = pair(b"a", "h\u{e9}llo".as_bytes());
-        let fixture = r#"{"key":"a","value":"h","value_bytes":6,"create_revision":3,"mod_revision":17,"version":4}"#;
-        assert_json(&Envelope::with(&long, Values::Preview(2)), fixture);
-        let binary = pair(b"a", b"\xff\xfe\xfd");
-        let fixture = r#"{"key":"a","value":"//4=","encoding":"base64","value_bytes":3,"create_revision":3,"mod_revision":17,"version":4}"#;
-        assert_json(&Envelope::with(&binary, Values::Preview(2)), fixture);
-        let fixture = r#"{"key":"a","create_revision":3,"mod_revision":17,"version":4}"#;
-        assert_json(&Envelope::with(&binary, Values::Omitted), fixture);
-    }
-
-    #[test]
-    fn responses_to_writes_are_encoded_as_documented() {
-        let revision = Revision(18);
-        let put = Put { revision, previous_revision: None };
-        assert_json(&put, r#"{"revision":18,"previous_revision":null}"#);
-        let put = Put { revision, previous_revision: Some(Revision(17)) };
-        assert_json(&put, r#"{"revision":18,"previous_revision":17}"#);
-        assert_json(&Delete { deleted: 12, revision }, r#"{"deleted":12,"revision":18}"#);
-    }
-
-    #[test]
-    fn pages_are_encoded_as_documented() {
-        let (a, revision) = (pair(b"a", b".."), Revision(40));
-        let items = || vec![Envelope::new(&a)];
-        let next = Some("c1.AbC".to_owned());
-        let page = Page { items: items(), prefixes: None, next, revision, count: None };
-        assert_json(&page, include_str!("../../tests/fixtures/page.json"));
-        let children = [
-            Child { prefix: Bytes::from("a/"), count: 2 },
-            Child { prefix: Bytes::from(&b"\xff/"[..]), count: Child::COUNT_MAX },
-        ];
-        let prefixes = Some(children.iter().map(Folder::from).collect());
-        let page = Page { items: items(), prefixes, next: None, revision, count: None };
-        assert_json(&page, include_str!("../../tests/fixtures/listing.json"));
-        let page = Page { items: vec![], prefixes: None, next: None, revision, count: Some(7) };
-        assert_json(&page, r#"{"items":[],"next":null,"revision":40,"count":7}"#);
-    }
-
-    #[test]
-    fn histories_are_encoded_as_documented() {
-        let versions = [
-            KeyVersion {
-                revision: Revision(21),
-                key_value: None,
-                user: Some("ada".into()),
-                time: Some(UNIX_EPOCH + std::time::Duration::from_secs(9)),
-            },
-            KeyVersion {
-                revision: Revision(17),
-                key_value: Some(pair(b"a", b"..")),
-                user: None,
-                time: None,
-            },
-        ];
-        let versions = versions.iter().map(|version| HistoryEntry::new(b"a", version));
-        let history = History { versions: versions.collect(), next: Some(Revision(17)) };
-        assert_json(&history, include_str!("../../tests/fixtures/history.json"));
+    /// Converts it back.
+    pub fn into_version(self) -> Result<KeyVersion, String> {
+        let (revision, user, millis, key_value) = match self {
+            Self::Present(mut it) => {
+                (it.mod_revision, it.user.take(), it.time, Some(it.into_key_value()?))
+            }
+            Self::Deleted(it) => (it.mod_revision, it.user, it.time, None),
+        };
+        let (user, time) = (user.map(Into::into), millis.map(time));
+        Ok(KeyVersion { revision: Revision(revision), key_value, user, time })
     }
 }

@@ -4,30 +4,15 @@
 //! steps of a bounded number of rows and bytes, each on a thread that may block. Between steps the
 //! deadline is checked, and other tasks run. A [`Collector`] decides what becomes of the key-values.
 
-use super::cursor::CursorPosition;
-use crate::error::{Error, ErrorOutcome};
+use crate::error::Error;
 use crate::machine::rows::Version;
 use crate::mvcc::View;
 use crate::runtime;
 use crate::storage;
+use crate::store::cursor::CursorPosition;
+use crate::store::{Child, Deadline};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// A folder inside a listing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Child {
-    /// The common prefix of its keys, including the delimiter.
-    pub prefix: Bytes,
-    /// The number of its keys, counted up to [`Child::COUNT_MAX`].
-    pub count: u64,
-}
-
-impl Child {
-    /// The highest count: a child with this count may have more keys.
-    pub const COUNT_MAX: u64 = 10_000;
-}
 
 /// The limits of a step.
 #[derive(Clone, Copy)]
@@ -139,31 +124,6 @@ impl Scan {
             .await?;
         }
         Ok((collector, step == StepEnd::Full))
-    }
-}
-
-/// The deadline of a call.
-#[derive(Clone, Copy)]
-pub(super) struct Deadline {
-    at: Instant,
-    timeout: Duration,
-}
-
-impl Deadline {
-    /// Returns the time that is left.
-    pub(super) fn left(self) -> Duration {
-        self.at.saturating_duration_since(runtime::now())
-    }
-
-    pub(super) fn after(timeout: Duration) -> Self {
-        Self { at: runtime::now() + timeout, timeout }
-    }
-
-    pub(super) fn check(self) -> Result<(), Error> {
-        if runtime::now() < self.at {
-            return Ok(());
-        }
-        Err(Error::Timeout { waited: self.timeout, outcome: ErrorOutcome::NotApplied })
     }
 }
 

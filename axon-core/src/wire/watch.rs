@@ -1,16 +1,20 @@
 //! The events of `GET /v1/watch`.
 //!
-//! An event may have many changes, so `routes::watch` encodes each [`Change`] separately. [`EventLine`] and
-//! [`ServerSentEvent`] only describe the result in the API's description.
+//! An event may have many changes, so a server encodes each [`Change`] separately. A client decodes an
+//! [`EventLine`]; [`ServerSentEvent`] only describes the other format.
 
-use super::kv::Envelope;
+use super::kv::{self, Envelope};
+use super::problem::ProblemDocument;
 use super::text::{Encoding, Text};
-use axon_core::{Revision, WatchChange};
-use serde::Serialize;
+use crate::error::Error;
+use crate::types::Revision;
+use crate::watch::{WatchChange, WatchEvent};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use utoipa::ToSchema;
 
 /// The change of one key.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum Change<'a> {
     /// A value was stored.
@@ -59,8 +63,26 @@ impl<'a> From<&'a WatchChange> for Change<'a> {
     }
 }
 
+impl Change<'_> {
+    fn into_change(self) -> Result<WatchChange, String> {
+        let convert =
+            |previous: Option<Envelope>| previous.map(Envelope::into_key_value).transpose();
+        Ok(match self {
+            Self::Put { key_value, previous } => WatchChange::Put {
+                key_value: key_value.into_key_value()?,
+                previous: convert(previous)?,
+            },
+            Self::Delete { key, key_encoding, mod_revision, previous } => WatchChange::Delete {
+                key: key.decode("key", key_encoding)?,
+                revision: mod_revision,
+                previous: convert(previous)?,
+            },
+        })
+    }
+}
+
 /// An event as a line of NDJSON. In a server-sent event, `type` becomes `event` and the rest `data`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum EventLine<'a> {
     /// All changes of one revision; for the initial state, some of the existing key-values.
@@ -70,7 +92,7 @@ pub enum EventLine<'a> {
         /// With `user=true`: who made the changes, if known.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
-        user: Option<&'a str>,
+        user: Option<Cow<'a, str>>,
         /// With `time=true`: when they were made, in milliseconds since 1970. The initial state has none.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]
@@ -93,8 +115,42 @@ pub enum EventLine<'a> {
     /// The last event. The data of a server-sent `error` is the problem document itself.
     Error {
         /// The reason.
-        problem: super::ProblemDocument<'a>,
+        problem: ProblemDocument<'a>,
     },
+}
+
+impl<'a> From<&'a WatchEvent> for EventLine<'a> {
+    fn from(event: &'a WatchEvent) -> Self {
+        match event {
+            WatchEvent::Batch { revision, changes, user, time } => Self::Change {
+                revision: revision.0,
+                user: user.as_deref().map(Cow::from),
+                time: time.map(kv::millis),
+                changes: changes.iter().map(Change::from).collect(),
+            },
+            WatchEvent::Progress(revision) => Self::Progress { revision: revision.0 },
+            WatchEvent::Resync { from, to } => Self::Resync { from: from.0, to: to.0 },
+        }
+    }
+}
+
+impl EventLine<'_> {
+    /// Converts it back: to an event, or to the error that ends the watch.
+    pub fn into_event(self) -> Result<Result<WatchEvent, Error>, String> {
+        Ok(match self {
+            Self::Change { revision, user, time, changes } => Ok(WatchEvent::Batch {
+                revision: Revision(revision),
+                changes: changes.into_iter().map(Change::into_change).collect::<Result<_, _>>()?,
+                user: user.map(Into::into),
+                time: time.map(kv::time),
+            }),
+            Self::Progress { revision } => Ok(WatchEvent::Progress(Revision(revision))),
+            Self::Resync { from, to } => {
+                Ok(WatchEvent::Resync { from: Revision(from), to: Revision(to) })
+            }
+            Self::Error { problem } => Err(problem.into_error()),
+        })
+    }
 }
 
 /// A server-sent event.

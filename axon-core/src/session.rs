@@ -1,26 +1,24 @@
 //! The client side of sessions: numbers requests so that each is applied once.
 //!
-//! A replica opens a session when it first writes, and another one when that has expired. A sequence
+//! A replica, or a client, opens a session when it first writes, and another one when that has expired. A sequence
 //! number identifies one command and is never reused: it is taken before the command is sent, and if
 //! the caller is dropped in between, the number is skipped.
 
 use crate::error::Error;
-use crate::machine::commands::{Command, LoggedCommand, OpenSession, Outcome};
-use crate::raft::replica::Replica;
 use crate::runtime::{self, lock};
 use crate::types::{RequestId, SessionId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 /// The most requests in flight, and the widest span of their numbers: the window of outcomes that the
 /// state machine stores for a session.
-const IN_FLIGHT_MAX: usize = 4096;
+const IN_FLIGHT_MAX: usize = SessionId::WINDOW as usize;
 /// The `retry_after` for further callers.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(50);
 
-/// The session of one replica's clients.
+/// The session of all writes of one replica, or of one client.
 pub(crate) struct Session {
     shared: Arc<SharedNumbers>,
     /// One permit for each request in flight or waiting for a number.
@@ -53,9 +51,9 @@ enum TicketResult {
 }
 
 /// The number of a request in flight. Released when dropped.
-struct Ticket {
+pub(crate) struct Ticket {
     shared: Arc<SharedNumbers>,
-    id: RequestId,
+    pub(crate) id: RequestId,
 }
 
 impl Drop for Ticket {
@@ -81,39 +79,26 @@ impl Default for Session {
 }
 
 impl Session {
-    /// Applies `command` once, and returns its outcome. Not cancel safe: it may still be applied.
-    pub(crate) async fn write(
-        &self,
-        replica: &Replica,
-        command: Command,
-        timeout: Duration,
-    ) -> Result<Outcome, Error> {
-        replica.check_split_brain()?;
-        let overloaded = Error::Overloaded { retry_after: OVERLOAD_RETRY };
-        let _permit = self.permits.try_acquire().map_err(|_| overloaded)?;
-        let mut command = LoggedCommand::repeatable(command);
-        for _ in 0..2 {
-            let ticket = self.ticket(replica, timeout).await?;
-            command.request = Some(ticket.id);
-            match replica.propose(&command, timeout).await? {
-                // A session expires an hour after its last use, and this request is seconds old. So the
-                // session expired before the request, which was never applied.
-                Outcome::Expired => self.forget(ticket.id.session),
-                outcome => return Ok(outcome),
-            }
-        }
-        Err(Error::RequestExpired)
+    /// Admits a write, unless too many are in flight.
+    pub(crate) fn admit(&self) -> Result<SemaphorePermit<'_>, Error> {
+        self.permits.try_acquire().map_err(|_| Error::Overloaded { retry_after: OVERLOAD_RETRY })
     }
 
-    async fn ticket(&self, replica: &Replica, timeout: Duration) -> Result<Ticket, Error> {
+    /// Takes the next `count` numbers for a request. Calls `open` if there is no session.
+    pub(crate) async fn ticket<F: Future<Output = Result<SessionId, Error>>>(
+        &self,
+        count: u64,
+        timeout: Duration,
+        open: impl Fn() -> F,
+    ) -> Result<Ticket, Error> {
         let deadline = runtime::now() + timeout;
         loop {
             // Subscribe before the check, so that no notification is missed.
             let mut advanced = std::pin::pin!(self.shared.advanced.notified());
             advanced.as_mut().enable();
-            match self.take() {
+            match self.take(count) {
                 TicketResult::Taken(ticket) => return Ok(ticket),
-                TicketResult::NoSession => Box::pin(self.open(replica, timeout)).await?,
+                TicketResult::NoSession => Box::pin(self.open(open())).await?,
                 // A slow request must not fail those after it: they wait for it.
                 TicketResult::WindowFull => {
                     let overloaded = Error::Overloaded { retry_after: OVERLOAD_RETRY };
@@ -125,39 +110,34 @@ impl Session {
     }
 
     /// Opens a session, unless another caller has done so meanwhile.
-    async fn open(&self, replica: &Replica, timeout: Duration) -> Result<(), Error> {
+    async fn open(
+        &self,
+        open: impl Future<Output = Result<SessionId, Error>>,
+    ) -> Result<(), Error> {
         let _opening = self.opening.lock().await;
-        if lock(&self.shared.numbers).session.is_some() {
-            return Ok(());
+        if lock(&self.shared.numbers).session.is_none() {
+            let session = Some(open.await?);
+            *lock(&self.shared.numbers) = Numbers { session, ..Numbers::default() };
         }
-        let open = LoggedCommand::repeatable(OpenSession);
-        match replica.propose(&open, timeout).await? {
-            Outcome::SessionOpened(session) => {
-                *lock(&self.shared.numbers) =
-                    Numbers { session: Some(session), ..Numbers::default() };
-                Ok(())
-            }
-            other => Err(Error::Halted {
-                cause: format!("unexpected outcome of OpenSession: {other:?}"),
-            }),
-        }
+        Ok(())
     }
 
-    fn take(&self) -> TicketResult {
+    fn take(&self, count: u64) -> TicketResult {
         let mut numbers = lock(&self.shared.numbers);
         let Some(session) = numbers.session else { return TicketResult::NoSession };
-        let sequence = numbers.last + 1;
+        let (sequence, last) = (numbers.last + 1, numbers.last + count);
         let lowest_unacknowledged = numbers.in_flight.first().copied().unwrap_or(sequence);
-        if sequence - lowest_unacknowledged >= IN_FLIGHT_MAX as u64 {
+        if last - lowest_unacknowledged >= SessionId::WINDOW {
             return TicketResult::WindowFull;
         }
-        numbers.last = sequence;
+        numbers.last = last;
         numbers.in_flight.insert(sequence);
         let id = RequestId { session, sequence, lowest_unacknowledged };
         TicketResult::Taken(Ticket { shared: self.shared.clone(), id })
     }
 
-    fn forget(&self, session: SessionId) {
+    /// Lets the next request open another session, because `session` has expired.
+    pub(crate) fn forget(&self, session: SessionId) {
         let mut numbers = lock(&self.shared.numbers);
         if numbers.session == Some(session) {
             *numbers = Numbers::default();
@@ -177,7 +157,7 @@ mod tests {
     async fn a_full_window_waits_for_its_oldest_request() {
         let session = Session::default();
         lock(&session.shared.numbers).session = Some(SessionId(1));
-        let take = || match session.take() {
+        let take = || match session.take(1) {
             TicketResult::Taken(ticket) => Some(ticket),
             TicketResult::NoSession | TicketResult::WindowFull => None,
         };
@@ -185,7 +165,7 @@ mod tests {
         for _ in 1..IN_FLIGHT_MAX {
             assert_eq!(take().unwrap().id.lowest_unacknowledged, late.id.sequence);
         }
-        assert!(matches!(session.take(), TicketResult::WindowFull));
+        assert!(matches!(session.take(1), TicketResult::WindowFull));
         let mut advanced = std::pin::pin!(session.shared.advanced.notified());
         assert!(advanced.as_mut().now_or_never().is_none());
         drop(late);

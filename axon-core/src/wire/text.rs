@@ -7,15 +7,15 @@ use base64::Engine;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
 use utoipa::ToSchema;
 
 /// Bytes that are encoded as a JSON string.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Text<'a> {
-    /// UTF-8 text.
-    Plain(&'a str),
+    /// UTF-8 text, or a string as it was received.
+    Plain(Cow<'a, str>),
     /// Other bytes, encoded in base64.
     Base64(&'a [u8]),
 }
@@ -32,25 +32,39 @@ impl<'a> Text<'a> {
     /// Wraps `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        std::str::from_utf8(bytes).map_or(Self::Base64(bytes), Self::Plain)
+        std::str::from_utf8(bytes).map_or(Self::Base64(bytes), |text| Self::Plain(text.into()))
     }
 
     /// Returns the encoding; `None` for text.
     #[must_use]
-    pub const fn encoding(self) -> Option<Encoding> {
+    pub const fn encoding(&self) -> Option<Encoding> {
         match self {
             Self::Plain(_) => None,
             Self::Base64(_) => Some(Encoding::Base64),
         }
     }
 
-    /// Truncates to at most `bytes` bytes, without splitting a character.
+    /// Wraps at most the first `limit` of `bytes`, without splitting a character.
     #[must_use]
-    pub fn truncate(self, bytes: usize) -> Self {
-        match self {
-            Self::Plain(text) => Self::Plain(&text[..text.floor_char_boundary(bytes)]),
-            Self::Base64(all) => Self::Base64(&all[..bytes.min(all.len())]),
+    pub fn truncated(bytes: &'a [u8], limit: usize) -> Self {
+        match std::str::from_utf8(bytes) {
+            Ok(text) => Self::Plain(text[..text.floor_char_boundary(limit)].into()),
+            Err(_) => Self::Base64(&bytes[..limit.min(bytes.len())]),
         }
+    }
+
+    /// Returns the bytes of the member `member`, which was received with `encoding`.
+    pub fn decode(self, member: &str, encoding: Option<Encoding>) -> Result<Bytes, String> {
+        match self {
+            Self::Plain(text) => decode(member, text, encoding),
+            Self::Base64(bytes) => Ok(Bytes::copy_from_slice(bytes)),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Text<'_> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(|text| Self::Plain(text.into()))
     }
 }
 
@@ -63,8 +77,27 @@ impl Serialize for Text<'_> {
     }
 }
 
+/// Encodes `bytes` as a JSON string in a request. Text is in base64 too if its escapes would take more space.
+pub(super) fn encode(bytes: &[u8]) -> (String, Option<Encoding>) {
+    let escape = |byte: &u8| if *byte < b' ' { 5 } else { usize::from(b"\"\\".contains(byte)) };
+    match std::str::from_utf8(bytes) {
+        Ok(text) if bytes.iter().map(escape).sum::<usize>() <= bytes.len() / 3 => {
+            (text.to_owned(), None)
+        }
+        _ => (STANDARD.encode(bytes), Some(Encoding::Base64)),
+    }
+}
+
+/// Encodes two keys that share one encoding.
+pub(super) fn encode_both(one: &[u8], other: &[u8]) -> (String, String, Option<Encoding>) {
+    match (std::str::from_utf8(one), std::str::from_utf8(other)) {
+        (Ok(one), Ok(other)) => (one.to_owned(), other.to_owned(), None),
+        _ => (STANDARD.encode(one), STANDARD.encode(other), Some(Encoding::Base64)),
+    }
+}
+
 /// Decodes the JSON string `text` of the member `member`.
-pub(crate) fn decode(
+pub fn decode(
     member: &str,
     text: Cow<'_, str>,
     encoding: Option<Encoding>,
@@ -96,8 +129,8 @@ mod tests {
 
         #[test]
         fn truncated_text_is_the_longest_valid_prefix(text in ".{0,12}", bytes in 0usize..40) {
-            let Text::Plain(cut) = Text::new(text.as_bytes()).truncate(bytes) else { unreachable!() };
-            prop_assert!(text.starts_with(cut) && cut.len() <= bytes);
+            let Text::Plain(cut) = Text::truncated(text.as_bytes(), bytes) else { unreachable!() };
+            prop_assert!(text.starts_with(&*cut) && cut.len() <= bytes);
             let next = text[cut.len()..].chars().next();
             prop_assert!(next.is_none_or(|next| cut.len() + next.len_utf8() > bytes));
         }
@@ -105,8 +138,8 @@ mod tests {
 
     #[test]
     fn truncated_binary_data_stays_binary() {
-        assert_eq!(Text::new(b"ab\xff").truncate(2), Text::Base64(b"ab"));
-        assert_eq!(Text::new(b"\xff").truncate(9), Text::Base64(b"\xff"));
+        assert_eq!(Text::truncated(b"ab\xff", 2), Text::Base64(b"ab"));
+        assert_eq!(Text::truncated(b"\xff", 9), Text::Base64(b"\xff"));
     }
 
     #[test]

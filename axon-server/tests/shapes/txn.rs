@@ -1,10 +1,11 @@
 //! Tests the parsing of transactions and the errors of malformed ones.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
-use super::*;
-use crate::wire::tests::assert_json;
-use axon_core::{Compare, KeyValue, Op};
+use super::assert_json;
+use axon_core::limits::OPERATIONS_MAX;
+use axon_core::wire::txn::{Fault, TxnAnswer, parse};
+use axon_core::{
+    Bytes, Compare, KeyRange, KeyValue, Op, OpResult, Relation, Revision, Txn, TxnResult,
+};
 use proptest::prelude::*;
 
 fn fault(body: &str) -> Fault {
@@ -13,7 +14,7 @@ fn fault(body: &str) -> Fault {
 
 #[test]
 fn parses_the_documented_request() {
-    let txn = parse(include_bytes!("../../../tests/fixtures/txn_request.json")).unwrap();
+    let txn = parse(include_bytes!("../fixtures/txn_request.json")).unwrap();
     let expected = Txn {
         when: vec![Compare::absent("t1")],
         then: vec![
@@ -145,7 +146,7 @@ fn responses_are_encoded_as_documented() {
         OpResult::DeleteRange { deleted: 3 },
     ];
     let result = TxnResult { succeeded: true, revision, results };
-    assert_json(&TxnAnswer::from(&result), include_str!("../../../tests/fixtures/txn_answer.json"));
+    assert_json(&TxnAnswer::from(&result), include_str!("../fixtures/txn_answer.json"));
     let pair = KeyValue {
         key: Bytes::from("a"),
         value: Bytes::from(".."),
@@ -160,10 +161,7 @@ fn responses_are_encoded_as_documented() {
         OpResult::Txn { succeeded: true, results: vec![] },
     ];
     let result = TxnResult { succeeded: false, revision: Revision(17), results };
-    assert_json(
-        &TxnAnswer::from(&result),
-        include_str!("../../../tests/fixtures/txn_failure.json"),
-    );
+    assert_json(&TxnAnswer::from(&result), include_str!("../fixtures/txn_failure.json"));
 }
 
 proptest! {

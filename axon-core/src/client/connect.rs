@@ -1,0 +1,186 @@
+//! The builder of clients: endpoints, TLS and credentials.
+
+use super::Client;
+use super::failover::Nodes;
+use super::http::{Endpoint, Http, invalid};
+use super::remote::Remote;
+use crate::error::Error;
+use crate::runtime::TaskRuntime;
+use crate::store::Store;
+use crate::types::ClusterId;
+use futures_util::future::BoxFuture;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a call may take by default, as on a replica.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+
+impl Store {
+    /// Connects to a cluster of `axon-server`s. Await the returned request.
+    ///
+    /// An endpoint is `HOST:PORT`, `http://HOST:PORT` or `https://HOST:PORT`; the port is 9000 by default. Without a
+    /// scheme, it uses HTTPS unless the host is this machine and no [CA](Connect::ca) is set. One endpoint that answers is
+    /// enough: the client learns the others.
+    ///
+    /// The client runs on the caller's tokio runtime, or on a thread of its own if there is none.
+    ///
+    /// # Errors
+    /// Each endpoint is tried once. If none works, the error is that of the first one that answers, or else of the first:
+    /// [`Error::Unreachable`], [`Error::Unauthenticated`], [`Error::OtherCluster`], [`Error::NotReady`]. [`Error::Config`]
+    /// for a malformed endpoint, token or certificate.
+    ///
+    /// ```no_run
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let store = axon_core::Store::connect(["10.0.0.1:9000", "10.0.0.2:9000"])
+    ///     .ca(std::fs::read("ca.pem")?)
+    ///     .token(std::env::var("AXON_TOKEN")?)
+    ///     .await?;
+    /// store.put("greeting", "hello").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn connect(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Connect {
+        Connect {
+            endpoints: endpoints.into_iter().map(Into::into).collect(),
+            ca: None,
+            identity: None,
+            token: None,
+            password: None,
+            cluster_id: None,
+            discovers: true,
+            timeout: TIMEOUT_DEFAULT,
+        }
+    }
+}
+
+/// A connection that is made when it is awaited. Created by [`Store::connect`].
+#[derive(Clone)]
+#[must_use = "it connects only when it is awaited"]
+pub struct Connect {
+    endpoints: Vec<String>,
+    ca: Option<Vec<u8>>,
+    /// A certificate chain and its key.
+    identity: Option<(Vec<u8>, Vec<u8>)>,
+    token: Option<String>,
+    /// A user and its password.
+    password: Option<(String, String)>,
+    cluster_id: Option<ClusterId>,
+    discovers: bool,
+    timeout: Duration,
+}
+
+impl fmt::Debug for Connect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connect").field("endpoints", &self.endpoints).finish_non_exhaustive()
+    }
+}
+
+impl Connect {
+    /// Trusts only the CAs in the PEM bundle `pem`, which `axon-server ca` prints. By default, those of the system.
+    pub fn ca(self, pem: impl Into<Vec<u8>>) -> Self {
+        Self { ca: Some(pem.into()), ..self }
+    }
+
+    /// Authenticates with a client certificate: its chain and its private key, in PEM.
+    pub fn identity(self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+        Self { identity: Some((certificate.into(), key.into())), ..self }
+    }
+
+    /// Authenticates with a token.
+    pub fn token(self, token: impl Into<String>) -> Self {
+        Self { token: Some(token.into()), ..self }
+    }
+
+    /// Signs in with a password, and again whenever that session has ended.
+    pub fn password(self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        Self { password: Some((user.into(), password.into())), ..self }
+    }
+
+    /// Connects only to the cluster `id`. By default the client stays with the one that answers first.
+    pub fn cluster_id(self, id: ClusterId) -> Self {
+        Self { cluster_id: Some(id), ..self }
+    }
+
+    /// Uses only the given endpoints, not the addresses that members advertise: for a proxy or a load balancer.
+    pub fn without_discovery(self) -> Self {
+        Self { discovers: false, ..self }
+    }
+
+    /// Sets how long connecting may take, and each call [by default](Store::with_timeout). Default 5 s.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Connects, and returns a handle that also sends other requests than those of the store.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::connect`].
+    pub async fn client(self) -> Result<Client, Error> {
+        let runtime = match TaskRuntime::current() {
+            Some(runtime) => runtime,
+            None => TaskRuntime::start(1)
+                .map_err(|error| invalid("runtime", format!("cannot start a thread: {error}")))?,
+        };
+        let (nodes, cluster_id) = runtime.run(self.find_nodes()).await?;
+        let remote = Arc::new(Remote::new(runtime, nodes.clone()));
+        Ok(Client { remote, nodes, cluster_id, timeout: self.timeout })
+    }
+
+    async fn find_nodes(&self) -> Result<(Arc<Nodes>, ClusterId), Error> {
+        let wants_tls = self.ca.is_some() || self.identity.is_some();
+        let endpoints = self.endpoints.iter().map(|text| Endpoint::parse(text, wants_tls));
+        let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
+        if endpoints.is_empty() {
+            return Err(invalid("endpoints", "at least one is required"));
+        }
+        let tls = self.tls(endpoints.iter().any(Endpoint::is_https))?;
+        let http = Http::new(tls, self.token.as_deref(), self.password.clone())?;
+        self.cluster_id.inspect(|id| http.pin(*id));
+        Nodes::connect(Arc::new(http), endpoints, self.discovers, self.timeout).await
+    }
+
+    /// Reading the system's CAs takes milliseconds, so it is left out unless TLS `is_used`.
+    fn tls(&self, is_used: bool) -> Result<ClientConfig, Error> {
+        let mut roots = RootCertStore::empty();
+        if let Some(pem) = &self.ca {
+            for certificate in certificates("ca", pem)? {
+                roots.add(certificate).map_err(|error| invalid("ca", error.to_string()))?;
+            }
+        } else if is_used {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        #[allow(deprecated, reason = "the provider with post-quantum algorithms needs cmake")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports the default versions")
+            .with_root_certificates(roots);
+        let Some((chain, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
+        let key = PrivateKeyDer::from_pem_slice(key);
+        let key =
+            key.map_err(|error| invalid("identity", format!("invalid private key: {error}")))?;
+        let config = builder.with_client_auth_cert(certificates("identity", chain)?, key);
+        config.map_err(|error| invalid("identity", error.to_string()))
+    }
+}
+
+fn certificates(setting: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+    match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if found.is_empty() => Err(invalid(setting, "no PEM certificate found")),
+        found => found.map_err(|error| invalid(setting, error.to_string())),
+    }
+}
+
+impl IntoFuture for Connect {
+    type Output = Result<Store, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { Ok(self.client().await?.store()) })
+    }
+}

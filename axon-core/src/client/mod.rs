@@ -1,0 +1,119 @@
+//! A client of a cluster of `axon-server`s: [`Store::connect`].
+//!
+//! It speaks `/v1` over HTTP/1.1, so permissions, budgets and the audit log apply as to any other client.
+//!
+//! * **Batches.** Gets, writes and keepalives that wait at the same time go out as one request (`batch.rs`). Nothing waits
+//!   to fill one.
+//! * **Failover.** A call that fails, or gets no answer, is sent to another node until its timeout (`failover.rs`). The
+//!   client learns the members, and sends writes to the leader.
+//! * **Exactly once.** Writes are numbered in a replicated session, so that sending them again is safe. If their outcome
+//!   stays unknown, the error [says so](Error::outcome).
+//! * **One cluster.** Each request names the cluster that the client has connected to. A node of another one rejects it.
+
+mod batch;
+mod connect;
+mod failover;
+mod http;
+mod remote;
+mod target;
+mod watch;
+
+pub use connect::Connect;
+
+use crate::error::Error;
+use crate::store::Store;
+use crate::types::ClusterId;
+use bytes::Bytes;
+use failover::{Effect, Nodes};
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use http::Request;
+use remote::Remote;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A connection to a cluster, for its [`Store`] and for the other routes of `/v1`. Created by [`Connect::client`]. Cheap
+/// to clone.
+#[derive(Debug, Clone)]
+pub struct Client {
+    remote: Arc<Remote>,
+    /// The nodes that get its requests.
+    nodes: Arc<Nodes>,
+    cluster_id: ClusterId,
+    timeout: Duration,
+}
+
+impl Client {
+    /// Returns the store of the cluster.
+    #[must_use]
+    pub fn store(&self) -> Store {
+        Store::new(self.remote.clone(), self.timeout)
+    }
+
+    /// Returns the id of the cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> ClusterId {
+        self.cluster_id
+    }
+
+    /// Returns the URL of the node that gets the next read.
+    #[must_use]
+    pub fn endpoint(&self) -> String {
+        self.nodes.choose(Effect::None).endpoint.to_string()
+    }
+
+    /// Returns a handle whose calls fail after `timeout`.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// Returns a handle that sends each [request](Self::request) once, to the member with the API address `address`.
+    ///
+    /// # Errors
+    /// [`Error::Config`] if that is not `HOST:PORT`.
+    pub fn member(&self, address: &str) -> Result<Self, Error> {
+        let nodes = self.remote.runtime.poll(|| self.remote.nodes.only(address))?;
+        Ok(Self { nodes, ..self.clone() })
+    }
+
+    /// Sends a request to `target`, a path with its query, and returns the body of the response.
+    ///
+    /// A `GET` is retried like a read of the store. Any other request is retried only while it is known to have had no
+    /// effect.
+    ///
+    /// Not cancel safe, except for a `GET`: if the future is dropped, the request may still take effect.
+    ///
+    /// # Errors
+    /// What the node reports; [`Error::Unreachable`], [`Error::Timeout`].
+    pub async fn request(
+        &self,
+        method: &str,
+        target: &str,
+        body: Option<&serde_json::Value>,
+    ) -> Result<Bytes, Error> {
+        let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let request = Request::new(method, target, body)?;
+        self.remote.runtime.run(self.nodes.fetch(&request, self.timeout)).await
+    }
+
+    /// Sends a `GET` to `target`, and returns the body as it arrives. The timeout applies to each of its parts.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`request`](Self::request). The stream ends with an error if the body is truncated.
+    pub async fn download(
+        &self,
+        target: &str,
+    ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
+        let request = Request::new("GET", target, Bytes::new())?;
+        let (runtime, timeout) = (self.remote.runtime.clone(), self.timeout);
+        let (_, body) = runtime.run(self.nodes.open(&request, timeout)).await?;
+        let parts = stream::try_unfold((body, runtime), move |(mut body, runtime)| async move {
+            let part = runtime.run(body.part_within(timeout)).await?;
+            Ok(part.map(|part| (part, (body, runtime))))
+        });
+        Ok(parts.boxed())
+    }
+}

@@ -1,0 +1,44 @@
+//! Builds the path and the query of a request.
+
+use super::http::Request;
+use crate::error::Error;
+use crate::types::KeyRange;
+use crate::wire::range::bounds;
+use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use std::fmt::{Display, Write};
+
+/// A path with its query.
+#[derive(Clone)]
+pub(super) struct Target(String);
+
+impl Target {
+    pub(super) fn new(path: impl Display) -> Self {
+        Self(format!("{path}?"))
+    }
+
+    pub(super) fn with(mut self, name: &str, value: impl Display) -> Self {
+        write!(self.0, "{name}={value}&").expect("writing to a string succeeds");
+        self
+    }
+
+    pub(super) fn with_some(self, name: &str, value: Option<impl Display>) -> Self {
+        value.into_iter().fold(self, |target, value| target.with(name, value))
+    }
+
+    pub(super) fn with_range(self, range: &KeyRange) -> Self {
+        if let Some(prefix) = range.as_prefix() {
+            return self.with("prefix", encoded(&prefix));
+        }
+        let (start, end) = bounds(range);
+        self.with("start", encoded(&start)).with("end", encoded(&end))
+    }
+
+    pub(super) fn request(&self, method: &str) -> Result<Request, Error> {
+        Request::new(method, &self.0, Bytes::new())
+    }
+}
+
+pub(super) fn encoded(bytes: &[u8]) -> impl Display {
+    percent_encode(bytes, NON_ALPHANUMERIC)
+}

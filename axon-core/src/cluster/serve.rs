@@ -1,0 +1,84 @@
+//! What a server needs from its replica besides a [`Store`](crate::Store): snapshots whose reads block, and writes in
+//! the sessions of its clients.
+
+use super::Cluster;
+use crate::error::Error;
+use crate::local::LocalSnapshot;
+use crate::machine::commands::OpenClientSession;
+use crate::store::{Backend, ReadConsistency, Reading, WriteRequest, WriteResult};
+use crate::types::{Revision, SessionId};
+use std::time::Duration;
+
+impl Cluster {
+    /// Returns how long a call may take by default.
+    #[must_use]
+    pub fn request_timeout(&self) -> Duration {
+        self.inner.config.request_timeout
+    }
+
+    /// Returns a snapshot of this replica, as fresh as `consistency` says.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::snapshot`](crate::Store::snapshot).
+    pub async fn snapshot(&self, consistency: ReadConsistency) -> Result<LocalSnapshot, Error> {
+        let reading = Reading { consistency, at: None, timeout: self.request_timeout() };
+        self.inner.runtime.run(self.local.snapshot(reading)).await
+    }
+
+    /// Returns a snapshot of this replica at `revision`.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::snapshot_at`](crate::Store::snapshot_at).
+    pub async fn snapshot_at(&self, revision: Revision) -> Result<LocalSnapshot, Error> {
+        let (consistency, timeout) = (ReadConsistency::default(), self.request_timeout());
+        let reading = Reading { consistency, at: Some(revision), timeout };
+        self.inner.runtime.run(self.local.snapshot(reading)).await
+    }
+
+    /// Runs `read`, a long read of a [`LocalSnapshot`], on a thread that may block. A few such reads run at a time, and
+    /// the others wait their turn.
+    ///
+    /// Cancel safe: a read that has begun ends by itself.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// use axon_core::{KeyRange, ReadConsistency};
+    ///
+    /// let snapshot = cluster.snapshot(ReadConsistency::Linearizable).await?;
+    /// let keys = cluster.scan(move || snapshot.count(&KeyRange::all())).await?;
+    /// assert_eq!(keys, 0);
+    /// # Ok(()) }
+    /// ```
+    pub async fn scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
+        self.inner.runtime.run(self.local.scan(read)).await
+    }
+
+    /// Opens a session in which a client numbers its writes. The caller makes sure that no other client can name `id`.
+    ///
+    /// Not cancel safe: if the future is dropped, the session may be open until it expires.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] unless `id` is [that of a client](SessionId::of_client); and as
+    /// [`Store::put`](crate::Store::put).
+    pub async fn open_session(&self, id: SessionId) -> Result<(), Error> {
+        let command = OpenClientSession { id }.into();
+        let opening = self.local.propose(command, None, self.request_timeout());
+        self.inner.runtime.run(opening).await.map(drop)
+    }
+
+    /// Applies one write. If it has an id, it is applied once, whichever replicas it is sent to and however often.
+    ///
+    /// Not cancel safe: if the future is dropped, the write may still be applied.
+    ///
+    /// # Errors
+    /// As [`Store::put`](crate::Store::put). They are those of this attempt, and say nothing about earlier ones.
+    pub async fn write(&self, request: WriteRequest) -> Result<WriteResult, Error> {
+        self.inner.runtime.run(self.local.write(request)).await
+    }
+}

@@ -1,0 +1,347 @@
+//! The [`Backend`] of a replica in this process.
+//!
+//! A read waits until the replica is as fresh as it must be, and takes a [`LocalSnapshot`]. A write becomes a command.
+
+mod query;
+mod scan;
+mod snapshot;
+mod undo;
+mod write;
+
+pub use snapshot::LocalSnapshot;
+
+use crate::error::{Error, ErrorOutcome};
+use crate::lifecycle::handle::Handle;
+use crate::machine::commands::{Compact, Outcome};
+use crate::machine::leases;
+use crate::mvcc::View;
+use crate::mvcc::watch::Feed;
+use crate::raft::lease::client::CALL_QUERIES_MAX;
+use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
+use crate::raft::replica::Replica;
+use crate::runtime::TaskRuntime;
+use crate::storage::Space;
+use crate::store::{
+    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing,
+    RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart, Watcher, WriteRequest,
+    WriteResult, unexpected,
+};
+use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
+use crate::watch::Interest;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::try_join_all;
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+type Result<T> = std::result::Result<T, Error>;
+
+/// A replica as a backend.
+pub(crate) struct Local {
+    handle: Arc<Handle>,
+    /// The view of a [`Snapshot`](crate::Snapshot). It serves the reads of its revision, and of earlier ones.
+    pinned: Option<View>,
+}
+
+impl fmt::Debug for Local {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Replica").field(&self.handle.config().name).finish()
+    }
+}
+
+impl Local {
+    pub(crate) fn new(handle: Arc<Handle>) -> Self {
+        Self { handle, pinned: None }
+    }
+
+    /// Returns the state that `reading` sees.
+    pub(crate) async fn snapshot(&self, reading: Reading) -> Result<LocalSnapshot> {
+        if let (Some(view), Some(at)) = (&self.pinned, reading.at)
+            && at <= view.revision()
+        {
+            return LocalSnapshot::of(view.clone(), at);
+        }
+        let (replica, left) = self.replica_for(reading).await?;
+        match (reading.at, reading.consistency) {
+            (Some(at), _) => {
+                return LocalSnapshot::of(Box::pin(view_of(&replica, at, left)).await?, at);
+            }
+            (None, ReadConsistency::Linearizable) => drop(replica.linearize(left).await?),
+            (None, ReadConsistency::AtLeast(revision)) => {
+                await_revision(&replica, revision, left).await?;
+            }
+            (None, ReadConsistency::Local) => {}
+        }
+        replica.fault().map_or_else(|| Ok(LocalSnapshot::new(replica.reader().view())), Err)
+    }
+
+    /// Runs a long read on a thread that may block.
+    pub(crate) async fn scan<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        self.handle.scans().run(read).await
+    }
+
+    /// Runs a long read of the state that `reading` sees.
+    async fn read<T: Send + 'static>(
+        &self,
+        reading: Reading,
+        read: impl FnOnce(&LocalSnapshot) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let snapshot = self.snapshot(reading).await?;
+        self.scan(move || read(&snapshot)).await
+    }
+
+    /// Returns the replica, and the rest of `timeout`. If the replica is still joining, waits for it up to
+    /// `join_timeout`.
+    async fn replica(
+        &self,
+        join_timeout: Duration,
+        timeout: Duration,
+    ) -> Result<(Arc<Replica>, Duration)> {
+        let (replica, waited) = self.handle.replica_within(join_timeout).await?;
+        Ok((replica, timeout.saturating_sub(waited)))
+    }
+
+    /// Like [`replica`](Self::replica). A local read does not wait for it to join.
+    async fn replica_for(&self, reading: Reading) -> Result<(Arc<Replica>, Duration)> {
+        let is_local = reading.at.is_none() && reading.consistency == ReadConsistency::Local;
+        self.replica(if is_local { Duration::ZERO } else { reading.timeout }, reading.timeout).await
+    }
+
+    /// Reads the keys of up to `limit` rows of leases.
+    async fn lease_rows(
+        &self,
+        reading: Reading,
+        (start, end): (Bound<Bytes>, Bound<Bytes>),
+        limit: usize,
+    ) -> Result<Vec<Bytes>> {
+        self.read(reading, move |snapshot| {
+            let (start, end) = (start.as_ref().map(AsRef::as_ref), end.as_ref().map(AsRef::as_ref));
+            let rows = snapshot.view().rows(Space::Sessions, start, end)?;
+            rows.take(limit).map(|row| Ok(row?.0)).collect()
+        })
+        .await
+    }
+
+    /// Waits until a watch can start with the changes of `from`. Returns the first revision to deliver.
+    async fn watch_start(
+        &self,
+        replica: &Replica,
+        range: KeyRange,
+        from: Revision,
+        timeout: Duration,
+    ) -> Result<Revision> {
+        let view = view_of(replica, Revision(from.0.saturating_sub(1)), timeout).await?;
+        let (newest, oldest) = (view.revision(), view.compacted_revision());
+        if from > newest.next() {
+            return Err(Error::FutureRevision { requested: from, newest });
+        }
+        if from > view.swept_revision().max(view.requested_compaction()) {
+            return Ok(from);
+        }
+        let first = self.scan(move || view.resume_watch(&range, from)).await?;
+        first.ok_or(Error::Compacted { requested: from, oldest })
+    }
+}
+
+/// Returns a view that has `revision`, or else one as fresh as a linearizable read.
+async fn view_of(replica: &Replica, revision: Revision, timeout: Duration) -> Result<View> {
+    if replica.reader().view().revision() < revision {
+        tokio::select! {
+            reached = await_revision(replica, revision, timeout) => reached?,
+            linearized = replica.linearize(timeout) => linearized.map(drop)?,
+        }
+    }
+    replica.fault().map_or_else(|| Ok(replica.reader().view()), Err)
+}
+
+async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration) -> Result<()> {
+    let mut applied = replica.reader().applied();
+    let reached = async {
+        while replica.reader().view().revision() < revision {
+            if applied.changed().await.is_err() {
+                return Err(Error::ShutDown);
+            }
+        }
+        Ok(())
+    };
+    let late = Error::Timeout { waited: timeout, outcome: ErrorOutcome::NotApplied };
+    tokio::time::timeout(timeout, reached).await.unwrap_or(Err(late))
+}
+
+#[async_trait]
+impl Backend for Local {
+    fn runtime(&self) -> &TaskRuntime {
+        self.handle.runtime()
+    }
+
+    fn contention(&self) -> &Contention {
+        &self.handle.contention
+    }
+
+    fn key_bytes_max(&self) -> usize {
+        self.handle.config().limits.key_bytes_max
+    }
+
+    async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
+        self.apply(request).await
+    }
+
+    async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
+        let view = self.snapshot(reading).await?.view().clone();
+        let (newest, oldest) = (view.revision(), view.compacted_revision());
+        if revision > newest {
+            return Err(Error::FutureRevision { requested: revision, newest });
+        }
+        if revision <= view.requested_compaction() {
+            return Err(Error::Compacted { requested: revision, oldest });
+        }
+        let compact = Compact { upto: revision, is_requested: true };
+        match self.propose(compact.into(), None, reading.timeout).await? {
+            Outcome::Compacted(_) => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)> {
+        let snapshot = self.snapshot(reading).await?;
+        let pinned = Self { handle: self.handle.clone(), pinned: Some(snapshot.view().clone()) };
+        Ok((snapshot.revision(), Arc::new(pinned)))
+    }
+
+    async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
+        let snapshot = self.snapshot(reading).await?;
+        // The current value is in memory or in one page on disk. The history may take longer.
+        if snapshot.revision() == snapshot.view().revision() {
+            return snapshot.get(key);
+        }
+        let key = key_bytes(key);
+        Box::pin(self.scan(move || snapshot.get(key))).await
+    }
+
+    async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
+        self.read_listing(reading, read, delimiter).await
+    }
+
+    async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted> {
+        self.read_count(reading, read).await
+    }
+
+    async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream> {
+        self.read_stream(reading, &read).await
+    }
+
+    async fn watch(
+        self: Arc<Self>,
+        reading: Reading,
+        interest: Interest,
+        start: WatchStart,
+    ) -> Result<Watcher> {
+        let (replica, timeout) = self.replica(reading.timeout, reading.timeout).await?;
+        let next = match start {
+            WatchStart::From(from) => {
+                self.watch_start(&replica, interest.range.clone(), from, timeout).await?
+            }
+            _ => self.snapshot(Reading { timeout, ..reading }).await?.revision().next(),
+        };
+        let hub = self.handle.hub()?;
+        let feed = if start == WatchStart::InitialState {
+            Feed::with_initial_state(&hub, interest, replica.reader().view())?
+        } else {
+            Feed::from(&hub, interest, next)?
+        };
+        let (progress, runtime) = (feed.progress_requester(), self.runtime().clone());
+        Ok(Watcher { events: feed.boxed(), progress, runtime })
+    }
+
+    async fn history(
+        &self,
+        reading: Reading,
+        key: Bytes,
+        below: Revision,
+        limit: usize,
+    ) -> Result<Vec<KeyVersion>> {
+        self.read(reading, move |snapshot| snapshot.history(key, Some(below), limit)).await
+    }
+
+    async fn revision_at(&self, reading: Reading, time: SystemTime) -> Result<Revision> {
+        self.read(reading, move |snapshot| snapshot.revision_at(time)).await
+    }
+
+    async fn time(&self, reading: Reading) -> Result<Option<SystemTime>> {
+        self.read(reading, |snapshot| snapshot.time_of(snapshot.revision())).await
+    }
+
+    async fn plan_undo(
+        &self,
+        reading: Reading,
+        undo: Undo,
+    ) -> Result<(Revision, Vec<Restore>, Vec<Skipped>)> {
+        let deadline = Deadline::after(reading.timeout);
+        self.read(reading, move |snapshot| {
+            let (restore, skipped) = undo::plan(snapshot, &undo, deadline)?;
+            Ok((snapshot.revision(), restore, skipped))
+        })
+        .await
+    }
+
+    async fn committed(
+        &self,
+        reading: Reading,
+        user: Option<&str>,
+        key: &Bytes,
+    ) -> Result<Option<(Revision, Bytes)>> {
+        let at = self.pinned.as_ref().map(View::revision);
+        self.snapshot(Reading { at, ..reading }).await?.committed(user, key)
+    }
+
+    async fn lease_times(
+        &self,
+        timeout: Duration,
+        ids: &[LeaseId],
+        renew: bool,
+    ) -> Result<Vec<Option<LeaseStatus>>> {
+        let (replica, left) = self.replica(timeout, timeout).await?;
+        let calls = ids.chunks(CALL_QUERIES_MAX).map(|ids| {
+            let queries = ids.iter().map(|&lease| LeaseQuery { lease, renew });
+            replica.lease_client().ask(queries.collect(), left)
+        });
+        let times = try_join_all(calls).await?.into_iter().flatten();
+        let statuses = ids.iter().zip(times).map(|(&id, times)| {
+            times.map(|LeaseTimes { ttl_millis, remaining_millis }| LeaseStatus {
+                id,
+                ttl: Duration::from_millis(ttl_millis),
+                remaining: Duration::from_millis(remaining_millis),
+            })
+        });
+        Ok(statuses.collect())
+    }
+
+    async fn lease_ids(
+        &self,
+        reading: Reading,
+        after: Option<LeaseId>,
+        limit: usize,
+    ) -> Result<Vec<LeaseId>> {
+        let (start, end) = leases::rows_after(after);
+        let bounds = (Bound::Included(start), Bound::Excluded(end));
+        let rows = self.lease_rows(reading, bounds, limit).await?;
+        Ok(rows.iter().filter_map(|key| leases::lease_of(key)).collect())
+    }
+
+    async fn lease_keys(
+        &self,
+        reading: Reading,
+        id: LeaseId,
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Bytes>> {
+        let rows = self.lease_rows(reading, leases::key_rows_after(id, after), limit).await?;
+        rows.into_iter().map(|key| Ok(leases::leased_key(key)?)).collect()
+    }
+}

@@ -1,0 +1,151 @@
+//! Reads ranges of this replica: pages, folders, counts and streams.
+
+use super::scan::{Budget, Capacity, Collector, Count, Folder, KeyValues, Scan, StepEnd};
+use super::{Local, LocalSnapshot};
+use crate::error::Error;
+use crate::runtime;
+use crate::store::cursor::{CursorPosition, bad_cursor, fingerprint};
+use crate::store::{Counted, Cursor, Deadline, KeyValueStream, Listing, RangeRead, Reading};
+use crate::types::{ClusterId, KeyRange, KeyValue};
+use bytes::Bytes;
+use futures_util::stream;
+use tokio::task::JoinHandle;
+
+impl Local {
+    pub(super) async fn read_listing(
+        &self,
+        reading: Reading,
+        read: &RangeRead,
+        delimiter: Bytes,
+    ) -> Result<Listing, Error> {
+        let started = self.start_query(reading, read, &delimiter).await?;
+        let (revision, keys_only) = (started.snapshot.revision(), read.keys_only);
+        let capacity = Capacity { items: read.limit, bytes: read.bytes_max };
+        let (items, children) = (Vec::new(), Vec::new());
+        if delimiter.is_empty() {
+            // The scan reads one key-value more than the limit.
+            let in_place = read.limit < Budget::IN_PLACE.rows;
+            let collector = KeyValues { items, capacity, keys_only };
+            let (KeyValues { items, .. }, more) = started.collect(collector, in_place).await?;
+            let last = items.last().filter(|_| more);
+            let next = last.map(|last| started.cursor(CursorPosition::Key(last.key.clone())));
+            return Ok(Listing { items, children, next, revision });
+        }
+        let prefix = read.range.as_prefix().unwrap_or_default();
+        let folder = Folder { prefix, delimiter, items, children, last: None, capacity, keys_only };
+        let (Folder { items, children, last, .. }, more) = started.collect(folder, false).await?;
+        let next = last.filter(|_| more).map(|last| started.cursor(last));
+        Ok(Listing { items, children, next, revision })
+    }
+
+    pub(super) async fn read_count(
+        &self,
+        reading: Reading,
+        read: &RangeRead,
+    ) -> Result<Counted, Error> {
+        let started = self.start_query(reading, read, &[]).await?;
+        let known = started.rest.as_ref().and_then(|rest| started.snapshot.known_count(rest));
+        let count = match known {
+            Some(count) => count,
+            None => started.collect(Count(0), false).await?.0.0,
+        };
+        Ok(Counted { count, revision: started.snapshot.revision() })
+    }
+
+    /// While the reader takes the key-values of one chunk, a thread that may block reads the next one. So at most two
+    /// chunks are in memory, each of about 1,000 key-values or 1 MiB.
+    pub(super) async fn read_stream(
+        &self,
+        reading: Reading,
+        read: &RangeRead,
+    ) -> Result<KeyValueStream, Error> {
+        let (started, keys_only) = (self.start_query(reading, read, &[]).await?, read.keys_only);
+        let first = started.scan().map(|scan| read_chunk(scan, keys_only));
+        let chunks = stream::try_unfold(first, move |reading| async move {
+            let Some(reading) = reading else { return Ok(None) };
+            let (key_values, rest) = match reading.await {
+                Ok(chunk) => chunk?,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime, or the node of a simulation, shuts down.
+                Err(_) => return Err(Error::ShutDown),
+            };
+            Ok(Some((key_values, rest.map(|rest| read_chunk(rest, keys_only)))))
+        });
+        Ok(KeyValueStream::new(started.snapshot.revision(), chunks, self.handle.runtime().clone()))
+    }
+
+    /// Takes the snapshot, and determines the part of the range that is left to read.
+    async fn start_query(
+        &self,
+        reading: Reading,
+        read: &RangeRead,
+        delimiter: &[u8],
+    ) -> Result<StartedQuery, Error> {
+        let RangeRead { range, reverse, keys_only, cursor, .. } = read;
+        let deadline = Deadline::after(reading.timeout);
+        let (replica, timeout) = self.replica_for(reading).await?;
+        let cluster = replica.peers().myself().cluster_id;
+        let query = fingerprint(range, *reverse, *keys_only, delimiter);
+        let (at, rest) = match cursor {
+            None => (reading.at, Some(range.clone())),
+            Some(cursor) => {
+                cursor.check(cluster, query, range)?;
+                if reading.at.is_some_and(|at| at != cursor.revision) {
+                    return Err(bad_cursor("issued for another revision"));
+                }
+                (Some(cursor.revision), cursor.place.rest(range, *reverse))
+            }
+        };
+        let snapshot = self.snapshot(Reading { at, timeout, ..reading }).await?;
+        Ok(StartedQuery { snapshot, rest, reverse: *reverse, cluster, query, deadline })
+    }
+}
+
+/// A query with its snapshot.
+struct StartedQuery {
+    snapshot: LocalSnapshot,
+    /// The part of the range that is left to read; `None` when it is empty.
+    rest: Option<KeyRange>,
+    reverse: bool,
+    cluster: ClusterId,
+    query: u64,
+    deadline: Deadline,
+}
+
+impl StartedQuery {
+    fn scan(&self) -> Option<Scan> {
+        Some(self.snapshot.scan(self.rest.clone()?, self.reverse))
+    }
+
+    /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
+    async fn collect<C: Collector>(
+        &self,
+        collector: C,
+        in_place: bool,
+    ) -> Result<(C, bool), Error> {
+        match self.scan() {
+            Some(scan) => scan.collect(collector, in_place, self.deadline).await,
+            None => Ok((collector, false)),
+        }
+    }
+
+    /// Returns the cursor of the next page when this one ended at `place`.
+    fn cursor(&self, place: CursorPosition) -> Cursor {
+        let Self { cluster, query, .. } = *self;
+        Cursor { cluster, query, revision: self.snapshot.revision(), place }
+    }
+}
+
+/// Key-values, and the scan that continues after them.
+type Chunk = (Vec<KeyValue>, Option<Scan>);
+
+/// Starts to read a chunk, before the stream is polled for it.
+fn read_chunk(mut scan: Scan, keys_only: bool) -> JoinHandle<Result<Chunk, Error>> {
+    runtime::spawn(runtime::blocking(move || {
+        let capacity = Capacity { items: usize::MAX, bytes: usize::MAX };
+        let mut collector = KeyValues { items: Vec::new(), capacity, keys_only };
+        let step = scan.step(&mut collector, Budget::STEP)?;
+        let rest = (step == StepEnd::More).then_some(scan);
+        Ok((collector.items, rest))
+    }))
+}

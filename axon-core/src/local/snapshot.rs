@@ -1,0 +1,221 @@
+//! Snapshots of this replica, with reads that block.
+//!
+//! A snapshot is a view of the state, and the revision at which it is read: the view's own, or an older
+//! one that is not compacted. A view never changes, so that neither writes nor compaction affect a
+//! snapshot.
+
+use super::scan::{Budget, Count, Scan, StepEnd};
+use crate::error::Error;
+use crate::machine::leases;
+use crate::machine::rows::Header;
+use crate::mvcc::View;
+use crate::storage::Space;
+use crate::store::KeyVersion;
+use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision};
+use std::fmt;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// This replica's store at one revision. Created by [`Cluster::snapshot`](crate::Cluster::snapshot) and
+/// [`Cluster::snapshot_at`](crate::Cluster::snapshot_at).
+///
+/// It holds memory and disk space until it is dropped. Its reads may block on the disk: read a few keys
+/// in async code, and longer ones in [`Cluster::scan`](crate::Cluster::scan).
+#[derive(Clone)]
+pub struct LocalSnapshot {
+    view: View,
+    at: Revision,
+}
+
+impl fmt::Debug for LocalSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LocalSnapshot").field("revision", &self.at).finish_non_exhaustive()
+    }
+}
+
+impl LocalSnapshot {
+    pub(super) fn new(view: View) -> Self {
+        Self { at: view.revision(), view }
+    }
+
+    /// Reads `view` at `at`, which must be neither in the future nor compacted.
+    pub(super) fn of(view: View, at: Revision) -> Result<Self, Error> {
+        let (newest, oldest) = (view.revision(), view.compacted_revision());
+        if at > newest {
+            return Err(Error::FutureRevision { requested: at, newest });
+        }
+        if at < oldest {
+            return Err(Error::Compacted { requested: at, oldest });
+        }
+        Ok(Self { view, at })
+    }
+
+    pub(super) fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Returns the revision of the snapshot.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.at
+    }
+
+    /// Returns the last entry of the log that the replica had applied when it was taken.
+    #[must_use]
+    pub fn applied_index(&self) -> LogIndex {
+        self.view.position().index
+    }
+
+    /// Returns the [user](crate::Store::as_user) who has created `lease`; `None` if it was no user. Leases have no
+    /// history: this is the newest state of the snapshot.
+    ///
+    /// # Errors
+    /// [`Error::LeaseNotFound`].
+    pub fn lease_owner(&self, lease: LeaseId) -> Result<Option<String>, Error> {
+        let row = self.view.row(Space::Sessions, &leases::row_key(lease))?;
+        let owner = leases::LeaseRow::decode(&row.ok_or(Error::LeaseNotFound { lease })?)?.owner;
+        Ok((!owner.is_empty()).then(|| String::from_utf8_lossy(&owner).into_owned()))
+    }
+
+    /// Reads `key`. May block on the disk.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
+        self.view.get_at(key.as_ref(), self.at).map_err(Error::from)
+    }
+
+    /// Reads the key-values of `range` in key order, at most `items_max` of them and, after the first, none
+    /// that would exceed `bytes_max`. May block on the disk. For the next page, start after the last
+    /// key (`Bound::Excluded`); an empty page is the end.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    pub fn page(
+        &self,
+        range: &KeyRange,
+        items_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<KeyValue>, Error> {
+        self.view.page_at(range, self.at, false, items_max, bytes_max).map_err(Error::from)
+    }
+
+    /// Reads like [`page`](Self::page), but in descending order. For the next page, end before the last
+    /// key.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    pub fn page_back(
+        &self,
+        range: &KeyRange,
+        items_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<KeyValue>, Error> {
+        self.view.page_at(range, self.at, true, items_max, bytes_max).map_err(Error::from)
+    }
+
+    /// Counts the keys of `range`. May block on the disk.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    pub fn count(&self, range: &KeyRange) -> Result<u64, Error> {
+        if let Some(count) = self.known_count(range) {
+            return Ok(count);
+        }
+        let (mut scan, mut count) = (self.scan(range.clone(), false), Count(0));
+        while scan.step(&mut count, Budget::STEP)? == StepEnd::More {}
+        Ok(count.0)
+    }
+
+    /// Reads the versions of `key` that are older than `below` (all of them when `None`), newest first,
+    /// at most `versions_max` of them. May block on the disk.
+    ///
+    /// The history has the versions since the compacted revision, and the one that was current there. A
+    /// snapshot of an earlier revision has no later versions.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    pub fn history(
+        &self,
+        key: impl AsRef<[u8]>,
+        below: Option<Revision>,
+        versions_max: usize,
+    ) -> Result<Vec<KeyVersion>, Error> {
+        let later = self.at.next();
+        let below = below.map_or(later, |below| below.min(later));
+        let versions = self.view.history(key.as_ref(), Some(below))?.take(versions_max);
+        versions
+            .map(|version| {
+                let (revision, key_value) = version?;
+                let header = self.view.header(revision)?;
+                let time = header.as_ref().map(Header::time);
+                let user = header.and_then(|header| header.author);
+                Ok(KeyVersion { revision, key_value, user, time })
+            })
+            .collect()
+    }
+
+    /// Returns [when](crate::Store::revision_at) `revision` was made; `None` if it is not in the history. May block on
+    /// the disk.
+    ///
+    /// # Errors
+    /// If the state cannot be read from the disk.
+    pub fn time_of(&self, revision: Revision) -> Result<Option<SystemTime>, Error> {
+        let header = self.view.header(revision)?.filter(|_| revision <= self.at);
+        Ok(header.as_ref().map(Header::time))
+    }
+
+    /// Returns the last revision of this snapshot that was made at or before `time`. May block on the disk.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if that revision is compacted.
+    pub fn revision_at(&self, time: SystemTime) -> Result<Revision, Error> {
+        let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let found = self.view.revision_at(millis.try_into().unwrap_or(u64::MAX))?;
+        let oldest = self.view.compacted_revision();
+        match found {
+            Some(revision) if revision >= oldest => Ok(revision.min(self.at)),
+            _ => {
+                Err(Error::Compacted { requested: found.unwrap_or(Revision(oldest.0 - 1)), oldest })
+            }
+        }
+    }
+
+    /// Returns the number of keys in `range`, if it is known without reading them.
+    pub(super) fn known_count(&self, range: &KeyRange) -> Option<u64> {
+        let is_everything = range.as_prefix().is_some_and(|prefix| prefix.is_empty());
+        (is_everything && self.at == self.view.revision()).then(|| self.view.totals().rows[0])
+    }
+
+    /// Returns a scan of `range`.
+    pub(super) fn scan(&self, range: KeyRange, reverse: bool) -> Scan {
+        Scan { view: self.view.clone(), at: self.at, rest: range, reverse }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::config::Config;
+    use crate::mvcc::State;
+    use crate::storage::memory::MemState;
+    use std::sync::Arc;
+    use tokio::sync::watch;
+
+    #[tokio::test]
+    async fn a_snapshot_can_be_taken_from_the_compacted_revision_to_the_newest() {
+        let (_, durable) = watch::channel(LogIndex(0));
+        let state = State::open(Arc::new(MemState::new()), durable, Config::default()).unwrap();
+        let view = state.reader().view().with_revisions(Revision(3), Revision(7));
+        let at = |revision| {
+            let snapshot = LocalSnapshot::of(view.clone(), Revision(revision));
+            snapshot.map(|snapshot| snapshot.revision().0)
+        };
+        let (requested, oldest) = (Revision(2), Revision(3));
+        assert_eq!(at(2), Err(Error::Compacted { requested, oldest }));
+        assert_eq!(at(3), Ok(3));
+        assert_eq!(at(7), Ok(7));
+        let (requested, newest) = (Revision(8), Revision(7));
+        assert_eq!(at(8), Err(Error::FutureRevision { requested, newest }));
+    }
+}

@@ -1,0 +1,288 @@
+//! Turns writes into commands, and their outcomes into results.
+//!
+//! Limits are checked here, before anything is proposed. The outcome of a transaction may lack the values
+//! that it read; this replica reads them then, at the revision that the outcome names.
+
+use super::{Local, LocalSnapshot};
+use crate::access::NAME_BYTES_MAX;
+use crate::error::Error;
+use crate::machine::commands::idempotency::{self, KEY_BYTES_MAX};
+use crate::machine::commands::{
+    Authored, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
+    Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, Put, PutOutcome,
+    RangeTooLarge, RevokeLease, RevokeLeaseOutcome, TxnOutcome,
+};
+use crate::raft::replica::Replica;
+use crate::runtime::codec;
+use crate::storage::Space;
+use crate::store::{
+    Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, OpResult, RESULT_BYTES_MAX, TxnResult, Write,
+    WriteRequest, WriteResult, Written, unexpected,
+};
+use crate::txn::{KeyLease, Op, Txn};
+use crate::types::{KeyValue, RequestId, Revision, SessionId};
+use bytes::Bytes;
+use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// Keys that one step of a range delete removes.
+const DELETE_STEP_KEYS: u64 = 1_000;
+
+const _: () =
+    assert!(IDEMPOTENCY_KEY_BYTES_MAX + 6 + NAME_BYTES_MAX <= KEY_BYTES_MAX, "see `stored_key`");
+const _: () = assert!(RESULT_BYTES_MAX + 16 <= MEMO_BYTES_MAX, "a memo has a header");
+
+impl Local {
+    pub(super) async fn apply(&self, request: WriteRequest) -> Result<WriteResult, Error> {
+        let WriteRequest { write, user, idempotency_key, id, timeout } = request;
+        let txn = if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None };
+        let mut command = command(write);
+        if let Some((key, step)) = idempotency_key {
+            let key = stored_key(user.as_deref(), &key, step);
+            let fingerprint = xxh3_128(&codec::encode(&command));
+            command = Idempotent { key, fingerprint, command: Box::new(command) }.into();
+        }
+        if let Some(user) = user {
+            command = Authored { user: (*user).into(), command: Box::new(command) }.into();
+        }
+        match (self.propose(command, id, timeout).await?, txn) {
+            (Outcome::Txn(outcome), Some(txn)) => {
+                Box::pin(self.complete(txn, outcome, timeout)).await.map(WriteResult::Txn)
+            }
+            (outcome, _) => result(outcome),
+        }
+    }
+
+    /// Applies `command` once: as the request `id` of a client, or else in this replica's session.
+    pub(crate) async fn propose(
+        &self,
+        command: Command,
+        id: Option<RequestId>,
+        timeout: Duration,
+    ) -> Result<Outcome, Error> {
+        command.check(&self.handle.config().limits)?;
+        let (replica, timeout) = self.replica(timeout, timeout).await?;
+        replica.check_split_brain()?;
+        let mut command = LoggedCommand { request: id, command };
+        if id.is_some() {
+            return replica.propose(&command, timeout).await;
+        }
+        let session = self.handle.session();
+        let _permit = session.admit()?;
+        for _ in 0..2 {
+            let ticket = session.ticket(1, timeout, || open_session(&replica, timeout)).await?;
+            command.request = Some(ticket.id);
+            match replica.propose(&command, timeout).await {
+                Ok(Outcome::Expired) => session.forget(ticket.id.session),
+                Err(Error::RequestExpired) => {
+                    session.forget(ticket.id.session);
+                    break;
+                }
+                outcome => return outcome,
+            }
+        }
+        Err(Error::RequestExpired)
+    }
+
+    /// Converts the outcome of `txn` to its result, and reads the values that the outcome lacks.
+    async fn complete(
+        &self,
+        txn: Txn,
+        outcome: TxnOutcome,
+        timeout: Duration,
+    ) -> Result<TxnResult, Error> {
+        let TxnOutcome { succeeded, revision, results } = outcome;
+        let ops = if succeeded { txn.then } else { txn.or_else };
+        let Some(latest) = latest_read(&results) else {
+            let results = match_up(&ops, results, &|_, _| Ok(None))?;
+            return Ok(TxnResult { succeeded, revision, results });
+        };
+        let reading = async {
+            let replica = self.handle.replica()?;
+            super::await_revision(&replica, latest, timeout).await?;
+            let view = replica.reader().view();
+            let read = move |key: &Bytes, at| LocalSnapshot::of(view.clone(), at)?.get(key);
+            self.scan(move || match_up(&ops, results, &read)).await
+        };
+        let results = reading.await.map_err(|error| error.after_write(revision))?;
+        Ok(TxnResult { succeeded, revision, results })
+    }
+}
+
+impl LocalSnapshot {
+    /// Returns the revision and the memo of the [`Commit`](crate::serve::Commit) that has used the idempotency `key` of
+    /// `user`. Keys have no history: this is the newest state of the snapshot.
+    ///
+    /// # Errors
+    /// [`Error::IdempotencyMismatch`] if another kind of write has used the key.
+    pub fn committed(
+        &self,
+        user: Option<&str>,
+        key: &[u8],
+    ) -> Result<Option<(Revision, Bytes)>, Error> {
+        let (view, key) = (self.view(), stored_key(user, key, 0));
+        let row = |row: &Bytes| view.row(Space::Sessions, row);
+        let Some(record) = idempotency::used(&key, view.moment.metadata.clock, row)? else {
+            return Ok(None);
+        };
+        match record.outcome {
+            Outcome::Committed(revision) => Ok(Some((revision, record.memo))),
+            _ => Err(Error::IdempotencyMismatch),
+        }
+    }
+}
+
+async fn open_session(replica: &Replica, timeout: Duration) -> Result<SessionId, Error> {
+    match replica.propose(&LoggedCommand::repeatable(OpenSession), timeout).await? {
+        Outcome::SessionOpened(session) => Ok(session),
+        other => Err(unexpected(&other)),
+    }
+}
+
+fn command(write: Write) -> Command {
+    match write {
+        Write::Put { key, value, lease: KeyLease::None } => Put { key, value }.into(),
+        Write::Put { key, value, lease } => {
+            let put = Op::PutLeased { key, value: Some(value), lease };
+            Txn { then: vec![put], ..Txn::default() }.into()
+        }
+        Write::Delete { key } => Delete { key }.into(),
+        Write::Txn(txn) => txn.into(),
+        Write::Commit(commit) => commit.into(),
+        Write::DeleteStep(range) => DeleteRange { range, limit: DELETE_STEP_KEYS }.into(),
+        Write::GrantLease { id, ttl_millis } => GrantLease { lease: id, ttl_millis }.into(),
+        Write::RevokeLease(lease) => RevokeLease { lease }.into(),
+    }
+}
+
+/// Converts the outcome of any write but a transaction.
+fn result(outcome: Outcome) -> Result<WriteResult, Error> {
+    Ok(match outcome {
+        Outcome::Put(PutOutcome { revision, previous }) => {
+            WriteResult::Put(Written { revision, previous })
+        }
+        Outcome::Txn(TxnOutcome { revision, results, .. }) => match results[..] {
+            [OpOutcome::Put { previous, .. }] => WriteResult::Put(Written { revision, previous }),
+            _ => return Err(mismatched()),
+        },
+        Outcome::Deleted(DeleteOutcome { revision, previous }) => {
+            WriteResult::Deleted(Deleted { revision, existed: previous.is_some() })
+        }
+        Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more })
+        | Outcome::LeaseRevoked(RevokeLeaseOutcome { revision, deleted, more }) => {
+            WriteResult::Step { done: DeletedRange { revision, deleted }, more }
+        }
+        Outcome::Committed(revision) => WriteResult::Committed(revision),
+        Outcome::Conflict(read) => WriteResult::Conflict(read),
+        Outcome::LeaseGranted(lease) => WriteResult::LeaseGranted(lease),
+        Outcome::Expired => WriteResult::SessionExpired,
+        Outcome::KeyReused => WriteResult::Rejected(Error::IdempotencyMismatch),
+        Outcome::RangeTooLarge(RangeTooLarge { limit, bytes }) => {
+            let what = if bytes { "bytes" } else { "keys" };
+            WriteResult::Rejected(Error::RangeTooLarge { what, limit })
+        }
+        Outcome::Refused(reason) => WriteResult::Rejected(Error::Refused { reason }),
+        Outcome::LeaseExists(lease) => WriteResult::Rejected(Error::LeaseExists { lease }),
+        Outcome::LeaseNotFound(lease) => WriteResult::Rejected(Error::LeaseNotFound { lease }),
+        Outcome::KeyNotFound => WriteResult::Rejected(Error::KeyNotFound),
+        Outcome::NotANumber => WriteResult::Rejected(Error::NotANumber),
+        Outcome::Overflow => WriteResult::Rejected(Error::Overflow),
+        other => return Err(unexpected(&other)),
+    })
+}
+
+/// Returns the idempotency key of a step as the state machine stores it.
+fn stored_key(user: Option<&str>, key: &[u8], step: u32) -> Bytes {
+    let user = user.unwrap_or_default();
+    // With their lengths, no two sets of parts are equal.
+    let lengths = [user.len() as u8, key.len() as u8];
+    [&lengths, user.as_bytes(), key, &step.to_be_bytes()].concat().into()
+}
+
+/// Returns the highest revision at which a value must still be read.
+fn latest_read(results: &[OpOutcome]) -> Option<Revision> {
+    let revisions = results.iter().filter_map(|result| match result {
+        OpOutcome::GotAt(revision) => Some(*revision),
+        OpOutcome::Txn { results, .. } => latest_read(results),
+        _ => None,
+    });
+    revisions.max()
+}
+
+type ReadAt<'a> = &'a dyn Fn(&Bytes, Revision) -> Result<Option<KeyValue>, Error>;
+
+/// Combines the operations of a branch with their outcomes.
+fn match_up(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<OpResult>, Error> {
+    if ops.len() != outcomes.len() {
+        return Err(mismatched());
+    }
+    let results = ops.iter().zip(outcomes).map(|(op, outcome)| {
+        Ok(match (op, outcome) {
+            (Op::Get { .. }, OpOutcome::Got(found)) => OpResult::Get(found),
+            (Op::Get { key }, OpOutcome::GotAt(revision)) => OpResult::Get(read(key, revision)?),
+            (Op::Put { .. } | Op::PutLeased { .. }, OpOutcome::Put { version, previous }) => {
+                OpResult::Put { version, previous }
+            }
+            (Op::Add { .. }, OpOutcome::Added(value)) => OpResult::Add { value },
+            (Op::Delete { .. }, OpOutcome::Deleted { previous }) => {
+                OpResult::Delete { existed: previous.is_some() }
+            }
+            (Op::DeleteRange { .. }, OpOutcome::DeletedRange { deleted }) => {
+                OpResult::DeleteRange { deleted }
+            }
+            (Op::Txn(inner), OpOutcome::Txn { succeeded, results }) => {
+                let ops = if succeeded { &inner.then } else { &inner.or_else };
+                OpResult::Txn { succeeded, results: match_up(ops, results, read)? }
+            }
+            _ => return Err(mismatched()),
+        })
+    });
+    results.collect()
+}
+
+/// Returns the error for the outcome of another write.
+fn mismatched() -> Error {
+    Error::Refused { reason: "this sequence number was used for another request".into() }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::config::{Config, Origin};
+    use crate::raft::replica::change::{ChangeMembers, change_membership};
+    use crate::types::{KeyRange, Member};
+    use crate::{Cluster, Expect, Swap};
+    use std::collections::{BTreeMap, BTreeSet};
+
+    #[tokio::test]
+    async fn a_command_is_not_proposed_while_a_member_does_not_know_it() {
+        let config = Config { origin: Origin::Init(None), in_memory: true, ..Config::default() };
+        let cluster = Cluster::builder().config(config).start().await.unwrap();
+        cluster.wait_ready(Duration::from_secs(10)).await.unwrap();
+        let store = cluster.store();
+        let replica = cluster.local().handle.replica().unwrap();
+        store.put("k", "v").await.unwrap();
+        // Every command is newer than this member.
+        let old = Member { name: "old".into(), cluster_version: 0, ..Member::default() };
+        let join = ChangeMembers::AddNodes(BTreeMap::from([(9, old)]));
+        change_membership(&replica, join).await.unwrap();
+
+        let needed = Error::UpgradeNeeded { member: "old".into() };
+        let swap = store.put_if("k", Expect::Absent, "v").await;
+        assert_eq!(swap, Err(needed.clone()));
+        assert_eq!(store.delete_range(KeyRange::all()).await, Err(needed.clone()));
+        let once = store.with_idempotency_key("key").unwrap();
+        assert_eq!(once.put("k", "v").await, Err(needed));
+
+        let leave = ChangeMembers::RemoveNodes(BTreeSet::from([9]));
+        change_membership(&replica, leave).await.unwrap();
+        let left = async {
+            while replica.members().len() > 1 {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(10), left).await.unwrap();
+        assert!(matches!(store.put_if("k", Expect::Present, "w").await, Ok(Swap::Done(_))));
+    }
+}

@@ -1,0 +1,25 @@
+//! Opens a session for a client of a server.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use crate::machine::{Context, ReadRows};
+use crate::storage::Result;
+use crate::types::{Limits, SessionId};
+use serde::{Deserialize, Serialize};
+
+/// Opens the session `id`, unless it is open already.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenClientSession {
+    /// Chosen by the server: see [`SessionId::of_client`].
+    pub id: SessionId,
+}
+
+impl ReplicatedCommand for OpenClientSession {
+    fn check(&self, _: &Limits) -> Checked {
+        if self.id.is_of_client() { Ok(()) } else { Err(refused("not the id of a client session")) }
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        context.sessions.open(self.id, context.metadata.clock);
+        Ok(Outcome::SessionOpened(self.id).into())
+    }
+}

@@ -1,0 +1,115 @@
+//! Writes as data, and their results: what passes between a [`Store`](super::Store) and a replica.
+
+use super::TxnResult;
+use crate::error::Error;
+use crate::txn::{Commit, KeyLease, Txn};
+use crate::types::{KeyRange, LeaseId, RequestId, Revision};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What a put did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Written {
+    /// The revision that stored the value.
+    pub revision: Revision,
+    /// The revision of the value that it replaced; `None` when the key is new.
+    pub previous: Option<Revision>,
+}
+
+/// What a delete did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Deleted {
+    /// The store's revision after it; unchanged when the key was absent.
+    pub revision: Revision,
+    /// Whether the key existed.
+    pub existed: bool,
+}
+
+/// What a range delete did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeletedRange {
+    /// The store's revision after it; unchanged when there was nothing to delete.
+    pub revision: Revision,
+    /// How many keys were removed.
+    pub deleted: u64,
+}
+
+/// A change that takes one command in the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Write {
+    /// Stores a value.
+    Put {
+        /// The key.
+        key: Bytes,
+        /// The value.
+        value: Bytes,
+        /// The lease that the key has afterwards.
+        lease: KeyLease,
+    },
+    /// Removes a key.
+    Delete {
+        /// The key.
+        key: Bytes,
+    },
+    /// Applies a transaction of compares and operations.
+    Txn(Txn),
+    /// Commits an optimistic transaction.
+    Commit(Commit),
+    /// Removes the first keys of a range: up to 1,000, and 16 MiB.
+    DeleteStep(KeyRange),
+    /// Creates a lease.
+    GrantLease {
+        /// Its id; `None`: the cluster chooses one.
+        id: Option<LeaseId>,
+        /// Its time to live.
+        ttl_millis: u64,
+    },
+    /// Removes a lease and its keys, or the first 10,000 of them.
+    RevokeLease(LeaseId),
+}
+
+/// A write, with its author and what makes it apply once.
+#[derive(Debug, Clone)]
+pub struct WriteRequest {
+    /// The write.
+    pub write: Write,
+    /// See [`Store::as_user`](super::Store::as_user).
+    pub user: Option<Arc<str>>,
+    /// An [idempotency key](super::Store::with_idempotency_key), and which step of its write this is, from 0.
+    pub idempotency_key: Option<(Bytes, u32)>,
+    /// Its number in the session of a client; `None`: the replica numbers it.
+    pub id: Option<RequestId>,
+    /// How long it may take.
+    pub timeout: Duration,
+}
+
+/// What the state machine has done with a [`Write`]. A request that is repeated in its session gets the same.
+#[derive(Debug, Clone, PartialEq)]
+pub enum WriteResult {
+    /// The value is stored.
+    Put(Written),
+    /// The key is absent.
+    Deleted(Deleted),
+    /// The transaction is done.
+    Txn(TxnResult),
+    /// The writes of the commit are applied, and the store has this revision.
+    Committed(Revision),
+    /// The read of the commit at this position is out of date; nothing changed.
+    Conflict(u64),
+    /// Keys of the range or the lease are removed.
+    Step {
+        /// What this step did.
+        done: DeletedRange,
+        /// Whether there may be more keys.
+        more: bool,
+    },
+    /// The lease is created.
+    LeaseGranted(LeaseId),
+    /// The write is rejected; nothing changed.
+    Rejected(Error),
+    /// The client's session has expired. This attempt changed nothing; whether an earlier one did is not known.
+    SessionExpired,
+}

@@ -1,0 +1,162 @@
+//! Watches as data: what a watcher subscribes to, and its events.
+
+use crate::types::{KeyRange, KeyValue, Revision};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::task::AtomicWaker;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Context;
+use std::time::{Duration, SystemTime};
+
+/// An event of a watch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchEvent {
+    /// All that one revision changed in the range. For the initial state: a part of the existing keys.
+    Batch {
+        /// The revision.
+        revision: Revision,
+        /// The changes, in the order of the operations that made them. Those of one range are in key order.
+        changes: Vec<WatchChange>,
+        /// The user who made them, if known. `None` for the initial state.
+        user: Option<Arc<str>>,
+        /// [When](crate::Store::revision_at) they were made. `None` for the initial state.
+        time: Option<SystemTime>,
+    },
+    /// All changes up to and including this revision were delivered: a watch can resume after it.
+    Progress(Revision),
+    /// The revisions `from` to `to`, both included, were compacted before the reader got their changes. The
+    /// next event is about a revision after `to`: read the range at `to`, or later, first.
+    Resync {
+        /// The first revision that was not delivered.
+        from: Revision,
+        /// The last revision that was not delivered.
+        to: Revision,
+    },
+}
+
+/// One key's change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchChange {
+    /// A value was stored.
+    Put {
+        /// The key after the change.
+        key_value: KeyValue,
+        /// The key before the change; `None` when it is new, was not requested, or is compacted.
+        previous: Option<KeyValue>,
+    },
+    /// The key was removed.
+    Delete {
+        /// The key.
+        key: Bytes,
+        /// The revision that removed it.
+        revision: Revision,
+        /// The key before the change; `None` when it was not requested, or is compacted.
+        previous: Option<KeyValue>,
+    },
+}
+
+impl WatchEvent {
+    pub(crate) fn size(&self) -> usize {
+        let Self::Batch { changes, .. } = self else { return 0 };
+        changes.iter().map(WatchChange::size).sum()
+    }
+}
+
+impl WatchChange {
+    /// Returns about how much memory it takes, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let of = |key_value: &KeyValue| key_value.key.len() + key_value.value.len();
+        let own = match self {
+            Self::Put { key_value, .. } => of(key_value),
+            Self::Delete { key, .. } => key.len(),
+        };
+        size_of::<Self>() + 64 + own + self.previous().map_or(0, of)
+    }
+
+    /// Returns the key that changed.
+    #[must_use]
+    pub fn key(&self) -> &Bytes {
+        match self {
+            Self::Put { key_value, .. } => &key_value.key,
+            Self::Delete { key, .. } => key,
+        }
+    }
+
+    /// Returns the key before the change; `None` when it is new, was not requested, or is compacted.
+    #[must_use]
+    pub fn previous(&self) -> Option<&KeyValue> {
+        match self {
+            Self::Put { previous, .. } | Self::Delete { previous, .. } => previous.as_ref(),
+        }
+    }
+
+    /// Returns a copy without the previous version.
+    pub(crate) fn without_previous(&self) -> Self {
+        match self {
+            Self::Put { key_value, .. } => {
+                Self::Put { key_value: key_value.clone(), previous: None }
+            }
+            Self::Delete { key, revision, .. } => {
+                Self::Delete { key: key.clone(), revision: *revision, previous: None }
+            }
+        }
+    }
+}
+
+/// Limits the memory of watchers that nobody polls: see [`Watch::budget`](crate::store::Watch::budget).
+pub trait WatchBudget: Debug + Send + Sync {
+    /// Waits until the budget has `bytes` for a watcher's next read. That is a few MiB, or one revision if that is larger.
+    ///
+    /// The returned function is called with the bytes that were read, which are no more. It is dropped when the watcher
+    /// is polled again after it has delivered them.
+    fn reserve(&self, bytes: usize) -> BoxFuture<'static, Reservation>;
+}
+
+/// A part of a [`WatchBudget`].
+pub type Reservation = Box<dyn FnMut(usize) + Send>;
+
+/// What a watcher subscribes to.
+#[derive(Debug, Clone)]
+pub struct Interest {
+    /// The keys.
+    pub range: KeyRange,
+    /// Whether changes carry the previous version as well.
+    pub with_previous: bool,
+    /// The longest time without an event: after that comes a [`WatchEvent::Progress`].
+    pub progress_interval: Duration,
+    /// What its reads wait for.
+    pub budget: Option<Arc<dyn WatchBudget>>,
+}
+
+/// Asks a watcher for [`WatchEvent::Progress`]. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct ProgressRequester(Arc<ProgressRequest>);
+
+#[derive(Debug, Default)]
+struct ProgressRequest {
+    pending: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl ProgressRequester {
+    /// Lets the watcher send [`WatchEvent::Progress`] once it has delivered all changes so far. Several requests
+    /// may get one event.
+    pub fn request(&self) {
+        self.0.pending.store(true, Ordering::SeqCst);
+        self.0.waker.wake();
+    }
+
+    /// Reports whether there is a request. If not, the next one wakes the task.
+    pub(crate) fn poll(&self, context: &mut Context<'_>) -> bool {
+        self.0.waker.register(context.waker());
+        self.0.pending.load(Ordering::SeqCst)
+    }
+
+    /// Takes the request, if there is one.
+    pub(crate) fn take(&self) -> bool {
+        self.0.pending.swap(false, Ordering::SeqCst)
+    }
+}

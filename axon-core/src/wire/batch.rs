@@ -1,0 +1,434 @@
+//! The lines of `POST /v1/batch`: a [`Call`] in the request, and an [`Answer`] to it in the response.
+
+use super::kv::{self, Envelope};
+use super::problem::ProblemDocument;
+use super::strict::{Convert, Strict, items};
+use super::text::{Encoding, Text, decode, encode};
+use super::txn::{KeyRequest, OpRequest, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
+use crate::error::Error;
+use crate::store::{Deleted, DeletedRange, ReadConsistency, Write, WriteResult, Written};
+use crate::txn::{Commit, Op, Read};
+use crate::types::{LeaseId, RequestId, Revision, SessionId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use utoipa::ToSchema;
+
+/// The most calls in a request.
+pub const CALLS_MAX: usize = 1_024;
+/// The longest request: more than the largest command takes as JSON.
+pub const BODY_BYTES_MAX: usize = 32 << 20;
+
+/// A call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Call {
+    /// What to do.
+    pub action: Action,
+    /// How long it may take; `None`: the node's request timeout.
+    pub timeout: Option<Duration>,
+    /// How fresh a read must be.
+    pub consistency: ReadConsistency,
+    /// The revision that a read sees.
+    pub at: Option<Revision>,
+    /// The number of a write. Its session is the one that the client was given, not the id in the cluster.
+    pub id: Option<RequestId>,
+    /// The idempotency key of a write, and which of its steps this is.
+    pub idempotency_key: Option<(Bytes, u32)>,
+}
+
+/// What a [`Call`] does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Reads a key.
+    Get(Bytes),
+    /// Returns the revision that a read would see.
+    Snapshot,
+    /// Returns what the commit under the call's idempotency key has stored.
+    Committed,
+    /// Returns the times of a lease, after keeping it alive if the flag is set.
+    Lease(LeaseId, bool),
+    /// Changes keys or leases.
+    Write(Write),
+}
+
+impl Call {
+    pub(crate) fn new(action: Action) -> Self {
+        let consistency = ReadConsistency::default();
+        Self { action, timeout: None, consistency, at: None, id: None, idempotency_key: None }
+    }
+
+    /// Parses a line.
+    pub fn parse(line: &[u8]) -> Result<Self, String> {
+        let parsed = serde_json::from_slice::<Strict<CallRequest>>(line);
+        parsed.map(|call| call.0).map_err(|error| error.to_string())
+    }
+
+    /// Encodes it as a line, without the newline.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut line = Vec::with_capacity(512);
+        serde_json::to_writer(&mut line, &CallRequest::of(self)).expect("a call is valid JSON");
+        line
+    }
+}
+
+/// A call: a line of the request.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[allow(missing_debug_implementations, reason = "public only for its schema")]
+pub struct CallRequest {
+    /// What to do.
+    op: ActionRequest,
+    /// How long it may take, in milliseconds: at most a minute. Default: the node's request timeout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout_ms: Option<u64>,
+    /// For a read: sees this revision or a later one, without contacting the leader. By default a read is linearizable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    min_revision: Option<Revision>,
+    /// For a read: sees the store as of this revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    revision: Option<Revision>,
+    /// For a write: its number in a session. It is applied once, however often it is sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<IdRequest>,
+    /// For a write: as the header `Idempotency-Key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<KeyRequest>)]
+    idempotency: Option<Strict<KeyRequest>>,
+    /// With `idempotency`: which step of a `delete_step` or a `revoke` this is. Default 0, the first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<u32>,
+}
+
+/// The number of a write in a session.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct IdRequest {
+    /// What `POST /v1/sessions` has returned.
+    session: String,
+    /// From 1, and never used for another write. A `txn` takes a number for each of its operations, and names the first.
+    sequence: u64,
+    /// The lowest number whose result the client still needs: less than 4,096 before each number that it takes.
+    lowest: u64,
+}
+
+/// An object with one member, named after the call.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+enum ActionRequest {
+    /// Reads a key.
+    #[schema(value_type = KeyRequest)]
+    Get(Strict<KeyRequest>),
+    /// Returns the revision that a read would see.
+    Snapshot {},
+    /// Stores a value.
+    #[schema(value_type = PutOpRequest)]
+    Put(Strict<PutOpRequest>),
+    /// Deletes a key.
+    #[schema(value_type = KeyRequest)]
+    Delete(Strict<KeyRequest>),
+    /// As `POST /v1/txn`.
+    #[schema(value_type = TxnRequest)]
+    Txn(Strict<TxnRequest>),
+    /// Applies writes, unless something that was read has changed.
+    #[schema(value_type = CommitRequest)]
+    Commit(Strict<CommitRequest>),
+    /// Returns the `memo` of the `commit` under the call's idempotency key.
+    Committed {},
+    /// Deletes the first 1,000 keys of a range.
+    #[schema(value_type = RangeRequest)]
+    DeleteStep(Strict<RangeRequest>),
+    /// Creates a lease. By default the cluster chooses its id.
+    Grant { ttl_ms: u64, id: Option<String> },
+    /// Revokes a lease, and deletes its first 10,000 keys.
+    Revoke { id: String },
+    /// Renews a lease for its TTL.
+    KeepAlive { id: String },
+    /// Returns the times of a lease.
+    Lease { id: String },
+}
+
+impl Convert for CallRequest {
+    type Output = Call;
+
+    fn convert(self) -> Result<Call, String> {
+        let action = Action::try_from(self.op)?;
+        let (writes, looks_up) = (matches!(action, Action::Write(_)), action == Action::Committed);
+        let reads = looks_up || matches!(action, Action::Get(_) | Action::Snapshot);
+        let misplaced = [
+            ("min_revision", self.min_revision.is_some() && (!reads || self.revision.is_some())),
+            ("revision", self.revision.is_some() && !reads),
+            ("id", self.id.is_some() && !writes),
+            ("idempotency", self.idempotency.is_some() && !writes && !looks_up),
+            ("step", self.step.is_some() && self.idempotency.is_none()),
+        ];
+        if let Some((name, _)) = misplaced.iter().find(|(_, is_misplaced)| *is_misplaced) {
+            return Err(format!("`{name}` does not apply to this call"));
+        }
+        let id = self.id.map(|IdRequest { session, sequence, lowest }| {
+            let session = u64::from_str_radix(&session, 16).map_err(|_| "`session` is malformed");
+            session.map(|it| RequestId {
+                session: SessionId(it),
+                sequence,
+                lowest_unacknowledged: lowest,
+            })
+        });
+        Ok(Call {
+            action,
+            timeout: self.timeout_ms.map(Duration::from_millis),
+            consistency: self.min_revision.map(ReadConsistency::AtLeast).unwrap_or_default(),
+            at: self.revision,
+            id: id.transpose()?,
+            idempotency_key: self.idempotency.map(|key| (key.0, self.step.unwrap_or_default())),
+        })
+    }
+
+    fn of(call: &Call) -> Self {
+        let min_revision = match call.consistency {
+            ReadConsistency::Linearizable => None,
+            ReadConsistency::AtLeast(revision) => Some(revision),
+            ReadConsistency::Local => Some(Revision(0)),
+        };
+        let (idempotency, step) = call.idempotency_key.clone().unzip();
+        Self {
+            op: call.action.clone().into(),
+            timeout_ms: call.timeout.map(|timeout| timeout.as_millis() as u64),
+            min_revision: min_revision.filter(|_| call.at.is_none()),
+            revision: call.at,
+            id: call.id.map(|id| IdRequest {
+                session: format!("{:x}", id.session.0),
+                sequence: id.sequence,
+                lowest: id.lowest_unacknowledged,
+            }),
+            idempotency: idempotency.map(Strict),
+            step,
+        }
+    }
+}
+
+impl TryFrom<ActionRequest> for Action {
+    type Error = String;
+
+    fn try_from(request: ActionRequest) -> Result<Self, String> {
+        Ok(Self::Write(match request {
+            ActionRequest::Get(Strict(key)) => return Ok(Self::Get(key)),
+            ActionRequest::Snapshot {} => return Ok(Self::Snapshot),
+            ActionRequest::Committed {} => return Ok(Self::Committed),
+            ActionRequest::KeepAlive { id } => return Ok(Self::Lease(id.parse()?, true)),
+            ActionRequest::Lease { id } => return Ok(Self::Lease(id.parse()?, false)),
+            ActionRequest::Put(Strict((key, value, lease))) => {
+                Write::Put { key, value: value.ok_or("`keep_value` needs a `txn`")?, lease }
+            }
+            ActionRequest::Delete(Strict(key)) => Write::Delete { key },
+            ActionRequest::Txn(Strict(txn)) => Write::Txn(txn),
+            ActionRequest::Commit(Strict(commit)) => Write::Commit(commit),
+            ActionRequest::DeleteStep(Strict(range)) => Write::DeleteStep(range),
+            ActionRequest::Grant { ttl_ms: ttl_millis, id } => {
+                Write::GrantLease { id: id.map(|id| id.parse()).transpose()?, ttl_millis }
+            }
+            ActionRequest::Revoke { id } => Write::RevokeLease(id.parse()?),
+        }))
+    }
+}
+
+impl From<Action> for ActionRequest {
+    fn from(action: Action) -> Self {
+        match action {
+            Action::Get(key) => Self::Get(Strict(key)),
+            Action::Snapshot => Self::Snapshot {},
+            Action::Committed => Self::Committed {},
+            Action::Lease(id, true) => Self::KeepAlive { id: id.to_string() },
+            Action::Lease(id, false) => Self::Lease { id: id.to_string() },
+            Action::Write(write) => match write {
+                Write::Put { key, value, lease } => Self::Put(Strict((key, Some(value), lease))),
+                Write::Delete { key } => Self::Delete(Strict(key)),
+                Write::Txn(txn) => Self::Txn(Strict(txn)),
+                Write::Commit(commit) => Self::Commit(Strict(commit)),
+                Write::DeleteStep(range) => Self::DeleteStep(Strict(range)),
+                Write::GrantLease { id, ttl_millis } => {
+                    Self::Grant { ttl_ms: ttl_millis, id: id.map(|id| id.to_string()) }
+                }
+                Write::RevokeLease(id) => Self::Revoke { id: id.to_string() },
+            },
+        }
+    }
+}
+
+/// The end of an optimistic transaction.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct CommitRequest {
+    /// The revision at which it has read.
+    #[schema(value_type = u64)]
+    revision: Revision,
+    /// What it has read: at most 10,000 keys.
+    reads: Vec<ReadRequest>,
+    /// Puts, adds and deletes, each of another key.
+    #[serde(deserialize_with = "items")]
+    writes: Vec<OpRequest>,
+    /// Stored with the idempotency key: at most 8 KiB.
+    #[serde(default)]
+    memo: String,
+    /// The encoding of `memo`.
+    encoding: Option<Encoding>,
+}
+
+/// A key that was `present` or `absent`, or a range with its number of keys.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+enum ReadRequest {
+    #[schema(value_type = KeyRequest)]
+    Present(Strict<KeyRequest>),
+    #[schema(value_type = KeyRequest)]
+    Absent(Strict<KeyRequest>),
+    Range {
+        #[schema(value_type = RangeRequest)]
+        keys: Strict<RangeRequest>,
+        count: u64,
+    },
+}
+
+impl Convert for CommitRequest {
+    type Output = Commit;
+
+    fn convert(self) -> Result<Commit, String> {
+        let reads = self.reads.into_iter().map(|read| match read {
+            ReadRequest::Present(Strict(key)) => Read::Key { key, existed: true },
+            ReadRequest::Absent(Strict(key)) => Read::Key { key, existed: false },
+            ReadRequest::Range { keys: Strict(range), count } => Read::Range { range, keys: count },
+        });
+        let writes: Vec<Op> = self.writes.into_iter().map(Op::from).collect();
+        if writes
+            .iter()
+            .any(|op| matches!(op, Op::Get { .. } | Op::DeleteRange { .. } | Op::Txn(_)))
+        {
+            return Err("`writes` may only put, add and delete".into());
+        }
+        let memo = decode("memo", self.memo.into(), self.encoding)?;
+        Ok(Commit { revision: self.revision, reads: reads.collect(), writes, memo })
+    }
+
+    fn of(commit: &Commit) -> Self {
+        let reads = commit.reads.iter().cloned().map(|read| match read {
+            Read::Key { key, existed: true } => ReadRequest::Present(Strict(key)),
+            Read::Key { key, existed: false } => ReadRequest::Absent(Strict(key)),
+            Read::Range { range, keys } => ReadRequest::Range { keys: Strict(range), count: keys },
+        });
+        let writes = commit.writes.iter().map(OpRequest::from).collect();
+        let (memo, encoding) = encode(&commit.memo);
+        Self { revision: commit.revision, reads: reads.collect(), writes, memo, encoding }
+    }
+}
+
+/// The result of a call: a line of the response.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = BatchAnswer)]
+pub struct Answer<'a> {
+    /// The position of the call in the request, from 0.
+    pub index: usize,
+    /// Its result.
+    pub result: Reply<'a>,
+}
+
+/// An object with one member, named after the kind of result.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the fields mean what they mean in other responses")]
+pub enum Reply<'a> {
+    /// The key-value; null if the key is absent.
+    Get {
+        #[schema(required = true)]
+        kv: Option<Envelope<'a>>,
+        revision: u64,
+    },
+    /// The revision that a read would see.
+    Snapshot { revision: u64 },
+    /// The value is stored.
+    Put(kv::Put),
+    /// The key is absent.
+    Delete(kv::Delete),
+    /// The transaction is done.
+    Txn(TxnAnswer<'a>),
+    /// The commit is applied.
+    Commit { revision: u64 },
+    /// The read of the commit at this position is out of date; nothing changed.
+    Conflict { read: u64 },
+    /// The commit under the idempotency key; `revision` is null if there was none.
+    Committed {
+        #[schema(required = true)]
+        revision: Option<u64>,
+        #[schema(value_type = String)]
+        memo: Text<'a>,
+        encoding: Option<Encoding>,
+    },
+    /// Keys of the range or the lease are deleted. With `more`, send another call for the rest.
+    Step { deleted: u64, revision: u64, more: bool },
+    /// The lease is created.
+    Grant { id: String },
+    /// The times of the lease.
+    Lease { ttl_ms: u64, remaining_ms: u64 },
+    /// The cluster has rejected the write. That also holds for earlier attempts with its `id`.
+    Rejected(ProblemDocument<'a>),
+    /// The session has expired: open another one. This attempt changed nothing; an earlier one may have.
+    SessionExpired {},
+    /// This attempt has failed. Its `outcome` says nothing about earlier ones.
+    Error(ProblemDocument<'a>),
+}
+
+impl<'a> Reply<'a> {
+    /// Converts the result of a write. `describe` converts the reason for a rejection.
+    pub fn of(
+        result: &'a WriteResult,
+        describe: impl FnOnce(&Error) -> ProblemDocument<'a>,
+    ) -> Self {
+        match *result {
+            WriteResult::Put(Written { revision, previous }) => {
+                Self::Put(kv::Put { revision, previous_revision: previous })
+            }
+            WriteResult::Deleted(Deleted { revision, existed }) => {
+                Self::Delete(kv::Delete { deleted: existed.into(), revision })
+            }
+            WriteResult::Txn(ref done) => Self::Txn(done.into()),
+            WriteResult::Committed(revision) => Self::Commit { revision: revision.0 },
+            WriteResult::Conflict(read) => Self::Conflict { read },
+            WriteResult::Step { done: DeletedRange { revision, deleted }, more } => {
+                Self::Step { deleted, revision: revision.0, more }
+            }
+            WriteResult::LeaseGranted(id) => Self::Grant { id: id.to_string() },
+            WriteResult::Rejected(ref error) => Self::Rejected(describe(error)),
+            WriteResult::SessionExpired => Self::SessionExpired {},
+        }
+    }
+
+    /// Converts it back to the result of a write.
+    pub(crate) fn into_written(self) -> Result<WriteResult, String> {
+        Ok(match self {
+            Self::Put(kv::Put { revision, previous_revision }) => {
+                WriteResult::Put(Written { revision, previous: previous_revision })
+            }
+            Self::Delete(kv::Delete { deleted, revision }) => {
+                WriteResult::Deleted(Deleted { revision, existed: deleted > 0 })
+            }
+            Self::Txn(done) => WriteResult::Txn(done.into_result()?),
+            Self::Commit { revision } => WriteResult::Committed(Revision(revision)),
+            Self::Conflict { read } => WriteResult::Conflict(read),
+            Self::Step { deleted, revision, more } => {
+                let done = DeletedRange { revision: Revision(revision), deleted };
+                WriteResult::Step { done, more }
+            }
+            Self::Grant { id } => WriteResult::LeaseGranted(id.parse()?),
+            Self::Rejected(problem) => WriteResult::Rejected(problem.into_error()),
+            Self::SessionExpired {} => WriteResult::SessionExpired,
+            _ => return Err("not the result of a write".into()),
+        })
+    }
+}
+
+/// The response to `POST /v1/sessions`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct NewSession {
+    /// Names the session in calls of the same user: up to 16 hexadecimal digits.
+    pub session: String,
+}

@@ -1,0 +1,60 @@
+//! Leases with their keys. Times are in whole seconds.
+
+use super::text::{Encoding, Text};
+use crate::store::LeaseStatus;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A lease.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Lease<'a> {
+    /// The id, in hexadecimal digits.
+    pub(crate) id: String,
+    /// The TTL in seconds.
+    ttl: u64,
+    /// The remaining TTL in seconds.
+    remaining: u64,
+    /// Its keys, or the first of them.
+    pub(crate) keys: Vec<Key<'a>>,
+    /// Whether there are more keys.
+    pub(crate) more: bool,
+}
+
+/// A key of a lease.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = LeasedKey)]
+pub struct Key<'a> {
+    /// The key.
+    #[schema(value_type = String)]
+    pub(crate) key: Text<'a>,
+    /// The encoding of `key` if it is not text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) key_encoding: Option<Encoding>,
+}
+
+impl<'a> Lease<'a> {
+    /// Converts a lease with the first `keys_max` of `keys`.
+    #[must_use]
+    pub fn new(status: &LeaseStatus, keys: &'a [Bytes], keys_max: usize) -> Self {
+        let shown = keys.iter().take(keys_max).map(|key| Text::new(key));
+        Self {
+            id: status.id.to_string(),
+            ttl: status.ttl.as_secs(),
+            remaining: status.remaining.as_secs(),
+            keys: shown.map(|key| Key { key_encoding: key.encoding(), key }).collect(),
+            more: keys.len() > keys_max,
+        }
+    }
+}
+
+/// The response to `GET /v1/leases`: a page.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Leases<'a> {
+    /// The leases in order of their ids, each with its first keys.
+    pub leases: Vec<Lease<'a>>,
+    /// The value of `after` for the next page; null on the last page.
+    #[schema(required = true)]
+    pub next: Option<String>,
+}

@@ -1,0 +1,38 @@
+//! The JSON types of `/v1` that both a server and a [`client`](crate::client) use. They describe themselves for
+//! `/openapi.json`.
+//!
+//! The names and the order of the fields are part of the API. Responses borrow their data, so that they are encoded
+//! once. A conversion that fails returns a description of what is malformed.
+
+pub mod batch;
+pub mod kv;
+pub mod lease;
+pub mod problem;
+pub mod range;
+mod strict;
+pub mod text;
+pub mod txn;
+pub mod undo;
+pub mod watch;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The request header with the id of the cluster that the client expects. A node of another one rejects the request.
+pub const CLUSTER_ID: &str = "x-axon-cluster-id";
+/// The media type of JSON documents that are separated by newlines.
+pub const NDJSON: &str = "application/x-ndjson";
+
+/// The response to `GET /v1/endpoints`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Endpoints {
+    /// The id of the cluster, for `X-Axon-Cluster-Id`.
+    pub cluster_id: String,
+    /// The address of the node that answers.
+    pub address: String,
+    /// The address of the leader; null if it is unknown or has no API.
+    #[schema(required = true)]
+    pub leader: Option<String>,
+    /// The addresses of all members that have an API.
+    pub members: Vec<String>,
+}

@@ -1,0 +1,90 @@
+//! Ranges of keys in requests: a `prefix`, or the keys from `start` to before `end`.
+
+use crate::types::KeyRange;
+use bytes::Bytes;
+use std::ops::Bound;
+
+/// The lowest key.
+const FIRST: Bytes = Bytes::from_static(&[0]);
+
+/// Returns the range of keys that begin with `prefix`, or of those from `start` to before `end`. A missing or
+/// empty bound is no limit.
+///
+/// # Errors
+/// The parameter at fault and a description, if they do not form a range.
+pub fn range(
+    prefix: Option<Bytes>,
+    start: Option<Bytes>,
+    end: Option<Bytes>,
+) -> Result<KeyRange, (&'static str, &'static str)> {
+    let given = |text: Option<Bytes>| text.filter(|text| !text.is_empty());
+    let (start, end) = (given(start), given(end));
+    if prefix.is_some() && (start.is_some() || end.is_some()) {
+        return Err(("prefix", "`prefix` cannot be combined with `start` and `end`"));
+    }
+    if let Some(prefix) = given(prefix) {
+        return Ok(KeyRange::prefix(prefix));
+    }
+    if let (Some(start), Some(end)) = (&start, &end)
+        && start >= end
+    {
+        return Err(("end", "`end` must be greater than `start`"));
+    }
+    Ok(KeyRange {
+        start: start.map_or(Bound::Unbounded, Bound::Included),
+        end: end.map_or(Bound::Unbounded, Bound::Excluded),
+    })
+}
+
+/// Returns a `start` and an `end` for which [`range`] selects the keys of `keys`. They are never both empty.
+pub(crate) fn bounds(keys: &KeyRange) -> (Bytes, Bytes) {
+    let start = match &keys.start {
+        Bound::Included(start) if !start.is_empty() => start.clone(),
+        Bound::Excluded(start) => after(start),
+        _ => FIRST,
+    };
+    match exclusive(&keys.end) {
+        // No key is before the first one.
+        Some(end) if end <= start => (Bytes::new(), FIRST),
+        end => (start, end.unwrap_or_default()),
+    }
+}
+
+/// Returns the first key that is beyond `end`, if there is one.
+pub(super) fn exclusive(end: &Bound<Bytes>) -> Option<Bytes> {
+    match end {
+        Bound::Included(end) => Some(after(end)),
+        Bound::Excluded(end) if end.is_empty() => Some(FIRST),
+        Bound::Excluded(end) => Some(end.clone()),
+        Bound::Unbounded => None,
+    }
+}
+
+fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn key(shortest: usize) -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(0..3_u8, shortest..3).prop_map(Bytes::from)
+    }
+
+    fn bound() -> impl Strategy<Value = Bound<Bytes>> {
+        let unbounded = Just(Bound::Unbounded);
+        prop_oneof![unbounded, key(0).prop_map(Bound::Included), key(0).prop_map(Bound::Excluded)]
+    }
+
+    proptest! {
+        #[test]
+        fn any_range_keeps_its_keys(start in bound(), end in bound(), key in key(1)) {
+            let keys = KeyRange { start, end };
+            let (start, end) = bounds(&keys);
+            let parsed = range(None, Some(start), Some(end)).expect("the bounds are valid");
+            prop_assert_eq!(parsed.contains(&key), keys.contains(&key));
+        }
+    }
+}

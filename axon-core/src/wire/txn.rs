@@ -1,0 +1,560 @@
+//! Transactions: the request and the response of `POST /v1/txn`.
+//!
+//! Requests are parsed strictly into the library's types. An unknown, missing or malformed member is an error with
+//! its position, such as `success[1].put.key`. A list is parsed only up to one item more than a transaction
+//! may have, which is enough for the store to reject it. So a body of brackets does not need a hundred times its
+//! size in memory.
+
+use super::kv::{Envelope, key_lease};
+use super::range::{self, bounds, exclusive};
+use super::strict::{Convert, Strict, items};
+use super::text::{Encoding, decode, encode, encode_both};
+use crate::store::{OpResult, TxnResult};
+use crate::txn::{Compare, KeyLease, Op, Relation, Target, Txn};
+use crate::types::{KeyRange, LeaseId, Revision};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_path_to_error::{Path, Segment};
+use std::borrow::Cow;
+use std::ops::{Bound, Not};
+use utoipa::ToSchema;
+use utoipa::openapi::Ref;
+use utoipa::openapi::schema::Array;
+
+/// An error in the JSON of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fault {
+    /// The position, such as `success[1].put`; `.` is the body itself.
+    pub place: String,
+    /// A description of the error.
+    pub reason: String,
+    /// Whether the error is in a compare.
+    pub in_compare: bool,
+}
+
+/// Parses the body of `POST /v1/txn`.
+///
+/// # Errors
+/// The first error in the body.
+pub fn parse(body: &[u8]) -> Result<Txn, Fault> {
+    let mut json = serde_json::Deserializer::from_slice(body);
+    let parsed: Result<Strict<TxnRequest>, _> = serde_path_to_error::deserialize(&mut json);
+    let Strict(txn) = parsed.map_err(|error| Fault {
+        place: error.path().to_string(),
+        reason: error.inner().to_string(),
+        in_compare: error.inner().is_data() && is_in_compare(error.path()),
+    })?;
+    json.end().map_err(|error| Fault {
+        place: ".".into(),
+        reason: error.to_string(),
+        in_compare: false,
+    })?;
+    Ok(txn)
+}
+
+/// Reports whether `path` leads through the `compare` of a transaction, not through an operation's member of
+/// that name.
+fn is_in_compare(path: &Path) -> bool {
+    let mut of_txn = true;
+    path.iter().any(|segment| {
+        let found = of_txn && matches!(segment, Segment::Map { key } if key == "compare");
+        of_txn = matches!(segment, Segment::Enum { variant } if variant == "txn");
+        found
+    })
+}
+
+/// The body of `POST /v1/txn`, or a nested transaction.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[allow(missing_debug_implementations, reason = "public only for its schema")]
+pub struct TxnRequest {
+    /// The compares, all of which must hold. An empty list holds.
+    #[serde(default, deserialize_with = "items")]
+    #[schema(value_type = Vec<CompareRequest>)]
+    compare: Vec<Strict<CompareRequest>>,
+    /// The operations to apply if the compares hold, in this order.
+    #[serde(default, deserialize_with = "items")]
+    #[schema(value_type = Vec<OpRequest>)]
+    success: Vec<OpRequest>,
+    /// The operations to apply otherwise, in this order.
+    #[serde(default, deserialize_with = "items")]
+    #[schema(value_type = Vec<OpRequest>)]
+    failure: Vec<OpRequest>,
+}
+
+impl Convert for TxnRequest {
+    type Output = Txn;
+
+    fn convert(self) -> Result<Txn, String> {
+        let ops = |list: Vec<OpRequest>| list.into_iter().map(Op::from).collect();
+        Ok(Txn {
+            when: self.compare.into_iter().map(|compare| compare.0).collect(),
+            then: ops(self.success),
+            or_else: ops(self.failure),
+        })
+    }
+
+    fn of(txn: &Txn) -> Self {
+        let ops = |list: &[Op]| list.iter().map(OpRequest::from).collect();
+        let compare = txn.when.iter().cloned().map(Strict).collect();
+        Self { compare, success: ops(&txn.then), failure: ops(&txn.or_else) }
+    }
+}
+
+/// A condition on one key, or on each key of a range. The member named by `target` has the expected value.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct CompareRequest {
+    /// The key.
+    key: String,
+    /// Compares each key from `key` to before this one; if empty, to the last key. Without such keys, an absent one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    end: Option<String>,
+    /// The encoding of `key` and `end`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<Encoding>,
+    /// The property of the key to compare.
+    target: TargetRequest,
+    /// The relation that must hold between the property and the expected value.
+    #[serde(with = "RelationRequest")]
+    #[schema(value_type = RelationRequest)]
+    op: Relation,
+    /// The expected version; 0 if the key must not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    /// The expected revision that created the key; 0 if it must not exist.
+    #[schema(value_type = Option<u64>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    create_revision: Option<Revision>,
+    /// The expected revision of the last change; 0 if the key must not exist.
+    #[schema(value_type = Option<u64>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mod_revision: Option<Revision>,
+    /// The expected value. A compare of the value never holds if the key does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    /// The encoding of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<Encoding>,
+    /// The expected lease, in hexadecimal digits; `0` if the key must have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum TargetRequest {
+    Version,
+    CreateRevision,
+    ModRevision,
+    Value,
+    Lease,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Relation")]
+enum RelationRequest {
+    #[serde(rename = "=")]
+    Equal,
+    #[serde(rename = "!=")]
+    NotEqual,
+    #[serde(rename = "<")]
+    Less,
+    #[serde(rename = ">")]
+    Greater,
+}
+
+impl Convert for CompareRequest {
+    type Output = Compare;
+
+    fn convert(self) -> Result<Compare, String> {
+        let given = [
+            (TargetRequest::Version, "version", self.version.is_some()),
+            (TargetRequest::CreateRevision, "create_revision", self.create_revision.is_some()),
+            (TargetRequest::ModRevision, "mod_revision", self.mod_revision.is_some()),
+            (TargetRequest::Value, "value", self.value.is_some()),
+            (TargetRequest::Lease, "lease", self.lease.is_some()),
+        ];
+        for (target, name, is_given) in given {
+            match (target == self.target, is_given) {
+                (true, false) => return Err(format!("target `{name}` needs the member `{name}`")),
+                (false, true) => return Err(format!("`{name}` does not match `target`")),
+                _ => {}
+            }
+        }
+        if self.encoding.is_some() && self.value.is_none() {
+            return Err("`encoding` needs a `value`".into());
+        }
+        let value =
+            self.value.map(|text| decode("value", text.into(), self.encoding)).transpose()?;
+        let lease = self.lease.map(|id| (id != "0").then(|| id.parse::<LeaseId>()).transpose());
+        let target = match self.target {
+            TargetRequest::Version => self.version.map(Target::Version),
+            TargetRequest::CreateRevision => self.create_revision.map(Target::CreateRevision),
+            TargetRequest::ModRevision => self.mod_revision.map(Target::ModRevision),
+            TargetRequest::Value => value.map(Target::Value),
+            TargetRequest::Lease => lease.transpose()?.map(Target::Lease),
+        };
+        let mut target = target.expect("the member that `target` names is present");
+        let key = decode("key", self.key.into(), self.key_encoding)?;
+        if let Some(end) = self.end {
+            let end = decode("end", end.into(), self.key_encoding)?;
+            let end = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
+            target = Target::Each { end, target: Box::new(target) };
+        }
+        Ok(Compare { key, target, relation: self.op })
+    }
+
+    fn of(compare: &Compare) -> Self {
+        let end = match &compare.target {
+            Target::Each { end, .. } => Some(exclusive(end).unwrap_or_default()),
+            _ => None,
+        };
+        let (key, text, key_encoding) =
+            encode_both(&compare.key, end.as_deref().unwrap_or_default());
+        let mut request = Self {
+            key,
+            end: end.map(|_| text),
+            key_encoding,
+            target: TargetRequest::Version,
+            op: compare.relation,
+            version: None,
+            create_revision: None,
+            mod_revision: None,
+            value: None,
+            encoding: None,
+            lease: None,
+        };
+        request.target = request.set(&compare.target);
+        request
+    }
+}
+
+impl CompareRequest {
+    /// Sets the expected value, and returns its name.
+    fn set(&mut self, target: &Target) -> TargetRequest {
+        match target {
+            Target::Version(version) => {
+                self.version = Some(*version);
+                TargetRequest::Version
+            }
+            Target::CreateRevision(revision) => {
+                self.create_revision = Some(*revision);
+                TargetRequest::CreateRevision
+            }
+            Target::ModRevision(revision) => {
+                self.mod_revision = Some(*revision);
+                TargetRequest::ModRevision
+            }
+            Target::Value(value) => {
+                let (value, encoding) = encode(value);
+                (self.value, self.encoding) = (Some(value), encoding);
+                TargetRequest::Value
+            }
+            Target::Lease(lease) => {
+                self.lease = Some(lease.unwrap_or(LeaseId(0)).to_string());
+                TargetRequest::Lease
+            }
+            Target::Each { target, .. } => self.set(target),
+        }
+    }
+}
+
+/// An operation: an object with one member, named after the operation.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum OpRequest {
+    #[schema(value_type = KeyRequest)]
+    Get(Strict<KeyRequest>),
+    #[schema(value_type = PutOpRequest)]
+    Put(Strict<PutOpRequest>),
+    #[schema(value_type = AddRequest)]
+    Add(Strict<AddRequest>),
+    #[schema(value_type = KeyRequest)]
+    Delete(Strict<KeyRequest>),
+    #[schema(value_type = RangeRequest)]
+    DeleteRange(Strict<RangeRequest>),
+    #[schema(value_type = TxnRequest, no_recursion)]
+    Txn(Strict<TxnRequest>),
+}
+
+impl From<OpRequest> for Op {
+    fn from(request: OpRequest) -> Self {
+        match request {
+            OpRequest::Get(Strict(key)) => Self::get(key),
+            OpRequest::Put(Strict((key, Some(value), KeyLease::None))) => Self::Put { key, value },
+            OpRequest::Put(Strict((key, value, lease))) => Self::PutLeased { key, value, lease },
+            OpRequest::Add(Strict((key, amount))) => Self::Add { key, amount },
+            OpRequest::Delete(Strict(key)) => Self::delete(key),
+            OpRequest::DeleteRange(Strict(range)) => Self::delete_range(range),
+            OpRequest::Txn(Strict(txn)) => Self::txn(txn),
+        }
+    }
+}
+
+impl From<&Op> for OpRequest {
+    fn from(op: &Op) -> Self {
+        match op.clone() {
+            Op::Get { key } => Self::Get(Strict(key)),
+            Op::Put { key, value } => Self::Put(Strict((key, Some(value), KeyLease::None))),
+            Op::PutLeased { key, value, lease } => Self::Put(Strict((key, value, lease))),
+            Op::Add { key, amount } => Self::Add(Strict((key, amount))),
+            Op::Delete { key } => Self::Delete(Strict(key)),
+            Op::DeleteRange { range } => Self::DeleteRange(Strict(range)),
+            Op::Txn(txn) => Self::Txn(Strict(*txn)),
+        }
+    }
+}
+
+/// A key.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct KeyRequest {
+    /// The key.
+    key: String,
+    /// The encoding of `key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<Encoding>,
+}
+
+impl Convert for KeyRequest {
+    type Output = Bytes;
+
+    fn convert(self) -> Result<Bytes, String> {
+        decode("key", self.key.into(), self.key_encoding)
+    }
+
+    fn of(key: &Bytes) -> Self {
+        let (key, key_encoding) = encode(key);
+        Self { key, key_encoding }
+    }
+}
+
+/// A key and its new value.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PutOpRequest {
+    /// The key.
+    key: String,
+    /// The encoding of `key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<Encoding>,
+    /// The value. Required, unless `keep_value` is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    /// Keeps the value that the key has. The transaction fails if the key is absent.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    keep_value: bool,
+    /// The encoding of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<Encoding>,
+    /// Attaches the key to this lease, which deletes it on expiry; `keep` keeps the lease that it has. So does
+    /// `keep_existing`, but the transaction fails if the key is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
+    /// Deletes the key after this many milliseconds, at least 1,000, unless it is stored again before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+}
+
+impl Convert for PutOpRequest {
+    type Output = (Bytes, Option<Bytes>, KeyLease);
+
+    fn convert(self) -> Result<Self::Output, String> {
+        let key = decode("key", self.key.into(), self.key_encoding)?;
+        let value = match (self.value, self.keep_value) {
+            (Some(value), false) => Some(decode("value", value.into(), self.encoding)?),
+            (None, true) => None,
+            (None, false) => return Err("missing field `value`".into()),
+            (Some(_), true) => return Err("`value` cannot be combined with `keep_value`".into()),
+        };
+        let lease = match (self.lease.as_deref(), self.ttl_ms) {
+            (None, None) => KeyLease::None,
+            (None, Some(ttl_millis)) => KeyLease::New { ttl_millis },
+            (Some("keep_existing"), None) => KeyLease::KeepExisting,
+            (Some(lease), None) => key_lease(lease)?,
+            (Some(_), Some(_)) => return Err("`ttl_ms` cannot be combined with `lease`".into()),
+        };
+        Ok((key, value, lease))
+    }
+
+    fn of((key, value, lease): &Self::Output) -> Self {
+        let (key, key_encoding) = encode(key);
+        let (value, encoding) = value.as_deref().map(encode).unzip();
+        let (lease, ttl_ms) = match *lease {
+            KeyLease::None => (None, None),
+            KeyLease::Keep => (Some("keep".into()), None),
+            KeyLease::KeepExisting => (Some("keep_existing".into()), None),
+            KeyLease::Attached(lease) => (Some(lease.to_string()), None),
+            KeyLease::New { ttl_millis } => (None, Some(ttl_millis)),
+        };
+        let (keep_value, encoding) = (value.is_none(), encoding.flatten());
+        Self { key, key_encoding, value, keep_value, encoding, lease, ttl_ms }
+    }
+}
+
+/// A key, and what to add to its number.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AddRequest {
+    /// The key.
+    key: String,
+    /// The encoding of `key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<Encoding>,
+    /// What to add; may be negative.
+    amount: i64,
+}
+
+impl Convert for AddRequest {
+    type Output = (Bytes, i64);
+
+    fn convert(self) -> Result<Self::Output, String> {
+        Ok((decode("key", self.key.into(), self.key_encoding)?, self.amount))
+    }
+
+    fn of((key, amount): &Self::Output) -> Self {
+        let (key, key_encoding) = encode(key);
+        Self { key, key_encoding, amount: *amount }
+    }
+}
+
+/// The keys that begin with `prefix`, or those from `start` to before `end`.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RangeRequest {
+    /// The common prefix of the keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix: Option<String>,
+    /// The first key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start: Option<String>,
+    /// The end of the range, which is not part of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    end: Option<String>,
+    /// The encoding of `prefix`, `start` and `end`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<Encoding>,
+}
+
+impl Convert for RangeRequest {
+    type Output = KeyRange;
+
+    fn convert(self) -> Result<KeyRange, String> {
+        let encoding = self.key_encoding;
+        let decoded = |name, text: Option<String>| {
+            text.map(|text| decode(name, Cow::Owned(text), encoding)).transpose()
+        };
+        let (prefix, start) = (decoded("prefix", self.prefix)?, decoded("start", self.start)?);
+        let range = range::range(prefix, start, decoded("end", self.end)?);
+        let range = range.map_err(|(_, reason)| reason)?;
+        if range == KeyRange::all() {
+            let reason = "a transaction cannot delete every key; use DELETE /v1/kv?confirm=all";
+            return Err(reason.into());
+        }
+        Ok(range)
+    }
+
+    fn of(range: &KeyRange) -> Self {
+        let (start, end) = bounds(range);
+        let (start, end, key_encoding) = encode_both(&start, &end);
+        Self { prefix: None, start: Some(start), end: Some(end), key_encoding }
+    }
+}
+
+/// The response to `POST /v1/txn`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct TxnAnswer<'a> {
+    /// Whether the compares held and `success` was applied, not `failure`.
+    succeeded: bool,
+    /// The revision of the store after the transaction.
+    revision: u64,
+    /// The results of the operations, in their order.
+    results: Vec<OpAnswer<'a>>,
+}
+
+/// The result of an operation: an object with one member, named after the operation.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum OpAnswer<'a> {
+    Get {
+        #[schema(required = true)]
+        kv: Option<Envelope<'a>>,
+    },
+    Put {
+        mod_revision: u64,
+        version: u64,
+        /// The revision of the value that it replaced, unless the key is new.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<u64>, nullable = false)]
+        previous_revision: Option<Revision>,
+    },
+    Add {
+        value: i64,
+    },
+    Delete {
+        deleted: u64,
+    },
+    DeleteRange {
+        deleted: u64,
+    },
+    Txn {
+        succeeded: bool,
+        #[schema(schema_with = inner_results)]
+        results: Vec<OpAnswer<'a>>,
+    },
+}
+
+/// A recursive schema needs a reference.
+fn inner_results() -> Array {
+    Array::new(Ref::from_schema_name(OpAnswer::name()))
+}
+
+impl<'a> From<&'a TxnResult> for TxnAnswer<'a> {
+    fn from(result: &'a TxnResult) -> Self {
+        let (succeeded, revision) = (result.succeeded, result.revision.0);
+        Self { succeeded, revision, results: answers(&result.results, revision) }
+    }
+}
+
+fn answers(results: &[OpResult], mod_revision: u64) -> Vec<OpAnswer<'_>> {
+    let answer = results.iter().map(|result| match *result {
+        OpResult::Get(ref found) => OpAnswer::Get { kv: found.as_ref().map(Envelope::new) },
+        OpResult::Put { version, previous } => {
+            OpAnswer::Put { mod_revision, version, previous_revision: previous }
+        }
+        OpResult::Add { value } => OpAnswer::Add { value },
+        OpResult::Delete { existed } => OpAnswer::Delete { deleted: existed.into() },
+        OpResult::DeleteRange { deleted } => OpAnswer::DeleteRange { deleted },
+        OpResult::Txn { succeeded, ref results } => {
+            OpAnswer::Txn { succeeded, results: answers(results, mod_revision) }
+        }
+    });
+    answer.collect()
+}
+
+impl TxnAnswer<'_> {
+    /// Converts it back.
+    pub fn into_result(self) -> Result<TxnResult, String> {
+        let Self { succeeded, revision, results } = self;
+        Ok(TxnResult { succeeded, revision: Revision(revision), results: into_results(results)? })
+    }
+}
+
+fn into_results(answers: Vec<OpAnswer>) -> Result<Vec<OpResult>, String> {
+    let results = answers.into_iter().map(|answer| {
+        Ok(match answer {
+            OpAnswer::Get { kv } => OpResult::Get(kv.map(Envelope::into_key_value).transpose()?),
+            OpAnswer::Put { version, previous_revision: previous, .. } => {
+                OpResult::Put { version, previous }
+            }
+            OpAnswer::Add { value } => OpResult::Add { value },
+            OpAnswer::Delete { deleted } => OpResult::Delete { existed: deleted > 0 },
+            OpAnswer::DeleteRange { deleted } => OpResult::DeleteRange { deleted },
+            OpAnswer::Txn { succeeded, results } => {
+                OpResult::Txn { succeeded, results: into_results(results)? }
+            }
+        })
+    });
+    results.collect()
+}

@@ -1,0 +1,107 @@
+//! What only a client has: credentials, batches, and connections that fail.
+
+use super::{connect, request};
+use crate::permissions::{Guarded, PASSWORD};
+use axon_core::{ClusterId, Error, ErrorKind, ErrorOutcome, Op, Stage, Store, WatchEvent};
+use axon_testkit::harness::lossy::LossyProxy;
+use axon_testkit::server::{Server, WAIT_MAX};
+use futures_util::StreamExt;
+use futures_util::future::{join_all, try_join_all};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_connection_names_its_stage() {
+    let server = Server::start().await;
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    for (endpoint, expected) in [
+        ("nowhere.invalid".to_owned(), Stage::Dns),
+        (closed.to_string(), Stage::Tcp),
+        (format!("https://{}", server.address), Stage::Tls),
+    ] {
+        let error = Store::connect([endpoint]).timeout(WAIT_MAX).await.unwrap_err();
+        assert!(matches!(error, Error::Unreachable { stage, .. } if stage == expected), "{error}");
+    }
+    let other = request(&server).cluster_id(ClusterId(7)).await;
+    assert!(matches!(other, Err(Error::OtherCluster { .. })), "{other:?}");
+    Store::connect([closed.to_string(), server.address.to_string()]).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_call_of_a_batch_needs_its_permission() {
+    let guarded = Guarded::start().await;
+    for wrong in [request(&guarded.server), request(&guarded.server).token("x".repeat(40))] {
+        assert!(matches!(wrong.await, Err(Error::Unauthenticated { .. })));
+    }
+    let client = request(&guarded.server).password("writer", PASSWORD).client().await.unwrap();
+    let store = client.store();
+    let puts = join_all(["a/1", "b", "a/2"].map(|key| store.put(key, "v"))).await;
+    let kinds = puts.iter().map(|put| put.as_ref().err().map(Error::kind));
+    assert!(kinds.eq([None, Some(ErrorKind::Denied), None]), "{puts:?}");
+    for error in [
+        store.get("a/1").await.unwrap_err(),
+        store.txn().then([Op::get("a/1")]).commit().await.unwrap_err(),
+        store.prefix("").delete().await.unwrap_err(),
+        store.transact(async |tx| tx.add("b", 1)).await.unwrap_err(),
+    ] {
+        assert_eq!((error.kind(), error.outcome()), (ErrorKind::Denied, ErrorOutcome::NotApplied));
+    }
+    // It signs in again.
+    client.request("POST", "/v1/logout", None).await.unwrap();
+    store.put("a/3", "v").await.unwrap();
+    let snapshot = guarded.server.cluster.store().snapshot().await.unwrap();
+    assert_eq!(snapshot.history("a/3", None, 1).await.unwrap()[0].user.as_deref(), Some("writer"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_belongs_to_its_user() {
+    let guarded = Guarded::start().await;
+    let both = json!({"roles": ["reader", "writer"]}).to_string();
+    assert_eq!(guarded.call("root", "PUT", "/v1/users/reader", &both).await.status, 200);
+    let session = guarded.call("writer", "POST", "/v1/sessions", "").await.json()["session"].take();
+    let id = json!({"session": session, "sequence": 1, "lowest": 1});
+    let call = json!({"op": {"put": {"key": "a/1", "value": "v"}}, "id": id}).to_string();
+    let stored = json!({"put": {"revision": 2, "previous_revision": null}});
+    for (user, expected) in
+        [("writer", stored.clone()), ("reader", json!({"session_expired": {}})), ("writer", stored)]
+    {
+        let answer = guarded.call(user, "POST", "/v1/batch", &call).await;
+        assert_eq!(
+            serde_json::from_str::<Value>(answer.text()).unwrap()["result"],
+            expected,
+            "{user}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_and_watches_survive_lost_responses() {
+    const ADDS: i64 = 200;
+    let server = Server::start().await;
+    let proxy = LossyProxy::start(server.address).await.unwrap();
+    let store = Store::connect([proxy.address.to_string()]).without_discovery();
+    let store = store.timeout(WAIT_MAX).await.unwrap();
+    let mut watcher = store.watch("n").start().await.unwrap();
+    proxy.drop_one_in(5);
+    let add = async |_| {
+        let mut sums = Vec::new();
+        for _ in 0..ADDS / 4 {
+            sums.push(store.add("n", 1).await?);
+        }
+        Ok::<_, Error>(sums)
+    };
+    let mut sums = try_join_all((0..4).map(add)).await.unwrap().concat();
+    sums.sort_unstable();
+    assert!(sums.into_iter().eq(1..=ADDS) && proxy.dropped() > 5);
+    let mut revisions = 2..ADDS.cast_unsigned() + 2;
+    while !revisions.is_empty() {
+        if let WatchEvent::Batch { revision, .. } = watcher.next().await.unwrap().unwrap() {
+            assert_eq!(Some(revision.0), revisions.next());
+        }
+    }
+
+    proxy.drop_one_in(1);
+    let error = store.with_timeout(Duration::from_secs(2)).add("n", 1).await.unwrap_err();
+    assert_eq!(error.outcome(), ErrorOutcome::Unknown, "{error}");
+    assert_eq!(connect(&server).await.add("n", 0).await, Ok(ADDS + 1));
+}

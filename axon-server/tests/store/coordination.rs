@@ -1,0 +1,69 @@
+//! Leases, locks and elections.
+
+use axon_core::{Error, Op, Store};
+use axon_testkit::until;
+use futures_util::StreamExt;
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_mins(1);
+
+on_both_backends! {
+    a_lease_owns_its_keys_until_it_is_revoked,
+    a_lease_is_kept_alive_and_a_ttl_is_not,
+    a_lock_passes_on_and_fences_its_former_holder,
+    observers_get_each_leader,
+}
+
+async fn a_lease_owns_its_keys_until_it_is_revoked(store: Store) {
+    let (leases, lease) = (store.leases(), store.lease(MINUTE).await.unwrap().detach());
+    assert_eq!(leases.grant(Some(lease), MINUTE).await, Err(Error::LeaseExists { lease }));
+    for key in ["a", "b", "c"] {
+        store.put(key, "").lease(lease).await.unwrap();
+    }
+    assert_eq!(leases.keys(lease, Some(b"a"), 1).await.unwrap(), ["b"]);
+    assert!(
+        leases.list(None, 9).await.unwrap().iter().map(|it| (it.id, it.ttl)).eq([(lease, MINUTE)])
+    );
+    assert_eq!(leases.list(Some(lease), 9).await.unwrap(), []);
+    assert_eq!(leases.revoke(lease).await.unwrap().deleted, 3);
+    assert_eq!(leases.keep_alive(lease).await, Err(Error::LeaseNotFound { lease }));
+    assert_eq!(leases.revoke(lease).await, Err(Error::LeaseNotFound { lease }));
+}
+
+async fn a_lease_is_kept_alive_and_a_ttl_is_not(store: Store) {
+    let ttl = Duration::from_secs(3);
+    let lease = store.lease(ttl).await.unwrap();
+    store.put("kept", "").lease(&lease).await.unwrap();
+    store.put("expiring", "").ttl(ttl).await.unwrap();
+    let is_gone = async |key| store.get(key).await.unwrap().is_none().then_some(());
+    until("the key expires", async || is_gone("expiring").await).await;
+    assert!(is_gone("kept").await.is_none() && !lease.remaining().is_zero());
+    drop(lease);
+    until("the lease is revoked", async || is_gone("kept").await).await;
+}
+
+async fn a_lock_passes_on_and_fences_its_former_holder(store: Store) {
+    let first = store.lock("job").ttl(MINUTE).await.unwrap();
+    let held = Error::Held { lease: first.lease().id(), token: first.token() };
+    assert_eq!(store.try_lock("job").await.err(), Some(held));
+    let second = tokio::spawn(store.lock("job").ttl(MINUTE).into_future());
+    store.unlock("job", first.token()).await.unwrap();
+    let second = second.await.unwrap().unwrap();
+    first.lost().await;
+    assert!(second.token() > first.token());
+    for (guard, holds) in [(first, false), (second, true)] {
+        assert_eq!(guard.txn().then([Op::put("k", "")]).commit().await.unwrap().succeeded, holds);
+    }
+}
+
+async fn observers_get_each_leader(store: Store) {
+    let election = store.election("leader").ttl(MINUTE);
+    let mut leaders = election.observe().map(|leader| leader.unwrap().map(|it| it.value));
+    assert_eq!(leaders.next().await, Some(None));
+    let leadership = election.campaign("a").await.unwrap();
+    assert_eq!(leaders.next().await, Some(Some("a".into())));
+    leadership.proclaim("b").await.unwrap();
+    assert_eq!(leaders.next().await, Some(Some("b".into())));
+    leadership.resign().await.unwrap();
+    assert_eq!(leaders.next().await, Some(None));
+}
