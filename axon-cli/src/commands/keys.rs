@@ -1,0 +1,285 @@
+//! Commands on single keys: `get`, `put`, `edit`, `add`, `txn` and `watch`.
+
+use crate::connection::Axon;
+use crate::failure::{Exit, Failure, Result};
+use crate::values::{self, Moment, Raw, escaped};
+use crate::{interrupt, terminal};
+use axon_core::wire::{kv, txn, watch::EventLine};
+use axon_core::{
+    Bytes, Expect, KeyLease, KeyValue, LeaseId, Op, OpResult, Revision, Swap, WatchChange,
+    WatchEvent, Written,
+};
+use clap::Args;
+use console::style;
+use futures_util::TryStreamExt;
+use std::io::{IsTerminal, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+pub fn absent(key: &Raw) -> Failure {
+    Exit::Absent.because(format!("no key {key}"))
+}
+
+/// Print the value of a key
+///
+/// Into a pipe or a file, it writes the exact bytes.
+#[derive(Args)]
+pub struct Get {
+    /// The key
+    key: Raw,
+    /// Read the value that it had at a revision or a time
+    #[arg(long, value_name = "REV|TIME")]
+    at: Option<Moment>,
+}
+
+impl Get {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let found = match self.at {
+            None => axon.store.get(&self.key).await?,
+            at => values::snapshot(&axon.store, at).await?.get(&self.key).await?,
+        };
+        let found = found.ok_or_else(|| absent(&self.key))?;
+        if axon.json {
+            terminal::json(&kv::Envelope::new(&found))
+        } else {
+            terminal::value(&found.value)
+        }
+    }
+}
+
+/// Store a value
+///
+/// Without --ttl or --lease, the key loses the lease that it had.
+#[derive(Args)]
+pub struct Put {
+    /// The key
+    key: Raw,
+    /// The value; - for standard input
+    #[arg(required_unless_present = "file", allow_negative_numbers = true)]
+    value: Option<Raw>,
+    /// Read the value from a file
+    #[arg(short, long, conflicts_with = "value")]
+    file: Option<PathBuf>,
+    /// Delete the key after this time
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    ttl: Option<Duration>,
+    /// Delete the key when this lease ends
+    #[arg(long, value_name = "ID", conflicts_with = "ttl")]
+    lease: Option<LeaseId>,
+    /// Only if the key does not exist
+    #[arg(long)]
+    if_absent: bool,
+    /// Only if this revision has made the last change to the key
+    #[arg(long, value_name = "REV", conflicts_with = "if_absent")]
+    if_revision: Option<u64>,
+}
+
+impl Put {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let value: Bytes = match self.value {
+            Some(Raw(value)) if value != "-" => value,
+            _ => terminal::read(self.file.as_deref().unwrap_or(Path::new("-")))?.into(),
+        };
+        let lease = match (self.ttl, self.lease) {
+            (Some(ttl), _) => KeyLease::New { ttl_millis: ttl.as_millis() as u64 },
+            (None, lease) => lease.map_or(KeyLease::None, KeyLease::Attached),
+        };
+        let expected = self.if_revision.map(|revision| Expect::ModRevision(Revision(revision)));
+        let key = &self.key;
+        let put = axon.write_once(async |store| {
+            match expected.or(self.if_absent.then_some(Expect::Absent)) {
+                Some(expected) => store.put_if(key, expected, value).key_lease(lease).await,
+                None => store.put(key, value).key_lease(lease).await.map(Swap::Done),
+            }
+        });
+        stored(axon, key, put.await?)
+    }
+}
+
+fn stored(axon: &Axon, key: &Raw, swap: Swap) -> Result {
+    let state = match swap {
+        Swap::Done(Written { revision, previous }) => {
+            let document = kv::Put { revision, previous_revision: previous };
+            return axon.done(&document, format_args!("stored at revision {revision}"));
+        }
+        Swap::Conflict(Some(found)) => {
+            format!("was last changed at revision {}", found.mod_revision)
+        }
+        Swap::Conflict(None) => "does not exist".into(),
+    };
+    Err(Exit::Condition.because(format!("not stored: {key} {state}")))
+}
+
+/// Change a value in your editor
+///
+/// The editor is $VISUAL or $EDITOR. The key keeps its lease. If somebody else changes it meanwhile, nothing is stored,
+/// and your text stays in a file.
+#[derive(Args)]
+pub struct Edit {
+    /// The key; it may be new
+    key: Raw,
+}
+
+impl Edit {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let found = axon.store.get(&self.key).await?;
+        let (expected, old) = match found {
+            Some(KeyValue { mod_revision, value, .. }) => {
+                (Expect::ModRevision(mod_revision), value)
+            }
+            None => (Expect::Absent, Bytes::new()),
+        };
+        // Editors choose their syntax by it.
+        let extension = self.key.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+        let is_extension = extension.len() <= 8 && extension.iter().all(u8::is_ascii_alphanumeric);
+        let suffix = format!(".{}", if is_extension { escaped(extension) } else { "txt".into() });
+        let mut file = tempfile::Builder::new().prefix("axon-").suffix(&suffix).tempfile()?;
+        file.write_all(&old)?;
+        run_editor(file.path())?;
+        let mut new = terminal::read(file.path())?;
+        // Editors end a file with a newline.
+        new.pop_if(|last| *last == b'\n' && !old.ends_with(b"\n"));
+        if new == old {
+            terminal::say("unchanged");
+            return Ok(());
+        }
+        file.disable_cleanup(true);
+        interrupt::set_state(format!("your text is in {}", file.path().display()));
+        let advice = "the value may have been stored: check with `axon history`";
+        let swap = interrupt::writing(advice, axon.store.put_if(&self.key, expected, new)).await?;
+        file.disable_cleanup(matches!(swap, Swap::Conflict(_)));
+        stored(axon, &self.key, swap)
+    }
+}
+
+fn run_editor(path: &Path) -> Result {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let default = || std::io::stdin().is_terminal().then(|| "vi".into());
+    let editor = variable("VISUAL").or_else(|| variable("EDITOR")).or_else(default);
+    let editor = editor.ok_or_else(|| Exit::Usage.because("no terminal, and EDITOR is not set"))?;
+    let _signals = interrupt::take_over()?;
+    let script = format!("{editor} \"$0\"");
+    let status = std::process::Command::new("sh").args(["-c", &script]).arg(path).status()?;
+    let failed =
+        || Exit::Failed.because(format!("{editor} has failed ({status}); nothing was changed"));
+    status.success().then_some(()).ok_or_else(failed)
+}
+
+/// Add to a counter, and print the sum
+#[derive(Args)]
+pub struct Add {
+    /// The key; an absent one counts as 0
+    key: Raw,
+    /// The amount, which may be negative
+    #[arg(allow_negative_numbers = true)]
+    amount: i64,
+}
+
+impl Add {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let add = Op::add(&self.key, self.amount);
+        let done = axon.write_once(async |store| store.txn().then([add]).commit().await).await?;
+        let [OpResult::Add { value }] = done.results[..] else {
+            return Err(crate::failure::malformed("not a sum"));
+        };
+        if axon.json {
+            terminal::json(&kv::Added { value, revision: done.revision })
+        } else {
+            terminal::line(value)
+        }
+    }
+}
+
+/// Run a transaction
+///
+/// The input and the output are the JSON of POST /v1/txn. Exits with 4 if the compares do not hold. For example:
+///
+/// {"success": [{"add": {"key": "a", "amount": -5}}, {"add": {"key": "b", "amount": 5}}]}
+#[derive(Args)]
+pub struct Transact {
+    /// The transaction; - for standard input
+    #[arg(short, long)]
+    file: PathBuf,
+}
+
+impl Transact {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let invalid = |fault: txn::Fault| {
+            Exit::Failed
+                .because(format!("invalid transaction at `{}`: {}", fault.place, fault.reason))
+        };
+        let txn = txn::parse(&terminal::read(&self.file)?).map_err(invalid)?;
+        let commit = axon.write_once(async |store| {
+            store.txn().when(txn.when).then(txn.then).or_else(txn.or_else).commit().await
+        });
+        let done = commit.await?;
+        terminal::json(&txn::TxnAnswer::from(&done))?;
+        let failed = || Exit::Condition.because("the compares do not hold; `failure` was applied");
+        done.succeeded.then_some(()).ok_or_else(failed)
+    }
+}
+
+/// Print changes as they happen
+///
+/// It continues on another node if one fails, and misses nothing.
+#[derive(Args)]
+pub struct Watch {
+    /// The key
+    #[arg(required_unless_present = "prefix")]
+    key: Option<Raw>,
+    /// Watch all keys with this prefix
+    #[arg(long, conflicts_with = "key")]
+    prefix: Option<Raw>,
+    /// Begin with this revision, or with the changes after this time
+    #[arg(long, value_name = "REV|TIME")]
+    from: Option<Moment>,
+}
+
+impl Watch {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let watch = match self.key {
+            Some(key) => axon.store.watch(key),
+            None => axon.store.prefix(self.prefix.unwrap_or_default()).watch(),
+        };
+        let mut next = match self.from {
+            Some(Moment::Revision(revision)) => revision,
+            from => values::snapshot(&axon.store, from).await?.revision().next(),
+        };
+        let mut watcher = watch.from(next).start().await?;
+        loop {
+            interrupt::set_state(format!("to resume, pass --from {next}"));
+            let Some(event) = watcher.try_next().await? else { return Ok(()) };
+            next = match &event {
+                WatchEvent::Progress(revision) => next.max(revision.next()),
+                WatchEvent::Resync { from, to } => {
+                    interrupt::set_state(format!("to skip them, pass --from {}", to.next()));
+                    let missed =
+                        format!("revisions {from} to {to} were compacted before they were read");
+                    return Err(Exit::Failed.because(missed));
+                }
+                WatchEvent::Batch { revision, .. } if axon.json => {
+                    terminal::json(&EventLine::from(&event))?;
+                    revision.next()
+                }
+                WatchEvent::Batch { revision, changes, user, .. } => {
+                    changes
+                        .iter()
+                        .try_for_each(|change| print_change(*revision, user.as_deref(), change))?;
+                    revision.next()
+                }
+            };
+            terminal::flush()?;
+        }
+    }
+}
+
+fn print_change(revision: Revision, user: Option<&str>, change: &WatchChange) -> Result {
+    let (user, key) = (escaped(user.unwrap_or("-")), escaped(change.key()));
+    terminal::line(match change {
+        WatchChange::Put { key_value, .. } => {
+            let value = escaped(&key_value.value);
+            format!("{revision} {user} {} {key} {value}", style("put").green())
+        }
+        WatchChange::Delete { .. } => format!("{revision} {user} {} {key}", style("delete").red()),
+    })
+}

@@ -1,0 +1,149 @@
+//! The tree of commands. The doc comments of commands and arguments are their help.
+#![allow(clippy::doc_markdown, rustdoc::bare_urls, reason = "help is plain text")]
+
+mod access;
+mod backup;
+mod bench;
+mod bulk;
+mod cluster;
+mod contexts;
+mod copy;
+mod doctor;
+mod history;
+mod import_etcd;
+mod keys;
+mod lease;
+mod list;
+mod lock;
+mod top;
+
+use crate::connection::Options;
+use crate::failure::Result;
+use crate::terminal;
+use clap::{Parser, Subcommand};
+
+/// Read, write and operate an Axon cluster
+///
+/// The cluster is that of --endpoints or --context, else of AXON_ENDPOINTS or AXON_CONTEXT, else the current context,
+/// else 127.0.0.1:9000. An address without a scheme uses TLS, unless it is on this machine and there is no CA.
+///
+/// Times are durations ago, such as 10m, or in UTC, such as 2030-01-31T14:05:00Z.
+///
+/// Exit codes: 0 done; 1 failed; 2 usage; 3 absent; 4 a condition does not hold; 5 denied; 6 cluster unavailable, not
+/// applied; 7 outcome unknown; 130 interrupted.
+#[derive(Parser)]
+#[command(name = "axon", version)]
+pub struct Cli {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Get(keys::Get),
+    Put(keys::Put),
+    Rm(copy::Remove),
+    Ls(list::List),
+    Du(list::Usage),
+    Edit(keys::Edit),
+    Cp(copy::Copy),
+    Mv(copy::Move),
+    Watch(keys::Watch),
+    Add(keys::Add),
+    Txn(keys::Transact),
+    Export(copy::Export),
+    Import(copy::Import),
+    ImportEtcd(import_etcd::ImportEtcd),
+    History(history::History),
+    Diff(history::Diff),
+    Undo(history::TakeBack),
+    Lock(lock::Lock),
+    Elect(lock::Elect),
+    #[command(subcommand)]
+    Lease(lease::Lease),
+    /// Show the members, their roles and their health
+    Status,
+    /// Find what is wrong with the cluster, and say what to do
+    ///
+    /// Checks redundancy, dead members, clocks, disk latency and space, distance, versions, certificates, and the
+    /// members' own warnings. Exits with 1 if it finds something.
+    Doctor,
+    Top(top::Top),
+    Events(cluster::Events),
+    Bench(bench::Bench),
+    #[command(subcommand)]
+    Member(cluster::Member),
+    #[command(subcommand)]
+    Backup(backup::Backup),
+    #[command(subcommand)]
+    User(access::User),
+    #[command(subcommand)]
+    Role(access::Role),
+    #[command(subcommand)]
+    Token(access::Token),
+    Login(contexts::Login),
+    /// End the session of a context, and forget its token
+    Logout,
+    /// Show the cluster, your user and its permissions
+    Whoami,
+    #[command(subcommand)]
+    Context(contexts::Command),
+    /// Print the completion script for a shell
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    #[command(hide = true)]
+    Watchdog(lock::Watchdog),
+}
+
+impl Cli {
+    pub async fn run(self, parser: fn() -> clap::Command) -> Result {
+        let Self { command, options } = self;
+        let axon = async || options.connect().await;
+        match command {
+            Command::Get(it) => it.run(&axon().await?).await,
+            Command::Put(it) => it.run(&axon().await?).await,
+            Command::Rm(it) => it.run(&axon().await?).await,
+            Command::Ls(it) => it.run(&axon().await?).await,
+            Command::Du(it) => it.run(&axon().await?).await,
+            Command::Edit(it) => it.run(&axon().await?).await,
+            Command::Cp(it) => it.run(&axon().await?).await,
+            Command::Mv(it) => it.run(&axon().await?).await,
+            Command::Watch(it) => it.run(&axon().await?).await,
+            Command::Add(it) => it.run(&axon().await?).await,
+            Command::Txn(it) => it.run(&axon().await?).await,
+            Command::Export(it) => it.run(&axon().await?).await,
+            Command::Import(it) => it.run(&axon().await?).await,
+            Command::ImportEtcd(it) => it.run(&axon().await?).await,
+            Command::History(it) => it.run(&axon().await?).await,
+            Command::Diff(it) => it.run(&axon().await?).await,
+            Command::Undo(it) => it.run(&axon().await?).await,
+            Command::Lock(it) => it.run(&axon().await?).await,
+            Command::Elect(it) => it.run(&axon().await?).await,
+            Command::Lease(it) => it.run(&axon().await?).await,
+            Command::Status => cluster::status(&axon().await?).await,
+            Command::Doctor => doctor::run(&axon().await?).await,
+            Command::Top(it) => it.run(&axon().await?).await,
+            Command::Events(it) => it.run(&axon().await?).await,
+            Command::Bench(it) => it.run(&axon().await?).await,
+            Command::Member(it) => it.run(&axon().await?).await,
+            Command::Backup(it) => it.run(&options).await,
+            Command::User(it) => it.run(&axon().await?).await,
+            Command::Role(it) => it.run(&axon().await?).await,
+            Command::Token(it) => it.run(&axon().await?).await,
+            Command::Login(it) => it.run(options).await,
+            Command::Logout => contexts::logout(&options).await,
+            Command::Whoami => access::whoami(&axon().await?).await,
+            Command::Context(it) => it.run(&options).await,
+            Command::Completion { shell } => {
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut parser(), "axon", &mut script);
+                terminal::write(&script)
+            }
+            Command::Watchdog(it) => it.run(),
+        }
+    }
+}

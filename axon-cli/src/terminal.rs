@@ -1,0 +1,220 @@
+//! Output, tables, progress bars and prompts. Data goes to standard output, all else to standard error.
+
+use crate::failure::{Exit, Failure, Result};
+use crate::interrupt::{TERMINAL, lock};
+use crate::values::{escaped, escaped_except};
+use console::{Alignment, measure_text_width, pad_str, style};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use serde::Serialize;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, BufWriter, IsTerminal, Read, Stdout, Write};
+use std::path::Path;
+use std::sync::{LazyLock, Mutex};
+use tempfile::NamedTempFile;
+
+/// More than any value or transaction has.
+const INPUT_BYTES_MAX: u64 = 64 << 20;
+
+static OUTPUT: LazyLock<Mutex<BufWriter<Stdout>>> =
+    LazyLock::new(|| Mutex::new(BufWriter::with_capacity(64 << 10, io::stdout())));
+static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+
+/// Reports whether a person reads the output.
+pub fn is_terminal() -> bool {
+    *IS_TERMINAL
+}
+
+/// Writes `bytes` as they are. They are buffered until [`flush`].
+pub fn write(bytes: &[u8]) -> Result {
+    Ok(lock(&OUTPUT).write_all(bytes)?)
+}
+
+pub fn flush() -> Result {
+    Ok(lock(&OUTPUT).flush()?)
+}
+
+/// Writes a line that is already escaped.
+pub fn line(text: impl Display) -> Result {
+    Ok(writeln!(lock(&OUTPUT), "{text}")?)
+}
+
+/// Writes a value: exactly into a pipe, and escaped for a person.
+pub fn value(bytes: &[u8]) -> Result {
+    if !is_terminal() {
+        return write(bytes);
+    }
+    line(escaped_except(bytes.strip_suffix(b"\n").unwrap_or(bytes), &['\n', '\t']))
+}
+
+/// Writes a line of JSON.
+pub fn json(document: &impl Serialize) -> Result {
+    line(serde_json::to_string(document).expect("documents are valid JSON"))
+}
+
+/// Tells the user what happens.
+pub fn say(text: impl Display) {
+    let _ = flush();
+    let _ = writeln!(io::stderr(), "{}", escaped_except(text.to_string().as_bytes(), &['\n']));
+}
+
+/// Rows of text below their headings.
+pub struct Table {
+    pub headings: Vec<&'static str>,
+    pub rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    pub fn new<const N: usize>(
+        headings: [&'static str; N],
+        rows: impl IntoIterator<Item = [String; N]>,
+    ) -> Self {
+        let rows = rows.into_iter().map(|row| row.iter().map(escaped).collect());
+        Self { headings: headings.into(), rows: rows.collect() }
+    }
+
+    pub fn widths(&self) -> impl Iterator<Item = usize> {
+        self.headings.iter().enumerate().map(|(column, heading)| {
+            self.rows
+                .iter()
+                .map(|row| measure_text_width(&row[column]))
+                .fold(heading.len(), usize::max)
+        })
+    }
+
+    pub fn print(&self) -> Result {
+        let widths: Vec<_> = self.widths().collect();
+        let join = |cells: &mut dyn Iterator<Item = &str>| {
+            let padded = cells
+                .zip(&widths)
+                .map(|(cell, width)| pad_str(cell, *width, Alignment::Left, None));
+            padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+        };
+        line(style(join(&mut self.headings.iter().copied())).bold())?;
+        self.rows.iter().try_for_each(|row| line(join(&mut row.iter().map(String::as_str))))
+    }
+}
+
+/// Returns the text of a cell that may be unknown.
+pub fn cell(content: Option<impl Display>) -> String {
+    content.map_or_else(|| "-".into(), |content| content.to_string())
+}
+
+/// Returns the beginning of a value, for a cell.
+pub fn preview(value: &[u8]) -> String {
+    console::truncate_str(&escaped(&value[..value.len().min(400)]), 80, "...").into()
+}
+
+/// Returns a progress bar for `total` keys. It is hidden without a terminal, and cleared when it is dropped.
+pub fn progress(total: u64) -> ProgressBar {
+    bar(total, "{wide_bar} {human_pos}/{human_len} keys, {per_sec:1}, {eta} left")
+}
+
+/// Returns a progress bar with the `indicatif` template.
+pub fn bar(total: u64, template: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).expect("the template is valid");
+    ProgressBar::new(total).with_style(style).with_finish(ProgressFinish::AndClear)
+}
+
+fn prompt(text: &str, alternative: &str) -> Result<String> {
+    if !io::stdin().is_terminal() {
+        let message =
+            format!("cannot ask without a terminal: {}", text.trim_end_matches([':', ' ']));
+        return Err(Exit::Usage.because(message).hint(alternative));
+    }
+    flush()?;
+    write!(io::stderr(), "{}", escaped(text))?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim_end_matches(['\r', '\n']).into())
+}
+
+/// Fails unless the user answers `question` with yes.
+pub fn confirm(question: &str) -> Result {
+    match prompt(&format!("{question} [y/N] "), "pass --yes")?.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Exit::Failed.because("cancelled; nothing was changed")),
+    }
+}
+
+/// Reads a password from `file`, or else asks for it without echo.
+pub fn password(file: Option<&Path>, question: &str) -> Result<String> {
+    if let Some(file) = file {
+        return secret(file);
+    }
+    let settings = tcgetattr(io::stdin()).ok();
+    lock(&TERMINAL).clone_from(&settings);
+    if let Some(mut quiet) = settings {
+        quiet.local_modes = (quiet.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+        tcsetattr(io::stdin(), OptionalActions::Now, &quiet).map_err(io::Error::from)?;
+    }
+    let answer = prompt(&format!("{question}: "), "pass it in a file; see --help");
+    if let Some(settings) = lock(&TERMINAL).take() {
+        tcsetattr(io::stdin(), OptionalActions::Now, &settings).map_err(io::Error::from)?;
+    }
+    answer
+}
+
+/// Reads the first line of a file.
+pub fn secret(path: &Path) -> Result<String> {
+    let first = String::from_utf8_lossy(&read(path)?).lines().next().map(ToOwned::to_owned);
+    first.ok_or_else(|| Exit::Usage.because(format!("{} is empty", path.display())))
+}
+
+/// Opens a file; standard input for `-`.
+pub fn open(path: &Path) -> Result<Box<dyn Read + Send>> {
+    if path == "-" {
+        return Ok(Box::new(io::stdin()));
+    }
+    Ok(Box::new(File::open(path).map_err(Failure::of_file(path))?))
+}
+
+/// Reads a whole file; standard input for `-`.
+pub fn read(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open(path)?.take(INPUT_BYTES_MAX).read_to_end(&mut bytes).map_err(Failure::of_file(path))?;
+    if bytes.len() as u64 == INPUT_BYTES_MAX {
+        return Err(Exit::Failed.because(format!("{} is too large", path.display())));
+    }
+    Ok(bytes)
+}
+
+/// A file that only its owner can read, and that gets its name when it is complete; standard output for `-`.
+pub struct NewFile<'a> {
+    path: &'a Path,
+    partial: Option<BufWriter<NamedTempFile>>,
+}
+
+impl<'a> NewFile<'a> {
+    pub fn create(path: &'a Path) -> Result<Self> {
+        if path.metadata().is_ok_and(|it| !it.is_file()) && path != "-" {
+            let message = format!("{} is not a regular file", path.display());
+            return Err(Exit::Usage.because(message).hint("use - for standard output"));
+        }
+        let directory = path.parent().unwrap_or(path);
+        let partial = (path != "-").then(|| NamedTempFile::with_prefix_in(".axon-", directory));
+        Ok(Self {
+            path,
+            partial: partial.transpose().map_err(Failure::of_file(path))?.map(BufWriter::new),
+        })
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> Result {
+        match &mut self.partial {
+            Some(file) => file.write_all(bytes).map_err(Failure::of_file(self.path)),
+            None => write(bytes),
+        }
+    }
+
+    pub fn finish(self) -> Result {
+        let Some(file) = self.partial else { return flush() };
+        let finish = || {
+            let file = file.into_inner()?;
+            file.as_file().sync_all()?;
+            file.persist(self.path)?;
+            File::open(std::path::absolute(self.path)?.with_file_name("."))?.sync_all()
+        };
+        finish().map_err(Failure::of_file(self.path))
+    }
+}

@@ -1,0 +1,141 @@
+//! Keys, times and durations: as arguments, and as text.
+
+use axon_core::{Bytes, Error, Revision, Store};
+use std::ffi::OsString;
+use std::fmt::{self, Display, Write};
+use std::ops::Deref;
+use std::os::unix::ffi::OsStringExt;
+use std::str::FromStr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// A key, a prefix or a value: any bytes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Raw(pub Bytes);
+
+impl From<OsString> for Raw {
+    fn from(argument: OsString) -> Self {
+        Self(argument.into_vec().into())
+    }
+}
+
+impl Deref for Raw {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl AsRef<[u8]> for Raw {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// As a word of a shell.
+impl Display for Raw {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&quoted(self))
+    }
+}
+
+/// Returns `bytes` as text that cannot control a terminal. Only the control characters in `kept` stay.
+pub fn escaped_except(bytes: &[u8], kept: &[char]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            if character.is_control() && !kept.contains(&character) {
+                text.extend(character.escape_default());
+            } else {
+                text.push(character);
+            }
+        }
+        write!(text, "{}", chunk.invalid().escape_ascii()).expect("writing to a string succeeds");
+    }
+    text
+}
+
+/// Returns `bytes` as one line of text.
+pub fn escaped(bytes: impl AsRef<[u8]>) -> String {
+    escaped_except(bytes.as_ref(), &[])
+}
+
+/// Returns `bytes` as a word for a shell. Bytes that are not printable need one that knows `$'...'`.
+pub fn quoted(bytes: &[u8]) -> String {
+    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains(char::is_control));
+    let word = text.and_then(|text| shlex::try_quote(text).ok());
+    word.map_or_else(|| format!("$'{}'", bytes.escape_ascii()), Into::into)
+}
+
+/// Returns `bytes` for a path or a query.
+pub fn encoded(bytes: &(impl AsRef<[u8]> + ?Sized)) -> impl Display {
+    percent_encoding::percent_encode(bytes.as_ref(), percent_encoding::NON_ALPHANUMERIC)
+}
+
+/// Returns a number with its noun.
+pub fn counted(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+pub fn size(bytes: u64) -> String {
+    bytesize::ByteSize(bytes).to_string()
+}
+
+/// Returns a time in the form that [`time`] parses.
+pub fn timestamp(time: SystemTime) -> String {
+    // A node may report any number, but years have four digits.
+    let last = UNIX_EPOCH + Duration::from_secs(253_402_300_799);
+    humantime::format_rfc3339_millis(time.clamp(UNIX_EPOCH, last)).to_string()
+}
+
+/// Parses a time: how long ago, or in UTC.
+pub fn time(text: &str) -> Result<SystemTime, String> {
+    let ago = humantime::parse_duration(text.trim_end_matches("ago")).ok();
+    let ago = ago
+        .filter(|_| text != "0")
+        .map(|ago| SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
+    ago.or_else(|| humantime::parse_rfc3339(text).ok())
+        .ok_or_else(|| "expected a time such as 10m (ago) or 2030-01-31T14:05:00Z".into())
+}
+
+/// Parses a duration of up to ten years.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let parsed = humantime::parse_duration(text).ok();
+    let parsed = parsed.filter(|parsed| *parsed <= Duration::from_hours(10 * 366 * 24));
+    parsed.ok_or_else(|| "expected a duration such as 500ms, 30s or 2h, of up to ten years".into())
+}
+
+/// A point in the history.
+#[derive(Debug, Clone, Copy)]
+pub enum Moment {
+    Revision(Revision),
+    Time(SystemTime),
+}
+
+impl FromStr for Moment {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let revision = text.parse().map(|number| Self::Revision(Revision(number)));
+        (revision.or_else(|_| time(text).map(Self::Time)))
+            .map_err(|_| "expected a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00Z")
+    }
+}
+
+impl Moment {
+    /// Returns the revision that was current then.
+    pub async fn revision(self, store: &Store) -> Result<Revision, Error> {
+        match self {
+            Self::Revision(revision) => Ok(revision),
+            Self::Time(time) => store.revision_at(time).await,
+        }
+    }
+}
+
+/// Returns the store as it was `at` that moment, or as it is.
+pub async fn snapshot(store: &Store, at: Option<Moment>) -> Result<axon_core::Snapshot, Error> {
+    match at {
+        Some(moment) => store.snapshot_at(moment.revision(store).await?).await,
+        None => store.snapshot().await,
+    }
+}

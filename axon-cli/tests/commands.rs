@@ -1,0 +1,111 @@
+//! What commands print and how they exit, also after bad input.
+
+use crate::shell::Shell;
+use axon_testkit::harness::lossy::LossyProxy;
+use axon_testkit::server::Server;
+use axon_testkit::until;
+use rustix::process::Signal;
+
+/// A command, its exit code, and a part of what it prints. Each builds on those before.
+const SCRIPT: &[(&str, i32, &str)] = &[
+    ("axon get k", 3, "no key k"),
+    ("printf 'a\\0\\033\\n' > v; axon put k -f v && axon get k | cmp - v", 0, "revision 2"),
+    ("axon put k v --if-absent", 4, "was last changed at revision 2"),
+    ("axon put k v --if-revision 2 --json", 0, r#"{"revision":3,"previous_revision":2}"#),
+    ("axon history k", 0, r"a\u{0}\u{1b}\n"),
+    ("axon edit k && axon get k | cmp - <(printf vedited)", 0, ""),
+    (
+        "VISUAL='axon put k theirs; echo mine >' TMPDIR=. axon edit k || { cat axon-*; exit 4; }",
+        4,
+        "mine",
+    ),
+    ("axon put t v --ttl 1h && axon edit t && axon get t --json", 0, r#""lease":"#),
+    ("axon undo 4 --yes", 4, "skip: changed at revision 5"),
+    ("axon diff k --from 3", 0, "- v\n+ theirs"),
+    ("axon add k 1", 4, "not a decimal"),
+    ("axon rm --prefix k t", 2, "cannot be used with"),
+    ("axon rm --prefix '' --yes", 2, "--all"),
+    ("axon rm --prefix k", 2, "delete 1 key in context test"),
+    ("axon rm t absent", 3, "deleted 1 key"),
+    (
+        r#"seq 1300 | sed 's|.*|{"key":"a/&","value":"v"}|' > all; (cat all; echo '{"key"') | axon import - -y"#,
+        1,
+        "line 1301",
+    ),
+    ("axon import all --dry-run; axon ls a/", 3, "would store 1300 keys"),
+    ("axon import all -y && axon ls -l", 0, "1300 keys"),
+    ("axon mv --prefix a/ a/b/ -y", 2, "overlap"),
+    ("axon mv --prefix a/ b/ -y 2> log; axon du", 0, "1300  b/"),
+    (
+        "sed -n 's/^to undo: \\(.*\\)/\\1 -y/p' log | bash -e && axon export a/ | wc -l && axon ls b/",
+        3,
+        "1300\n",
+    ),
+    ("axon export | head -c 1", 0, "{"),
+    ("axon backup save b && head -c -9 b | axon backup inspect -", 1, "truncated"),
+    ("axon lock l -- sh -c 'exit 9'", 9, ""),
+    ("axon lock l -- axon lock l --wait 0s -- true", 4, "the command was not run"),
+    ("axon lock l -- missing; axon ls l/", 3, "missing: No such file"),
+    ("axon get k -e 127.0.0.1:1", 6, "TCP connection failed"),
+    ("axon get k -e https://127.0.0.1:9000", 6, "TLS handshake failed"),
+    ("axon get k --ca v", 2, "no PEM certificate"),
+    (
+        r#"sed -i 's/"endpoints"/"cluster_id":"00000000000000000000000000000007",&/' contexts.json; axon put k v"#,
+        6,
+        "another cluster",
+    ),
+    ("AXON_ENDPOINTS=127.0.0.1:9000 axon get k", 0, "theirs"),
+    (
+        "export AXON_ENDPOINTS=127.0.0.1:9000; axon role add r --allow admin; axon user add u --roles r --password-file <(echo 'long enough'); axon get k",
+        5,
+        "axon login",
+    ),
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_print_and_exit_as_documented() {
+    let server = Server::start().await;
+    let shell = Shell::new(server.address);
+    for (line, code, part) in SCRIPT {
+        shell.expect(line, *code, part).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unknown_outcome_comes_with_a_command_that_is_safe() {
+    let server = Server::start().await;
+    let proxy = LossyProxy::start(server.address).await.unwrap();
+    let shell = Shell::new(proxy.address);
+    proxy.drop_containing(b"\"index\"");
+    let job = shell.start("axon add 'a counter' 5 --timeout 1m");
+    until("the add is applied", async || server.cluster.store().get("a counter").await.unwrap())
+        .await;
+    job.signal(Signal::INT);
+    let (code, printed) = job.end().await;
+    assert_eq!(code, 7, "{printed}");
+    proxy.drop_containing(b"");
+    let repeat = printed.lines().find(|line| line.starts_with("  axon")).unwrap();
+    assert_eq!(shell.expect(repeat, 0, "").await, "5\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_ends_before_its_lock() {
+    let server = Server::start().await;
+    let (store, proxy) = (server.cluster.store(), LossyProxy::start(server.address).await.unwrap());
+    let (shell, mut proxy) = (Shell::new(proxy.address), Some(proxy));
+    for fault in [Some(Signal::KILL), Some(Signal::STOP), None] {
+        let line = r#"exec axon lock l --ttl 4s -- sh -c 'trap "" TERM; sleep 600 & echo $! > pid; echo runs; wait'"#;
+        let job = shell.start(line);
+        job.until_printed("runs").await;
+        let pid = std::fs::read_to_string(shell.directory.path().join("pid")).unwrap();
+        match fault {
+            Some(signal) => job.signal(signal),
+            None => drop(proxy.take()),
+        }
+        let next = store.lock("l").await.unwrap();
+        let state =
+            std::fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
+        assert!(state.is_empty() || state.contains(") Z "), "{fault:?}: {state}");
+        next.release().await.unwrap();
+    }
+}

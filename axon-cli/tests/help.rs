@@ -1,0 +1,119 @@
+//! Runs every example of the help in a terminal, in the order of the help, and checks `docs/cli.md`.
+
+use crate::import_etcd::with_root;
+use crate::shell::Shell;
+use axon_testkit::harness::cluster::{Cluster, Setup, write_secret};
+use axon_testkit::harness::running::server;
+use axon_testkit::server::Server;
+use axon_testkit::until;
+use rustix::process::Signal;
+use std::fmt::Write;
+use std::process::Command;
+
+pub const PASSWORD: &str = "correct horse battery";
+
+/// Examples that run until they are interrupted, and what they print before.
+const ENDLESS: [(&str, &str); 5] = [
+    ("axon watch app/color", "put app/color"),
+    ("axon watch --prefix app/ --from 2 --json", "changes"),
+    ("axon import-etcd --from 127.0.0.1:2379 --prefix /service/", "until Ctrl-C"),
+    ("axon lease keep 2a", "renewed"),
+    ("axon events -n 5 --follow", "node"),
+];
+
+/// Returns the name and the help of `command` and of all below it.
+fn pages(command: &str) -> Vec<(String, String)> {
+    let mut axon = Command::new(env!("CARGO_BIN_EXE_axon"));
+    let output =
+        axon.arg("help").args(command.split(' ').skip(1)).env("COLUMNS", "110").output().unwrap();
+    let help = String::from_utf8(output.stdout).unwrap();
+    let names = section(&help, "Commands:").filter_map(|line| line.split(' ').next());
+    let below = names
+        .filter(|name| !["", "help"].contains(name))
+        .flat_map(|name| pages(&format!("{command} {name}")));
+    [(command.into(), help.clone())].into_iter().chain(below).collect()
+}
+
+fn section<'a>(help: &'a str, heading: &'a str) -> impl Iterator<Item = &'a str> {
+    help.lines()
+        .skip_while(move |line| *line != heading)
+        .skip(1)
+        .map_while(|line| line.strip_prefix("  "))
+}
+
+#[test]
+fn the_reference_of_commands_is_current() {
+    let mut text =
+        "# The `axon` command\n\nThis is the text of `axon help`. `make run` builds the command.\n"
+            .to_owned();
+    for (command, help) in pages("axon") {
+        let level = if command.matches(' ').count() > 1 { "###" } else { "##" };
+        write!(text, "\n{level} {command}\n\n```text\n{help}```\n").unwrap();
+    }
+    axon_testkit::assert_current("docs/cli.md", &text);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_example_works() {
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("secret");
+    write_secret(&secret).unwrap();
+    let setup = Setup::with_args(&["--secret-file", secret.to_str().unwrap()]);
+    let cluster = Cluster::start(&server(), directory.path(), &setup).await.unwrap();
+    let (shell, etcd) = (Shell::new(cluster.nodes[0].address()), Server::start().await);
+    shell
+        .expect(
+            "for key in app/color cache/1 app/config.json notes; do axon put $key x; done",
+            0,
+            "",
+        )
+        .await;
+    shell.expect("axon help txn | tail -1 > transfer.json", 0, "").await;
+    for (command, help) in pages("axon") {
+        let examples: Vec<_> = section(&help, "Examples:")
+            .map(|line| line.split("  #").next().unwrap().trim())
+            .collect();
+        assert!(!examples.is_empty(), "{command} has no example");
+        for example in examples {
+            if example.contains("--etcd-user") {
+                with_root(etcd.address).await;
+            }
+            run(&shell, example, &example.replace("127.0.0.1:2379", &etcd.address.to_string()))
+                .await;
+        }
+    }
+}
+
+async fn run(shell: &Shell, example: &str, line: &str) {
+    let (mut job, mut answered) = (shell.start_in_terminal(line), 0);
+    let endless = ENDLESS.iter().find(|(command, _)| *command == example);
+    until(example, async || {
+        let printed = job.printed();
+        let prompts = [("[y/N] ", "y\n".into()), (": ", format!("{PASSWORD}\n"))];
+        let last = printed.rsplit('\n').next().unwrap();
+        let prompt = prompts
+            .iter()
+            .find(|(end, _)| last.ends_with(end) && (last.contains("assword") || *end != ": "));
+        if let Some((_, answer)) = prompt.filter(|_| printed.len() > answered) {
+            answered = printed.len();
+            job.press(answer);
+        }
+        if example == "axon top" && printed.contains("quits") && answered == 0 {
+            answered = printed.len();
+            job.press("q");
+        }
+        if example == "axon watch app/color" {
+            shell.expect("axon put app/color blue", 0, "").await;
+        }
+        (job.is_done() || endless.is_some_and(|(_, part)| printed.contains(part))).then_some(())
+    })
+    .await;
+    endless.inspect(|_| job.signal(Signal::INT));
+    let (code, printed) = job.end().await;
+    let is_expected = match example {
+        // Other tests keep the machine busy, and `faults doctor` checks what it finds.
+        "axon doctor" => code <= 1 && printed.contains("ok       redundancy"),
+        _ => code == if endless.is_some() && !example.contains("import-etcd") { 130 } else { 0 },
+    };
+    assert!(is_expected && !printed.contains(PASSWORD), "{example}: {code}\n{printed}");
+}

@@ -1,0 +1,174 @@
+//! Moves the data of a running cluster with `import-etcd`: from Axon, which has the same API, and from a real etcd.
+
+use crate::help::PASSWORD;
+use crate::shell::Shell;
+use axon_testkit::gateway::{call, encoded};
+use axon_testkit::harness::etcd::Etcd;
+use axon_testkit::server::{Client, Server};
+use axon_testkit::until;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+/// Lets the cluster at `address` require the user `root`.
+pub async fn with_root(address: SocketAddr) {
+    let mut client = Client::to(address).await;
+    for (method, request) in [
+        ("auth/role/add", json!({"name": "root"})),
+        ("auth/user/add", json!({"name": "root", "password": PASSWORD})),
+        ("auth/user/grant", json!({"user": "root", "role": "root"})),
+        ("auth/enable", json!({})),
+    ] {
+        let answer = call(&mut client, method, &request).await;
+        assert!(answer["header"].is_object(), "{method}: {answer}");
+    }
+}
+
+/// Returns all keys with their values.
+async fn pairs(address: SocketAddr) -> Vec<Value> {
+    let all = json!({"key": "AA==", "range_end": "AA=="});
+    let mut answer = call(&mut Client::to(address).await, "kv/range", &all).await;
+    let pairs = answer["kvs"].as_array_mut().map(std::mem::take).unwrap_or_default();
+    pairs.into_iter().map(|pair| json!([pair["key"], pair["value"]])).collect()
+}
+
+async fn put(client: &mut Client, key: &str, value: &str, lease: i64) {
+    let request = json!({"key": encoded(key), "value": encoded(value), "lease": lease});
+    let answer = call(client, "kv/put", &request).await;
+    assert!(answer["header"]["revision"].is_string(), "{answer}");
+}
+
+/// Copies `from` twice, with changes in between.
+async fn copies(from: SocketAddr) {
+    let to = Server::start().await;
+    let (shell, line) =
+        (Shell::new(to.address), format!("axon import-etcd --from {from} --once --yes"));
+    let import =
+        async |flags: &str, code, part| shell.expect(&format!("{line} {flags}"), code, part).await;
+    let mut client = Client::to(from).await;
+    for number in 0..1_200 {
+        put(&mut client, &format!("key{number}"), "value", 0).await;
+    }
+    for number in 0..3 {
+        put(&mut client, &format!("large{number}"), &"v".repeat(900_000), 0).await;
+    }
+    import("", 0, "done").await;
+    let copied = pairs(to.address).await;
+    assert_eq!(copied.len(), 1_203);
+    assert!(copied == pairs(from).await, "both have the same keys");
+    let revision = to.cluster.store().snapshot().await.unwrap().revision();
+    import("", 0, "done").await;
+    let again = to.cluster.store().snapshot().await.unwrap().revision();
+    assert_eq!(again, revision, "equal keys are not written again");
+
+    // Keys with a lease are left out, unless they are wanted.
+    call(&mut client, "lease/grant", &json!({"ID": 7, "TTL": 3_600})).await;
+    put(&mut client, "lock", "held", 7).await;
+    put(&mut client, "key5", "changed", 0).await;
+    call(&mut client, "kv/deleterange", &json!({"key": encoded("key6")})).await;
+    import("", 4, "Axon has the key key6").await;
+    import("--delete", 0, "done").await;
+    let mut expected = pairs(from).await;
+    expected.retain(|pair| pair[0] != encoded("lock"));
+    assert!(pairs(to.address).await == expected, "the copy has no lock");
+    import("--leased", 0, "done").await;
+    assert!(pairs(to.address).await == pairs(from).await, "the copy has the lock");
+    let lock = to.cluster.store().get("lock").await.unwrap().unwrap();
+    assert_eq!(lock.lease, None);
+
+    // A prefix leaves other keys alone.
+    put(&mut client, "key7", "changed", 0).await;
+    put(&mut client, "large0", "changed", 0).await;
+    with_root(from).await;
+    import("", 5, "--etcd-user").await;
+    import("--etcd-user root --etcd-password-file <(echo wrong)", 5, "authentication failed").await;
+    let flags =
+        format!("--prefix key --delete --etcd-user root --etcd-password-file <(echo {PASSWORD})");
+    import(&flags, 0, "with 1 change;").await;
+}
+
+#[tokio::test]
+async fn copies_the_keys_of_axon() {
+    copies(Server::start().await.address).await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn copies_the_keys_of_etcd() {
+    let etcd = Etcd::start().await;
+    copies(etcd.address).await;
+}
+
+#[tokio::test]
+async fn an_unreachable_cluster_is_an_error() {
+    let to = Server::start().await;
+    let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    Shell::new(to.address)
+        .expect(&format!("axon import-etcd --from {unused}"), 6, "etcd: Connection refused")
+        .await;
+}
+
+/// Forwards connections to `to` while `open` holds `true`.
+async fn forward(to: SocketAddr, open: watch::Receiver<bool>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut open = open.clone();
+            tokio::spawn(async move {
+                if *open.borrow_and_update() {
+                    let mut server = TcpStream::connect(to).await.unwrap();
+                    tokio::select! {
+                        _ = copy_bidirectional(&mut client, &mut server) => {}
+                        _ = open.changed() => {}
+                    }
+                }
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn follows_changes_until_it_is_interrupted() {
+    let (from, to) = (Server::start().await, Server::start().await);
+    let store = from.cluster.store();
+    let (open, is_open) = watch::channel(true);
+    let between = forward(from.address, is_open).await.to_string();
+    store.put("first", "1").await.unwrap();
+    let shell = Shell::new(to.address);
+    let job = shell.start(&format!("axon import-etcd --from {between}"));
+    let copied = async |what: &str| {
+        let is_equal =
+            async || (pairs(to.address).await == pairs(from.address).await).then_some(());
+        until(&format!("copied: {what}"), is_equal).await;
+    };
+    copied("the first key").await;
+    store.put("second", "2").await.unwrap();
+    store.delete("first").await.unwrap();
+    copied("changes").await;
+
+    // It continues after a lost connection.
+    open.send_replace(false);
+    store.put("third", "3").await.unwrap();
+    open.send_replace(true);
+    copied("a change while the connection was lost").await;
+
+    // Compares everything if changes are compacted that it has not read.
+    open.send_replace(false);
+    store.delete("second").await.unwrap();
+    let last = store.put("fourth", "4").await.unwrap();
+    store.compact(last.revision).await.unwrap();
+    open.send_replace(true);
+    copied("compacted changes").await;
+
+    store.put("last", "5").await.unwrap();
+    job.signal(Signal::INT);
+    let (code, printed) = job.end().await;
+    assert!(code == 0 && printed.contains("done: copied"), "{code}: {printed}");
+    assert!(printed.contains("etcd compacted"), "{printed}");
+    assert_eq!(pairs(to.address).await, pairs(from.address).await, "{printed}");
+}
