@@ -15,11 +15,12 @@ DATA  ?= ./axon-data
 NODES ?= 3
 SEEDS ?= 200
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
-PROGRAMS := -p axon-server -p axon-launcher
+PROGRAMS := -p axon-server -p axon-launcher -p axon-cli
 # With `--workspace`, all commands enable the same features and share what they have built.
 TEST := cargo test --workspace
 CLIPPY := cargo clippy --workspace --all-targets -- -D warnings
 NPM := AXON_LAUNCHER_BIN=$(TARGET)/debug/axon-launcher npm --prefix ui-svelte run
+CLIENT := -p axon-core --no-default-features --features client
 PARALLEL = $(MAKE) $(MFLAGS) -j2
 # These take long and find little, so only `test-deep` runs them.
 SLOW := a_seed_replays remove_too_many_keys an_interrupted_deletion bank_transfers copies_the_keys_of_axon large_heads listed_as_dead \
@@ -46,7 +47,7 @@ test-deep: tools ## Run what takes long: all browser tests, simulations, fault t
 	@$(PARALLEL) build ui etcd-rust
 	@$(PARALLEL) deep-tests deep-builds
 	@$(MAKE) $(MFLAGS) faults ARGS="hostile paused removed processes network"
-	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies"
+	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies client doctor cli"
 	@$(MAKE) $(MFLAGS) etcd-suite kubernetes
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
 	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
@@ -61,6 +62,10 @@ bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
 bench-etcd: ## Compare puts and gets with etcd (ARGS=lists: large lists; ARGS=scale, ARGS=tail: Axon alone)
 	cargo build --release -p axon-server -p axon-benches --bin axon-server --bin load
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
+bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client
+	tests/need.sh protoc=protobuf-compiler
+	cargo build --release --manifest-path tests/etcd/clients/rust/Cargo.toml --target-dir $(TARGET)/etcd-clients/rust --bin throughput
+	@$(MAKE) $(MFLAGS) bench-etcd ARGS="--targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
 
 faults: release ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
 	@tests/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy curl etcdctl=etcd-client || $(SKIP)
@@ -106,7 +111,7 @@ tools:
 	@cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 || rustup component add rustfmt clippy
 	@tests/need.sh $(CHROMIUM)=chromium iptables || $(SKIP)
 server:
-	cargo build --profile $(BUILD) $(PROGRAMS) --bin axon-server
+	cargo build --profile $(BUILD) $(PROGRAMS) --bin axon-server --bin axon
 build:
 	cargo build --workspace --lib --bins --tests --examples
 release: ui
@@ -123,13 +128,14 @@ etcd-rust: etcd-clients
 tests:
 	$(TEST) --doc
 	$(if $(shell command -v cargo-nextest),cargo nextest run --workspace,$(TEST) --tests) -- $(IGNORED) $(addprefix --skip ,$(SLOW))
-	for example in $(filter-out lib feature_flags,$(basename $(notdir $(wildcard examples/*.rs)))); do \
+	for example in $(filter-out lib client feature_flags,$(basename $(notdir $(wildcard examples/*.rs)))); do \
 		data=$$(mktemp -d); timeout 120 $(TARGET)/debug/examples/$$example $$data/data; rm -r $$data; done
 	$(if $(wildcard $(CHROMIUM)),$(NPM) test:e2e -- --grep @smoke,@$(SKIP))
 lints:
 	for script in check lint size; do nice -n 19 npm --prefix ui-svelte run $$script; done
 	nice -n 19 $(CLIPPY)
 	nice -n 19 cargo check -p axon-core # without the features that the workspace enables
+	! cargo tree $(CLIENT) --edges normal | grep -E 'openraft|redb'
 deep-tests:
 	$(TEST) --tests -- $(IGNORED) $(SLOW)
 	AXON_DEEP=1 $(TEST) --lib --test integration -- golden:: exactly_once:: history::tests::
@@ -139,6 +145,7 @@ deep-tests:
 deep-builds:
 	@nice -n 19 $(MAKE) $(MFLAGS) -j1 release doc downstream sim mutants
 downstream:
+	cargo check $(CLIENT)
 	data=$$(mktemp -d); cargo run --manifest-path tests/downstream/Cargo.toml --target-dir $(TARGET)/downstream -- $$data/data; rm -r $$data
 
 ui: ui-svelte/build/index.html

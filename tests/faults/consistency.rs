@@ -82,7 +82,7 @@ async fn finish(cluster: &mut Cluster, clients: Clients, faults: &Faults) -> Che
     ))
 }
 
-fn check(root: &Path, history: &History) -> Check<String> {
+pub fn check(root: &Path, history: &History) -> Check<String> {
     let problem = match Checker::new().check(history) {
         CheckResult::Valid(stats) => {
             return Ok(format!(

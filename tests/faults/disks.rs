@@ -43,7 +43,7 @@ const P99_MS_MAX: f64 = 2_000.0;
 
 /// Changes each sync of a node as `action` says in strace's syntax (`delay_exit=`, `error=`), until the
 /// returned process is dropped. The syncs are listed in the file `trace`.
-async fn tamper(cluster: &Cluster, node: usize, action: &str, trace: &Path) -> Check<Process> {
+pub async fn tamper(cluster: &Cluster, node: usize, action: &str, trace: &Path) -> Check<Process> {
     let pid = cluster.nodes[node].pid().ok_or("the node does not run")?.to_string();
     let mut command = Command::new("strace");
     command.args(["-f", "-ttt", "-qq", "-e", "trace=fdatasync,fsync", "-p", &pid, "-o"]);

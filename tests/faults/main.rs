@@ -5,6 +5,7 @@
 //! the cluster's directory. What lacks a privilege or a program is reported with `SKIPPED`, and fails where `CI`
 //! is set. The seed fixes the order of faults and requests, not their timing.
 
+mod cli;
 mod clients;
 mod clocks;
 mod consistency;
@@ -22,6 +23,7 @@ mod overload;
 mod pages;
 mod pairs;
 mod proxies;
+mod remote;
 mod resources;
 mod steady;
 mod transactions;
@@ -46,7 +48,7 @@ struct Args {
     /// The tests to run, in this order; by default all but `upgrade`
     #[arg(value_enum)]
     tests: Vec<Test>,
-    /// How long `processes`, `network`, `leases`, `distance`, `overload` and `steady` take, each
+    /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload` and `steady` take, each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`, megabytes of
@@ -124,6 +126,12 @@ enum Test {
     Names,
     /// Watches pass through nginx, and gRPC through haproxy
     Proxies,
+    /// The Rust client is linearizable, and adds once, while responses are lost and leaders are killed
+    Client,
+    /// `axon doctor` finds each fault that it knows
+    Doctor,
+    /// `axon ls` of a million keys takes little memory, and `axon get` little time
+    Cli,
     /// Kubernetes with many and large objects survives a restart of its API server, a killed leader, and an outage
     Kubernetes,
 }
@@ -203,6 +211,9 @@ impl Run {
             Test::SlowJoin => distance::slow_join(self).await,
             Test::Names => names::run(self).await,
             Test::Proxies => proxies::run(self).await,
+            Test::Client => remote::run(self).await,
+            Test::Doctor => cli::doctor(self).await,
+            Test::Cli => cli::scale(self).await,
             Test::Kubernetes => kubernetes::run(self).await,
         }
     }

@@ -54,7 +54,10 @@ pub struct Embedded {
 
 impl Embedded {
     pub fn new(cluster: &Cluster) -> Self {
-        let store = cluster.store();
+        Self::of(cluster.store())
+    }
+
+    pub fn of(store: Store) -> Self {
         let local = store.with_consistency(ReadConsistency::Local);
         Self { store, local }
     }

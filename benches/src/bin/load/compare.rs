@@ -5,7 +5,7 @@
 //! within each pair. All targets get the same requests. The load generator shares the machine with the
 //! servers, so it reports its own CPU time, too.
 
-use crate::report::{Output, Results};
+use crate::report::{Figures, Output, Results};
 use crate::system::{Api, System};
 use crate::work::{Op, Work, name};
 use crate::{Check, drive, seconds, watch};
@@ -27,12 +27,16 @@ pub enum Target {
     AxonHttps,
     /// The same, over gRPC: the requests are those to etcd.
     AxonGrpc,
+    /// The same, through one `Store::connect`.
+    AxonClient,
     /// Three processes of `--baseline`, over HTTP.
     Baseline,
     /// Three replicas of axon-core in this process, over TCP among themselves.
     Embedded,
     /// Three etcd processes, over gRPC.
     Etcd,
+    /// The same, through one client of the crate `etcd-client`: only puts and gets, and only their rate.
+    EtcdClient,
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -137,6 +141,9 @@ async fn series(
         Target::AxonGrpc => {
             System::axon(None, directory, &args.axon_arg).await?.over_grpc(connections)
         }
+        Target::AxonClient => {
+            System::axon(None, directory, &args.axon_arg).await?.over_client().await?
+        }
         Target::Baseline => {
             let server = args.baseline.as_deref().ok_or("`--baseline` is missing")?;
             System::axon(Some(server), directory, &[]).await?
@@ -144,7 +151,9 @@ async fn series(
         Target::Etcd if !args.etcd_endpoints.is_empty() => {
             System::new(Api::Etcd { nodes: args.etcd_endpoints.clone(), connections })
         }
-        Target::Etcd => System::etcd(directory, &args.etcd_arg, connections).await?,
+        Target::Etcd | Target::EtcdClient => {
+            System::etcd(directory, &args.etcd_arg, connections).await?
+        }
         Target::Embedded => System::new(Api::Embedded(Replicas::start(NODES, directory).await)),
     };
     let work = Work::new(args.keys, args.value_bytes, args.put_percent);
@@ -159,6 +168,7 @@ async fn series(
         let first = system.leader().await?.unwrap_or(0) + pair;
         let load = (op, *clients);
         let figures = match op {
+            _ if target == Target::EtcdClient => etcd_client(args, &system, op, *clients).await?,
             Op::Watch => watch::measure(&system, *clients, first, args.seconds).await?,
             _ => drive::measure(&system, &work, load, first, args.warmup, args.seconds).await?,
         };
@@ -166,4 +176,19 @@ async fn series(
     }
     system.stop().await;
     Ok(())
+}
+
+/// Runs `tests/etcd/clients/rust/src/bin/throughput.rs`, which is not in the workspace because it needs `protoc`.
+async fn etcd_client(args: &Args, system: &System, op: Op, tasks: usize) -> Check<Figures> {
+    let program =
+        axon_testkit::harness::profile_directory().join("../etcd-clients/rust/release/throughput");
+    let mut command = tokio::process::Command::new(&program);
+    let millis = [args.warmup, args.seconds].map(|time| time.as_millis() as u64);
+    let numbers = [tasks as u64, args.keys, args.value_bytes as u64, millis[0], millis[1]];
+    command.arg(name(&op)).args(numbers.map(|it| it.to_string()));
+    command.args(system.addresses().iter().map(ToString::to_string));
+    let output =
+        command.output().await.map_err(|error| format!("{}: {error}", program.display()))?;
+    let rate = String::from_utf8_lossy(&output.stdout).trim().parse();
+    Ok(vec![("op/s".into(), rate.map_err(|_| String::from_utf8_lossy(&output.stderr))?)])
 }

@@ -6,6 +6,7 @@ use crate::etcd::Etcd;
 use crate::grpc::Channel;
 use crate::http::Http;
 use axon_benches::Replicas;
+use axon_core::Store;
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_testkit::ensure;
@@ -35,6 +36,11 @@ pub enum Api {
         nodes: Vec<SocketAddr>,
         /// How many connections all clients share; by default, each has its own.
         connections: Option<usize>,
+    },
+    /// One `Store::connect` that all clients share.
+    Remote {
+        nodes: Vec<SocketAddr>,
+        store: Store,
     },
     Embedded(Replicas),
 }
@@ -86,6 +92,16 @@ impl System {
         Self { api: Api::Etcd { nodes, connections }, ..self }
     }
 
+    /// Uses the same nodes through Axon's Rust client.
+    pub async fn over_client(self) -> Check<Self> {
+        let nodes = self.addresses().to_vec();
+        let store = Store::connect(nodes.iter().map(ToString::to_string)).await;
+        Ok(Self {
+            api: Api::Remote { nodes, store: store.map_err(|error| error.to_string())? },
+            ..self
+        })
+    }
+
     /// Starts three `etcd` processes with their data under `parent`.
     pub async fn etcd(parent: &Path, args: &[String], connections: Option<usize>) -> Check<Self> {
         let directory = tempfile::Builder::new().prefix("axon-etcd-").tempdir_in(parent);
@@ -124,9 +140,9 @@ impl System {
     }
 
     /// Returns the addresses of the nodes, unless they are embedded.
-    fn addresses(&self) -> &[SocketAddr] {
+    pub fn addresses(&self) -> &[SocketAddr] {
         match &self.api {
-            Api::Axon { nodes, .. } | Api::Etcd { nodes, .. } => nodes,
+            Api::Axon { nodes, .. } | Api::Etcd { nodes, .. } | Api::Remote { nodes, .. } => nodes,
             Api::Embedded(_) => &[],
         }
     }
@@ -135,7 +151,7 @@ impl System {
     pub fn nodes(&self) -> usize {
         match &self.api {
             Api::Embedded(replicas) => replicas.stores().len(),
-            Api::Axon { .. } | Api::Etcd { .. } => self.addresses().len(),
+            _ => self.addresses().len(),
         }
     }
 
@@ -158,6 +174,9 @@ impl System {
                 let channels = channels.iter().cycle().take(count);
                 channels.map(|channel| Client::Etcd(Etcd(channel.clone()))).collect()
             }
+            Api::Remote { store, .. } => (0..count)
+                .map(|_| Client::Embedded(Box::new(Embedded::of(store.clone()))))
+                .collect(),
             Api::Embedded(replicas) => {
                 let client = |number| Embedded::new(replicas.cluster(node(number)));
                 (0..count).map(|number| Client::Embedded(Box::new(client(number)))).collect()
