@@ -76,7 +76,8 @@ impl Login {
                 .find(|(_, it)| it.cluster_id == context.cluster_id)
                 .map(|(name, _)| name.clone());
             let name = self.name.or(name).or(known).unwrap_or_else(|| context.endpoints[0].clone());
-            if all.contexts.get(&name).is_some_and(|it| it.cluster_id != context.cluster_id) {
+            let pinned = all.contexts.get(&name).and_then(|it| it.cluster_id.clone());
+            if pinned.is_some() && pinned != context.cluster_id {
                 let message = format!("context {name} is for another cluster");
                 return Err(Exit::Condition
                     .because(message)
