@@ -79,7 +79,7 @@ describe("the types of the servers' API match the fixtures", () => {
 			code: 'no_quorum',
 			retryable: true,
 			outcome: 'not_applied',
-			details: { alive: 1, needed: 2 }
+			details: { alive: 1, needed: 2, voters: 3 }
 		};
 		expect(example('problem')).toEqual(problem);
 	});
