@@ -7,6 +7,7 @@ use crate::{interrupt, terminal};
 use axon_core::client::{Client, Connect};
 use axon_core::{Error, Store};
 use clap::Args;
+use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -16,6 +17,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const ENDPOINT_DEFAULT: &str = "127.0.0.1:9000";
+/// How long a command waits for a node that it does not need.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options of all commands.
 #[derive(Args)]
@@ -57,25 +60,31 @@ impl Options {
         std::env::var(name).ok().filter(|value| !value.is_empty() && self.context.is_none())
     }
 
-    /// Returns the context that is meant, and its name. The credentials of the current one are not sent elsewhere.
+    /// Returns the context that is meant, and its name. The credentials of the current one go only to its addresses.
     pub fn resolve(&self) -> Result<(Option<String>, Context)> {
         let listed =
             self.variable("AXON_ENDPOINTS").map(|list| list.split(',').map(Into::into).collect());
-        let endpoints = Some(self.endpoints.clone()).filter(|given| !given.is_empty()).or(listed);
-        let name = match endpoints {
-            Some(_) => self.context.clone(),
-            None => {
-                self.context.clone().or(self.variable("AXON_CONTEXT")).or(Contexts::load()?.current)
+        let endpoints: Option<Vec<String>> =
+            Some(self.endpoints.clone()).filter(|given| !given.is_empty()).or(listed);
+        let mut all = Contexts::load()?;
+        let name = self.context.clone().or(self.variable("AXON_CONTEXT")).or(all.current.take());
+        let usage = |absent| Failure { exit: Exit::Usage, ..absent };
+        let stored = name.as_ref().map(|name| all.get(name).map_err(usage).cloned()).transpose()?;
+        let (name, context) = match (stored, endpoints) {
+            (Some(stored), None) => (name, stored),
+            (Some(stored), Some(endpoints)) if self.context.is_some() => {
+                (name, Context { endpoints, ..stored })
+            }
+            (Some(stored), Some(given)) if given.iter().all(|it| stored.endpoint(it).is_some()) => {
+                let endpoints =
+                    given.iter().filter_map(|it| stored.endpoint(it)).cloned().collect();
+                (name, Context { endpoints, ..stored })
+            }
+            (_, endpoints) => {
+                let endpoints = endpoints.unwrap_or_else(|| vec![ENDPOINT_DEFAULT.into()]);
+                (None, Context { endpoints, ..Context::default() })
             }
         };
-        let mut context = match &name {
-            Some(name) => {
-                let usage = |absent| Failure { exit: Exit::Usage, ..absent };
-                Contexts::load()?.get(name).map_err(usage)?.clone()
-            }
-            None => Context { endpoints: vec![ENDPOINT_DEFAULT.into()], ..Context::default() },
-        };
-        context.endpoints = endpoints.unwrap_or(context.endpoints);
         Ok((name, self.with_credentials(context)?))
     }
 
@@ -111,6 +120,21 @@ impl Options {
     pub async fn connect(&self) -> Result<Axon> {
         let (name, context) = self.resolve()?;
         let client = self.request(&context)?.client().await?;
+        if context.cluster_id.is_none() && context.endpoints.len() > 1 {
+            // Otherwise the first address that answers would decide.
+            let request = |endpoint: &String| {
+                let one = self
+                    .request(&Context { endpoints: vec![endpoint.clone()], ..context.clone() })?;
+                Ok(one.cluster_id(client.cluster_id()).timeout(CHECK_TIMEOUT).client())
+            };
+            for answer in
+                join_all(context.endpoints.iter().map(request).collect::<Result<Vec<_>>>()?).await
+            {
+                if let Err(error @ Error::OtherCluster { .. }) = answer {
+                    return Err(Failure::from(error).hint("give the addresses of one cluster only"));
+                }
+            }
+        }
         let label = match name {
             Some(name) => format!("context {name} ({})", client.endpoint()),
             None => client.endpoint(),

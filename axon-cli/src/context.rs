@@ -20,6 +20,13 @@ pub struct Context {
     pub token: Option<String>,
 }
 
+impl Context {
+    /// Returns its endpoint for `address`, which may lack the scheme.
+    pub fn endpoint(&self, address: &str) -> Option<&String> {
+        self.endpoints.iter().find(|it| *it == address || it.rsplit("://").next() == Some(address))
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 pub struct Contexts {
     pub current: Option<String>,

@@ -58,6 +58,11 @@ impl Failure {
         Self { hint: Some(hint.into()), ..self }
     }
 
+    /// For a write whose outcome does not matter.
+    pub fn not_applied(self) -> Self {
+        Self { exit: if self.exit == Exit::Unknown { Exit::NotApplied } else { self.exit }, ..self }
+    }
+
     /// Returns the conversion of an error with the file at `path`.
     pub fn of_file(path: &Path) -> impl Fn(io::Error) -> Self {
         move |error| Exit::Failed.because(format!("{}: {error}", path.display()))

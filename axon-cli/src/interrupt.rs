@@ -47,8 +47,9 @@ pub async fn writing<T, E: Into<Failure>>(
 /// Prints `failure` and the state of the command. Returns the exit code.
 pub fn report(failure: &Failure) -> u8 {
     let (state, pending) = (lock(&STATE), lock(&PENDING));
-    let mut lines = vec![(style("error").red(), failure.message.as_str())];
+    let mut lines = Vec::new();
     if failure.exit != Exit::ClosedPipe {
+        lines.push((style("error").red(), failure.message.as_str()));
         lines.extend(
             pending.iter().chain([&*state]).map(|text| (style("note").yellow(), text.as_str())),
         );

@@ -2,7 +2,7 @@
 
 use crate::failure::{Exit, Failure, Result};
 use crate::interrupt::{TERMINAL, lock};
-use crate::values::{escaped, escaped_except};
+use crate::values::{controls_terminal, escaped, escaped_except};
 use console::{Alignment, measure_text_width, pad_str, style};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -26,18 +26,24 @@ pub fn is_terminal() -> bool {
     *IS_TERMINAL
 }
 
+fn output_error(error: io::Error) -> Failure {
+    let failure = Failure::from(error);
+    let message = format!("cannot write the output: {}", failure.message);
+    Failure { message, ..failure }.hint("what the command has changed stays changed")
+}
+
 /// Writes `bytes` as they are. They are buffered until [`flush`].
 pub fn write(bytes: &[u8]) -> Result {
-    Ok(lock(&OUTPUT).write_all(bytes)?)
+    lock(&OUTPUT).write_all(bytes).map_err(output_error)
 }
 
 pub fn flush() -> Result {
-    Ok(lock(&OUTPUT).flush()?)
+    lock(&OUTPUT).flush().map_err(output_error)
 }
 
 /// Writes a line that is already escaped.
 pub fn line(text: impl Display) -> Result {
-    Ok(writeln!(lock(&OUTPUT), "{text}")?)
+    writeln!(lock(&OUTPUT), "{text}").map_err(output_error)
 }
 
 /// Writes a value: exactly into a pipe, and escaped for a person.
@@ -48,9 +54,19 @@ pub fn value(bytes: &[u8]) -> Result {
     line(escaped_except(bytes.strip_suffix(b"\n").unwrap_or(bytes), &['\n', '\t']))
 }
 
-/// Writes a line of JSON.
+/// Returns a line of JSON that cannot control a terminal.
+pub fn json_line(document: &impl Serialize) -> String {
+    let text = serde_json::to_string(document).expect("documents are valid JSON");
+    if !text.contains(controls_terminal) {
+        return text + "\n";
+    }
+    let escape =
+        |it| if controls_terminal(it) { format!("\\u{:04x}", it as u32) } else { it.into() };
+    text.chars().map(escape).collect::<String>() + "\n"
+}
+
 pub fn json(document: &impl Serialize) -> Result {
-    line(serde_json::to_string(document).expect("documents are valid JSON"))
+    write(json_line(document).as_bytes())
 }
 
 /// Tells the user what happens.

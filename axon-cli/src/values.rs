@@ -39,12 +39,17 @@ impl Display for Raw {
     }
 }
 
+/// Reports whether `character` is a control character, or changes the direction of text.
+pub fn controls_terminal(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Returns `bytes` as text that cannot control a terminal. Only the control characters in `kept` stay.
 pub fn escaped_except(bytes: &[u8], kept: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            if character.is_control() && !kept.contains(&character) {
+            if controls_terminal(character) && !kept.contains(&character) {
                 text.extend(character.escape_default());
             } else {
                 text.push(character);
@@ -62,7 +67,7 @@ pub fn escaped(bytes: impl AsRef<[u8]>) -> String {
 
 /// Returns `bytes` as a word for a shell. Bytes that are not printable need one that knows `$'...'`.
 pub fn quoted(bytes: &[u8]) -> String {
-    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains(char::is_control));
+    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains(controls_terminal));
     let word = text.and_then(|text| shlex::try_quote(text).ok());
     word.map_or_else(|| format!("$'{}'", bytes.escape_ascii()), Into::into)
 }
@@ -90,6 +95,9 @@ pub fn timestamp(time: SystemTime) -> String {
 
 /// Parses a time: how long ago, or in UTC.
 pub fn time(text: &str) -> Result<SystemTime, String> {
+    if text == "now" {
+        return Ok(SystemTime::now());
+    }
     let ago = humantime::parse_duration(text.trim_end_matches("ago")).ok();
     let ago = ago
         .filter(|_| text != "0")

@@ -1,6 +1,7 @@
 //! What commands print and how they exit, also after bad input.
 
 use crate::shell::Shell;
+use axon_core::{Op, Revision};
 use axon_testkit::harness::lossy::LossyProxy;
 use axon_testkit::server::Server;
 use axon_testkit::until;
@@ -54,12 +55,7 @@ const SCRIPT: &[(&str, i32, &str)] = &[
         6,
         "another cluster",
     ),
-    ("AXON_ENDPOINTS=127.0.0.1:9000 axon get k", 0, "theirs"),
-    (
-        "export AXON_ENDPOINTS=127.0.0.1:9000; axon role add r --allow admin; axon user add u --roles r --password-file <(echo 'long enough'); axon get k",
-        5,
-        "axon login",
-    ),
+    ("AXON_ENDPOINTS=http://127.0.0.1:9000 axon get k", 0, "theirs"),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,7 +90,7 @@ async fn a_job_ends_before_its_lock() {
     let (store, proxy) = (server.cluster.store(), LossyProxy::start(server.address).await.unwrap());
     let (shell, mut proxy) = (Shell::new(proxy.address), Some(proxy));
     for fault in [Some(Signal::KILL), Some(Signal::STOP), None] {
-        let line = r#"exec axon lock l --ttl 4s -- sh -c 'trap "" TERM; sleep 600 & echo $! > pid; echo runs; wait'"#;
+        let line = r#"exec axon lock l --ttl 4s -- sh -c 'trap "" TERM; setsid sleep 600 >&- 2>&- & echo $! > pid; echo runs; wait'"#;
         let job = shell.start(line);
         job.until_printed("runs").await;
         let pid = std::fs::read_to_string(shell.directory.path().join("pid")).unwrap();
@@ -108,4 +104,69 @@ async fn a_job_ends_before_its_lock() {
         assert!(state.is_empty() || state.contains(") Z "), "{fault:?}: {state}");
         next.release().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_is_checked_first_and_its_undo_spares_others() {
+    let server = Server::start().await;
+    let (shell, store) = (Shell::new(server.address), server.cluster.store());
+    let lines = r#"seq 1300 | sed 's|.*|{"key":"a/&","value":"v"}|'"#;
+    for (last, part) in [
+        (r#"printf '{"key":"z","value":"%2000000s"}' x"#, "line 1301: value has 2000000 bytes"),
+        (r#"printf '{"key":"%5000s","value":""}' x"#, "line 1301: key has 5000 bytes"),
+        (r#"echo '{"key":"z","value":"","encodng":"base64"}'"#, "unknown field"),
+    ] {
+        shell.expect(&format!("({lines}; {last}) | axon import - -y"), 1, part).await;
+        assert_eq!(store.prefix("").count().await.unwrap().count, 0);
+    }
+    shell.expect(SIGN_IN, 0, "").await;
+    let printed = shell.expect(&format!("{lines} | axon import - -y"), 0, "--user ada").await;
+    assert!(!printed.contains("also selects"), "{printed}");
+}
+
+const SIGN_IN: &str = "axon role add r --allow admin,read,write; echo 'long enough' > p; \
+    axon user add ada --roles r --password-file p; axon login --user ada --password-file p";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn credentials_go_to_the_addresses_of_their_context() {
+    let (server, other) = (Server::start().await, Server::start().await);
+    let shell = Shell::new(server.address);
+    shell.expect(SIGN_IN, 0, "").await;
+    shell.expect("AXON_ENDPOINTS=127.0.0.1:9000 axon whoami", 0, "ada").await;
+    shell.expect("axon token ls | grep -c session", 0, "1\n").await;
+    shell
+        .expect(&format!("axon get k -e localhost:{}", server.address.port()), 5, "axon login")
+        .await;
+    shell
+        .expect(&format!("axon put k v -e {},127.0.0.1:9000", other.address), 6, "another cluster")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_undo_of_an_interrupted_move_includes_its_last_step() {
+    let server = Server::start().await;
+    let (store, proxy) = (server.cluster.store(), LossyProxy::start(server.address).await.unwrap());
+    let shell = Shell::new(proxy.address);
+    store.txn().then((0..500).map(|key| Op::put(format!("a/{key}"), ""))).commit().await.unwrap();
+    proxy.drop_containing(br#""revision":4,"results""#);
+    let job = shell.start("axon mv --prefix a/ b/ -y --timeout 1m");
+    until("two steps are applied", async || store.snapshot_at(Revision(4)).await.ok()).await;
+    job.signal(Signal::INT);
+    let (code, printed) = job.end().await;
+    assert_eq!(code, 7, "{printed}");
+    proxy.drop_containing(b"");
+    for undo in printed.lines().filter_map(|line| line.strip_prefix("to undo: ")) {
+        shell.expect(&format!("{undo} -y"), 0, "").await;
+    }
+    shell.expect("axon ls -r | cut -c 1 | uniq -c | xargs", 0, "500 a\n").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_value_controls_a_terminal() {
+    let server = Server::start().await;
+    let text = "\u{1b}]0;\u{7}\u{9b}\u{202e}";
+    server.cluster.store().put(format!("k{text}"), text).await.unwrap();
+    let all = r#"key=$(axon ls); axon ls -l; axon ls --json; axon du; axon export; axon get "$key"; axon history "$key"; axon diff k --from 1"#;
+    let (code, printed) = Shell::new(server.address).start_in_terminal(all).end().await;
+    assert!(code == 0 && !printed.contains(['\u{7}', '\u{9b}', '\u{202e}']), "{printed:?}");
 }

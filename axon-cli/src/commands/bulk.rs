@@ -6,6 +6,7 @@ use crate::values::{counted, quoted};
 use crate::{interrupt, terminal};
 use axon_core::limits::{COMPARES_MAX, OPERATIONS_MAX};
 use axon_core::{Bytes, Compare, KeyLease, KeyValue, Op, Relation, Revision};
+use axon_server::wire::access::Me;
 use indicatif::ProgressBar;
 use std::collections::BTreeMap;
 
@@ -27,26 +28,32 @@ pub struct Writer<'a> {
     pub written: u64,
     /// The first and the last revision that it has made.
     revisions: Option<(Revision, Revision)>,
+    steps: u64,
+    user: Option<String>,
     /// What the keys that it stores have in common, and those that it moves away.
     prefixes: [Option<Bytes>; 2],
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(axon: &'a Axon, verb: &'static str, bar: ProgressBar) -> Self {
+    pub async fn new(axon: &'a Axon, verb: &'static str, bar: ProgressBar) -> Result<Self> {
         interrupt::set_state("nothing was changed");
-        let (ops, compares, revisions, prefixes) = Default::default();
-        Self {
+        let user = axon.get::<Me>("/v1/me").await?.user.map(Into::into);
+        let (ops, compares, bytes, pending, written, revisions, steps, prefixes) =
+            Default::default();
+        Ok(Self {
             axon,
             verb,
             bar,
             ops,
             compares,
-            bytes: 0,
-            pending: 0,
-            written: 0,
+            bytes,
+            pending,
+            written,
             revisions,
+            steps,
+            user,
             prefixes,
-        }
+        })
     }
 
     /// Stores a value, or deletes the key.
@@ -80,14 +87,16 @@ impl<'a> Writer<'a> {
         let (ops, compares) = (std::mem::take(&mut self.ops), std::mem::take(&mut self.compares));
         let txn = self.axon.store.txn().when(compares).then(ops.into_values());
         let keys = format!("{} from {first} on", counted(self.pending, "key"));
-        self.set_state(Some("before that"));
+        self.set_state(true);
         let done =
             interrupt::writing(format!("{keys} may have been {}", self.verb), txn.commit()).await;
         let done = done.map_err(|mut failure| {
+            self.set_state(failure.exit == Exit::Unknown);
             failure.message = format!("cannot write {keys}: {}", failure.message);
             failure
         })?;
         if !done.succeeded {
+            self.set_state(false);
             return Err(Exit::Condition.because(format!("one of {keys} was changed meanwhile")));
         }
         self.bar.inc(self.pending);
@@ -95,30 +104,46 @@ impl<'a> Writer<'a> {
         self.bytes = 0;
         self.revisions =
             Some((self.revisions.map_or(done.revision, |(first, _)| first), done.revision));
-        self.set_state(None);
+        self.steps += 1;
+        self.set_state(false);
         Ok(())
     }
 
-    fn set_state(&self, when: Option<&str>) {
-        let (keys, verb, when) =
-            (counted(self.written, "key"), self.verb, when.unwrap_or("so far"));
+    fn set_state(&self, is_writing: bool) {
+        let (keys, when) =
+            (counted(self.written, "key"), if is_writing { "before that" } else { "so far" });
+        let undo = self.undo(is_writing);
         interrupt::set_state(format!(
-            "{verb} {keys} {when}; run the command again for the rest{}",
-            self.undo()
+            "{} {keys} {when}; the command may be repeated for the rest{undo}",
+            self.verb
         ));
     }
 
-    /// Returns the lines that say how to take back what was written.
-    fn undo(&self) -> String {
+    /// Returns the lines that say how to take back what was written, and what is being written.
+    fn undo(&self, is_writing: bool) -> String {
         let Some((first, last)) = self.revisions else { return String::new() };
         let command = format!("{} undo {first}", self.axon.command);
-        if first == last {
+        if first == last && !is_writing {
             return format!("\nto undo: {command}");
         }
+        let until = if is_writing { "now".into() } else { last.to_string() };
+        let user = self
+            .user
+            .as_ref()
+            .map(|user| format!(" --user {}", quoted(user.as_bytes())))
+            .unwrap_or_default();
         let line = |prefix: &Bytes| {
-            format!("\nto undo: {command} --until {last} --prefix {}", quoted(prefix))
+            format!("\nto undo: {command} --until {until}{user} --prefix {}", quoted(prefix))
         };
-        self.prefixes.iter().rev().flatten().map(line).collect()
+        let lines: String = self.prefixes.iter().rev().flatten().map(line).collect();
+        if !is_writing && last.0 - first.0 < self.steps {
+            return lines;
+        }
+        let whose =
+            if self.user.is_some() { "your other changes" } else { "the changes of others" };
+        format!(
+            "{lines}\nthat also selects {whose} there in that time: check its plan with --dry-run"
+        )
     }
 
     /// Writes the rest, and reports all.
@@ -126,7 +151,7 @@ impl<'a> Writer<'a> {
         self.flush().await?;
         self.bar.finish_and_clear();
         let (keys, revision) = (self.written, self.revisions.map(|(_, last)| last));
-        let words = format!("{} {}{}", self.verb, counted(keys, "key"), self.undo());
+        let words = format!("{} {}{}", self.verb, counted(keys, "key"), self.undo(false));
         self.axon.done(&serde_json::json!({ "keys": keys, "revision": revision }), words)
     }
 }

@@ -16,7 +16,7 @@ async fn learn(client: &Client, context: &mut Context) -> Result {
     let found: Endpoints = get(client, "/v1/endpoints").await?;
     let scheme = if client.endpoint().starts_with("https") { "https" } else { "http" };
     for member in found.members {
-        if !context.endpoints.iter().any(|known| known.rsplit("://").next() == Some(&member)) {
+        if context.endpoint(&member).is_none() {
             context.endpoints.push(format!("{scheme}://{member}"));
         }
     }
@@ -47,6 +47,7 @@ impl Login {
     pub async fn run(self, mut options: Options) -> Result {
         options.endpoints = self.url.map_or(options.endpoints, |url| vec![url]);
         let (name, mut context) = options.resolve()?;
+        context.token.take_if(|_| self.user.is_some());
         let mut request = options.request(&context)?;
         let mut credentials = None;
         if let Some(user) = self.user {
@@ -68,6 +69,8 @@ impl Login {
             let answer = client.request("POST", "/v1/login", Some(&credentials)).await?;
             context.token =
                 Some(serde_json::from_slice::<NewToken>(&answer).map_err(malformed)?.token);
+            // The client has a session of its own, unless the cluster asks for none.
+            let _ = client.request("POST", "/v1/logout", None).await;
         }
         Contexts::update(|all| {
             let known = all

@@ -95,7 +95,7 @@ impl Remove {
         if let Some(done) = atomic.await? {
             return deleted(axon, done.deleted, done.revision);
         }
-        let mut writer = Writer::new(axon, "deleted", terminal::progress(count));
+        let mut writer = Writer::new(axon, "deleted", terminal::progress(count)).await?;
         let mut keys = query.keys_only().stream().await?;
         while let Some(found) = keys.try_next().await? {
             writer.write(found.key, None, KeyLease::None).await?;
@@ -197,7 +197,8 @@ impl Transfer {
         if !self.consent.allows(axon, format_args!("{verb} {}", counted(count, "key")))? {
             return Ok(());
         }
-        let (mut writer, mut leased) = (Writer::new(axon, done, terminal::progress(count)), 0);
+        let (mut writer, mut leased) =
+            (Writer::new(axon, done, terminal::progress(count)).await?, 0);
         let mut keys = query.stream().await?;
         while let Some(found) = keys.try_next().await? {
             if at.is_some() && found.lease.is_some() {
@@ -228,7 +229,8 @@ impl Transfer {
             axon,
             if moves { "moved" } else { "copied" },
             indicatif::ProgressBar::hidden(),
-        );
+        )
+        .await?;
         let lease = found.lease.map_or(KeyLease::None, KeyLease::Attached);
         writer.write(destination.0.clone(), Some(found.value.clone()), lease).await?;
         if moves {
@@ -289,8 +291,7 @@ impl Export {
         };
         let mut keys = query.stream().await?;
         while let Some(found) = keys.try_next().await? {
-            file.write(&serde_json::to_vec(&kv::Envelope::new(&found)).map_err(io::Error::from)?)?;
-            file.write(b"\n")?;
+            file.write(terminal::json_line(&kv::Envelope::new(&found)).as_bytes())?;
             bar.inc(1);
         }
         file.finish()?;
@@ -319,28 +320,44 @@ pub struct Import {
     consent: Consent,
 }
 
+/// What `export` writes.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Line {
     key: String,
     key_encoding: Option<Encoding>,
     value: String,
     encoding: Option<Encoding>,
-    /// Only `ls --json` has it, whose values are not complete.
-    value_bytes: Option<u64>,
     lease: Option<String>,
+    #[serde(rename = "create_revision")]
+    _create_revision: Option<u64>,
+    #[serde(rename = "mod_revision")]
+    _mod_revision: Option<u64>,
+    #[serde(rename = "version")]
+    _version: Option<u64>,
 }
 
-/// A key, its value, and whether it had a lease.
-type Record = (Bytes, Bytes, bool);
+#[derive(Clone, Default)]
+struct Record {
+    line: u64,
+    key: Bytes,
+    value: Bytes,
+    has_lease: bool,
+}
 
-fn parse(line: &[u8]) -> Result<Record, String> {
-    let line: Line =
-        serde_json::from_slice(line).map_err(|error| error.to_string().replace("line 1 ", ""))?;
-    if line.key.is_empty() || line.value_bytes.is_some() {
-        return Err("the key is empty, or the value is a preview".into());
+fn parse(line: u64, text: &[u8]) -> Result<Record, String> {
+    let it: Line =
+        serde_json::from_slice(text).map_err(|error| error.to_string().replace("line 1 ", ""))?;
+    if it.key.is_empty() {
+        return Err("the key is empty".into());
     }
-    let key = decode("key", line.key.into(), line.key_encoding)?;
-    Ok((key, decode("value", line.value.into(), line.encoding)?, line.lease.is_some()))
+    let key = decode("key", it.key.into(), it.key_encoding)?;
+    Ok(Record {
+        line,
+        key,
+        value: decode("value", it.value.into(), it.encoding)?,
+        has_lease: it.lease.is_some(),
+    })
 }
 
 impl Import {
@@ -348,10 +365,21 @@ impl Import {
         interrupt::set_state("nothing was changed");
         let file = self.open().map_err(Failure::of_file(&self.file))?;
         let (mut first, mut count, mut leased) = (Vec::new(), 0, 0);
+        let (mut longest_key, mut largest_value) = (Record::default(), Record::default());
         for record in self.records(&file)? {
-            let (key, _, has_lease) = record?;
-            *(if has_lease { &mut leased } else { &mut count }) += 1;
-            first.extend((first.len() < PREVIEW_KEYS && !has_lease).then(|| escaped(key)));
+            let record = record?;
+            if record.has_lease {
+                leased += 1;
+                continue;
+            }
+            count += 1;
+            first.extend((first.len() < PREVIEW_KEYS).then(|| escaped(&record.key)));
+            if record.key.len() > longest_key.key.len() {
+                longest_key = record.clone();
+            }
+            if record.value.len() >= largest_value.value.len() {
+                largest_value = record;
+            }
         }
         report_leased(leased);
         if count == 0 {
@@ -359,17 +387,29 @@ impl Import {
                 Exit::Absent.because(format!("{} has no keys to import", self.file.display()))
             );
         }
+        for Record { line, key, value, .. } in [longest_key, largest_value] {
+            // The cluster checks its limits in both branches, and never takes this one.
+            let checked = axon.store.txn().or_else([Op::put(key, value)]).commit().await;
+            checked.map_err(|error| match error {
+                Error::TooLarge { .. } => self.invalid(line, error),
+                error => Failure::from(error).not_applied(),
+            })?;
+        }
         preview(first, count);
         if !self.consent.allows(axon, format_args!("store {}", counted(count, "key")))? {
             return Ok(());
         }
-        let mut writer = Writer::new(axon, "imported", terminal::progress(count));
+        let mut writer = Writer::new(axon, "imported", terminal::progress(count)).await?;
         for record in self.records(&file)? {
-            if let (key, value, false) = record? {
+            if let Record { key, value, has_lease: false, .. } = record? {
                 writer.write(key, Some(value), KeyLease::None).await?;
             }
         }
         writer.finish().await
+    }
+
+    fn invalid(&self, line: u64, reason: impl std::fmt::Display) -> Failure {
+        Exit::Failed.because(format!("{}, line {line}: {reason}", self.file.display()))
     }
 
     /// Returns the input as a file that can be read twice.
@@ -394,15 +434,11 @@ impl Import {
         let lines = (1..)
             .zip(lines)
             .filter(|(_, line)| !line.as_ref().is_ok_and(|it| it.trim_ascii().is_empty()));
-        let records = lines.map(|(number, line): (u64, _)| {
-            let record =
-                line.map_err(|error| error.to_string()).and_then(|line| parse(line.trim_ascii()));
-            record.map_err(|reason| {
-                Exit::Failed.because(format!("{}, line {number}: {reason}", self.file.display()))
-            })
+        let records = lines.map(|(number, line)| {
+            let line = line.map_err(|error| self.invalid(number, error))?;
+            parse(number, line.trim_ascii()).map_err(|reason| self.invalid(number, reason))
         });
-        Ok(records.filter(move |record| {
-            !record.as_ref().is_ok_and(|(key, ..)| !key.starts_with(&prefix))
-        }))
+        Ok(records
+            .filter(move |record| !record.as_ref().is_ok_and(|it| !it.key.starts_with(&prefix))))
     }
 }

@@ -1,7 +1,7 @@
 //! `lock` and `elect`: run a job while a lease lasts, and never longer.
 //!
-//! The job has a process group of its own. When the lease cannot be renewed, the group gets SIGTERM. A second process,
-//! the watchdog, sends SIGKILL before the lease can end: also if this one is stopped or killed.
+//! When the lease cannot be renewed, the job's processes get SIGTERM. A second process, the watchdog, sends SIGKILL before
+//! the lease can end: also if this one is stopped or killed.
 
 use crate::connection::Axon;
 use crate::failure::{Exit, Failure, Result};
@@ -10,8 +10,10 @@ use crate::terminal;
 use crate::values::{self, Raw};
 use axon_core::{Error, Lease, Revision};
 use clap::Args;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
+use std::collections::HashSet;
 use std::ffi::OsString;
+use std::fs;
 use std::io::{self, IsTerminal};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -31,8 +33,9 @@ const CHECK_EVERY: u32 = 32;
 /// Waits for the lock, runs the command, releases the lock, and exits with the command's code. The command gets
 /// AXON_FENCING_TOKEN, which grows with each holder, and no input from a terminal.
 ///
-/// If the lock cannot be renewed, the command's process group gets SIGTERM, and SIGKILL before anybody else can get the
-/// lock. Then the exit code is 1.
+/// If the lock cannot be renewed, the command and all that it has started get SIGTERM, and SIGKILL before anybody else can
+/// get the lock. Then the exit code is 1. Nothing helps if the whole machine is paused, or if both processes of axon get
+/// SIGKILL: let what the command changes check the token.
 #[derive(Args)]
 pub struct Lock {
     /// The name of the lock
@@ -103,13 +106,8 @@ impl Job {
         T: Held,
     {
         interrupt::set_state("the command was not run");
-        let not_run = |error| match Failure::from(error) {
-            // Only a lease may be left, which ends by itself.
-            failure if failure.exit == Exit::Unknown => {
-                Failure { exit: Exit::NotApplied, ..failure }
-            }
-            failure => failure,
-        };
+        // Only a lease may be left, which ends by itself.
+        let not_run = |error| Failure::from(error).not_applied();
         let lease = axon.store.lease(self.ttl).await.map_err(not_run)?;
         let signals = &mut interrupt::take_over()?.0;
         let waiting = async {
@@ -148,21 +146,26 @@ impl Job {
         lost: impl Future<Output = ()>,
         signals: &mut Signals,
     ) -> Result {
+        let marker = format!("AXON_LEASE_{}", lease.id());
         let mut watchdog = Command::new(std::env::current_exe()?);
-        watchdog.arg("watchdog").process_group(0).stdin(Stdio::piped()).stdout(Stdio::null());
+        watchdog
+            .args(["watchdog", &marker])
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null());
         let mut orders = watchdog.spawn()?.stdin.take().expect("it is piped");
         let mut command = Command::new(&self.command[0]);
         command
             .args(&self.command[1..])
             .env("AXON_FENCING_TOKEN", token.to_string())
+            .env(&marker, "1")
             .process_group(0);
         // Reading from the terminal would stop a group in the background.
         command.stdin(if io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() });
         let mut child = command.spawn().map_err(Failure::of_file(Path::new(&self.command[0])))?;
         interrupt::set_state("");
         let id = child.id().expect("it was not waited for");
-        let signal =
-            |signal| Pid::from_raw(id.cast_signed()).map(|group| kill_process_group(group, signal));
+        let signal = |signal| signal_job(id.cast_signed(), &marker, signal);
         let (mut checks, mut is_lost) = (tokio::time::interval(self.ttl / CHECK_EVERY), false);
         let mut lost = std::pin::pin!(lost);
         let status = loop {
@@ -188,7 +191,7 @@ impl Job {
                     is_lost = true;
                 }
                 status = child.wait() => break status?,
-                received = signals.next() => drop(signal(received)),
+                received = signals.next() => signal(received),
             }
         };
         // What the job has left behind must not outlast the lock.
@@ -220,19 +223,44 @@ impl Held for axon_core::Leadership {
     }
 }
 
+/// Sends `signal` to the process group of a job, and to the processes that have left it, as `timeout` and `setsid` do. These
+/// are found by the variable `marker`, which they inherit, where there is `/proc`.
+fn signal_job(group: i32, marker: &str, signal: Signal) {
+    let Some(group) = Pid::from_raw(group) else { return };
+    let _ = kill_process_group(group, signal);
+    let variable = format!("{marker}=1");
+    let mut signalled = HashSet::new();
+    loop {
+        let processes = fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
+            let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+            let environment = fs::read(entry.path().join("environ")).ok()?;
+            let is_marked =
+                environment.split(|byte| *byte == 0).any(|it| it == variable.as_bytes());
+            (is_marked && getpgid(Some(pid)) != Ok(group) && signalled.insert(pid)).then_some(pid)
+        });
+        // A process may have started another one meanwhile.
+        if processes.map(|pid| kill_process(pid, signal)).filter(Result::is_ok).count() == 0
+            || signal != Signal::KILL
+        {
+            return;
+        }
+    }
+}
+
 /// The monotonic clock, which processes share.
 fn uptime() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     Duration::try_from(now).unwrap_or_default()
 }
 
-/// Kill a process group at a deadline, or when standard input ends
+/// Kill a job at a deadline, or when standard input ends
 #[derive(Args)]
-pub struct Watchdog;
+pub struct Watchdog {
+    marker: String,
+}
 
 impl Watchdog {
     /// Each line of the input has the group and a new deadline. Any other line ends the watch.
-    #[allow(clippy::unused_self, reason = "a command like the others")]
     pub fn run(self) -> Result {
         let _signals = interrupt::take_over()?;
         let (sender, orders) = mpsc::sync_channel(1);
@@ -245,10 +273,9 @@ impl Watchdog {
                 .split_once(' ')
                 .and_then(|(id, millis)| id.parse().ok().zip(millis.parse().ok()));
             let Some((id @ 2.., deadline)) = parsed else { return Ok(()) };
-            (group, left) =
-                (Pid::from_raw(id), Duration::from_millis(deadline).saturating_sub(uptime()));
+            (group, left) = (Some(id), Duration::from_millis(deadline).saturating_sub(uptime()));
         }
-        let _ = group.map(|group| kill_process_group(group, Signal::KILL));
+        group.inspect(|group| signal_job(*group, &self.marker, Signal::KILL));
         Ok(())
     }
 }

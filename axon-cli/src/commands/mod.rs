@@ -25,9 +25,9 @@ use clap::{Parser, Subcommand};
 /// Read, write and operate an Axon cluster
 ///
 /// The cluster is that of --endpoints or --context, else of AXON_ENDPOINTS or AXON_CONTEXT, else the current context,
-/// else 127.0.0.1:9000. An address without a scheme uses TLS, unless it is on this machine and there is no CA.
+/// else 127.0.0.1:9000. The credentials of the current context go only to its own addresses. An address without a scheme uses TLS, unless it is on this machine and there is no CA.
 ///
-/// Times are durations ago, such as 10m, or in UTC, such as 2030-01-31T14:05:00Z.
+/// Times are now, durations ago, such as 10m, or in UTC, such as 2030-01-31T14:05:00Z.
 ///
 /// Exit codes: 0 done; 1 failed; 2 usage; 3 absent; 4 a condition does not hold; 5 denied; 6 cluster unavailable, not
 /// applied; 7 outcome unknown; 130 interrupted.

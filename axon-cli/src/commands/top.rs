@@ -153,7 +153,7 @@ impl Sample {
         let rows =
             rates.into_iter().take(CONSUMERS).map(|(name, [requests, errors, received, sent])| {
                 [
-                    name.into(),
+                    if name.is_empty() { "(all keys)" } else { name }.into(),
                     format!("{requests:.1}"),
                     format!("{errors:.1}"),
                     size(received as u64),

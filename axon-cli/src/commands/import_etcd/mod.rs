@@ -94,7 +94,7 @@ impl ImportEtcd {
             return Ok(());
         }
         let (bar, leased, delete) = (terminal::progress(count), self.leased, self.delete);
-        let to = Writer::new(axon, "copied", bar.clone());
+        let to = Writer::new(axon, "copied", bar.clone()).await?;
         let mut import =
             Import { from, axon, to, prefix, all, leased, delete, revision: 0, with_lease: 0 };
         import.copy().await?;
