@@ -124,7 +124,7 @@ async fn watch(store: &Store, history: &RefCell<History>, begun: Instant) -> Err
     loop {
         match watcher.next().await.unwrap_or(Err(Error::ShutDown)) {
             Ok(event) => {
-                history.borrow_mut().deliver(id, begun.elapsed().as_nanos() as u64, event.into())
+                history.borrow_mut().deliver(id, begun.elapsed().as_nanos() as u64, event.into());
             }
             Err(error) => return error,
         }

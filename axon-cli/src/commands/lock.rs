@@ -239,7 +239,7 @@ fn signal_job(group: i32, marker: &str, signal: Signal) {
             (is_marked && getpgid(Some(pid)) != Ok(group) && signalled.insert(pid)).then_some(pid)
         });
         // A process may have started another one meanwhile.
-        if processes.map(|pid| kill_process(pid, signal)).filter(Result::is_ok).count() == 0
+        if processes.filter(|pid| kill_process(*pid, signal).is_ok()).count() == 0
             || signal != Signal::KILL
         {
             return;
