@@ -154,6 +154,12 @@ impl Job {
             .stdin(Stdio::piped())
             .stdout(Stdio::null());
         let mut orders = watchdog.spawn()?.stdin.take().expect("it is piped");
+        let order = |group: u32| {
+            let deadline = uptime() + lease.remaining().saturating_sub(self.ttl / KILL_AT);
+            format!("{group} {}\n", deadline.as_millis())
+        };
+        // This process may be stopped or killed as soon as the job runs.
+        orders.write_all(order(0).as_bytes()).await?;
         let mut command = Command::new(&self.command[0]);
         command
             .args(&self.command[1..])
@@ -172,15 +178,12 @@ impl Job {
             tokio::select! {
                 biased;
                 _ = checks.tick() => {
-                    let (now, remaining) = (uptime(), lease.remaining());
-                    let deadline = now + remaining.saturating_sub(self.ttl / KILL_AT);
-                    let order = format!("{id} {}\n", deadline.as_millis());
                     // Nobody else would stop the job.
-                    if !is_lost && orders.write_all(order.as_bytes()).await.is_err() {
+                    if !is_lost && orders.write_all(order(id).as_bytes()).await.is_err() {
                         signal(Signal::KILL);
                         is_lost = true;
                     }
-                    if !is_lost && remaining < self.ttl / TERMINATE_AT {
+                    if !is_lost && lease.remaining() < self.ttl / TERMINATE_AT {
                         signal(Signal::TERM);
                         is_lost = true;
                     }
@@ -226,24 +229,25 @@ impl Held for axon_core::Leadership {
 /// Sends `signal` to the process group of a job, and to the processes that have left it, as `timeout` and `setsid` do. These
 /// are found by the variable `marker`, which they inherit, where there is `/proc`.
 fn signal_job(group: i32, marker: &str, signal: Signal) {
-    let Some(group) = Pid::from_raw(group) else { return };
-    let _ = kill_process_group(group, signal);
+    let group = Pid::from_raw(group);
+    let _ = group.map(|group| kill_process_group(group, signal));
     let variable = format!("{marker}=1");
-    let mut signalled = HashSet::new();
-    loop {
+    let (mut signalled, mut empty_scans) = (HashSet::new(), 0);
+    while empty_scans < 2 {
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
             let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
             let environment = fs::read(entry.path().join("environ")).ok()?;
             let is_marked =
                 environment.split(|byte| *byte == 0).any(|it| it == variable.as_bytes());
-            (is_marked && getpgid(Some(pid)) != Ok(group) && signalled.insert(pid)).then_some(pid)
+            (is_marked && getpgid(Some(pid)).ok() != group && signalled.insert(pid)).then_some(pid)
         });
-        // A process may have started another one meanwhile.
-        if processes.filter(|pid| kill_process(*pid, signal).is_ok()).count() == 0
-            || signal != Signal::KILL
-        {
+        let found = processes.filter(|pid| kill_process(*pid, signal).is_ok()).count();
+        if signal != Signal::KILL {
             return;
         }
+        // A process may have started another one meanwhile, and shows no variables during an `exec`.
+        empty_scans = if found == 0 { empty_scans + 1 } else { 0 };
+        std::thread::sleep(Duration::from_millis(10));
     }
 }
 
@@ -260,7 +264,7 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Each line of the input has the group and a new deadline. Any other line ends the watch.
+    /// Each line of the input has the group, 0 before the job has one, and a new deadline. Any other line ends the watch.
     pub fn run(self) -> Result {
         let _signals = interrupt::take_over()?;
         let (sender, orders) = mpsc::sync_channel(1);
@@ -272,7 +276,7 @@ impl Watchdog {
             let parsed = order
                 .split_once(' ')
                 .and_then(|(id, millis)| id.parse().ok().zip(millis.parse().ok()));
-            let Some((id @ 2.., deadline)) = parsed else { return Ok(()) };
+            let Some((id @ (0 | 2..), deadline)) = parsed else { return Ok(()) };
             (group, left) = (Some(id), Duration::from_millis(deadline).saturating_sub(uptime()));
         }
         group.inspect(|group| signal_job(*group, &self.marker, Signal::KILL));
