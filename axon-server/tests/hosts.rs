@@ -125,14 +125,16 @@ fn a_log_that_is_closed_or_not_read_drops_lines_and_stops_nothing() {
         let call = |method, path| request(api, method, path, "v", Duration::from_secs(5));
         let outcome = std::panic::catch_unwind(|| {
             within(WAIT_MAX, "a put", || call("PUT", "/v1/kv/k").filter(|it| it.0 < 300));
-            within(WAIT_MAX, "dropped lines", || {
+            // Three times as many lines as the buffer holds.
+            let has_dropped = (0..100).any(|_| {
                 (0..200).for_each(|_| assert_eq!(call("GET", "/readyz").unwrap().0, 200));
                 let (_, metrics) = call("GET", "/metrics").unwrap();
                 let mut counts = metrics
                     .lines()
                     .filter_map(|line| line.strip_prefix("axon_logging_dropped_lines_total "));
-                (counts.next()? != "0").then_some(())
+                counts.next().is_some_and(|count| count != "0")
             });
+            assert!(has_dropped);
             assert_eq!(call("PUT", "/v1/kv/k").unwrap().0, 200);
         });
         kill_process(Pid::from_child(&node), Signal::TERM).unwrap();
