@@ -504,10 +504,10 @@ pub(crate) async fn announce(
                 Request::Announce(announcement.clone())
             }
             Some(_) if replica.is_leader() && !replica.peers().quorum().lost => continue,
-            // A removed replica gets no votes and no message, so it asks now and then whether it still is a
-            // member.
+            // A removed replica gets no votes and no message, so it asks whether it still is a member: now and
+            // then, and as soon as its leader is silent.
             Some((_, voter))
-                if replica.leader().is_some() && confirmed_at.elapsed() < CONFIRM_INTERVAL =>
+                if replica.peers().has_leader() && confirmed_at.elapsed() < CONFIRM_INTERVAL =>
             {
                 if voter || !promotes {
                     continue;
