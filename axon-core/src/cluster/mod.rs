@@ -9,12 +9,14 @@ mod administer;
 mod builder;
 #[cfg(feature = "tcp")]
 mod certificates;
+mod hosts;
 mod observe;
 mod seen_nodes;
 mod serve;
 
 pub use builder::Builder;
 
+use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;
 use crate::lifecycle::life::{Phase, StopMode};
@@ -84,6 +86,11 @@ impl Cluster {
     /// [`Error::Storage`] if an earlier build wrote it. The directory is never changed.
     pub fn check_data_dir(path: &Path) -> Result<(), Error> {
         Ok(DataDir::check_build(path)?)
+    }
+
+    /// Returns the settings that the replica was started with.
+    pub fn config(&self) -> &Config {
+        &self.inner.config
     }
 
     /// Returns the store.

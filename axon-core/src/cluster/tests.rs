@@ -282,6 +282,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
         Request::Identify,
         Request::Replace(join),
         Request::Leases(Vec::new()),
+        Request::Host(bytes::Bytes::new()),
     ]
 }
 
@@ -305,7 +306,8 @@ fn senders(request: &Request) -> &'static [&'static str] {
         | Request::Gossip { .. }
         | Request::NotedHash(_)
         | Request::Identify
-        | Request::Leases(_) => MEMBERS,
+        | Request::Leases(_)
+        | Request::Host(_) => MEMBERS,
     }
 }
 

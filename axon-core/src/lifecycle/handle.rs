@@ -7,6 +7,7 @@ use super::startup::Plugins;
 use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error};
 use crate::mvcc::watch::Hub;
+use crate::raft::peers::host::Responder;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::Session;
@@ -28,6 +29,7 @@ pub(crate) struct Handle {
     session: Session,
     scans: ScanPool,
     pub(crate) contention: Contention,
+    pub(crate) responder: Responder,
     /// Set before the replica is returned.
     pub(crate) transport: OnceLock<Arc<dyn Transport>>,
     pub(crate) phase: watch::Sender<Phase>,
@@ -69,13 +71,15 @@ impl Handle {
                 session: Session::default(),
                 scans: ScanPool::new(SCAN_THREADS),
                 contention: Contention::default(),
+                responder: Responder::default(),
                 transport: OnceLock::new(),
                 phase: phase.clone(),
                 stop,
                 resources: resources.id(),
                 runtime,
             };
-            let life = Life { config: inner.config.clone(), phase, stop: stop_receiver, resources };
+            let (config, responder) = (inner.config.clone(), inner.responder.clone());
+            let life = Life { config, phase, stop: stop_receiver, resources, responder };
             let (started, result) = oneshot::channel();
             // It lives on after the last handle, until it has stopped.
             let runtime = inner.runtime.clone();

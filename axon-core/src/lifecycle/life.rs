@@ -14,6 +14,7 @@ use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::watch::Hub;
 use crate::raft::peers::Myself;
 use crate::raft::peers::claims;
+use crate::raft::peers::host::Responder;
 use crate::raft::replica::Replica;
 use crate::raft::{self, Parts};
 use crate::runtime;
@@ -78,6 +79,7 @@ pub(crate) struct Life {
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) stop: watch::Receiver<Option<StopMode>>,
     pub(crate) resources: Resources,
+    pub(crate) responder: Responder,
 }
 
 /// A replica whose storage is open, unless it has to join first.
@@ -250,7 +252,8 @@ impl Life {
             name: identity.name.clone(),
             peer_address: member.peer_address.clone(),
         };
-        let parts = Parts { myself, storage, transport, config: config.clone() };
+        let responder = self.responder.clone();
+        let parts = Parts { myself, storage, transport, config: config.clone(), responder };
         let (replica, changes) = raft::start(parts).await?;
         let created_cluster = identity.created_cluster();
         let initializes = created_cluster && replica.is_pristine();

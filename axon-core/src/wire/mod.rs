@@ -5,6 +5,7 @@
 //! once. A conversion that fails returns a description of what is malformed.
 
 pub mod batch;
+pub mod counters;
 pub mod kv;
 pub mod lease;
 pub mod problem;

@@ -68,6 +68,8 @@ pub(crate) enum Request {
     Replace(JoinRequest),
     /// Asks the leader for the remaining time of leases, and keeps some of them alive.
     Leases(Vec<LeaseQuery>),
+    /// A request of the host for the peer's host.
+    Host(Bytes),
 }
 
 /// A query about a lease.
@@ -168,6 +170,8 @@ pub(crate) enum Reply {
     Duplicate(String),
     /// One for each lease query; `None`: the lease does not exist.
     Leases(Vec<Option<LeaseTimes>>),
+    /// The response of the peer's host.
+    Host(Bytes),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -8,6 +8,7 @@
 mod addresses;
 pub(crate) mod claims;
 mod contact;
+pub(crate) mod host;
 pub(crate) mod join_requests;
 pub(crate) mod message;
 pub(crate) mod network;

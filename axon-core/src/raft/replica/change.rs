@@ -200,6 +200,7 @@ pub(in crate::raft) mod tests {
         let storage = MemoryEngine::new();
         storage.create(Path::new(""), 1).unwrap();
         let parts = Parts {
+            responder: crate::raft::peers::host::Responder::default(),
             myself: Myself {
                 cluster_id: ClusterId(1),
                 id: NodeId(1),

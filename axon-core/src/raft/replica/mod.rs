@@ -28,6 +28,7 @@ use super::leader::{LeaderClient, SLOW_AFTER, halted};
 use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::claims::{self, Claims};
+use super::peers::host::Responder;
 use super::peers::join_requests::JoinRequests;
 use super::peers::message::{Reply, Request};
 use super::proposer::Proposer;
@@ -96,6 +97,7 @@ pub(crate) struct Replica {
     join_requests: JoinRequests,
     /// Claims of other clusters that this replica is their member.
     claims: Claims,
+    responder: Responder,
     events: Arc<Events>,
     state_health: StateHealth,
     warnings: Mutex<Vec<Warning>>,

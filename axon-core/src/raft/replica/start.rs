@@ -19,6 +19,7 @@ use crate::raft::leader::{LeaderClient, halted};
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
 use crate::raft::peers::claims::Claims;
+use crate::raft::peers::host::Responder;
 use crate::raft::peers::join_requests::JoinRequests;
 use crate::raft::peers::network::NetworkFactory;
 use crate::raft::peers::{Myself, Peers};
@@ -50,6 +51,7 @@ pub(crate) struct Parts {
     pub(crate) storage: Storage,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) config: Arc<Config>,
+    pub(crate) responder: Responder,
 }
 
 /// Starts a replica from its storage. Also returns the queue of changes of membership, which `tasks/membership.rs`
@@ -71,7 +73,7 @@ async fn start_tasks(
     state: State,
     durable: watch::Sender<LogIndex>,
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
-    let Parts { myself, storage, transport, config } = parts;
+    let Parts { myself, storage, transport, config, responder } = parts;
     let (reader, checkpointer) = (state.reader(), state.checkpointer());
     let log = Log::open(storage.log.clone(), reader.clone(), durable, config.log_cache_bytes)?;
     check_state_reaches_log(&log, &reader)?;
@@ -118,6 +120,7 @@ async fn start_tasks(
         events,
         join_requests: JoinRequests::default(),
         claims: Claims::default(),
+        responder,
         state_health: StateHealth::default(),
         warnings: Mutex::default(),
         other_clusters: Mutex::default(),

@@ -52,7 +52,7 @@ const EARLIER_BUILD: [(&str, &[u8; 8]); 4] = [
 /// The file in which the transport keeps the addresses of names.
 pub(crate) const ADDRESSES: &str = "addresses";
 /// The files that a directory without a replica may contain.
-const VACANT_FILES: [&str; 10] = [
+const VACANT_FILES: [&str; 11] = [
     "lock",
     ADDRESSES,
     "addresses.new",
@@ -61,7 +61,8 @@ const VACANT_FILES: [&str; 10] = [
     "identity.new",
     RESERVE_NAME,
     "lost+found",
-    // `axon-server` writes the key of an invited node before there is a replica.
+    // `axon-server` writes these before there is a replica.
+    "dashboard",
     "credentials",
     "credentials.new",
 ];

@@ -1,0 +1,55 @@
+//! Requests between the processes that host the replicas of a cluster.
+
+use super::Cluster;
+use crate::error::Error;
+use crate::raft::peers::message::{Reply, Request};
+use crate::types::NodeId;
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long another host may take to respond, on a fast network.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(800);
+
+impl Cluster {
+    /// Sets the function that responds to [`ask_host`](Self::ask_host) of other members, in place of an earlier one.
+    /// `axon-server` sets its own.
+    ///
+    /// It runs in the replica's runtime, so it must not block. The replica keeps it, so it must not own a [`Cluster`].
+    ///
+    /// # Errors
+    /// An error of `respond` reaches the other host as the reason of [`Error::NotReady`].
+    pub fn respond_to_hosts(
+        &self,
+        respond: impl Fn(&[u8]) -> Result<Bytes, String> + Send + Sync + 'static,
+    ) {
+        self.inner.responder.set(Arc::new(respond));
+    }
+
+    /// Sends `request` to the process that hosts the member `id`, and returns its response. Uses the connection between
+    /// the replicas, so both ends are authenticated. Needs no quorum. Meant for small messages, such as a status.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::UnknownMember`]; [`Error::NotReady`] with the reason if there is no response within about a second.
+    pub async fn ask_host(&self, id: NodeId, request: Bytes) -> Result<Bytes, Error> {
+        let replica = self.inner.running()?.replica.clone();
+        let unknown = || Error::UnknownMember { member: id.to_string() };
+        let (member, _) = replica.member(id).ok_or_else(unknown)?;
+        let reply = if id == replica.id() {
+            Ok(self.inner.responder.reply(&request))
+        } else {
+            let request = Request::Host(request);
+            let asking = replica.peers().ask(id, &member.peer_address, &request, RESPONSE_TIMEOUT);
+            self.inner.runtime.run(asking).await
+        };
+        let reason = match reply {
+            Ok(Reply::Host(response)) => return Ok(response),
+            Ok(Reply::Unavailable(reason) | Reply::Unsupported(reason)) => reason,
+            Ok(_) => "it rejects this replica".into(),
+            Err(error) => error.to_string(),
+        };
+        Err(Error::NotReady { reason: format!("{} does not respond: {reason}", member.name) })
+    }
+}

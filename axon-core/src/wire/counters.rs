@@ -1,0 +1,84 @@
+//! The requests of a node in a few numbers. The dashboard charts them.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// The response to `GET /v1/counters`: the requests for keys since the node's start, over all APIs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Counters {
+    /// Reads with a status below 500.
+    pub reads: Latencies,
+    /// Acknowledged writes.
+    pub writes: Latencies,
+    /// Requests that failed with a 5xx status.
+    pub errors: Latencies,
+    /// Size of the log on disk.
+    pub log_bytes: u64,
+}
+
+/// A cumulative histogram: the number of requests up to each bound, in microseconds. The last bound is 2^64 - 1.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(value_type = BTreeMap<String, u64>)]
+pub struct Latencies(pub BTreeMap<u64, u64>);
+
+/// The bound of the last bucket.
+pub const UNBOUNDED: u64 = u64::MAX;
+
+impl Latencies {
+    /// Returns the number of requests.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.0.get(&UNBOUNDED).copied().unwrap_or_default()
+    }
+
+    /// Returns the requests since `before`, or all if the node was restarted in between.
+    #[must_use]
+    pub fn since(&self, before: &Self) -> Self {
+        let then = |bound: &u64| before.0.get(bound).copied().unwrap_or_default();
+        if self.0.iter().any(|(bound, count)| *count < then(bound)) {
+            return self.clone();
+        }
+        Self(self.0.iter().map(|(bound, count)| (*bound, count - then(bound))).collect())
+    }
+
+    /// Adds the requests of another node.
+    pub fn add(&mut self, other: &Self) {
+        for (bound, count) in &other.0 {
+            *self.0.entry(*bound).or_default() += count;
+        }
+    }
+
+    /// Returns the quantile `share` in milliseconds, interpolated within its bucket. In the last bucket,
+    /// which has no upper bound, it is the lower bound.
+    #[must_use]
+    pub fn quantile(&self, share: f64) -> Option<f64> {
+        let total = Some(self.count()).filter(|total| *total > 0)?;
+        let rank = share * total as f64;
+        let (mut lower, mut below) = (0, 0);
+        for (bound, count) in &self.0 {
+            if *count as f64 >= rank {
+                if *bound == UNBOUNDED {
+                    break;
+                }
+                let inside = (rank - below as f64) / (count - below).max(1) as f64;
+                return Some((lower as f64 + inside * (bound - lower) as f64) / 1e3);
+            }
+            (lower, below) = (*bound, *count);
+        }
+        Some(lower as f64 / 1e3)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quantile_beyond_the_last_bound_is_that_bound() {
+        let times = Latencies(BTreeMap::from([(1_000, 1), (5_000_000, 2), (UNBOUNDED, 100)]));
+        assert_eq!(times.quantile(0.99), Some(5_000.0));
+        assert_eq!(times.quantile(0.01), Some(1.0));
+        assert_eq!(Latencies::default().quantile(0.5), None);
+    }
+}
