@@ -32,8 +32,7 @@ SIM := --test sim --config profile.dev.package.axon-core.opt-level=1 --config pr
 help: ## List the targets
 	@awk -F ':.*## ' 'NF == 2 && /^[a-z]/ { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
 
-run: ## Start a cluster of three nodes with its dashboard (DATA=./axon-data NODES=5 BUILD=release)
-	@$(PARALLEL) server ui
+run: ui ## Start a cluster of three nodes with its dashboard (DATA=./axon-data NODES=5 BUILD=release)
 	cargo build --profile $(BUILD) $(PROGRAMS)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
@@ -110,8 +109,6 @@ clean: ## Remove everything that was built; ./axon-data stays
 tools:
 	@cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 || rustup component add rustfmt clippy
 	@tests/need.sh $(CHROMIUM)=chromium iptables || $(SKIP)
-server:
-	cargo build --profile $(BUILD) $(PROGRAMS) --bin axon-server --bin axon
 build:
 	cargo build --workspace --lib --bins --tests --examples
 release: ui
@@ -128,7 +125,7 @@ etcd-rust: etcd-clients
 tests:
 	$(TEST) --doc
 	$(if $(shell command -v cargo-nextest),cargo nextest run --workspace,$(TEST) --tests) -- $(IGNORED) $(addprefix --skip ,$(SLOW))
-	for example in $(filter-out lib client feature_flags,$(basename $(notdir $(wildcard examples/*.rs)))); do \
+	for example in $(filter-out lib client dashboard feature_flags,$(basename $(notdir $(wildcard examples/*.rs)))); do \
 		data=$$(mktemp -d); timeout 120 $(TARGET)/debug/examples/$$example $$data/data; rm -r $$data; done
 	$(if $(wildcard $(CHROMIUM)),$(NPM) test:e2e -- --grep @smoke,@$(SKIP))
 lints:
@@ -146,6 +143,7 @@ deep-builds:
 	@nice -n 19 $(MAKE) $(MFLAGS) -j1 release doc downstream sim mutants
 downstream:
 	cargo check $(CLIENT)
+	cargo check -p axon-server --no-default-features
 	data=$$(mktemp -d); cargo run --manifest-path tests/downstream/Cargo.toml --target-dir $(TARGET)/downstream -- $$data/data; rm -r $$data
 
 ui: ui-svelte/build/index.html

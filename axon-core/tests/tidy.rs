@@ -8,17 +8,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules of each crate, lowest first. A module uses only those before it.
-const LAYERS: [(&str, &str); 4] = [
+const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
         "types error runtime txn watch session store wire client access transport storage config status machine \
          mvcc raft discovery tasks lifecycle local cluster testing",
     ),
-    ("axon-server", "wire net auth service api cli"),
+    (
+        "axon-dashboard",
+        "wire files report events health plan metrics incidents webhook ring monitor ui",
+    ),
+    ("axon-server", "wire net auth service api embed cli"),
     ("axon-cli", "values failure interrupt terminal context connection commands help"),
     (
         "axon-launcher",
-        "wire error data_dir args journal supervisor actions monitor auth launcher http",
+        "error data_dir args operations supervisor source actions auth launcher http",
     ),
 ];
 

@@ -36,7 +36,7 @@ Files in the data directory:
   cluster.secret       the shared secret that authenticates peers
   nodes/NAME/data      the data directory of a node
   logs/NAME.log        the log of a node, rotated to NAME.log.1 to .3
-  events/              the event log as JSON lines, at most 20MiB
+  dashboard/           events, incidents, alert settings and metrics
 
 Exit codes: 0 clean shutdown, 1 startup failure, 2 usage error, 130 killed by a second Ctrl-C.";
 

@@ -1,6 +1,7 @@
 //! Errors of actions and of the start, and the HTTP status of each.
 
-use crate::wire::Effect;
+use axon_dashboard::plan::Rejection;
+use axon_dashboard::wire::Effect;
 use axon_server::wire::problem::{Code, Problem};
 use std::error::Error;
 use std::io;
@@ -93,6 +94,15 @@ pub enum ControlError {
     Task(#[from] JoinError),
     #[error("{0}")]
     Internal(String),
+}
+
+impl From<Rejection> for ControlError {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Unsafe { reason, effect } => Self::Unsafe { reason, effect },
+            Rejection::Unavailable(reason) => Self::Unavailable(reason),
+        }
+    }
 }
 
 impl From<ControlError> for Problem {

@@ -6,14 +6,14 @@ use crate::actions::steps;
 use crate::auth::guard::{Access, Guard};
 use crate::data_dir::DataDir;
 use crate::error::StartError;
-use crate::journal::events::EventLog;
-use crate::journal::operations::Operations;
-use crate::monitor::live::Live;
+use crate::operations::Operations;
+use crate::source::Processes;
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::NodeClient;
 use crate::supervisor::first_start;
 use crate::supervisor::secret::{self, Shared};
 use axon_core::config::Secret;
+use axon_dashboard::Monitor;
 use axon_server::cli::args::access;
 use axon_server::cli::watched_file::WatchedFile;
 use axon_server::net::tls::{Certificates, Tls, TlsVersion};
@@ -24,12 +24,11 @@ use std::time::Duration;
 /// Interval between checks whether the secret was replaced.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// A launcher: its nodes, the actions on them, and their live state.
+/// A launcher: its nodes, and the actions on them.
 #[derive(Debug)]
 pub struct Launcher {
     pub guard: Arc<Guard>,
     pub actions: Actions,
-    pub live: Arc<Live>,
     /// The TLS configuration of its listener.
     pub tls: Arc<Tls>,
     /// The file with the cluster's secret.
@@ -54,15 +53,16 @@ impl Launcher {
         let client = NodeClient::new(own.clone());
         client.trust(&secret);
         let tls = Tls::new(&certificates(secret), None, TlsVersion::V1_3)?.without_http2();
-        let events = EventLog::open(&data.root().join("events"))
-            .map_err(|error| format!("cannot open the event log: {error}"))?;
+        let directory = data.dashboard();
+        let events = Monitor::open_events(Some(&directory));
         let has_token = access.token().is_some();
-        let supervisor = Supervisor::new(data, manifest, events, server, client, has_token);
+        let supervisor = Supervisor::new(data, manifest, events.clone(), server, client, has_token);
         let guard = Arc::new(Guard::new(access, &own, supervisor.clone()));
         let operations = Operations::default();
-        let live = Arc::new(Live::new(supervisor.clone(), operations.clone()));
-        let actions = Actions { operations, supervisor };
-        Ok(Self { guard, actions, live, tls: Arc::new(tls), secret: watched })
+        let source = Processes { supervisor: supervisor.clone(), operations: operations.clone() };
+        let monitor = Arc::new(Monitor::new(source, events, Some(directory)));
+        let actions = Actions { operations, supervisor, monitor };
+        Ok(Self { guard, actions, tls: Arc::new(tls), secret: watched })
     }
 
     /// Creates the cluster if it does not exist, and starts the nodes that should run.
@@ -70,7 +70,8 @@ impl Launcher {
         let supervisor = &self.actions.supervisor;
         tokio::spawn(self.guard.users.clone().track());
         rolling_restart::end_interrupted(supervisor).await?;
-        self.live.start();
+        let monitor = self.actions.monitor.clone();
+        tokio::spawn(async move { monitor.run().await });
         let (secret, client) = (self.secret.clone(), supervisor.client.clone());
         tokio::spawn(reload_secret(secret, client, self.tls.clone()));
         if supervisor.manifest.get().formed {

@@ -9,14 +9,13 @@
 //!
 //! | module | |
 //! |---|---|
-//! | [`wire`] | the JSON types of `/api/v1` |
 //! | [`error`] | the errors, and the HTTP status of each |
 //! | [`data_dir`] | the files: layout and lock, the manifest, the nodes' logs |
 //! | [`args`] | the command line |
-//! | [`journal`] | the event log, and operations in progress |
+//! | [`operations`] | long-running actions, with their steps and progress |
 //! | [`supervisor`] | keeps the nodes of the manifest running, and probes them |
+//! | [`source`] | shows the nodes to the dashboard's monitor |
 //! | [`actions`] | what an operator can do: checked against the quorum, then run step by step |
-//! | [`monitor`] | health, metrics, incidents, alerts, and the live state for the stream |
 //! | [`auth`] | decides which requests are served |
 //! | [`launcher`] | puts these together |
 //! | [`http`] | the API and the dashboard |
@@ -29,11 +28,10 @@ mod auth;
 mod data_dir;
 mod error;
 mod http;
-mod journal;
 mod launcher;
-mod monitor;
+mod operations;
+mod source;
 mod supervisor;
-mod wire;
 
 pub use args::Args;
 pub use error::StartError;
@@ -45,9 +43,9 @@ pub use supervisor::secret::AccessToken;
 use actions::recover;
 use args::{TOKEN_VARIABLE, find_server};
 use auth::guard::Access;
+use axon_dashboard::ui::Ui;
 use data_dir::DataDir;
 use data_dir::manifest::{Desired, Manifest};
-use http::ui::Ui;
 use http::{api, serve};
 use launcher::Launcher;
 use std::io::Write;
@@ -109,7 +107,7 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
         }
     };
     // The dashboard shows the nodes until they have stopped.
-    launcher.live.close().await;
+    launcher.actions.monitor.close().await;
     print(text);
     serving.abort();
     Ok(code)

@@ -37,14 +37,17 @@ fn status(port: u16, line: &str, headers: &[&str]) -> u16 {
 }
 
 #[tokio::test]
-async fn a_token_protects_the_launcher_and_a_session_is_accepted() {
+async fn a_token_protects_the_launcher_and_its_nodes() {
     let site = Site::with_token(TOKEN);
     let launcher = site.launch().await;
     let port = launcher.port();
     let bearer = format!("authorization: Bearer {TOKEN}");
-    for line in
-        ["GET /", "GET /api/control/nodes", "POST /api/control/stop/node1", "GET /api/v1/stream"]
-    {
+    for line in [
+        "GET /v1/me",
+        "GET /api/control/nodes",
+        "POST /api/control/stop/node1",
+        "GET /api/v1/stream",
+    ] {
         let (status, head, _) = ask(port, line, &[], "");
         assert_eq!(status, 401, "{line}");
         assert!(
@@ -52,19 +55,9 @@ async fn a_token_protects_the_launcher_and_a_session_is_accepted() {
         );
     }
     assert_eq!(status(port, "GET /api/control/nodes", &[&bearer]), 200);
-    assert_eq!(status(port, "GET /nodes", &["accept: text/html"]), 303);
-
-    let origin = format!("origin: http://127.0.0.1:{port}");
-    let form = format!("token={TOKEN}&next=%2Fnodes");
-    let (code, head, _) = ask(port, "POST /sign-in", &[&origin], &form);
-    assert_eq!(code, 303, "{head}");
-    let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
-    assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"), "{cookie}");
-    let cookie = format!("cookie: {}", cookie.split(';').next().unwrap());
-    assert_eq!(status(port, "GET /api/control/nodes", &[&cookie]), 200);
-    let foreign = [cookie.as_str(), "origin: http://evil.example"];
+    let foreign = [bearer.as_str(), "origin: http://evil.example"];
     assert_eq!(status(port, "POST /api/control/stop/node1", &foreign), 403);
-    assert_eq!(status(port, "POST /api/control/delete/%2e%2e", &[&cookie, &origin]), 400);
+    assert_eq!(status(port, "POST /api/control/delete/%2e%2e", &[&bearer]), 400);
 
     // The nodes require the token, too, except for health checks. The launcher sends it.
     let node = site.base_port;
@@ -92,7 +85,6 @@ async fn a_token_protects_the_launcher_and_a_session_is_accepted() {
         assert_eq!(status(port, "GET /api/control/nodes", &wrong), 401);
     }
     assert_eq!(status(port, "GET /api/control/nodes", &[&bearer]), 200, "nobody is locked out");
-    assert_eq!(status(port, "GET /api/control/nodes", &[&cookie]), 200, "sessions stay valid");
 
     for secret in ["cluster.secret", "node.token", "launcher.token"] {
         let mode = site.data().join(secret).metadata().unwrap().permissions().mode();
@@ -175,44 +167,44 @@ async fn users_of_the_cluster_sign_in_and_do_what_their_roles_say() {
         assert_eq!(status, 200, "{answer}");
     };
     let permissions = r#"{"permissions":[{"allow":"admin"},{"allow":"operator"}]}"#;
-    put("/api/v1/roles/root", &[json], permissions);
-    put("/api/v1/roles/reader", &[json], r#"{"permissions":[{"allow":"read","prefix":"a/"}]}"#);
-    put("/api/v1/users/ada", &[json], r#"{"password":"correct horse","roles":["root"]}"#);
+    put("/v1/roles/root", &[json], permissions);
+    put("/v1/roles/reader", &[json], r#"{"permissions":[{"allow":"read","prefix":"a/"}]}"#);
+    put("/v1/users/ada", &[json], r#"{"password":"correct horse","roles":["root"]}"#);
     until("the launcher requires a user", async || {
         (status(port, "GET /api/control/nodes", &[]) == 401).then_some(())
     })
     .await;
-    assert_eq!(status(port, "GET /", &["accept: text/html"]), 303);
 
-    let sign_in = |form: &str| {
-        let (_, head, _) = ask(port, "POST /sign-in", &[], form);
-        let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: "))?;
-        Some(format!("cookie: {}", cookie.split(';').next().unwrap()))
+    let sign_in = |user: &str, password: &str| {
+        let login = serde_json::json!({ "user": user, "password": password }).to_string();
+        let session: Value =
+            serde_json::from_str(&ask(port, "POST /v1/login", &[json], &login).2).unwrap();
+        Some(format!("authorization: Bearer {}", session["token"].as_str()?))
     };
-    assert_eq!(sign_in("user=ada&password=wrong+horse&token="), None);
-    let ada = sign_in("user=ada&password=correct+horse&token=").unwrap();
-    put("/api/v1/users/bob", &[json, &ada], r#"{"password":"battery staple","roles":["reader"]}"#);
-    let bob = sign_in("user=bob&password=battery+staple&token=").unwrap();
+    assert_eq!(sign_in("ada", "wrong horse"), None);
+    let ada = sign_in("ada", "correct horse").unwrap();
+    put("/v1/users/bob", &[json, &ada], r#"{"password":"battery staple","roles":["reader"]}"#);
+    let bob = sign_in("bob", "battery staple").unwrap();
     for (line, ada_gets, bob_gets) in [
         ("GET /", 200, 200),
         ("GET /api/control/nodes", 200, 403),
         ("GET /api/v1/nodes", 200, 403),
         ("GET /api/v1/events", 200, 403),
-        ("GET /api/v1/kv?prefix=a/", 403, 200),
-        ("GET /api/v1/kv?prefix=b/", 403, 403),
-        ("GET /api/v1/members", 200, 403),
-        ("GET /api/v1/users", 200, 403),
-        ("GET /api/v1/me", 200, 200),
+        ("GET /v1/kv?prefix=a/", 403, 200),
+        ("GET /v1/kv?prefix=b/", 403, 403),
+        ("GET /v1/members", 200, 403),
+        ("GET /v1/users", 200, 403),
+        ("GET /v1/me", 200, 200),
         ("POST /api/control/stop/missing", 404, 403),
     ] {
         assert_eq!(status(port, line, &[&ada]), ada_gets, "ada: {line}");
         assert_eq!(status(port, line, &[&bob]), bob_gets, "bob: {line}");
     }
-    assert_eq!(status(port, "POST /sign-out", &[&bob]), 303);
-    assert_eq!(status(port, "GET /api/v1/me", &[&bob]), 401);
+    assert_eq!(status(port, "POST /v1/logout", &[&bob]), 200);
+    assert_eq!(status(port, "GET /v1/me", &[&bob]), 401);
     let (_, _, nodes) = ask(port, "GET /api/control/nodes", &[&ada], "");
     assert_eq!(nodes.matches(r#""status":"online""#).count(), 3, "the launcher still manages them");
-    put("/api/v1/roles/root", &[json, &ada], r#"{"permissions":[{"allow":"admin"}]}"#);
+    put("/v1/roles/root", &[json, &ada], r#"{"permissions":[{"allow":"admin"}]}"#);
     assert_eq!(status(port, "POST /api/control/stop/missing", &[&ada]), 403, "at once");
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
@@ -248,22 +240,23 @@ fn own_paths() -> Vec<String> {
     let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/api")).unwrap();
     let source: String =
         files.filter_map(|file| fs::read_to_string(file.unwrap().path()).ok()).collect();
+    let source = source + include_str!("../../axon-server/src/api/dashboard/mod.rs");
     let patterns = source
         .split(".route(")
-        .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
+        .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next())
+        .filter(|pattern| pattern.starts_with("/api"));
     let actions =
         ["start", "stop", "restart", "kill", "promote", "transfer", "replace", "decommission"];
     let paths =
         patterns.flat_map(|pattern| actions.map(|action| pattern.replace("{action}", action)));
-    let mut paths: Vec<_> =
-        paths.map(|path| path.replace("{id}", "missing").replace("{*rest}", "x")).collect();
+    let mut paths: Vec<_> = paths.map(|path| path.replace("{id}", "missing")).collect();
     paths.dedup();
     assert!(paths.len() > 25, "{paths:?}");
     paths
 }
 
 #[tokio::test]
-async fn every_route_of_the_launcher_is_for_operators_only() {
+async fn every_route_of_the_launcher_is_for_operators_and_monitors_only_look() {
     let site = Site::with_token(TOKEN);
     let launcher = site.launch().await;
     let owner = format!("authorization: Bearer {TOKEN}");
@@ -279,14 +272,15 @@ async fn every_route_of_the_launcher_is_for_operators_only() {
         ("plain", "", Some(403)),
         ("reader", r#"{"allow":"read","prefix":"a/"}"#, Some(403)),
         ("writer", r#"{"allow":"write","prefix":"a/"}"#, Some(403)),
+        ("monitor", r#"{"allow":"monitor"}"#, Some(403)),
         ("operator", r#"{"allow":"operator"}"#, None),
     ] {
-        send(&format!("PUT /api/v1/roles/{name}"), &format!(r#"{{"permissions":[{permission}]}}"#));
+        send(&format!("PUT /v1/roles/{name}"), &format!(r#"{{"permissions":[{permission}]}}"#));
         send(
-            &format!("PUT /api/v1/users/{name}"),
+            &format!("PUT /v1/users/{name}"),
             &format!(r#"{{"password":"correct horse","roles":["{name}"]}}"#),
         );
-        let made = send("POST /api/v1/tokens", &format!(r#"{{"name":"t","user":"{name}"}}"#));
+        let made = send("POST /v1/tokens", &format!(r#"{{"name":"t","user":"{name}"}}"#));
         clients.push((
             name,
             format!("authorization: Bearer {}\r\n", made["token"].as_str().unwrap()),
@@ -306,9 +300,16 @@ async fn every_route_of_the_launcher_is_for_operators_only() {
                 let mut head = [0; 12];
                 stream.read_exact(&mut head).unwrap();
                 let status: u16 = str::from_utf8(&head[9..]).unwrap().parse().unwrap();
+                let is_secret = ["/logs", "/plan", "/alerts"].iter().any(|end| path.ends_with(end));
+                let looks = name == "monitor" && method == "GET" && !is_secret;
+                if looks && status == 403 {
+                    let operator = ask(launcher.port(), &format!("GET {path}"), &[&owner], "");
+                    assert_eq!(operator.0, 405, "a monitor may not see {path}");
+                    continue;
+                }
                 assert_eq!(
                     [401, 403].contains(&status).then_some(status),
-                    refused,
+                    refused.filter(|_| !looks),
                     "{name}: {method} {path}"
                 );
             }

@@ -52,8 +52,8 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
     let mut seen = Vec::new();
     while !(seen.iter().any(crashed) && seen.iter().any(down) && seen.iter().any(degraded)) {
         seen.push(feed.next().await.unwrap());
+        assert!(begun.elapsed() < Duration::from_secs(3), "{seen:?}");
     }
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
     let cluster = seen.iter().find(|m| degraded(m)).unwrap();
     assert_eq!(
         cluster.data["sentence"],
@@ -64,24 +64,15 @@ async fn a_stream_shows_a_crash_and_a_restart_and_can_be_resumed() {
     let patch = seen.iter().find(|m| down(m)).unwrap();
     assert!(patch.data.get("address").is_none(), "only what changed: {}", patch.data);
     seen.extend(feed.until("it is back", |m| health(m) == Some("healthy")).await);
-    let outage = |m: &Message| m.event == "incident" && m.data["ended"].is_u64();
-    let ended = feed.until("the outage has ended", outage).await;
-    let outage = ended[ended.len() - 1].data.clone();
-    assert_eq!(outage["causes"], json!([format!("{id}: was killed (signal 9)")]), "{outage}");
-    seen.extend(ended);
-    let acknowledge = format!("/api/v1/incidents/{}/acknowledge", outage["id"]);
-    let actor = [("x-axon-actor", "ada")];
-    assert_eq!(ask(launcher.port, "POST", &acknowledge, &actor, Body::empty()).await.0, 200);
-    let (_, incidents) = get(launcher.port, "/api/v1/incidents").await;
-    assert_eq!(incidents[0]["acknowledged_by"], "ada");
-    let (_, metrics) = get(launcher.port, "/api/v1/metrics?range=24h").await;
-    assert_eq!(metrics["interval_ms"], 240_000);
+    assert_eq!(get(launcher.port, "/api/v1/incidents").await.1, json!([]), "it was back at once");
+    let (_, metrics) = get(launcher.port, "/api/v1/metrics?since=0").await;
+    assert_eq!(metrics["interval_ms"], 60_000);
     assert!(!metrics["ticks"].as_array().unwrap().is_empty());
-    assert_eq!(get(launcher.port, "/api/v1/metrics?range=1w").await.0, 400);
-    let (_, latest) = get(launcher.port, "/api/v1/revision").await;
+    assert_eq!(get(launcher.port, "/api/v1/metrics?since=yesterday").await.0, 400);
+    let (_, latest) = get(launcher.port, "/v1/revision").await;
     assert_eq!(latest, serde_json::json!({"revision": 1, "time": null}), "nothing was written");
     let ticks = feed.until("a second passes", |m| m.event == "tick").await;
-    assert!(ticks[ticks.len() - 1].data["nodes"][leader]["rss"].as_u64().unwrap() > 1_000_000);
+    assert!(ticks[ticks.len() - 1].data["nodes"][0]["rss"].as_u64().unwrap() > 1_000_000);
     seen.extend(ticks);
 
     // A resumed stream has exactly the messages after the given one.
@@ -208,7 +199,7 @@ async fn the_launcher_forwards_requests_for_data_to_the_cluster() {
     complete(&launcher).await;
     let port = launcher.port;
     let value: Vec<u8> = (0..300_000_u32).map(|n| (n * 7 % 256) as u8).collect();
-    let pair = "/api/v1/kv/bin%00ary%2F%ff";
+    let pair = "/v1/kv/bin%00ary%2F%ff";
     let absent = [("if-none-match", "*"), ("cookie", "secret"), ("x-request-id", "mine")];
     let (status, headers, _) = ask(port, "PUT", pair, &absent, value.clone()).await;
     assert_eq!((status, headers["x-request-id"].to_str().unwrap()), (201, "mine"));
@@ -230,9 +221,9 @@ async fn the_launcher_forwards_requests_for_data_to_the_cluster() {
         (200, 0, &b"300000"[..])
     );
 
-    let mut watch = Feed::open(port, "/api/v1/watch?prefix=w/", None).await;
+    let mut watch = Feed::open(port, "/v1/watch?prefix=w/", None).await;
     for n in 1..=3 {
-        assert_eq!(ask(port, "PUT", &format!("/api/v1/kv/w/{n}"), &[], "x").await.0, 201);
+        assert_eq!(ask(port, "PUT", &format!("/v1/kv/w/{n}"), &[], "x").await.0, 201);
     }
     for n in 1..=3 {
         let change = watch.until("a change", |m| m.event == "change").await.pop().unwrap();
@@ -241,14 +232,14 @@ async fn the_launcher_forwards_requests_for_data_to_the_cluster() {
     let compare = json!([{"key": "w/1", "target": "value", "op": "=", "value": "x"}]);
     let txn = json!({"compare": compare, "success": [{"delete": {"key": "w/1"}}]}).to_string();
     let kind = [("content-type", "application/json")];
-    let (status, _, done) = ask(port, "POST", "/api/v1/txn", &kind, txn).await;
+    let (status, _, done) = ask(port, "POST", "/v1/txn", &kind, txn).await;
     let done: Value = serde_json::from_slice(&done).unwrap();
     assert_eq!((status, &done["succeeded"]), (200, &json!(true)));
-    let (_, page) = get(port, "/api/v1/kv?prefix=w/&keys_only=true").await;
+    let (_, page) = get(port, "/v1/kv?prefix=w/&keys_only=true").await;
     assert_eq!(page["items"].as_array().unwrap().len(), 2);
-    let (_, history) = get(port, "/api/v1/history/w/1").await;
+    let (_, history) = get(port, "/v1/history/w/1").await;
     assert!(history.to_string().contains("deleted"), "{history}");
-    assert_eq!(get(port, "/api/v1/members").await.1["members"].as_array().unwrap().len(), 3);
+    assert_eq!(get(port, "/v1/members").await.1["members"].as_array().unwrap().len(), 3);
     assert_eq!(launcher.stop().await.code(), Some(0));
 }
 
@@ -258,22 +249,22 @@ async fn a_request_for_an_unknown_or_silent_node_is_rejected() {
     let launcher = site.launch().await;
     complete(&launcher).await;
     let port = launcher.port;
-    assert_eq!(get(port, "/api/v1/status?node=node2").await.1["name"], "node2");
-    assert_eq!(get(port, "/api/v1/status?node=nobody").await.0, 404);
+    assert_eq!(get(port, "/v1/status?node=node2").await.1["name"], "node2");
+    assert_eq!(get(port, "/v1/status?node=nobody").await.0, 404);
     for bad in ["../x", "%2e%2e", "n%C3%B6de"] {
-        assert_eq!(get(port, &format!("/api/v1/status?node={bad}")).await.0, 400);
+        assert_eq!(get(port, &format!("/v1/status?node={bad}")).await.0, 400);
         let logs = format!("/api/v1/nodes/{}/logs", bad.replace('/', "%2f"));
         assert_eq!(get(port, &logs).await.0, 400);
     }
-    assert_eq!(ask(port, "POST", "/api/v1/members", &[], Body::empty()).await.0, 405);
+    assert_eq!(ask(port, "POST", "/v1/members", &[], Body::empty()).await.0, 405);
     assert_eq!(launcher.control("stop/node2", "").await.0, 200);
-    let (status, problem) = get(port, "/api/v1/kv/w/2?node=node2").await;
+    let (status, problem) = get(port, "/v1/kv/w/2?node=node2").await;
     assert_eq!((status, &problem["code"]), (503, &json!("not_ready")));
     assert_eq!(problem["outcome"], "not_applied");
     for name in ["node1", "node3"] {
         assert_eq!(launcher.control(&format!("stop/{name}"), "").await.0, 200);
     }
-    let (status, _, problem) = ask(port, "PUT", "/api/v1/kv/w/2", &[], "y").await;
+    let (status, _, problem) = ask(port, "PUT", "/v1/kv/w/2", &[], "y").await;
     let problem: Value = serde_json::from_slice(&problem).unwrap();
     assert_eq!((status, &problem["code"]), (503, &json!("not_ready")));
     assert_eq!(problem["retryable"], true);

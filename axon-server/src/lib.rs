@@ -1,7 +1,7 @@
 //! Serves one Axon replica over HTTP and gRPC: the library of the `axon-server` program.
 //!
-//! [`serve`] answers requests on a listener until it is asked to stop. A process that runs its own
-//! [`Cluster`] can serve Axon's HTTP API next to its other work. gRPC clients of etcd use the same port.
+//! [`serve`] answers requests on a listener until it is asked to stop. gRPC clients of etcd use the same port. A process
+//! that runs its own [`Cluster`] and its own axum server nests a [`router`] instead.
 //!
 //! Each module uses only those above it:
 //!
@@ -11,7 +11,8 @@
 //! | [`net`] | connections, TLS, deadlines, and the budgets that clients share |
 //! | [`auth`] | who sends a request; passwords, invitations, the audit log |
 //! | `service` | the one path of every request, which applies the rules of its route |
-//! | `api` | the table of [`routes`], and the handlers of Axon's own API and of etcd's |
+//! | `api` | the table of [`routes`], and the handlers of Axon's own API, of etcd's and of the dashboard's |
+//! | `embed` | all routes as a part of another server |
 //! | [`cli`] | the settings and the commands of the program |
 //!
 //! A setting is declared in `cli/args/table.rs`, a metric in `service/metrics.rs`, and a route in `api/table.rs`.
@@ -21,14 +22,18 @@
 mod api;
 pub mod auth;
 pub mod cli;
+mod embed;
 pub mod net;
 mod service;
 pub mod wire;
 
+#[cfg(feature = "dashboard")]
+pub use api::dashboard;
 pub use api::etcd::messages as etcd;
 pub use api::rest::params;
 pub use api::{routes, routes_at};
 pub use auth::guard::{FORWARDED_FOR, Hosts, Token, bearer, random_digits};
+pub use embed::router;
 pub use service::{Access, Class, Options, Route};
 
 use axon_core::Cluster;
@@ -100,7 +105,7 @@ async fn serve_until(
 ) -> usize {
     let local = listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
     let service = Arc::new(Service::new(Node::new(cluster, options, api::router()), local));
-    let Node { connections, draining, options, .. } = &*service.node;
+    let Node { connections, options, .. } = &*service.node;
     if connections.max() < options.connections_max {
         tracing::warn!(
             connections_max = connections.max(),
@@ -112,13 +117,12 @@ async fn serve_until(
     let mut tasks = JoinSet::new();
     tokio::select! {
         () = connections.accept(&listener, &mut tasks, serve) => {}
-        () = shutdown => {}
+        () = service.node.run_until(shutdown) => {}
     }
     // The kernel refuses new connections from here on.
     drop(listener);
-    draining.send_replace(true);
     let finished = async { while tasks.join_next().await.is_some() {} };
-    let _ = timeout(options.shutdown_grace, finished).await;
+    let _ = tokio::join!(service.node.drain(), timeout(options.shutdown_grace, finished));
     tasks.len()
 }
 

@@ -215,7 +215,7 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
     };
     let version = axon_server::wire::VERSION;
     tracing::info!(name = settings.options.name, %api, advertised, version, "serving");
-    if settings.insecure {
+    if settings.options.insecure {
         tracing::warn!("--insecure: every client that can connect may read and change all data");
     }
 

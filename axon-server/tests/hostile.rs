@@ -111,7 +111,7 @@ async fn every_error_is_a_problem_document() {
                 let answer = server.call(method, path, body).await;
                 if answer.status < 400 {
                     let json = answer.header("content-type") == Some("application/json");
-                    let raw = path == "/metrics" || path.starts_with("/v1/kv/");
+                    let raw = ["/", "/metrics"].contains(&path) || path.starts_with("/v1/kv/");
                     assert!(json || raw, "{case}: {answer:?}");
                 } else if method == "HEAD" {
                     assert_eq!(

@@ -193,7 +193,7 @@ async fn rejects_invalid_keys_methods_and_bodies() {
         rejected.is_problem(405, "method_not_allowed");
         assert_eq!(rejected.header("allow"), Some(allow));
     }
-    for path in ["/", "/kvs", "/v1", "/v1/nothing", "/KV/k", "//kv/k"] {
+    for path in ["/uis", "/kvs", "/v1", "/v1/nothing", "/KV/k", "//kv/k"] {
         client.call("GET", path, "").await.is_problem(404, "not_found");
     }
     assert_eq!(

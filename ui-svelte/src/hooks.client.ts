@@ -1,5 +1,5 @@
 import type { HandleClientError } from '@sveltejs/kit';
-import { launcherResponds } from '$lib/api/client';
+import { serverResponds } from '$lib/api/client';
 
 /** The browsers' error messages when a chunk of the application cannot be loaded. */
 const CHUNK_ERROR = /dynamically imported module|module script|preload/i;
@@ -10,9 +10,9 @@ const RELOAD_PAUSE_MS = 10_000;
 
 export const handleError: HandleClientError = async ({ error, event, status, message }) => {
 	if (error instanceof Error && CHUNK_ERROR.test(error.message)) {
-		// The launcher was upgraded or requires a sign-in: a reload gets the new page or the sign-in page.
+		// The server was upgraded: a reload gets the new page.
 		const last = Number(sessionStorage.getItem(RELOADED_AT));
-		if (Date.now() - last > RELOAD_PAUSE_MS && (await launcherResponds())) {
+		if (Date.now() - last > RELOAD_PAUSE_MS && (await serverResponds())) {
 			sessionStorage.setItem(RELOADED_AT, String(Date.now()));
 			location.assign(event.url);
 		}

@@ -312,7 +312,7 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
             return terminal::json(&invitation);
         }
         terminal::say(
-            "start the new node within an hour; on another machine, it also needs --token-file FILE:",
+            "start the new node within an hour; on another machine, or if the others have a token, add --token-file FILE:",
         );
         return terminal::line(format_args!(
             "{start} --join-token {}",

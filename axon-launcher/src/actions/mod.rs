@@ -1,4 +1,4 @@
-//! Operator actions: checked against the quorum ([`plan`]), run as operations ([`steps`], [`rolling_restart`],
+//! Operator actions: checked against the quorum ([`plan`](axon_dashboard::plan)), run as operations ([`steps`], [`rolling_restart`],
 //! [`decommission`]), and recorded as events. [`recover`] works offline, on a stopped cluster.
 //!
 //! * A dry run and the action use the same decision, and the action repeats it right before it takes a node down.
@@ -6,18 +6,18 @@
 //! * An operation continues when the client disconnects: it must not be left half done.
 
 pub mod decommission;
-pub mod plan;
 pub mod recover;
 pub mod rolling_restart;
 pub mod steps;
 
 use crate::data_dir::manifest::{Manifest, NODES_MAX, NodeName, NodeSpec};
 use crate::error::ControlError;
-use crate::journal::operations::{Operations, Run};
+use crate::operations::{Operations, Run};
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::{Supervisor, slot_is_free};
-use crate::wire::{DryRun, Event, Operation, Progress, Severity};
-use plan::{Action, decide_rolling, rolling_order};
+use axon_dashboard::Monitor;
+use axon_dashboard::plan::{Action, decide_rolling, rolling_order};
+use axon_dashboard::wire::{DryRun, Event, Operation, Progress, Severity};
 use std::sync::Arc;
 use std::time::Duration;
 use steps::{cluster_state, decide_now};
@@ -59,17 +59,18 @@ impl Started {
 pub struct Actions {
     pub operations: Operations,
     pub supervisor: Supervisor,
+    pub monitor: Arc<Monitor>,
 }
 
 impl Actions {
     /// Returns what an action would do now.
     pub async fn dry_run(&self, action: Action, name: &NodeName) -> Result<DryRun, ControlError> {
-        Ok(decide_now(&self.supervisor, action, name).await?.0)
+        Ok(decide_now(self, action, name).await?.0)
     }
 
     /// Returns what a rolling restart would do now.
     pub async fn dry_rolling_restart(&self) -> DryRun {
-        decide_rolling(&cluster_state(&self.supervisor).await).0
+        decide_rolling(&cluster_state(self).await).0
     }
 
     /// Starts an action on a node. With `queue`, it waits for the node's running operation instead of failing. Fails if
@@ -90,31 +91,31 @@ impl Actions {
         }
         // The operation before may have removed it.
         let node = nodes.find(name.as_str())?;
-        let (decision, checked) = decide_now(&self.supervisor, action, name).await?;
+        let (decision, checked) = decide_now(self, action, name).await?;
         let verb =
             if action == Action::Transfer { "transfer leadership to" } else { action.as_str() };
         let what = format!("{verb} {name}");
         let request = Request::new(action.as_str(), what, Some(name), actor);
-        self.check(&request, checked)?;
-        let supervisor = self.supervisor.clone();
+        self.check(&request, checked.map_err(Into::into))?;
+        let actions = self.clone();
         self.start(request, decision.steps.clone(), |run| async move {
-            steps::execute(&supervisor, action, &node, &decision, &run).await
+            steps::execute(&actions, action, &node, &decision, &run).await
         })
     }
 
     /// Starts a rolling restart. Fails if another operation is in progress, or the restart is unsafe.
     pub async fn rolling_restart(&self, actor: &str) -> Result<Started, ControlError> {
         self.supervisor.nodes.check_open()?;
-        let cluster = cluster_state(&self.supervisor).await;
+        let cluster = cluster_state(self).await;
         let (decision, checked) = decide_rolling(&cluster);
         let what = "restart all nodes, one at a time".to_owned();
         let request = Request::new("rolling_restart", what, None, actor);
-        self.check(&request, checked)?;
+        self.check(&request, checked.map_err(Into::into))?;
         let order: Vec<String> =
             rolling_order(&cluster).iter().map(|node| node.name.clone()).collect();
-        let (supervisor, actor) = (self.supervisor.clone(), actor.to_owned());
+        let (actions, actor) = (self.clone(), actor.to_owned());
         self.start(request, decision.steps, |run| async move {
-            rolling_restart::run(&supervisor, &order, &actor, &run).await
+            rolling_restart::run(&actions, &order, &actor, &run).await
         })
     }
 
@@ -137,9 +138,9 @@ impl Actions {
         if !learner {
             steps.push(format!("wait until {name} is a voter"));
         }
-        let supervisor = self.supervisor.clone();
+        let actions = self.clone();
         let started = self.start(request, steps, |run| async move {
-            steps::add(&supervisor, &node, learner, &run).await
+            steps::add(&actions, &node, learner, &run).await
         });
         if started.is_err() {
             // A rolling restart is in progress. The node was not started.
@@ -158,9 +159,11 @@ impl Actions {
     ) -> Result<NodeHandle, ControlError> {
         let Supervisor { data, manifest, .. } = &self.supervisor;
         let exists = data.found_nodes()?.contains(&name.to_string());
+        // Whoever started it: a decommission removes members by their name.
+        let is_member = cluster_state(self).await.node(name.as_str()).is_some();
         let create = |manifest: &mut Manifest| {
             let rejected = |reason: String| Err(ControlError::Rejected(reason));
-            if manifest.node(name).is_some() {
+            if is_member || manifest.node(name).is_some() {
                 return rejected(format!("node {name} already exists"));
             }
             if exists {

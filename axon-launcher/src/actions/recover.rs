@@ -15,10 +15,10 @@
 //! The launcher's lock is held throughout, and the server rejects a directory whose node still runs.
 
 use crate::data_dir::DataDir;
-use crate::data_dir::files::{if_exists, replace_file, sync_directory};
 use crate::data_dir::manifest::{Desired, Manifest, NodeName};
 use crate::error::{StartError, at};
 use axon_core::{ClusterId, NodeId};
+use axon_dashboard::files::{if_exists, replace_file, sync_directory};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::ffi::OsString;

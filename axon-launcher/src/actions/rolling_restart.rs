@@ -1,28 +1,30 @@
 //! A rolling restart: all nodes that should run, one at a time, the leader last.
 
-use super::plan::{Action, rolling_order};
+use super::Actions;
 use super::steps::{
     POLL_EVERY, READY_TIMEOUT, bring_up, cluster_state, is_ready, take_down, until_shown,
 };
 use crate::data_dir::manifest::{Desired, RollingRestart};
 use crate::error::ControlError;
-use crate::journal::operations::{Cancel, Run};
+use crate::operations::{Cancel, Run};
 use crate::supervisor::Supervisor;
-use crate::wire::{Event, Severity};
+use axon_dashboard::plan::{Action, rolling_order};
+use axon_dashboard::wire::{Event, Severity};
 use tokio::time::Instant;
 
 /// Restarts the nodes in `order`.
 pub async fn run(
-    supervisor: &Supervisor,
+    actions: &Actions,
     order: &[String],
     actor: &str,
     run: &Run,
 ) -> Result<(), ControlError> {
+    let supervisor = &actions.supervisor;
     let rolling = RollingRestart { actor: actor.to_owned() };
     supervisor.manifest.update(|manifest| manifest.rolling_restart = Some(rolling)).await?;
     let mut done = Ok(());
     for name in order {
-        done = restart(supervisor, name, run).await;
+        done = restart(actions, name, run).await;
         if done.is_err() {
             break;
         }
@@ -31,18 +33,19 @@ pub async fn run(
     done
 }
 
-async fn restart(supervisor: &Supervisor, name: &str, run: &Run) -> Result<(), ControlError> {
+async fn restart(actions: &Actions, name: &str, run: &Run) -> Result<(), ControlError> {
+    let supervisor = &actions.supervisor;
     run.next(Cancel::AfterStep)?;
     let (true, Ok(node)) = (should_run(supervisor, name), supervisor.nodes.find(name)) else {
         run.note("skipped: the node was stopped");
         return Ok(());
     };
-    run.wait(until_others_are_ready(supervisor, name)).await??;
+    run.wait(until_others_are_ready(actions, name)).await??;
     run.note("stopping");
-    let order = take_down(supervisor, &node, Action::Restart, false).await?;
+    let order = take_down(actions, &node, Action::Restart, false).await?;
     run.note("starting");
     bring_up(&node, order).await?;
-    run.wait(until_shown(supervisor, &node, run, READY_TIMEOUT, is_ready)).await?
+    run.wait(until_shown(actions, &node, run, READY_TIMEOUT, is_ready)).await?
 }
 
 fn should_run(supervisor: &Supervisor, name: &str) -> bool {
@@ -55,10 +58,10 @@ fn should_run(supervisor: &Supervisor, name: &str) -> bool {
 }
 
 /// Waits until every other node that should run is ready.
-async fn until_others_are_ready(supervisor: &Supervisor, name: &str) -> Result<(), ControlError> {
+async fn until_others_are_ready(actions: &Actions, name: &str) -> Result<(), ControlError> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
-        let cluster = cluster_state(supervisor).await;
+        let cluster = cluster_state(actions).await;
         let others = rolling_order(&cluster).into_iter().filter(|other| other.name != name);
         let absent: Vec<&str> =
             others.filter(|other| !other.ready).map(|other| other.name.as_str()).collect();

@@ -7,24 +7,20 @@
 //! * Leadership is transferred before its node stops, so that writes do not wait for an election.
 //! * Waiting can be cancelled, and has a deadline.
 
-use super::decommission;
-use super::plan::{Action, ClusterState, Decision, decide};
+use super::{Actions, decommission};
 use crate::data_dir::manifest::{Desired, NodeName};
 use crate::error::ControlError;
-use crate::journal::operations::{Cancel, Run};
+use crate::operations::{Cancel, Run};
 use crate::supervisor::Supervisor;
-use crate::supervisor::client::Observation;
-use crate::supervisor::lifecycle::{Failures, Phase};
-use crate::supervisor::listing;
-use crate::supervisor::node::{Location, NodeHandle};
+use crate::supervisor::lifecycle::Phase;
+use crate::supervisor::node::NodeHandle;
 use crate::supervisor::view::View;
-use crate::wire::{DryRun, Node, State};
 use axon_core::NodeId;
 use axon_core::status::{Membership, RaftState};
-use futures_util::future::join_all;
+use axon_dashboard::plan::{Action, ClusterState, Decision, decide};
+use axon_dashboard::wire::{DryRun, Node, State};
 use hyper::Method;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
@@ -50,7 +46,7 @@ const RESUME_EVERY: Duration = Duration::from_secs(1);
 
 /// Executes the steps that [`decide`] has returned for an action.
 pub async fn execute(
-    supervisor: &Supervisor,
+    actions: &Actions,
     action: Action,
     node: &NodeHandle,
     decision: &DryRun,
@@ -58,7 +54,7 @@ pub async fn execute(
 ) -> Result<(), ControlError> {
     if decision.moves_leadership() && action != Action::Transfer {
         run.next(Cancel::AfterStep)?;
-        match run.wait(move_leadership(supervisor, node)).await? {
+        match run.wait(move_leadership(actions, node)).await? {
             Err(error) if matches!(action, Action::Restart | Action::Replace) => return Err(error),
             // It continues anyway: the node tries again as it stops, and the cluster before it removes a leader.
             Err(error) => run.note(&error.to_string()),
@@ -66,40 +62,40 @@ pub async fn execute(
         }
     }
     match action {
-        Action::Start => start(supervisor, node, run).await,
-        Action::Stop => stop(supervisor, node, run).await,
+        Action::Start => start(actions, node, run).await,
+        Action::Stop => stop(&actions.supervisor, node, run).await,
         Action::Restart => {
             run.next(Cancel::No)?;
-            let order = take_down(supervisor, node, action, decision.loses_quorum()).await?;
+            let order = take_down(actions, node, action, decision.loses_quorum()).await?;
             run.advance(Cancel::No);
             bring_up(node, order).await?;
             run.advance(Cancel::Now);
-            run.wait(until_shown(supervisor, node, run, READY_TIMEOUT, is_ready)).await?
+            run.wait(until_shown(actions, node, run, READY_TIMEOUT, is_ready)).await?
         }
-        Action::Replace => replace(supervisor, node, run).await,
+        Action::Replace => replace(actions, node, run).await,
         Action::Kill => kill(node, run).await,
-        Action::Promote => promote(supervisor, node, run).await,
-        Action::Transfer => transfer(supervisor, node, run).await,
+        Action::Promote => promote(&actions.supervisor, node, run).await,
+        Action::Transfer => transfer(actions, node, run).await,
         Action::Decommission => {
             run.next(Cancel::No)?;
-            let _taking_down = supervisor.taking_down.lock().await;
+            let _taking_down = actions.supervisor.taking_down.lock().await;
             let _order = node.order.lock().await;
-            decommission::mark_removing(supervisor, node.name()).await?;
-            decommission::decommission(supervisor, node, || run.advance(Cancel::No)).await
+            decommission::mark_removing(&actions.supervisor, node.name()).await?;
+            decommission::decommission(&actions.supervisor, node, || run.advance(Cancel::No)).await
         }
     }
 }
 
-async fn start(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
+async fn start(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
     run.next(Cancel::AfterStep)?;
     {
         let _order = node.order.lock().await;
-        supervisor.manifest.desire(node.name(), Desired::Running).await?;
+        actions.supervisor.manifest.desire(node.name(), Desired::Running).await?;
         node.start().await;
     }
     run.wait(until_started(node)).await??;
     run.next(Cancel::Now)?;
-    run.wait(until_shown(supervisor, node, run, READY_TIMEOUT, is_ready)).await?
+    run.wait(until_shown(actions, node, run, READY_TIMEOUT, is_ready)).await?
 }
 
 async fn stop(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
@@ -113,13 +109,13 @@ async fn stop(supervisor: &Supervisor, node: &NodeHandle, run: &Run) -> Result<(
 /// Stops a node that is about to be started again. `may_lose_quorum`: the client was warned that the quorum is
 /// lost meanwhile. Returns the node's order lock: no other request may reach it until it is started.
 pub async fn take_down(
-    supervisor: &Supervisor,
+    actions: &Actions,
     node: &NodeHandle,
     action: Action,
     may_lose_quorum: bool,
 ) -> Result<OwnedMutexGuard<()>, ControlError> {
-    let _taking_down = supervisor.taking_down.lock().await;
-    let (decision, checked) = decide_now(supervisor, action, node.name()).await?;
+    let _taking_down = actions.supervisor.taking_down.lock().await;
+    let (decision, checked) = decide_now(actions, action, node.name()).await?;
     checked?;
     // Another voter may have failed since the first decision.
     if decision.loses_quorum() && !may_lose_quorum {
@@ -130,38 +126,34 @@ pub async fn take_down(
     }
     // It may have been elected since the first decision.
     if decision.moves_leadership() {
-        move_leadership(supervisor, node).await?;
+        move_leadership(actions, node).await?;
     }
     let order = Arc::clone(&node.order).lock_owned().await;
-    supervisor.manifest.desire(node.name(), Desired::Running).await?;
+    actions.supervisor.manifest.desire(node.name(), Desired::Running).await?;
     node.stop().await;
     Ok(order)
 }
 
 /// Deletes the data of a node. It joins again with an empty directory, and the cluster replaces the former
 /// member. If the launcher is killed in between, the next one starts the node, which continues the same way.
-async fn replace(
-    supervisor: &Supervisor,
-    node: &NodeHandle,
-    run: &Run,
-) -> Result<(), ControlError> {
+async fn replace(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
-    let order = take_down(supervisor, node, Action::Replace, false).await?;
+    let order = take_down(actions, node, Action::Replace, false).await?;
     let mut deleted = node.until_stopped().await;
     run.advance(Cancel::No);
     if deleted.is_ok() {
-        deleted = decommission::delete_directory(supervisor, node.name()).await;
+        deleted = decommission::delete_directory(&actions.supervisor, node.name()).await;
     }
     run.advance(Cancel::No);
     // It should run, whether or not its data could be deleted.
     let started = bring_up(node, order).await;
     deleted.and(started)?;
     let stays_learner =
-        supervisor.manifest.get().node(node.name()).is_some_and(|spec| spec.learner);
+        actions.supervisor.manifest.get().node(node.name()).is_some_and(|spec| spec.learner);
     let steps: [fn(&Node) -> bool; 2] = [is_ready, is_voter];
     for wanted in &steps[..if stays_learner { 1 } else { 2 }] {
         run.next(Cancel::Now)?;
-        run.wait(until_shown(supervisor, node, run, JOIN_TIMEOUT, wanted)).await??;
+        run.wait(until_shown(actions, node, run, JOIN_TIMEOUT, wanted)).await??;
     }
     Ok(())
 }
@@ -206,22 +198,17 @@ async fn promote(
     supervisor.manifest.update_node(node.name(), |spec| spec.learner = false).await
 }
 
-async fn transfer(
-    supervisor: &Supervisor,
-    node: &NodeHandle,
-    run: &Run,
-) -> Result<(), ControlError> {
+async fn transfer(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
-    let body = json!({ "to": id_of(supervisor, node)? }).to_string();
-    change(supervisor, "/v1/leader/transfer", body).await?;
-    // Until the API shows it, so that the next request does not see the old leader.
+    let body = json!({ "to": id_of(&actions.supervisor, node)? }).to_string();
+    change(&actions.supervisor, "/v1/leader/transfer", body).await?;
     let leads = |shown: &Node| shown.role.as_deref() == Some(RaftState::Leader.as_str());
-    until_shown(supervisor, node, run, TRANSFER_TIMEOUT, leads).await
+    until_shown(actions, node, run, TRANSFER_TIMEOUT, leads).await
 }
 
 /// Starts a new node and waits until it has joined.
 pub async fn add(
-    supervisor: &Supervisor,
+    actions: &Actions,
     node: &NodeHandle,
     learner: bool,
     run: &Run,
@@ -235,13 +222,13 @@ pub async fn add(
     let steps: [fn(&Node) -> bool; 3] = [is_member, is_ready, is_voter];
     for wanted in &steps[..if learner { 2 } else { 3 }] {
         run.next(Cancel::Now)?;
-        run.wait(until_shown(supervisor, node, run, JOIN_TIMEOUT, wanted)).await??;
+        run.wait(until_shown(actions, node, run, JOIN_TIMEOUT, wanted)).await??;
     }
     Ok(())
 }
 
 fn is_member(shown: &Node) -> bool {
-    shown.membership.as_deref().is_some_and(|found| found != Membership::None.as_str())
+    is_voter(shown) || shown.is(Membership::Learner)
 }
 
 /// Returns whether a node can serve. Then it has caught up with the leader.
@@ -250,12 +237,19 @@ pub fn is_ready(shown: &Node) -> bool {
 }
 
 fn is_voter(shown: &Node) -> bool {
-    shown.membership.as_deref() == Some(Membership::Voter.as_str())
+    shown.is(Membership::Voter)
+}
+
+/// Returns whether the supervisor's probes agree with `shown`. `/api/control` reports those, and must not lag behind an
+/// operation that is done.
+fn is_probed(supervisor: &Supervisor, shown: &Node) -> bool {
+    let probed = supervisor.report().remove(&shown.id);
+    probed.is_some_and(|it| it.role == shown.role && it.membership == shown.membership.as_deref())
 }
 
 /// Waits until a node is as `wanted`; notes what is missing.
 pub async fn until_shown(
-    supervisor: &Supervisor,
+    actions: &Actions,
     node: &NodeHandle,
     run: &Run,
     timeout: Duration,
@@ -264,10 +258,10 @@ pub async fn until_shown(
     let name = node.name().as_str();
     let deadline = Instant::now() + timeout;
     loop {
-        let nodes = listing::nodes(&supervisor.manifest.get(), &supervisor.nodes.views());
-        let shown = nodes.into_iter().find(|shown| shown.id == name);
+        actions.monitor.refresh().await;
+        let shown = actions.monitor.state().1.into_iter().find(|shown| shown.id == name);
         let shown = shown.ok_or_else(|| ControlError::UnknownNode(name.to_owned()))?;
-        if wanted(&shown) {
+        if wanted(&shown) && is_probed(&actions.supervisor, &shown) {
             run.note("");
             return Ok(());
         }
@@ -288,16 +282,16 @@ pub async fn until_shown(
 }
 
 /// Transfers leadership away from a node, if it is the leader.
-async fn move_leadership(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
+async fn move_leadership(actions: &Actions, node: &NodeHandle) -> Result<(), ControlError> {
     let (name, port) = (node.name(), node.location.api_port);
     let deadline = Instant::now() + TRANSFER_TIMEOUT;
     let mut reason = "there is no other leader".to_owned();
     loop {
-        let cluster = cluster_state(supervisor).await;
+        let cluster = cluster_state(actions).await;
         match cluster.leader() {
             Some(leader) if leader.name == name.as_str() => {
                 let (path, body) = ("/v1/leader/transfer", "{}".to_owned());
-                let sent = supervisor.client.change(Method::POST, port, path, body).await;
+                let sent = actions.supervisor.client.change(Method::POST, port, path, body).await;
                 reason = sent.err().map_or(reason, |error| error.to_string());
             }
             Some(_) => return Ok(()),
@@ -332,41 +326,21 @@ async fn change(supervisor: &Supervisor, path: &str, body: String) -> Result<(),
 
 /// Decides on an action by the current state of the cluster.
 pub async fn decide_now(
-    supervisor: &Supervisor,
+    actions: &Actions,
     action: Action,
     name: &NodeName,
 ) -> Result<Decision, ControlError> {
-    let decision = decide(&cluster_state(supervisor).await, action, name.as_str());
+    actions.supervisor.nodes.find(name.as_str())?;
+    let decision = decide(&cluster_state(actions).await, action, name.as_str());
     decision.ok_or_else(|| ControlError::UnknownNode(name.to_string()))
 }
 
-/// Probes all nodes, concurrently.
-pub async fn cluster_state(supervisor: &Supervisor) -> ClusterState {
-    let nodes = supervisor.nodes.all();
-    let probed =
-        nodes.iter().map(async |node| (node.name().to_string(), probe(supervisor, node).await));
-    let views: BTreeMap<String, View> = join_all(probed).await.into_iter().collect();
-    let data = &supervisor.data;
-    ClusterState::of(&supervisor.manifest.get(), &views, |name| !data.holds_replica(name))
-}
-
-async fn probe(supervisor: &Supervisor, node: &NodeHandle) -> View {
-    let Location { name, cluster, api_port, .. } = &*node.location;
-    let observed = supervisor.client.observe(*api_port, name, *cluster).await;
-    // After the probe: it may have been stopped meanwhile.
-    let mut view = node.view();
-    if matches!(
-        view.phase,
-        Phase::Starting { .. } | Phase::Running { .. } | Phase::Unhealthy { .. }
-    ) {
-        let failures = Failures::default();
-        view.phase = match observed {
-            Observation::Responding { .. } => Phase::Running { failures },
-            _ => Phase::Unhealthy { failures },
-        };
-        view.observe(observed);
-    }
-    view
+/// Returns the state of the cluster, after asking all nodes.
+pub async fn cluster_state(Actions { supervisor, monitor, .. }: &Actions) -> ClusterState {
+    monitor.refresh().await;
+    let is_blank =
+        |name: &str| name.parse().is_ok_and(|name| !supervisor.data.holds_replica(&name));
+    ClusterState::of(&monitor.state().1, supervisor.manifest.get().formed, is_blank)
 }
 
 async fn kill(node: &NodeHandle, run: &Run) -> Result<(), ControlError> {

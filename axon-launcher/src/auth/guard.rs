@@ -5,48 +5,44 @@
 //! | | listens on | serves |
 //! |---|---|---|
 //! | `Loopback` | this machine only | its programs and the dashboard |
-//! | `Token` | any address | clients that present the token, or the cookie of a session that began with it |
+//! | `Token` | any address | clients that present the token |
 //! | `Anyone` | any address, with `--insecure` | every client except pages of other sites |
 //!
 //! In all three, [`Hosts`] rejects requests that a page of another site sends through the browser of a user who has
 //! access. With a token, any value of `Host` is accepted, so that a proxy can stand in front: a page that uses DNS
-//! rebinding has neither token nor cookie.
+//! rebinding does not have the token.
 //!
 //! Once the cluster has users ([`users`](crate::auth::users)), a client needs a token of the launcher or of a user in
-//! each of them. A user with the permission `operator` may do everything here; others only what the nodes allow.
+//! each of them. The permission `monitor` allows to see the cluster, and `operator` everything here. The nodes decide about
+//! what is forwarded to them. The dashboard's files are public.
 //!
 //! * Every response carries the security headers, also that of a rejection.
-//! * A client that needs a token and has not presented one gets the sign-in page and nothing else; it cannot learn what
-//!   exists.
-//! * A stream ends when its client signs out or loses the right to it.
-//!
-//! Browsers share cookies between ports, so another server on the same host sees the
-//! session.
+//! * A valid token is always accepted, so nobody can lock others out: tokens are too long to guess.
+//! * A stream ends when its client loses the right to it.
 
-use super::session::Credentials;
-use super::sign_in;
-use super::users::{Rights, Users, VALID_FOR, is_forwarded};
+use super::users::{Rights, Users, VALID_FOR};
 use crate::args::{Args, TOKEN_VARIABLE};
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::Client;
 use crate::supervisor::secret::AccessToken;
 use axon_server::auth::audit::{Audit, Entry};
 use axon_server::cli::args::{ArgsError, access};
+use axon_server::dashboard::request::ACTOR;
 use axon_server::net::{self, Budget, Connection};
+use axon_server::wire::access::Me;
 use axon_server::wire::problem::{Code, Problem};
-use axon_server::{Hosts, bearer};
+use axon_server::{Hosts, Token, bearer, routes_at};
+use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, header};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use std::ffi::OsString;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The header that names who requests an action.
-const ACTOR: header::HeaderName = header::HeaderName::from_static("x-axon-actor");
 
 /// The memory for responses that clients have not read yet.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -97,7 +93,8 @@ impl Access {
 #[derive(Debug)]
 pub struct Guard {
     hosts: Hosts,
-    credentials: Credentials,
+    /// The tokens that allow everything.
+    tokens: Vec<Token>,
     pub users: Arc<Users>,
     audit: Audit,
     /// Responses that clients have not read yet.
@@ -107,7 +104,7 @@ pub struct Guard {
 impl Guard {
     /// Creates the rules for `access`. Its token, and the launcher's `own`, allow everything.
     pub fn new(access: &Access, own: &AccessToken, supervisor: Supervisor) -> Self {
-        let accepted = access.token().into_iter().chain([own]).map(|it| it.token.clone()).collect();
+        let tokens = access.token().into_iter().chain([own]).map(|it| it.token.clone()).collect();
         let hosts = match access {
             Access::Loopback => Hosts::Loopback(Vec::new()),
             Access::Token(_) => Hosts::Any,
@@ -115,83 +112,77 @@ impl Guard {
         };
         Self {
             hosts,
-            credentials: Credentials::new(accepted, supervisor.events.clone()),
+            tokens,
             users: Arc::new(Users::new(supervisor, access.token().is_none())),
             audit: Audit::default(),
             responses: Budget::new(RESPONSE_BYTES_MAX),
         }
     }
 
-    async fn serve(self: &Arc<Self>, mut request: Request, next: Next) -> Response {
-        let ((client, session), peer) = (self.identify(&request), sign_in::peer(&request));
-        let path = request.uri().path();
-        let is_action = !request.method().is_safe() && !is_forwarded(path);
-        let age_max = if is_action { Duration::ZERO } else { VALID_FOR };
-        let rights = self.users.rights(&client, peer, age_max).await;
-        if matches!(path, sign_in::PATH | sign_in::OUT_PATH) {
-            let is_open = client == Client::Anonymous && matches!(rights, Ok(Rights::Operator));
-            return if is_open {
-                Redirect::to("/").into_response()
-            } else {
-                sign_in::respond(&self.credentials, &self.users, request).await
-            };
-        }
-        let rights = match rights {
-            Ok(rights) => rights,
-            Err(problem) => return problem.into_response(),
-        };
-        match rights {
-            Rights::Operator => {}
-            Rights::User if !path.starts_with("/api") || is_forwarded(path) => {}
-            Rights::User => {
-                let error = "permission denied: requires the permission `operator`";
-                if let Some(address) = peer {
-                    let user = self.users.name(&client);
-                    self.audit.refused(
-                        Entry { user: user.as_deref(), address, route: "launcher" },
-                        error,
-                    );
-                }
-                return Problem::new(Code::Forbidden, error).into_response();
-            }
-            Rights::Nothing if wants_page(&request) => return sign_in::redirect(request.uri()),
-            Rights::Nothing => {
-                if client != Client::Anonymous {
-                    self.credentials.refuse(peer);
-                }
-                let error = "send `Authorization: Bearer TOKEN`; in a browser, sign in at /sign-in";
-                return Problem::new(Code::Unauthorized, error)
-                    .header(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
-                    .into_response();
-            }
-        }
-        // The node ends the streams of a user, and lets them outlast the session.
-        let is_left_to_node = matches!(client, Client::User(_)) && is_forwarded(path);
+    async fn serve(
+        self: &Arc<Self>,
+        mut request: Request,
+        next: Next,
+    ) -> Result<Response, Problem> {
+        let (client, peer) = (self.identify(&request), peer(&request));
         request.extensions_mut().insert(client.clone());
-        let response = self.run(self.users.name(&client), request, next).await;
-        if is_left_to_node || response.body().size_hint().exact().is_some() {
-            return response;
+        let path = request.uri().path();
+        let Some(needed) = needed(request.method(), path) else {
+            return Ok(next.run(request).await);
+        };
+        let is_action = !request.method().is_safe() && needed > Rights::User;
+        let age_max = if is_action { Duration::ZERO } else { VALID_FOR };
+        let rights = self.users.rights(&client, peer, age_max).await?;
+        let user = self.users.name(&client);
+        if rights < needed {
+            return Err(self.refuse(user.as_deref(), peer, rights, needed));
         }
-        // A stream ends when its client loses the right to it.
-        let guard = self.clone();
+        // The dashboard must open while no node runs.
+        if path == "/v1/me" && rights == Rights::Operator && user.is_none() {
+            let (enforced, permissions) = (self.users.exist(), Vec::new());
+            return Ok(
+                Json(Me { user: None, unrestricted: true, enforced, permissions }).into_response()
+            );
+        }
+        let response = self.run(user, request, next).await;
+        // The node ends the streams of a user, and lets them outlast the session.
+        let is_left_to_node = matches!(client, Client::User(_)) && needed == Rights::User;
+        if is_left_to_node || response.body().size_hint().exact().is_some() {
+            return Ok(response);
+        }
+        let users = self.users.clone();
         let revoked = async move {
-            loop {
+            while !users.rights(&client, peer, VALID_FOR).await.is_ok_and(|now| now < needed) {
                 tokio::time::sleep(VALID_FOR).await;
-                let signed_in = |id| guard.credentials.session(id).is_some();
-                let signed_in = session.as_deref().is_none_or(signed_in);
-                if !signed_in
-                    || guard
-                        .users
-                        .rights(&client, peer, VALID_FOR)
-                        .await
-                        .is_ok_and(|now| now != rights)
-                {
-                    break;
-                }
             }
         };
-        response
-            .map(|body| Body::from_stream(body.into_data_stream().take_until(Box::pin(revoked))))
+        Ok(response
+            .map(|body| Body::from_stream(body.into_data_stream().take_until(Box::pin(revoked)))))
+    }
+
+    /// Records the refusal of a client that has `rights` in the audit log, and returns it.
+    fn refuse(
+        &self,
+        user: Option<&str>,
+        peer: Option<IpAddr>,
+        rights: Rights,
+        needed: Rights,
+    ) -> Problem {
+        let problem = match (rights, needed) {
+            (Rights::Nothing, _) => Problem::new(
+                Code::Unauthorized,
+                "a valid token is required: send `Authorization: Bearer TOKEN`",
+            )
+            .header(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")),
+            (_, Rights::Monitor) => {
+                Problem::new(Code::Forbidden, "requires the permission `monitor`")
+            }
+            _ => Problem::new(Code::Forbidden, "requires the permission `operator`"),
+        };
+        if let Some(address) = peer {
+            self.audit.refused(Entry { user, address, route: "launcher" }, problem.message());
+        }
+        problem
     }
 
     /// Serves a request of `user` within that user's share of the connections and the memory.
@@ -212,41 +203,51 @@ impl Guard {
         next.run(request).await.map(|body| Body::new(net::map_data(body, charge)))
     }
 
-    /// Identifies the sender by its token, or else by its session, whose id it returns as well.
-    /// `Authorization` of another scheme is meant for a proxy in front.
-    fn identify(&self, request: &Request) -> (Client, Option<String>) {
-        if let Some(presented) = bearer(request.headers()) {
-            let client = if self.credentials.is_own(presented) {
-                Client::Owner
-            } else {
+    /// Identifies the sender by its token. `Authorization` of another scheme is meant for a proxy in front.
+    fn identify(&self, request: &Request) -> Client {
+        match bearer(request.headers()) {
+            None => Client::Anonymous,
+            Some(presented) if self.tokens.iter().any(|token| token.is(presented)) => Client::Owner,
+            Some(presented) => {
                 Client::User(AccessToken::header(&String::from_utf8_lossy(presented)))
-            };
-            return (client, None);
+            }
         }
-        let session = sign_in::session(request);
-        let client = session.and_then(|id| self.credentials.session(id));
-        client.map_or((Client::Anonymous, None), |client| (client, session.map(str::to_owned)))
     }
 }
 
-/// Returns whether a browser requests a page, as opposed to a script that requests data.
-fn wants_page(request: &Request) -> bool {
-    let accepts = request.headers().get_all(header::ACCEPT).iter();
-    let mut accepts = accepts.filter_map(|value| value.to_str().ok());
-    matches!(*request.method(), Method::GET | Method::HEAD)
-        && accepts.any(|accept| accept.contains("text/html"))
+/// Returns whether `path` belongs to an API, and not to the dashboard's pages.
+pub fn is_api(path: &str) -> bool {
+    matches!(path.split('/').nth(1), Some("api" | "v1" | "openapi.json"))
+}
+
+/// Returns what a request needs; `None` if anybody may send it.
+fn needed(method: &Method, path: &str) -> Option<Rights> {
+    if !is_api(path) || path == "/v1/login" {
+        return None;
+    }
+    if !path.starts_with("/api") {
+        return Some(Rights::User);
+    }
+    let is_shown = path == "/api/control/nodes"
+        || path.starts_with("/api/v1/operations")
+        || routes_at(path).iter().any(|route| route.access == axon_server::Access::Monitor);
+    Some(if is_shown && method.is_safe() { Rights::Monitor } else { Rights::Operator })
+}
+
+/// Returns the address that a request comes from.
+pub fn peer(request: &Request) -> Option<IpAddr> {
+    request.extensions().get().map(Connection::address)
 }
 
 /// Serves or rejects a request, and adds the security headers to the response.
 pub async fn guard(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
     let mut response = match guard.hosts.check(&request) {
-        Ok(()) => guard.serve(request, next).await,
+        Ok(()) => guard.serve(request, next).await.into_response(),
         Err(problem) => problem.into_response(),
     };
     let headers = response.headers_mut();
     for (name, value) in [
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // Not `no-referrer`: with that, browsers send `Origin: null` with our own form.
         (header::REFERRER_POLICY, "same-origin"),
         (header::X_FRAME_OPTIONS, "DENY"),
         (header::HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),

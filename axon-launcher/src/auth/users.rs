@@ -7,13 +7,11 @@
 //!   ready node last responded. The launcher's own tokens always work.
 
 use crate::supervisor::Supervisor;
-use crate::supervisor::client::{Client, ForwardError};
-use crate::supervisor::secret::AccessToken;
-use axon_server::Access;
-use axon_server::wire::access::{Allowed, Me, NewToken};
+use crate::supervisor::client::Client;
+use axon_server::wire::access::{Allowed, Me};
 use axon_server::wire::problem::{Code, Problem};
 use axum::body::Body;
-use axum::http::{HeaderValue, Method, Request, StatusCode, header};
+use axum::http::{Request, StatusCode};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use parking_lot::{Mutex, MutexGuard};
@@ -33,25 +31,17 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The timeout of a permission lookup.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns whether the launcher forwards requests for `path` to a node, which then decides about them.
-///
-/// It has routes of its own to sign in, to change the members, and for the events of all nodes.
-pub fn is_forwarded(path: &str) -> bool {
-    let Some(path) = path.strip_prefix("/api") else { return false };
-    let is_api = path.starts_with("/v1/") && path != "/v1/events" || path == "/openapi.json";
-    let mut routes = axon_server::routes_at(path).iter();
-    is_api && routes.any(|route| !matches!(route.access, Access::Public | Access::Operator))
-}
-
-/// What a client may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What a client may do, least first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rights {
-    /// See and change the nodes.
-    Operator,
-    /// Only what the nodes allow.
-    User,
     /// Nothing: the token is missing or wrong.
     Nothing,
+    /// Only what the nodes allow.
+    User,
+    /// See the nodes.
+    Monitor,
+    /// See and change the nodes.
+    Operator,
 }
 
 /// The cached permissions of a client.
@@ -103,9 +93,13 @@ impl Users {
         }
         let (rights, user) = match self.ask(client, peer).await {
             Some(Ok(me)) => {
-                let operates = me.permissions.iter().any(|one| one.allow == Allowed::Operator);
-                let rights =
-                    if me.unrestricted || operates { Rights::Operator } else { Rights::User };
+                let granted = me.permissions.iter().map(|permission| match permission.allow {
+                    Allowed::Operator => Rights::Operator,
+                    Allowed::Monitor => Rights::Monitor,
+                    _ => Rights::User,
+                });
+                let least = if me.unrestricted { Rights::Operator } else { Rights::User };
+                let rights = granted.fold(least, Rights::max);
                 (rights, me.user.map(Cow::into_owned))
             }
             Some(Err(_)) => (Rights::Nothing, None),
@@ -134,8 +128,8 @@ impl Users {
         // A node that is behind may not know of the first user yet.
         let nodes = self.supervisor.nodes.all();
         let is_current = nodes.iter().any(|node| node.view().observed.ready());
-        let asked = self.send(client, peer, Method::GET, "/v1/me", Bytes::new());
-        let (status, body) = tokio::time::timeout(RESPONSE_TIMEOUT, asked).await.ok()?.ok()?;
+        let (status, body) =
+            tokio::time::timeout(RESPONSE_TIMEOUT, self.me(client, peer)).await.ok()??;
         if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
             return Some(Err(status));
         }
@@ -157,7 +151,7 @@ impl Users {
 
     /// Decides while no node is available.
     fn without_nodes(&self) -> Result<Rights, Problem> {
-        if self.open && !self.marker.exists() {
+        if self.open && !self.exist() {
             return Ok(Rights::Operator);
         }
         let text = "no node is available to authenticate users; the token in launcher.token in the data directory \
@@ -166,7 +160,7 @@ impl Users {
     }
 
     fn remember(&self, has_users: bool) {
-        if has_users == self.marker.exists() {
+        if has_users == self.exist() {
             return;
         }
         let written = if has_users {
@@ -179,66 +173,20 @@ impl Users {
         }
     }
 
-    /// Signs in with a password. Returns the client, or `None` if it is wrong. Fails if no node is available.
-    pub async fn sign_in(
-        &self,
-        user: &str,
-        password: &str,
-        peer: Option<IpAddr>,
-    ) -> Result<Option<Client>, Problem> {
-        let login = serde_json::json!({ "user": user, "password": password }).to_string();
-        let sent = self.send(&Client::Anonymous, peer, Method::POST, "/v1/login", login.into());
-        let unavailable = |reason: String| Problem::new(Code::NotReady, reason).retryable();
-        let (status, body) = sent.await.map_err(unavailable)?;
-        match status {
-            StatusCode::OK => {
-                let token: NewToken = serde_json::from_slice(&body)
-                    .map_err(|error| Problem::new(Code::Internal, format!("/v1/login: {error}")))?;
-                Ok(Some(Client::User(AccessToken::header(&token.token))))
-            }
-            StatusCode::UNAUTHORIZED | StatusCode::BAD_REQUEST => Ok(None),
-            StatusCode::TOO_MANY_REQUESTS => {
-                Err(Problem::overloaded("too many sign-in attempts; retry shortly"))
-            }
-            status => Err(unavailable(format!("the node returned {status}; retry shortly"))),
-        }
+    /// Returns whether the cluster had users when a node last responded.
+    pub fn exist(&self) -> bool {
+        self.marker.exists()
     }
 
-    /// Revokes the token of a client that has signed in.
-    pub async fn sign_out(&self, client: &Client) {
-        self.cache().remove(client);
-        if let Client::User(_) = client {
-            // Without a node, the token is valid until it expires.
-            let _ = self.send(client, None, Method::POST, "/v1/logout", Bytes::new()).await;
-        }
-    }
-
-    async fn send(
-        &self,
-        client: &Client,
-        peer: Option<IpAddr>,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), String> {
-        let nodes = self.supervisor.nodes.all().into_iter();
-        let online = nodes.filter(|node| node.view().online());
-        let node =
-            online.max_by_key(|node| node.view().observed.ready()).ok_or("no node responds")?;
-        let mut request = Request::new(Body::from(body));
-        *request.method_mut() = method;
-        *request.uri_mut() = path.parse().map_err(|_| "invalid path")?;
-        let json = HeaderValue::from_static("application/json");
-        request.headers_mut().insert(header::CONTENT_TYPE, json);
+    /// Requests `/v1/me` for `client`.
+    async fn me(&self, client: &Client, peer: Option<IpAddr>) -> Option<(StatusCode, Bytes)> {
+        let Supervisor { nodes, client: http, .. } = &self.supervisor;
+        let request = Request::get("/v1/me").body(Body::empty()).ok()?;
         let response =
-            self.supervisor.client.forward(node.location.api_port, client, peer, request);
-        let response = response.await.map_err(|error| match error {
-            ForwardError::Unreachable(reason) | ForwardError::Broken(reason) => reason,
-            ForwardError::TimedOut => "the request to the node timed out".to_owned(),
-        })?;
+            http.forward(nodes.best()?.location.api_port, client, peer, request).await.ok()?;
         let status = response.status();
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        Ok((status, body.map_err(|error| error.to_string())?.to_bytes()))
+        Some((status, body.ok()?.to_bytes()))
     }
 
     fn cache(&self) -> MutexGuard<'_, HashMap<Client, Cached>> {

@@ -11,12 +11,11 @@
 pub mod follow;
 pub mod line;
 
-use super::files::if_exists;
+use axon_dashboard::files::{if_exists, old, shift};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// A log file that has grown beyond this is rotated.
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
@@ -42,22 +41,6 @@ fn rotate(path: &Path, bytes_max: u64) -> io::Result<bool> {
     // The writers append, so they continue at the new end.
     OpenOptions::new().write(true).open(path)?.set_len(0)?;
     Ok(true)
-}
-
-/// Renames the files of a log with these numbers to the next number.
-pub fn shift(path: &Path, numbers: Range<u32>) -> io::Result<()> {
-    for number in numbers.rev() {
-        if_exists(fs::rename(old(path, number), old(path, number + 1)))?;
-    }
-    Ok(())
-}
-
-/// Returns the path of an older file of the log at `path`; 0 is the log itself.
-pub fn old(path: &Path, number: u32) -> PathBuf {
-    match number {
-        0 => path.to_path_buf(),
-        number => path.with_added_extension(number.to_string()),
-    }
 }
 
 /// Returns the last `lines` lines of a log, without colour codes; none when it cannot be read.

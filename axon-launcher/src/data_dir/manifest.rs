@@ -9,9 +9,9 @@
 //! * Names and ports are unique. A manifest that contradicts itself is rejected, not repaired.
 //! * A manifest of a newer format is rejected: saving it would drop unknown fields.
 
-use super::files::{if_exists, replace_file};
 use crate::error::{FileError, at};
 use axon_core::{ClusterId, NodeId};
+use axon_dashboard::files::{if_exists, replace_file};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -12,10 +12,7 @@
 //!           nodes/NAME/launcher.json  the marker: the directory belongs to NAME, of this cluster
 //!           nodes/NAME/data/          the replica's own; never opened by the launcher
 //!           logs/NAME.log             the output of the node
-//!           events/                   the event log
-//!           incidents.json            the incidents
-//!           alerts.json               the thresholds and the webhook
-//!           metrics.json              the metrics of the last 24 hours
+//!           dashboard/                events, incidents, alert settings and the metrics of 24 hours
 //!           trash/NAME/               about to be deleted
 //! ```
 //!
@@ -26,14 +23,13 @@
 //!   that name and cluster. It is first renamed into `trash/`, so that a crash leaves no partly deleted directory under
 //!   a live name.
 
-pub mod files;
 pub mod logs;
 pub mod manifest;
 pub mod manifest_store;
 
 use crate::error::{FileError, at};
 use axon_core::{Cluster, ClusterId};
-use files::{if_exists, private_directory, replace_file, sync_directory};
+use axon_dashboard::files::{if_exists, private_directory, replace_file, sync_directory};
 use manifest::{Manifest, NodeName};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
@@ -133,17 +129,9 @@ impl DataDir {
         self.root.join("users")
     }
 
-    pub fn incidents(&self) -> PathBuf {
-        self.root.join("incidents.json")
-    }
-
-    pub fn alerts(&self) -> PathBuf {
-        self.root.join("alerts.json")
-    }
-
-    /// The metrics of the last 24 hours.
-    pub fn metrics(&self) -> PathBuf {
-        self.root.join("metrics.json")
+    /// The history that the dashboard shows.
+    pub fn dashboard(&self) -> PathBuf {
+        self.root.join("dashboard")
     }
 
     pub fn log(&self, name: &NodeName) -> PathBuf {

@@ -1,8 +1,7 @@
-//! The HTTP server: connections ([`serve`]), the routes ([`api`]) and the files of the dashboard ([`ui`]).
+//! The HTTP server: connections ([`serve`]) and routes ([`api`]).
 
 pub mod api;
 pub mod serve;
-pub mod ui;
 
 #[cfg(test)]
 mod tests;

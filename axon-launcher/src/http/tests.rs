@@ -6,21 +6,14 @@ use crate::auth::guard::{Access, guard};
 use crate::auth::users::VALID_FOR;
 use crate::data_dir::DataDir;
 use crate::launcher::Launcher;
-use crate::supervisor::client::NodeClient;
 use crate::supervisor::secret::AccessToken;
 use axon_server::Token;
 use axum::extract::Request;
-use axum::http::Method;
 use axum::response::Response;
-use axum::routing::{MethodRouter, any};
 use axum::{Router, body::Body};
-use bytes::Bytes;
 use clap::Parser;
-use futures_util::{FutureExt, stream};
 use http_body_util::BodyExt;
-use std::convert::Infallible;
 use std::ffi::OsString;
-use std::time::Duration;
 use tower::ServiceExt;
 
 const TOKEN: &str = "correct-horse-battery";
@@ -34,15 +27,11 @@ struct Guarded {
 
 impl Guarded {
     fn new(access: &Access) -> Self {
-        Self::answering(access, any(|| async { "passed" }))
-    }
-
-    fn answering(access: &Access, route: MethodRouter) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(&directory.path().join("data")).unwrap();
         let launcher = Launcher::open(data, "/bin/false".into(), 26_300, 1, access).unwrap();
         let app = Router::new()
-            .fallback(route)
+            .fallback(async || "passed")
             .layer(axum::middleware::from_fn_with_state(launcher.guard.clone(), guard));
         Self { app, launcher, _directory: directory }
     }
@@ -52,35 +41,16 @@ impl Guarded {
     }
 
     async fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Response {
-        self.send(method, path, headers, "").await
-    }
-
-    async fn send(
-        &self,
-        method: &str,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: &str,
-    ) -> Response {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(Body::from(body.to_owned()));
+        let request = request.body(Body::empty());
         self.app.clone().oneshot(request.unwrap()).await.unwrap()
     }
 
     async fn status(&self, method: &str, headers: &[(&str, &str)]) -> u16 {
-        self.ask(method, "/", headers).await.status().as_u16()
-    }
-
-    /// Signs in, and returns the cookie as a browser sends it back.
-    async fn sign_in(&self) -> String {
-        let form = format!("next=%2Fnodes&token={TOKEN}");
-        let own = [HOST, ("origin", "http://axon.example:8080")];
-        let response = self.send("POST", "/sign-in", &own, &form).await;
-        assert_eq!((response.status().as_u16(), header(&response, "location")), (303, "/nodes"));
-        header(&response, "set-cookie").split(';').next().unwrap().to_owned()
+        self.ask(method, "/api/control/nodes", headers).await.status().as_u16()
     }
 }
 
@@ -172,12 +142,13 @@ async fn without_a_token_off_loopback_only_addresses_are_accepted_as_host() {
 }
 
 #[tokio::test]
-async fn a_token_protects_everything_but_the_sign_in_page() {
+async fn a_token_protects_everything_but_the_pages_and_signing_in() {
     let guarded = Guarded::with_token();
     let bearer = format!("bearer {TOKEN}");
     for (method, path) in [
-        ("GET", "/"),
-        ("GET", "/theme.js"),
+        ("GET", "/v1/kv"),
+        ("GET", "/v1/me"),
+        ("GET", "/openapi.json"),
         ("POST", "/api/control/stop/node1"),
         ("GET", "/api/v1/stream"),
     ] {
@@ -193,120 +164,11 @@ async fn a_token_protects_everything_but_the_sign_in_page() {
     }
     let guarded = Guarded::with_token();
     assert_eq!(guarded.status("POST", &[HOST, ("authorization", &bearer)]).await, 200);
-    assert_eq!(guarded.ask("GET", "/sign-in", &[HOST]).await.status(), 200);
-}
-
-#[tokio::test]
-async fn a_stream_ends_with_its_session() {
-    let endless = || async { Body::from_stream(stream::pending::<Result<Bytes, Infallible>>()) };
-    let guarded = Guarded::answering(&token(), any(endless));
-    let cookie = guarded.sign_in().await;
-    let with_cookie = [HOST, ("cookie", &cookie)];
-    let response = guarded.ask("GET", "/api/v1/stream", &with_cookie).await;
-    assert_eq!(response.status(), 200);
-    let mut body = response.into_body();
-    assert!(body.frame().now_or_never().is_none(), "it is open");
-    let own = [HOST, ("cookie", &cookie), ("origin", "http://axon.example:8080")];
-    assert_eq!(guarded.ask("POST", "/sign-out", &own).await.status(), 303);
-    let ended = tokio::time::timeout(Duration::from_secs(10), body.frame()).await;
-    assert!(ended.unwrap().is_none(), "it ends when the user signs out");
-}
-
-#[tokio::test]
-async fn a_browser_is_redirected_to_the_sign_in_page_and_back() {
-    let guarded = Guarded::with_token();
-    let browser = [HOST, ("accept", "text/html,application/xhtml+xml")];
-    let response = guarded.ask("GET", "/nodes/node1?tab=log", &browser).await;
-    assert_eq!(response.status(), 303);
-    let place = header(&response, "location").to_owned();
-    assert_eq!(place, "/sign-in?next=%2Fnodes%2Fnode1%3Ftab%3Dlog");
-    assert_eq!(guarded.ask("POST", "/nodes", &browser).await.status(), 401);
-    let response = guarded.ask("GET", &place, &browser).await;
-    let policy = header(&response, "content-security-policy").to_owned();
-    assert!(policy.starts_with("default-src 'none'; style-src 'nonce-"), "{policy}");
-    assert!(!policy.contains("unsafe"));
-    assert_eq!(header(&response, "referrer-policy"), "same-origin");
-    let page = text(response).await;
-    assert!(page.contains(r#"name="next" value="/nodes/node1?tab=log""#), "{page}");
-    assert!(!page.contains("<script"));
-    let response = guarded.ask("GET", "/sign-in?next=%2F%2Fevil.example", &browser).await;
-    assert!(text(response).await.contains(r#"name="next" value="/""#));
-}
-
-#[tokio::test]
-async fn a_session_lasts_until_it_is_signed_out() {
-    let guarded = Guarded::with_token();
-    let cookie = guarded.sign_in().await;
-    assert!(!cookie.contains(TOKEN));
-    let signed_in = [HOST, ("cookie", &cookie)];
-    assert_eq!(guarded.status("GET", &signed_in).await, 200);
-    assert_eq!(guarded.status("POST", &signed_in).await, 200);
-    // A proxy's own password beside our cookie does not matter.
-    let proxied = [HOST, ("cookie", &cookie), ("authorization", "Basic YTpi")];
-    assert_eq!(guarded.status("GET", &proxied).await, 200);
-    let response = guarded.ask("POST", "/sign-out", &signed_in).await;
-    assert_eq!((response.status().as_u16(), header(&response, "location")), (303, "/sign-in"));
-    assert!(header(&response, "set-cookie").contains("Max-Age=0"));
-    assert_eq!(guarded.status("GET", &signed_in).await, 401);
-    assert_eq!(guarded.status("GET", &[HOST, ("cookie", "axon_session=")]).await, 401);
-}
-
-#[tokio::test]
-async fn the_cookie_is_secure_if_the_browser_connects_over_https() {
-    let guarded = Guarded::with_token();
-    let form = format!("token={TOKEN}&next=https%3A%2F%2Fevil.example");
-    for (headers, secure) in [
-        (vec![HOST], false),
-        (vec![HOST, ("x-forwarded-proto", "https"), ("origin", "https://axon.example:8080")], true),
-    ] {
-        let response = guarded.send("POST", "/sign-in", &headers, &form).await;
-        assert_eq!(header(&response, "location"), "/");
-        let cookie = header(&response, "set-cookie");
-        for part in ["; HttpOnly", "; SameSite=Strict", "; Path=/", "; Max-Age=43200"] {
-            assert!(cookie.contains(part), "{cookie}");
-        }
-        assert_eq!(cookie.contains("; Secure"), secure, "{cookie}");
+    for (method, path) in [("GET", "/"), ("GET", "/theme.js"), ("POST", "/v1/login")] {
+        assert_eq!(guarded.ask(method, path, &[HOST]).await.status(), 200, "{path}");
     }
-}
-
-#[tokio::test]
-async fn a_page_of_another_site_is_rejected_with_a_valid_cookie_too() {
-    let guarded = Guarded::with_token();
-    let cookie = guarded.sign_in().await;
-    for origin in
-        ["http://evil.example", "null", "http://axon.example:3000", "https://axon.example"]
-    {
-        let foreign = [HOST, ("cookie", cookie.as_str()), ("origin", origin)];
-        assert_eq!(guarded.status("POST", &foreign).await, 403, "{origin}");
-        let response = guarded.send("POST", "/sign-in", &foreign, &format!("token={TOKEN}")).await;
-        assert_eq!(response.status(), 403, "{origin}");
-    }
-    for site in ["cross-site", "same-site"] {
-        let foreign = [HOST, ("cookie", cookie.as_str()), ("sec-fetch-site", site)];
-        assert_eq!(guarded.status("POST", &foreign).await, 403, "{site}");
-    }
-}
-
-#[tokio::test]
-async fn wrong_tokens_lock_nobody_out_and_are_reported_once() {
-    let guarded = Guarded::with_token();
-    // Over a connection, so that the client has an address.
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    tokio::spawn(super::serve::serve(listener, guarded.app.clone(), guarded.launcher.tls.clone()));
-    let (client, form) = (NodeClient::new(AccessToken::random()), "token=wrong-horse-battery");
-    for _ in 0..100 {
-        let sent = client.send(Method::POST, port, "/sign-in", form, Duration::from_secs(30));
-        assert_eq!(sent.await.unwrap().status, 401);
-    }
-    let bearer = format!("Bearer {TOKEN}");
-    assert_eq!(guarded.status("GET", &[HOST, ("authorization", &bearer)]).await, 200);
-    guarded.sign_in().await;
-    let events = guarded.launcher.actions.supervisor.events.latest(0, 9);
-    let event = &events[0];
-    assert_eq!((events.len(), event.kind.as_str()), (1, "sign_in_refused"), "once a minute");
-    assert!(event.text.contains("127.0.0.1"), "{event:?}");
-    assert!(event.text.contains("wrong token") && !event.text.contains("horse"), "{event:?}");
+    let foreign = [HOST, ("authorization", &bearer), ("origin", "http://axon.example:3000")];
+    assert_eq!(guarded.status("POST", &foreign).await, 403);
 }
 
 #[tokio::test]
@@ -319,29 +181,8 @@ async fn a_cluster_with_users_stays_protected_while_no_node_runs() {
     assert_eq!(guarded.status("GET", &[host]).await, 503);
     let token = guarded.launcher.actions.supervisor.data.launcher_token();
     let bearer = format!("Bearer {}", std::fs::read_to_string(token).unwrap());
-    assert_eq!(guarded.status("GET", &[host, ("authorization", &bearer)]).await, 200);
-}
-
-#[tokio::test]
-async fn a_bad_or_too_long_form_opens_no_session() {
-    let guarded = Guarded::with_token();
-    let long = format!("token={}", "x".repeat(9 << 10));
-    for (form, status) in [("", 401), ("token=", 401), ("\u{0}", 401), (&long, 413)] {
-        let response = guarded.send("POST", "/sign-in", &[HOST], form).await;
-        assert_eq!(response.status(), status);
-        assert!(!response.headers().contains_key("set-cookie"));
-    }
-    assert_eq!(guarded.ask("DELETE", "/sign-in", &[HOST]).await.status(), 405);
-    assert_eq!(guarded.ask("GET", "/sign-out", &[HOST]).await.status(), 405);
-}
-
-#[tokio::test]
-async fn without_a_token_the_sign_in_page_redirects_to_the_dashboard() {
-    for path in ["/sign-in", "/sign-out"] {
-        let response =
-            Guarded::new(&Access::Loopback).ask("GET", path, &[("host", "localhost")]).await;
-        assert_eq!((response.status().as_u16(), header(&response, "location")), (303, "/"));
-    }
+    let me = guarded.ask("GET", "/v1/me", &[host, ("authorization", &bearer)]).await;
+    assert!(text(me).await.contains(r#""unrestricted":true,"enforced":true"#));
 }
 
 fn choose(line: &[&str], variable: Option<&str>) -> Result<Access, String> {
@@ -372,7 +213,7 @@ fn a_token_comes_from_a_file_or_the_environment_and_never_from_both() {
     let path = directory.path().join("token");
     let file = path.to_str().unwrap();
     assert!(choose(&["--token-file", file], None).unwrap_err().contains(file));
-    crate::data_dir::files::replace_file(&path, TOKEN.as_bytes()).unwrap();
+    axon_dashboard::files::replace_file(&path, TOKEN.as_bytes()).unwrap();
     let access = choose(&["--token-file", file], None).unwrap();
     assert!(access.token().unwrap().token.is(TOKEN.as_bytes()));
     assert!(choose(&["--token-file", file], Some(TOKEN)).is_err());

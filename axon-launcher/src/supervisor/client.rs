@@ -29,7 +29,7 @@ use serde::de::DeserializeOwned;
 use std::iter;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -115,7 +115,6 @@ pub enum Observation {
         status: Box<Status>,
         /// Whether it is ready to serve requests.
         ready: bool,
-        rtt: Duration,
     },
     /// The node responds, but is not a member yet.
     Joining,
@@ -133,14 +132,6 @@ impl Observation {
     pub fn status(&self) -> Option<&Status> {
         match self {
             Self::Responding { status, .. } => Some(status),
-            _ => None,
-        }
-    }
-
-    /// Returns how long the node took to respond, if it responds with its own identity.
-    pub fn rtt(&self) -> Option<Duration> {
-        match self {
-            Self::Responding { rtt, .. } => Some(*rtt),
             _ => None,
         }
     }
@@ -282,9 +273,7 @@ impl NodeClient {
         cluster: ClusterId,
     ) -> Observation {
         let get = |path| self.send(Method::GET, port, path, Bytes::new(), PROBE_TIMEOUT);
-        let begun = Instant::now();
-        let status = async { (get("/v1/status").await, begun.elapsed()) };
-        let ((status, rtt), ready) = futures_util::future::join(status, get("/readyz")).await;
+        let (status, ready) = futures_util::future::join(get("/v1/status"), get("/readyz")).await;
         let Ok(response) = status else { return Observation::Unresponsive };
         if response.status == StatusCode::UNAUTHORIZED {
             return Observation::Unauthorized;
@@ -307,7 +296,7 @@ impl NodeClient {
             return Observation::Foreign(format!("a node of cluster {}", status.cluster_id));
         }
         let ready = ready.is_ok_and(|response| response.status.is_success());
-        Observation::Responding { status: Box::new(status), ready, rtt }
+        Observation::Responding { status: Box::new(status), ready }
     }
 
     /// Requests a change of the cluster from the node at `port`. A 404 for a `DELETE` counts as success.

@@ -5,17 +5,15 @@
 //! cluster's own work.
 //!
 //! A [`node`] task runs the state machine of [`lifecycle`] on a [`process`], probes it with the [`client`] and
-//! publishes a [`view`]; [`listing`] and [`report`] turn the views into JSON. [`first_start`] creates the cluster, and
+//! publishes a [`view`]; [`report`] turns the views into JSON. [`first_start`] creates the cluster, and
 //! [`secret`] the files that its nodes share.
 
 pub mod client;
 pub mod first_start;
 pub mod lifecycle;
-pub mod listing;
 pub mod node;
 pub mod process;
 pub mod report;
-pub mod resources;
 pub mod secret;
 pub mod view;
 
@@ -24,8 +22,8 @@ use crate::data_dir::logs::follow::Log;
 use crate::data_dir::manifest::{Decommission, Desired, Manifest, NodeName, NodeSpec};
 use crate::data_dir::manifest_store::ManifestStore;
 use crate::error::ControlError;
-use crate::journal::events::EventLog;
 use axon_core::status::Membership;
+use axon_dashboard::events::EventLog;
 use client::NodeClient;
 use futures_util::future::join_all;
 use node::{Location, MakeLaunch, NodeHandle};
@@ -94,7 +92,7 @@ impl Supervisor {
     pub fn new(
         data: DataDir,
         manifest: Manifest,
-        events: EventLog,
+        events: Arc<EventLog>,
         server: PathBuf,
         client: NodeClient,
         has_token: bool,
@@ -103,7 +101,7 @@ impl Supervisor {
             manifest: ManifestStore::new(data.manifest(), manifest),
             data: Arc::new(data),
             nodes: Nodes::default(),
-            events: Arc::new(events),
+            events,
             client,
             taking_down: Arc::default(),
             server,
@@ -272,6 +270,12 @@ impl Nodes {
     /// Returns the state of each node by its name.
     pub fn views(&self) -> BTreeMap<String, View> {
         self.all().iter().map(|node| (node.name().to_string(), node.view())).collect()
+    }
+
+    /// Returns the node that responds and is the best to represent the cluster.
+    pub fn best(&self) -> Option<NodeHandle> {
+        let online = self.all().into_iter().filter(|node| node.view().online());
+        online.max_by_key(|node| report::rank(&node.view()))
     }
 
     pub fn find(&self, name: &str) -> Result<NodeHandle, ControlError> {

@@ -13,7 +13,6 @@
 //!
 //! Adoption needs Linux. Elsewhere an orphaned process shows as a port in use.
 
-use super::resources;
 use crate::data_dir::logs;
 use axon_server::exit_code;
 use rustix::process::Signal;
@@ -150,7 +149,7 @@ impl Process {
             if !holds_argument(pid, flag, value) {
                 continue;
             }
-            let started = resources::started(pid).unwrap_or_else(SystemTime::now);
+            let started = started(pid).unwrap_or_else(SystemTime::now);
             return Some(Self { pid, started, kind: Kind::Adopted(fd) });
         }
         None
@@ -269,6 +268,15 @@ pub async fn run_to_end(launch: &Launch, deadline: Duration) -> io::Result<(Exit
     }
     let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     Ok((ExitReason::from_status(output.status), stderr))
+}
+
+/// Returns when a process was started, by the current wall clock; `None` when it has exited, or without `/proc`.
+fn started(pid: u32) -> Option<SystemTime> {
+    use procfs_core::{FromRead, Uptime, process::Stat};
+    let ticks = Stat::from_file(format!("/proc/{pid}/stat")).ok()?.starttime;
+    let since_boot = ticks as f64 / rustix::param::clock_ticks_per_second().max(1) as f64;
+    let uptime = Uptime::from_file("/proc/uptime").ok()?.uptime_duration();
+    SystemTime::now().checked_sub(uptime.saturating_sub(Duration::from_secs_f64(since_boot)))
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@
 
 use super::view::View;
 use crate::data_dir::manifest::{Decommission, Desired, Manifest, NodeSpec};
-use crate::wire::Exit;
 use axon_core::NodeId;
 use axon_core::status::{Membership, RaftState};
-use axon_server::wire::{Peer, Status};
+use axon_dashboard::wire::Exit;
+use axon_server::wire::Status;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -47,8 +47,6 @@ pub struct NodeReport {
 pub struct Reports<'a> {
     /// The leader's, if a quorum acknowledges it.
     pub leader: Option<&'a Status>,
-    /// That of the node that claims to be the leader, with or without a quorum.
-    pub claimant: Option<&'a Status>,
     /// The most up-to-date node's, if any node responds.
     pub informed: Option<&'a Status>,
 }
@@ -60,12 +58,7 @@ impl<'a> Reports<'a> {
         let claimant = statuses().filter(|status| is_leader(status)).max_by_key(|s| s.term);
         let leader = claimant.filter(|status| !status.quorum.lost);
         let informed = claimant.or_else(|| statuses().max_by_key(|s| (s.term, s.applied_index)));
-        Self { leader, claimant, informed }
-    }
-
-    /// Returns whether the claimed leader reaches another member.
-    pub fn reaches(self, id: NodeId) -> bool {
-        self.claimant.and_then(|leader| peer(leader, id)).is_some_and(|peer| peer.alive)
+        Self { leader, informed }
     }
 
     /// Returns a node's membership, if any node responds.
@@ -80,13 +73,15 @@ impl<'a> Reports<'a> {
 }
 
 /// Returns whether a node claims to be the leader.
-pub fn is_leader(status: &Status) -> bool {
+fn is_leader(status: &Status) -> bool {
     status.raft_state == RaftState::Leader.as_str()
 }
 
-/// Returns what a node reports of another member.
-pub fn peer(status: &Status, id: NodeId) -> Option<&Peer> {
-    status.peers.iter().find(|peer| peer.id == id)
+/// Ranks nodes: the leader, then nodes that are ready, then members.
+pub fn rank(view: &View) -> (Option<u64>, bool, bool) {
+    let status = view.status();
+    let term = status.filter(|status| is_leader(status)).map(|status| status.term);
+    (term, view.observed.ready(), status.is_some())
 }
 
 /// Returns a node's id: the one that it last reported, or else the saved one.
@@ -135,7 +130,6 @@ pub(crate) mod tests {
     use crate::supervisor::client::Observation;
     use crate::supervisor::lifecycle::{Failures, Phase};
     use axon_core::LogIndex;
-    use std::time::Duration;
 
     /// The status of a node in a cluster of the voters 1 and 2 and the learner 3.
     pub(crate) fn status(name: &str, id: u64, raft_state: &str, term: u64) -> Status {
@@ -159,11 +153,7 @@ pub(crate) mod tests {
         View {
             phase: Phase::Running { failures: Failures::default() },
             pid: Some(1),
-            observed: Observation::Responding {
-                status: Box::new(status),
-                ready: true,
-                rtt: Duration::ZERO,
-            },
+            observed: Observation::Responding { status: Box::new(status), ready: true },
             node_id: Some(NodeId(id)),
             ..View::default()
         }
@@ -208,5 +198,20 @@ pub(crate) mod tests {
         let down = || View { phase: Phase::Stopped, ..view("x", 1, "leader", 9) };
         let got = reports([down(), down(), down()]);
         assert!(got.values().all(|n| n.membership.is_none() && !n.is_leader));
+    }
+
+    #[test]
+    fn the_leader_ranks_before_a_ready_node_and_that_before_any_other() {
+        let leader = view("a", 1, "leader", 4);
+        let deposed = view("b", 2, "leader", 3);
+        let ready = view("c", 3, "follower", 4);
+        let mut blind = view("d", 4, "follower", 4);
+        if let Observation::Responding { ready, .. } = &mut blind.observed {
+            *ready = false;
+        }
+        let mut joining = view("e", 5, "follower", 0);
+        joining.observed = Observation::Joining;
+        let ranks = [joining, blind, ready, deposed, leader].map(|view| rank(&view));
+        assert!(ranks.is_sorted_by(|one, other| one < other), "{ranks:?}");
     }
 }

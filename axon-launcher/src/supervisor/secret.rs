@@ -14,9 +14,9 @@
 
 use super::process::Process;
 use crate::data_dir::DataDir;
-use crate::data_dir::files::{if_exists, replace_file};
 use crate::data_dir::manifest::Manifest;
 use axon_core::config::Secret;
+use axon_dashboard::files::{if_exists, replace_file};
 use axon_server::cli::args::access;
 use axon_server::{Token, random_digits};
 use axum::http::HeaderValue;

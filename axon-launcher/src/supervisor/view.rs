@@ -2,8 +2,8 @@
 
 use super::client::Observation;
 use super::lifecycle::Phase;
-use crate::wire::Exit;
 use axon_core::NodeId;
+use axon_dashboard::wire::Exit;
 use axon_server::wire::Status;
 
 /// How a process ended.

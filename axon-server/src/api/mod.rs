@@ -1,5 +1,8 @@
-//! The table of routes, and the handlers of the two APIs, which do not know each other.
+//! The table of routes, and the handlers of Axon's API, of etcd's and of the dashboard's. The first two do not know each
+//! other.
 
+#[cfg(feature = "dashboard")]
+pub mod dashboard;
 pub(crate) mod etcd;
 pub(crate) mod rest;
 mod table;
@@ -13,11 +16,12 @@ use futures_util::FutureExt;
 use std::future::ready;
 use std::sync::LazyLock;
 
-/// Returns all routes: those of Axon's own API, then the methods of etcd's.
+/// Returns all routes: those of Axon's own API, the methods of etcd's, and those of the dashboard.
 #[must_use]
 pub fn routes() -> &'static [Route] {
-    static ROUTES: LazyLock<Vec<Route>> =
-        LazyLock::new(|| table::rest().into_iter().chain(table::etcd()).collect());
+    static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+        [table::rest(), table::etcd(), table::dashboard()].into_iter().flatten().collect()
+    });
     &ROUTES
 }
 

@@ -7,6 +7,8 @@
 //! A new route needs a handler in the file of its resource, a line here, and a request in
 //! `tests/fixtures/permissions.txt` that states who may send it.
 
+#[cfg(feature = "dashboard")]
+use super::dashboard;
 use super::{etcd, rest};
 use crate::service::{Access, Class, Handler, Route, Rules};
 use axum::http::Method;
@@ -75,6 +77,7 @@ pub(super) fn rest() -> Vec<Route> {
         value::add: Keys, Write;
         range::list: Keys, Read;
         range::delete: Keys, Write;
+        space::space: Keys, Read;
         history::history: Keys, Read;
         history::revision: User, Read;
         undo::plan: Keys, Read;
@@ -133,6 +136,42 @@ pub(super) fn rest() -> Vec<Route> {
         health::usage: Monitor, Read;
         openapi::document: User, Read;
     }
+}
+
+/// The dashboard's own routes. `monitor` is the handler of those that the launcher serves as well.
+#[cfg(feature = "dashboard")]
+pub(super) fn dashboard() -> Vec<Route> {
+    macro_rules! dashboard {
+        ($($method:ident $($path:literal)+ => $handler:ident: $($rule:tt),+;)*) => {
+            vec![$(Route::new(&rest::API, Method::$method, vec![$($path.into()),+], rules!($($rule),+), |call, request| {
+                dashboard::$handler(call, request).map(rest::respond).boxed()
+            })),*]
+        };
+    }
+    dashboard! {
+        GET "/" "/ui" => redirect: Public, Read;
+        GET "/ui/{*path}" => page: Public, Read;
+
+        GET "/api/v1/stream" => monitor: Monitor, Read, Waits;
+        GET "/api/v1/cluster" => monitor: Monitor, Read;
+        GET "/api/v1/nodes" => monitor: Monitor, Read;
+        GET "/api/v1/nodes/{id}" => monitor: Monitor, Read;
+        GET "/api/v1/nodes/{id}/plan" => monitor: Operator, Read;
+        GET "/api/v1/events" => monitor: Monitor, Read;
+        GET "/api/v1/metrics" => monitor: Monitor, Read;
+        GET "/api/v1/incidents" => monitor: Monitor, Read;
+        // It changes nothing in the cluster, and must work without a quorum.
+        POST "/api/v1/incidents/{id}/acknowledge" => monitor: Operator, Read;
+        GET "/api/v1/alerts" => monitor: Operator, Read;
+        PUT "/api/v1/alerts" => monitor: Operator, Admin, "put_alerts";
+        POST "/api/v1/alerts/test" => monitor: Operator, Admin, "test_alerts";
+        POST "/api/v1/reports/{id}" => report: Operator, Admin;
+    }
+}
+
+#[cfg(not(feature = "dashboard"))]
+pub(super) fn dashboard() -> Vec<Route> {
+    Vec::new()
 }
 
 #[allow(clippy::too_many_lines, reason = "a table")]

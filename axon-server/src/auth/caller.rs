@@ -194,15 +194,6 @@ impl Caller {
         }
     }
 
-    /// Reports whether it has `permission`.
-    pub(crate) fn has(&self, access: &Access, permission: &Permission) -> bool {
-        match self {
-            Self::Stranger => false,
-            Self::Anonymous | Self::Owner(..) => true,
-            Self::User(user) => access.allows(&user.name, permission),
-        }
-    }
-
     /// Checks that it has the permissions `needed`, and records that the request depends on them.
     pub(crate) fn check(&self, cluster: &Cluster, needed: &[Permission]) -> Result<(), Problem> {
         let user = match self {

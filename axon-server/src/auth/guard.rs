@@ -207,10 +207,10 @@ impl Hosts {
     }
 }
 
-/// Adds the headers that keep a browser from treating a response as a page of this node.
+/// Adds the headers that keep a browser from treating a response as a page of this node, unless it has a policy of its own.
 pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     headers.insert(X_CONTENT_TYPE_OPTIONS, NOSNIFF);
-    headers.insert(CONTENT_SECURITY_POLICY, POLICY);
+    headers.entry(CONTENT_SECURITY_POLICY).or_insert(POLICY);
 }
 
 pub(crate) fn unauthorized(sentence: &'static str) -> Problem {

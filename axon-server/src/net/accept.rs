@@ -100,12 +100,11 @@ impl Connections {
             }
             prepare(&stream);
             let connection = Connection::new(self.clone(), peer.ip().to_canonical());
-            let closer = connection.0.closer.clone();
-            let serving = serve(stream, connection);
+            let serving = serve(stream, connection.clone());
             tasks.spawn(async move {
                 tokio::select! {
                     biased;
-                    () = closer.closed() => {}
+                    () = connection.closed() => {}
                     () = serving => {}
                 }
             });
@@ -128,12 +127,17 @@ struct ConnectionState {
 }
 
 impl Connection {
-    fn new(budgets: Connections, address: IpAddr) -> Self {
+    pub(crate) fn new(budgets: Connections, address: IpAddr) -> Self {
         let (closer, is_admitted, place) = Default::default();
         let connection =
             Self(Arc::new(ConnectionState { address, budgets, closer, is_admitted, place }));
         connection.renew();
         connection
+    }
+
+    /// Waits until a [`Budget`] closes the connection.
+    pub(crate) async fn closed(self) {
+        self.0.closer.closed().await;
     }
 
     /// Returns the address of the other end.

@@ -37,6 +37,8 @@ enum Source {
     Empty,
     Http1(Arc<Mutex<Incoming>>),
     Http2(RecvBody),
+    /// From the server of a host.
+    Nested(Mutex<axum::body::Body>),
 }
 
 /// The share of the connection in a request body.
@@ -87,6 +89,12 @@ impl From<RecvBody> for RequestBody {
     }
 }
 
+impl From<axum::body::Body> for RequestBody {
+    fn from(body: axum::body::Body) -> Self {
+        Self(Source::Nested(body.into()))
+    }
+}
+
 impl Body for RequestBody {
     type Data = Bytes;
     type Error = io::Error;
@@ -101,6 +109,9 @@ impl Body for RequestBody {
                 Pin::new(&mut *body.lock()).poll_frame(context).map_err(io::Error::other)
             }
             Source::Http2(body) => Pin::new(body).poll_frame(context).map_err(io::Error::other),
+            Source::Nested(body) => {
+                Pin::new(body.get_mut()).poll_frame(context).map_err(io::Error::other)
+            }
         }
     }
 
@@ -109,6 +120,7 @@ impl Body for RequestBody {
             Source::Empty => true,
             Source::Http1(body) => body.lock().is_end_stream(),
             Source::Http2(body) => body.is_end_stream(),
+            Source::Nested(body) => body.lock().is_end_stream(),
         }
     }
 
@@ -117,6 +129,7 @@ impl Body for RequestBody {
             Source::Empty => SizeHint::with_exact(0),
             Source::Http1(body) => body.lock().size_hint(),
             Source::Http2(body) => body.size_hint(),
+            Source::Nested(body) => body.lock().size_hint(),
         }
     }
 }

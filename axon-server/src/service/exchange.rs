@@ -46,12 +46,12 @@ pub(crate) struct Service {
 
 impl Service {
     /// `local`: whether only this machine can connect.
-    pub(crate) fn new(node: Node, local: bool) -> Self {
+    pub(crate) fn new(node: Arc<Node>, local: bool) -> Self {
         let options = &node.options;
         let hosts = Hosts::of_node(options.token.is_some(), local, options.public_hosts.clone());
         let served_by = HeaderValue::from_str(&options.name)
             .unwrap_or_else(|_| HeaderValue::from_static("unnamed"));
-        Self { node: Arc::new(node), hosts, served_by, ids: RequestIds::new() }
+        Self { node, hosts, served_by, ids: RequestIds::new() }
     }
 
     /// Admits `request` and returns what answers it, or refuses it. Does not wait, so that requests beyond the budgets

@@ -97,7 +97,11 @@ impl Metrics {
         let labels =
             [if is_known { method.as_str() } else { "other" }, &route.label, status.as_str()];
         self.durations.with_label_values(&labels).observe(elapsed.as_secs_f64());
-        if !route.waits && matches!(route.access, Access::Keys | Access::ReadAll) {
+        // A client that cannot open a session or get a lease does not send its write.
+        let is_failed_write = route.class == Class::Write && status.is_server_error();
+        if !route.waits
+            && (is_failed_write || matches!(route.access, Access::Keys | Access::ReadAll))
+        {
             self.observe_keys(route.class, status, elapsed);
         }
     }

@@ -14,7 +14,10 @@
 mod actions;
 mod call;
 mod exchange;
+mod members;
 pub(crate) mod metrics;
+#[cfg(feature = "dashboard")]
+mod monitor;
 mod node;
 mod options;
 mod range_writes;
@@ -24,6 +27,7 @@ mod usage;
 
 pub(crate) use call::Call;
 pub(crate) use exchange::{Failed, Service};
+pub(crate) use members::Question;
 pub(crate) use node::Node;
 pub use options::Options;
 pub use route::{Access, Class, Route};

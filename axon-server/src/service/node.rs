@@ -13,8 +13,8 @@ use axon_core::{
     Cluster, ClusterId, Error, LocalSnapshot, NodeId, ReadConsistency, Revision, Store,
 };
 use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::sync::watch::Sender;
@@ -51,6 +51,9 @@ pub(crate) struct Node {
     pub(crate) passwords: Passwords,
     pub(crate) metrics: Metrics,
     pub(crate) usage: Usage,
+    /// `None` if the dashboard is disabled.
+    #[cfg(feature = "dashboard")]
+    pub(crate) monitor: Option<Arc<axon_dashboard::Monitor>>,
     pub(crate) connections: Connections,
     /// `true` from the start of a shutdown.
     pub(crate) draining: Sender<bool>,
@@ -89,7 +92,19 @@ pub(crate) struct Origin {
 }
 
 impl Node {
-    pub(crate) fn new(cluster: Cluster, options: Options, router: &'static Router) -> Self {
+    pub(crate) fn new(cluster: Cluster, options: Options, router: &'static Router) -> Arc<Self> {
+        Arc::new_cyclic(|node| Self::build(cluster, options, router, node.clone()))
+    }
+
+    fn build(
+        cluster: Cluster,
+        options: Options,
+        router: &'static Router,
+        node: Weak<Self>,
+    ) -> Self {
+        #[cfg(feature = "dashboard")]
+        let monitor = super::monitor::open(&cluster, &options, node.clone());
+        cluster.respond_to_hosts(move |request| super::members::respond(&node, request));
         let quarter = options.client_memory_bytes / 4;
         let memory = Memory {
             strangers: Budget::new(STRANGERS_BYTES),
@@ -104,6 +119,8 @@ impl Node {
             local: cluster.store().with_consistency(ReadConsistency::Local),
             authenticator: Authenticator::new(cluster.clone(), owner, launcher),
             cluster,
+            #[cfg(feature = "dashboard")]
+            monitor,
             backups: StreamPermits::new(BACKUPS_MAX),
             downloads: StreamPermits::new((memory.responses.capacity() / DOWNLOAD_BYTES).max(2)),
             range_threads: Semaphore::new(cores.min(RANGE_THREADS_MAX)),
@@ -121,6 +138,27 @@ impl Node {
             origin: Mutex::default(),
             options,
             router,
+        }
+    }
+
+    /// Waits for `shutdown`, while it keeps the dashboard up to date.
+    pub(crate) async fn run_until(&self, shutdown: impl Future<Output = ()>) {
+        #[cfg(feature = "dashboard")]
+        if let Some(monitor) = &self.monitor {
+            return tokio::select! {
+                never = monitor.run() => match never {},
+                () = shutdown => {}
+            };
+        }
+        shutdown.await;
+    }
+
+    /// Ends streams and idle connections, and saves the dashboard's history.
+    pub(crate) async fn drain(&self) {
+        self.draining.send_replace(true);
+        #[cfg(feature = "dashboard")]
+        if let Some(monitor) = &self.monitor {
+            monitor.close().await;
         }
     }
 

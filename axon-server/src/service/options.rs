@@ -42,6 +42,11 @@ pub struct Options {
     pub slow_request: Duration,
     /// Whether every request is logged. Default no.
     pub access_log: bool,
+    /// Whether the node serves the dashboard at `/ui`, keeps its history in the data directory, and sends alerts. Default
+    /// yes. Needs the feature `dashboard`.
+    pub dashboard: bool,
+    /// Whether a [`router`](crate::router) without a token serves everybody while there are no users. Default no.
+    pub insecure: bool,
     /// How long a shutdown waits for requests in flight. Default 1 s.
     pub shutdown_grace: Duration,
 }
@@ -62,6 +67,8 @@ impl Default for Options {
             body_timeout: Duration::from_secs(30),
             slow_request: Duration::from_secs(1),
             access_log: false,
+            dashboard: true,
+            insecure: false,
             shutdown_grace: Duration::from_secs(1),
         }
     }

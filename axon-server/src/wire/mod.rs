@@ -9,7 +9,6 @@
 pub mod access;
 mod address;
 pub mod cluster;
-pub mod counters;
 pub mod events;
 pub mod join;
 pub mod key;
@@ -20,7 +19,7 @@ pub mod usage;
 
 pub use address::{Advertise, HostPort};
 pub use axon_core::wire::problem::{NOT_APPLIED, ProblemDocument};
-pub use axon_core::wire::{batch, kv, text, txn, undo, watch};
+pub use axon_core::wire::{batch, counters, kv, text, txn, undo, watch};
 pub use cluster::{
     Check, EtcdHealth, Health, Members, Peer, Quorum, Status, TransferRequest, Version, cluster_id,
 };

@@ -1,5 +1,6 @@
-//! The load on a node, by consumer.
+//! The load on a node by consumer, and the space of the keys by prefix.
 
+use super::text::{Encoding, Text};
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 use utoipa::ToSchema;
@@ -60,4 +61,31 @@ impl AddAssign for Load {
         self.received_bytes += other.received_bytes;
         self.sent_bytes += other.sent_bytes;
     }
+}
+
+/// The response to `GET /v1/space`.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Space<'a> {
+    /// The folders with keys in this part.
+    pub folders: Vec<Folder<'a>>,
+    /// The `cursor` of the next part; null after the last one.
+    #[schema(required = true)]
+    pub next: Option<String>,
+}
+
+/// The keys with a common prefix.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = FolderSpace)]
+pub struct Folder<'a> {
+    /// The prefix.
+    #[schema(value_type = String)]
+    pub prefix: Text<'a>,
+    /// The encoding of `prefix` if it is not text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub key_encoding: Option<Encoding>,
+    /// The number of keys.
+    pub keys: u64,
+    /// Bytes of the keys and their current values.
+    pub bytes: u64,
 }

@@ -52,7 +52,7 @@ impl Line {
         let (method, headers) = (self.route.method.as_str(), site.headers(client));
         let mut connection = Client::to(node).await;
         let is_endless =
-            ["watch", "observe"].iter().any(|it| self.target.to_lowercase().contains(it));
+            ["watch", "observe", "stream"].iter().any(|it| self.target.to_lowercase().contains(it));
         let (status, text) = if is_endless {
             let (head, mut stream) =
                 connection.open_with(method, self.target, &headers, &self.body).await;

@@ -51,8 +51,8 @@ const LAUNCHER: [&str; 27] = [
     "/api/v1/operations/99999999999999999999999",
     "/api/v1/operations/18446744073709551615/cancel",
     "/api/v1/events?limit=18446744073709551616",
-    "/api/v1/kv?node=none",
-    "/api/v1/status?node=..%2f..",
+    "/v1/kv?node=none",
+    "/v1/status?node=..%2f..",
     "/api/../../etc/passwd",
     "/%2e%2e/etc/passwd",
 ];

@@ -54,12 +54,12 @@ impl Target {
         let (http, pids, kept) = (Http::default(), BTreeMap::new(), BTreeMap::new());
         let mut target = Self { http, process, port, directory, pids, kept };
         try_until("all nodes are voters", WAIT_MAX, async || {
-            let voters = target.json("/api/v1/status").await?["voters"].as_array().map(Vec::len);
+            let voters = target.json("/v1/status").await?["voters"].as_array().map(Vec::len);
             Ok((voters == Some(NODES)).then_some(()))
         })
         .await?;
         for number in 1..=20 {
-            let path = format!("/api/v1/kv/kept/{number}");
+            let path = format!("/v1/kv/kept/{number}");
             let value = format!("value {number}").repeat(number).into_bytes();
             let put = Call::new(Method::PUT, &path).body(value.clone());
             let answer = target.http.write(target.address(), &put).await?;
@@ -77,7 +77,7 @@ impl Target {
 
     /// Returns the peer port of the first node.
     pub async fn peer_port(&self) -> Check<PeerPort> {
-        let status = self.json("/api/v1/status").await?;
+        let status = self.json("/v1/status").await?;
         let cluster = status["cluster_id"].as_str().and_then(|id| id.parse().ok());
         let secret = std::fs::read(self.directory.path().join("data/cluster.secret"));
         let secret = secret.map_err(|error| format!("cluster.secret: {error}"))?;
@@ -118,7 +118,7 @@ impl Target {
             let same = answer.body == *value && v1::etag(&answer) == Ok(*revision);
             ensure!(same, "{path} is {}", answer.brief());
         }
-        let never = self.json("/api/v1/kv?prefix=never/&keys_only=true").await?["items"].clone();
+        let never = self.json("/v1/kv?prefix=never/&keys_only=true").await?["items"].clone();
         ensure!(never == Value::Array(Vec::new()), "rejected and applied all the same: {never}");
         for (name, pid) in pids {
             let memory = memory_mib(pid)?;

@@ -1,6 +1,7 @@
 <script lang="ts">
 	import Compass from '@lucide/svelte/icons/compass';
 	import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
+	import { resolve } from '$app/paths';
 	import { page } from '$app/state';
 	import Button from '$lib/ui/Button.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
@@ -14,12 +15,12 @@
 	{#if unknown}
 		<Empty icon={Compass} title="There is no page at this address">
 			<p class="w-full num text-sm break-all text-ink-2">{page.url.pathname}</p>
-			<Button variant="primary" href="/">Go to Overview</Button>
+			<Button variant="primary" href={resolve('/')}>Go to Overview</Button>
 		</Empty>
 	{:else}
 		<Empty icon={TriangleAlert} title={page.error?.message ?? 'Something went wrong'}>
 			<Button variant="primary" onclick={() => location.reload()}>Reload</Button>
-			<Button href="/">Go to Overview</Button>
+			<Button href={resolve('/')}>Go to Overview</Button>
 		</Empty>
 	{/if}
 </div>

@@ -1,111 +1,32 @@
 <script lang="ts">
 	import '../app.css';
-	import { onMount, tick, untrack, type Snippet } from 'svelte';
-	import { afterNavigate, goto } from '$app/navigation';
-	import { page } from '$app/state';
-	import Banners from '$lib/features/banners/Banners.svelte';
-	import ActionDialogs from '$lib/features/nodes/ActionDialogs.svelte';
-	import Announcements from '$lib/features/shell/Announcements.svelte';
-	import { errorsSeen } from '$lib/features/shell/errors-seen.svelte';
-	import { titlePrefix } from '$lib/features/shell/health';
-	import { ACCESS, PAGES } from '$lib/features/shell/pages';
-	import Sidebar from '$lib/features/shell/Sidebar.svelte';
-	import TabBar from '$lib/features/shell/TabBar.svelte';
-	import TopBar from '$lib/features/shell/TopBar.svelte';
-	import { live } from '$lib/live/cluster.svelte';
-	import { help } from '$lib/state/help.svelte';
-	import { palette } from '$lib/state/palette.svelte';
-	import { prefs } from '$lib/state/prefs.svelte';
-	import { GLOBAL, shortcut, shortcuts } from '$lib/state/shortcuts.svelte';
+	import { onMount, type Snippet } from 'svelte';
+	import Shell from '$lib/features/shell/Shell.svelte';
+	import { LAZY } from '$lib/features/shell/prefetch';
+	import { clock } from '$lib/live/clock.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import { theme } from '$lib/state/theme.svelte';
-	import { windowTitle } from '$lib/state/window-title.svelte';
+	import Banner from '$lib/ui/Banner.svelte';
 	import Lazy from '$lib/ui/Lazy.svelte';
 	import Toaster from '$lib/ui/Toaster.svelte';
-	import { prefetch, LAZY } from './prefetch';
 
 	let { children }: { children: Snippet } = $props();
 
-	/** Pages that fill the window leave room for the banners. */
-	let bannersHeight = $state(0);
-
-	onMount(() => live.start());
-	onMount(prefetch);
+	onMount(() => clock.start());
+	onMount(() => session.start());
 
 	// `static/theme.js` sets the class before the first paint; this updates it later.
 	$effect(() => {
 		document.documentElement.classList.toggle('dark', theme.dark);
 	});
-
-	$effect(() => {
-		windowTitle.prefix = titlePrefix(live.cluster);
-	});
-
-	$effect(() => {
-		const { events } = live;
-		if (events.length === 0) return;
-		const looking = page.url.pathname === '/events';
-		untrack(() => (looking ? errorsSeen.markSeen(events) : errorsSeen.init(events)));
-	});
-
-	// Move the focus to the heading after a navigation, for screen readers.
-	afterNavigate(async ({ from, to, type }) => {
-		if (type === 'enter' || from?.url.pathname === to?.url.pathname) return;
-		await tick();
-		document.querySelector('h1')?.focus();
-	});
-
-	const scope = GLOBAL;
-	for (const { href, label, keys } of [...PAGES, ACCESS]) {
-		shortcut(keys, `Go to ${label}`, () => void goto(href), { scope });
-	}
-	shortcut('Mod+k', 'Search pages, nodes, actions and keys', () => (palette.open = true), {
-		scope
-	});
-	shortcut('t', 'Switch theme', () => theme.next(), { scope });
-	shortcut('p', 'Pause or resume', () => (live.paused = !live.paused), { scope });
-	shortcut('?', 'Show shortcuts', () => (help.open = true), { scope });
-	shortcut('/', 'Search', search, { scope });
-
-	/** Focuses the search field of the page, or else opens the palette. */
-	function search() {
-		const field = document.querySelector<HTMLElement>('main input[type="search"]');
-		if (field) field.focus();
-		else palette.open = true;
-	}
 </script>
 
-<svelte:window onkeydown={(event) => shortcuts.press(event)} />
-
-<a
-	href="#main"
-	class="fixed top-2 left-2 z-20 -translate-y-16 rounded-ctl border border-line-strong bg-surface px-3 py-2 text-sm font-medium focus:translate-y-0"
-	>Skip to content</a
->
-<div class="flex min-h-dvh">
-	<Sidebar />
-	<div class="flex min-w-0 flex-1 flex-col" style:--banners="{bannersHeight}px">
-		<TopBar />
-		<div bind:clientHeight={bannersHeight}><Banners /></div>
-		<main
-			id="main"
-			tabindex="-1"
-			class="mx-auto w-full max-w-[1440px] flex-1 space-y-4 px-4 pt-5 pb-24 outline-none sm:px-6 lg:pb-8 {live.stale &&
-			live.cluster
-				? 'stale'
-				: ''}"
-		>
-			{@render children()}
-		</main>
-	</div>
-</div>
-<TabBar />
-<Announcements />
-{#if help.open}
-	<Lazy load={LAZY.help} onfail={() => (help.open = false)} />
+{#if session.me !== null}<Shell {children} />{/if}
+{#if session.signInNeeded}
+	<Lazy load={LAZY.signIn} />
+{:else if session.error !== null}
+	<main>
+		<Banner tone="warn" role="status" title="Waiting for the server">{session.error}</Banner>
+	</main>
 {/if}
-<ActionDialogs />
-{#if palette.open}
-	<Lazy load={LAZY.palette} onfail={() => (palette.open = false)} />
-{/if}
-{#if prefs.notifications}<Lazy load={LAZY.browserAlerts} />{/if}
 <Toaster />

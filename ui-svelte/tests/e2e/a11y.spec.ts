@@ -25,6 +25,8 @@ const PAGES = [
 	'/events',
 	'/metrics',
 	'/incidents',
+	'/alerts',
+	'/usage',
 	'/reference',
 	'/operations',
 	'/operations/1',
@@ -84,8 +86,6 @@ async function scanDialogs(page: Page): Promise<string[]> {
 	await expect(page.getByRole('button', { name: 'New key' })).toBeEnabled();
 	await open('a new key', 'n');
 	await open('time travel', page.getByRole('button', { name: 'Time travel' }));
-	await page.goto('/incidents');
-	await open('the alerts', page.getByRole('button', { name: 'Alerts' }));
 	return found;
 }
 
@@ -135,8 +135,8 @@ for (const theme of ['light', 'dark'] as const) {
 				cluster,
 				checks
 			}) => {
-				checks.expectStatus(503, /^\/api\/v1\//);
-				checks.expectStatus(504, /^\/api\/v1\//);
+				checks.expectStatus(503, /^\/v1\//);
+				checks.expectStatus(504, /^\/v1\//);
 				await loseQuorum(cluster);
 				const without = ['/nodes/nobody', '/nowhere', '/operations/987654', '/operations/1'];
 				const found = await scan(

@@ -5,11 +5,12 @@ import { join } from 'node:path';
 import { SERVER } from './cluster';
 import { enterValue } from './editor';
 import { expect, test, until } from './fixtures';
+import { PASSWORD, signIn } from './sign-in';
 
 test('users without enforced permissions are warned about', async ({ page }) => {
 	let enforced = false;
 	const users = [{ name: 'ada', roles: [], has_password: true }];
-	await page.route('**/api/v1/users', (route) => route.fulfill({ json: { users, enforced } }));
+	await page.route('**/v1/users', (route) => route.fulfill({ json: { users, enforced } }));
 	await page.goto('/access');
 	const warning = page.getByRole('status').filter({ hasText: 'Permissions are not enforced' });
 	await expect(warning).toContainText('etcdctl auth enable');
@@ -22,20 +23,14 @@ test('users without enforced permissions are warned about', async ({ page }) => 
 test.describe('with a user', () => {
 	test.use({ clusterOptions: { nodes: 1, token: 'a-token-of-enough-letters' } });
 
-	test('versions and changes name who made them', async ({ page, cluster }) => {
-		const { revision } = await cluster.json<{ revision: number }>(
-			'PUT',
-			'/api/v1/kv/config%2Fa',
-			1
-		);
+	test('versions and changes name who made them', async ({ page, cluster, checks }) => {
+		checks.expectStatus(401, /me$/);
+		const { revision } = await cluster.json<{ revision: number }>('PUT', '/v1/kv/config%2Fa', 1);
 		const permissions = ['read', 'write', 'operator', 'admin'].map((allow) => ({ allow }));
-		const password = 'correct horse battery';
-		await cluster.json('PUT', '/api/v1/roles/all', { permissions });
-		await cluster.json('PUT', '/api/v1/users/ada', { password, roles: ['all'] });
+		await cluster.json('PUT', '/v1/roles/all', { permissions });
+		await cluster.json('PUT', '/v1/users/ada', { password: PASSWORD, roles: ['all'] });
 		await page.goto('/data?key=config%2Fa');
-		await page.getByLabel('User').fill('ada');
-		await page.getByLabel('Password').fill(password);
-		await page.keyboard.press('Enter');
+		await signIn(page, 'ada');
 
 		const detail = page.getByRole('region', { name: 'Key details' });
 		await detail.getByRole('button', { name: 'Edit' }).click();
@@ -83,10 +78,16 @@ test.describe('invitations', () => {
 			await until('it is a member', async () => {
 				const { members } = await cluster.json<{ members: { name: string }[] }>(
 					'GET',
-					'/api/v1/members'
+					'/v1/members'
 				);
 				return members.some(({ name }) => name === 'guest');
 			});
+			// The launcher does not run it, and lists it all the same.
+			await page.getByRole('link', { name: /^Nodes/ }).click();
+			await expect(page.locator('tbody[data-node="guest"]')).toContainText('Online');
+			await expect(cluster.json('POST', '/api/control/add', { node_id: 'guest' })).rejects.toThrow(
+				'already exists'
+			);
 		} finally {
 			node.kill('SIGKILL');
 		}

@@ -65,7 +65,7 @@ function isFree(port: number): Promise<boolean> {
 }
 
 /** Returns the first port of a free block. `AXON_E2E_PORT` sets where the search starts. */
-async function freePorts(nodes: number): Promise<number> {
+export async function freePorts(nodes: number): Promise<number> {
 	const asked = Number(process.env.AXON_E2E_PORT ?? Number.NaN);
 	const blocks = Math.floor((PORTS_TO - PORTS_FROM) / PORTS);
 	for (let tries = 0; tries < 50; tries++) {
@@ -231,7 +231,7 @@ export class Cluster {
 
 	async put(key: string, value: string | Uint8Array): Promise<void> {
 		const body = typeof value === 'string' ? new TextEncoder().encode(value) : value;
-		const answer = await this.send('PUT', `/api/v1/kv/${encodeURIComponent(key)}`, body);
+		const answer = await this.send('PUT', `/v1/kv/${encodeURIComponent(key)}`, body);
 		if (!answer.ok) throw new Error(`put ${key}: ${answer.status} ${await answer.text()}`);
 		await answer.text();
 	}
@@ -239,7 +239,7 @@ export class Cluster {
 	/** Returns the value of a key as text, or null. With `node`, reads the local state of that node. */
 	async get(key: string, node?: string): Promise<string | null> {
 		const query = node === undefined ? '' : `?consistency=local&node=${node}`;
-		const answer = await this.send('GET', `/api/v1/kv/${encodeURIComponent(key)}${query}`);
+		const answer = await this.send('GET', `/v1/kv/${encodeURIComponent(key)}${query}`);
 		const text = await answer.text();
 		if (answer.status === 404) return null;
 		if (!answer.ok) throw new Error(`get ${key}: ${answer.status} ${text}`);

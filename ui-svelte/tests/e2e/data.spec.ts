@@ -17,14 +17,14 @@ async function fill(cluster: Cluster, prefix: string, from: number, to: number):
 			const success = numbers.map((n) => ({
 				put: { key: prefix + String(n).padStart(7, '0'), value: `{"n":${n}}` }
 			}));
-			await cluster.json('POST', '/api/v1/txn', { success });
+			await cluster.json('POST', '/v1/txn', { success });
 		}
 	};
 	await Promise.all([write(), write(), write(), write()]);
 }
 
 async function countOf(cluster: Cluster, prefix: string): Promise<number> {
-	const path = `/api/v1/kv?count_only=true&prefix=${encodeURIComponent(prefix)}`;
+	const path = `/v1/kv?count_only=true&prefix=${encodeURIComponent(prefix)}`;
 	return (await cluster.json<{ count: number }>('GET', path)).count;
 }
 
@@ -71,7 +71,7 @@ test('a key is created, viewed, edited, deleted and restored @smoke', async ({ p
 });
 
 test('an undo does not overwrite a newer value', async ({ page, cluster, checks }) => {
-	checks.expectStatus(412, /^\/api\/v1\/kv\//);
+	checks.expectStatus(412, /^\/v1\/kv\//);
 	await cluster.put('newer/a', 'old');
 	await page.goto('/data?prefix=newer%2F&key=newer%2Fa');
 	await detail(page).getByRole('button', { name: 'Delete' }).click();
@@ -79,12 +79,12 @@ test('an undo does not overwrite a newer value', async ({ page, cluster, checks 
 	await until('it is gone', async () => (await cluster.get('newer/a')) === null);
 	await cluster.put('newer/a', 'new');
 	await page.getByRole('button', { name: 'Undo' }).click();
-	await expect(page.getByText('has been recreated')).toBeVisible();
+	await expect(page.getByText('was modified concurrently')).toBeVisible();
 	expect(await cluster.get('newer/a')).toBe('new');
 });
 
 test.describe('a conflict', () => {
-	test.beforeEach(async ({ checks }) => checks.expectStatus(412, /^\/api\/v1\/kv\//));
+	test.beforeEach(async ({ checks }) => checks.expectStatus(412, /^\/v1\/kv\//));
 
 	test('is shown with its difference, and can be overwritten @smoke', async ({ page, cluster }) => {
 		await cluster.put('conflict/a', 'one\ntwo\n');
@@ -141,7 +141,7 @@ test.describe('a conflict', () => {
 test('all bytes are shown and preserved', async ({ page, cluster }) => {
 	const bytes = Uint8Array.from({ length: 256 }, (_, n) => n);
 	const large = new Uint8Array(1_000_000).map((_, n) => (n * 31) % 251);
-	const path = (key: string) => `/api/v1/kv/${key}`;
+	const path = (key: string) => `/v1/kv/${key}`;
 	const read = async (key: string) =>
 		new Uint8Array(await (await cluster.send('GET', path(key))).arrayBuffer());
 	await cluster.send('PUT', path('bytes%2F%FF%00'), bytes);
@@ -151,7 +151,7 @@ test('all bytes are shown and preserved', async ({ page, cluster }) => {
 	await cluster.put('bytes/../up', 'up');
 	await cluster.put('bytes/<script>alert(1)</script>', '<img src=x onerror=alert(1)>');
 	const put = { key: '..', value: 'dots' };
-	await cluster.json('POST', '/api/v1/txn', { success: [{ put }] });
+	await cluster.json('POST', '/v1/txn', { success: [{ put }] });
 	page.on('dialog', (dialog) => {
 		throw new Error(`a script was executed: ${dialog.message()}`);
 	});
@@ -301,7 +301,7 @@ test('keys are exported and imported, and invalid lines are reported', async ({
 	cluster
 }) => {
 	await fill(cluster, 'lines/', 0, 500);
-	await cluster.send('PUT', '/api/v1/kv/lines%2F%FF', Uint8Array.of(0, 255));
+	await cluster.send('PUT', '/v1/kv/lines%2F%FF', Uint8Array.of(0, 255));
 	await page.goto('/data?prefix=lines%2F');
 	await page.getByRole('button', { name: 'Key list actions' }).click();
 	await page.getByRole('menuitem', { name: 'Export' }).click();
@@ -313,7 +313,7 @@ test('keys are exported and imported, and invalid lines are reported', async ({
 	expect(text.trimEnd().split('\n')).toHaveLength(501);
 	await exporting.getByRole('button', { name: 'Close' }).last().click();
 
-	await cluster.json('DELETE', '/api/v1/kv?prefix=lines/');
+	await cluster.json('DELETE', '/v1/kv?prefix=lines/');
 	await page.getByRole('button', { name: 'Import' }).click();
 	const importing = page.getByRole('dialog', { name: 'Import keys' });
 	const lines = `{"key":"lines/x"\n${text}\n{"value":"no key"}\n`;
@@ -331,7 +331,7 @@ test('keys are exported and imported, and invalid lines are reported', async ({
 	await expect(importing.getByRole('progressbar')).toHaveCSS('appearance', 'none');
 	await importing.getByRole('button', { name: 'Close' }).last().click();
 	expect(await countOf(cluster, 'lines/')).toBe(501);
-	const binary = await cluster.send('GET', '/api/v1/kv/lines%2F%FF');
+	const binary = await cluster.send('GET', '/v1/kv/lines%2F%FF');
 	expect(new Uint8Array(await binary.arrayBuffer())).toEqual(Uint8Array.of(0, 255));
 	await expect(where(page)).toContainText('of 501');
 });
@@ -340,7 +340,7 @@ test('a value that is too large is rejected with the limit, and stays in the edi
 	page,
 	checks
 }) => {
-	checks.expectStatus(413, /^\/api\/v1\/kv\//);
+	checks.expectStatus(413, /^\/v1\/kv\//);
 	await page.goto('/data?prefix=large%2F');
 	await page.getByRole('button', { name: 'New key' }).first().click();
 	const dialog = page.getByRole('dialog', { name: 'New key' });
@@ -382,8 +382,8 @@ test.describe('without a quorum', () => {
 	test.use({ clusterOptions: { own: true } });
 	test('edited text is kept, and local reads are marked', async ({ page, cluster, checks }) => {
 		test.setTimeout(120_000);
-		checks.expectStatus(503, /^\/api\/v1\//);
-		checks.expectStatus(504, /^\/api\/v1\//);
+		checks.expectStatus(503, /^\/v1\//);
+		checks.expectStatus(504, /^\/v1\//);
 		await cluster.put('no-quorum/a', 'before');
 		await page.goto('/data?key=no-quorum%2Fa');
 		await detail(page).getByRole('button', { name: 'Edit' }).click();

@@ -1,6 +1,7 @@
 // The page of leases: locks with their holder and queue, and the effects of revoking a lease.
 
-import { expect, test } from './fixtures';
+import { detail, enterValue } from './editor';
+import { expect, test, until } from './fixtures';
 
 interface Lock {
 	token: number;
@@ -9,14 +10,16 @@ interface Lock {
 
 test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 	const lock = (wait: number) =>
-		cluster.json<Lock>('POST', '/api/v1/locks/jobs%2Fnightly', { ttl: 600, wait });
+		cluster.json<Lock>('POST', '/v1/locks/jobs%2Fnightly', { ttl: 600, wait });
 	const first = await lock(0);
 	const second = lock(9);
 	await page.goto('/leases');
 	const locks = page.getByRole('region', { name: 'Locks and elections' });
 	const row = locks.getByRole('row', { name: /jobs\/\s?nightly/ });
 	await expect(row).toContainText(first.lease);
-	await expect(row.getByRole('cell').last()).toHaveText('1');
+	const waiters = row.getByRole('cell').last();
+	await expect(waiters).toHaveText(/[0-9a-f]{6}/);
+	const waiting = await waiters.innerText();
 	// On a phone the tables scroll, not the page.
 	await page.setViewportSize({ width: 390, height: 844 });
 	await expect.poll(() => page.evaluate(() => document.documentElement.scrollWidth)).toBe(390);
@@ -28,9 +31,98 @@ test('a revoked lease passes its lock on @smoke', async ({ page, cluster }) => {
 	);
 	await dialog.getByRole('button', { name: 'Revoke lease' }).click();
 	const next = await second;
+	expect(waiting).toContain(next.lease);
 	expect(next.token).toBeGreaterThan(first.token);
 	await expect(row).toContainText(next.lease);
 	await expect(page.getByRole('button', { name: `Revoke ${first.lease}` })).toHaveCount(0);
-	await cluster.json('DELETE', `/api/v1/leases/${next.lease}`);
+	await cluster.json('DELETE', `/v1/leases/${next.lease}`);
 	await expect(locks).toHaveCount(0);
+});
+
+test('a key keeps its lease through every kind of write @smoke', async ({
+	page,
+	cluster,
+	checks
+}) => {
+	const { id } = await cluster.json<{ id: string }>('POST', '/v1/leases', { ttl: 600 });
+	await cluster.json('PUT', `/v1/kv/leased/a?lease=${id}`, { n: 1 });
+	const stored = async () => {
+		type Found = { items: { value: string; lease?: string }[] };
+		return (await cluster.json<Found>('GET', '/v1/kv?prefix=leased/')).items[0];
+	};
+	const has = async (n: number) => {
+		await until(`the value is ${n}`, async () => (await stored())?.value === `{"n":${n}}`);
+		expect((await stored())?.lease).toBe(id);
+	};
+	const click = (name: string | RegExp) =>
+		page.getByRole('button', { name, exact: true }).last().click();
+	const menu = async (name: RegExp) => {
+		await click('Key list actions');
+		await page.getByRole('menuitem', { name }).click();
+	};
+	await page.goto('/data?prefix=leased%2F&key=leased%2Fa');
+	await expect(page.getByTestId('lease')).toContainText(new RegExp(`${id}\\s+expires in (9|10)m`));
+
+	await click('Edit');
+	await enterValue(page, '{"n":2}');
+	await click('Save');
+	await has(2);
+
+	await detail(page).getByText('History', { exact: true }).click();
+	await click('Restore version 1');
+	await has(1);
+
+	await menu(/Bulk edit/);
+	await page.getByRole('textbox', { name: 'Field' }).fill('n');
+	await page.getByRole('textbox', { name: 'New value' }).fill('3');
+	await click('Preview');
+	await click('Change 1 value');
+	await has(3);
+
+	await click('Import');
+	const buffer = Buffer.from(JSON.stringify({ key: 'leased/a', value: '{"n":4}' }));
+	await page.getByLabel('File to import').setInputFiles({ name: 'a.jsonl', mimeType: '', buffer });
+	await click('Import 1 key');
+	await has(4);
+	await page.keyboard.press('Escape');
+
+	const { revision } = await cluster.json<{ revision: number }>('DELETE', '/v1/kv/leased/a');
+	await menu(/Undo changes/);
+	await page.getByText('One revision').click();
+	await page.getByRole('textbox', { name: 'Revision' }).fill(String(revision));
+	await click('Preview');
+	await expect(page.getByRole('list', { name: 'Plan' })).toContainText('leased/a');
+	await click('Restore 1 key');
+	await has(4);
+
+	await page.reload();
+	await click('Delete');
+	await click('Delete key');
+	await until('it is deleted', async () => (await stored()) === undefined);
+	await click('Undo');
+	await has(4);
+
+	await page.goto('/data?key=leased%2Fa');
+	await click('Edit');
+	await page.getByLabel('Time to live').fill('2');
+	checks.expectStatus(404, /leases/);
+	await click('Save');
+	await until('it expires', async () => (await stored()) === undefined);
+
+	// A key whose lease ends during an edit does not come back as a permanent one.
+	await cluster.json('PUT', `/v1/kv/leased/a?lease=${id}`, { n: 5 });
+	await page.reload();
+	await click('Edit');
+	await enterValue(page, '{"n":6}');
+	await cluster.json('DELETE', `/v1/leases/${id}`);
+	checks.expectStatus(412, /leased/);
+	checks.expectStatus(404, /leased/);
+	await click('Save');
+	await expect(page.getByRole('button', { name: 'Recreate key' })).toBeDisabled();
+	await page.getByLabel('Time to live').fill('60');
+	await click('Recreate key');
+	await cluster.json(
+		'DELETE',
+		`/v1/leases/${await until('it has a lease', async () => (await stored())?.lease)}`
+	);
 });

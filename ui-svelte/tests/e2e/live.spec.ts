@@ -4,6 +4,7 @@ import type { Page } from '@playwright/test';
 import { tcpProxy } from './tcp-proxy';
 import { expect, test, until } from './fixtures';
 import { prefetched } from './prefetch';
+import { useToken } from './sign-in';
 
 /** A node's row in a table of nodes. */
 function row(page: Page, name: string) {
@@ -116,17 +117,17 @@ test.describe('failures', () => {
 		await page.goto('/');
 		await expect(health(page)).toContainText('Healthy');
 
-		// The launcher restarts it after half a second, but a crash stays on the Overview until it is acknowledged.
-		const incident = page.getByRole('article').filter({ hasText: `${follower}: was killed` });
+		// The launcher restarts it after half a second: that is an event, but no incident.
 		await cluster.kill(follower);
-		await expect(incident).toBeVisible({ timeout: 5_000 });
+		await expect(
+			page
+				.getByRole('main')
+				.getByText(/signal 9/)
+				.first()
+		).toBeVisible({ timeout: 5_000 });
 		await expect(row(page, follower)).toContainText('Online');
 		await expect(health(page)).toContainText('Healthy');
-		await expect(incident).toContainText(/Outage at .* resolved after/, { timeout: 20_000 });
-		await expect(incident).toContainText('no request failed');
-		await page.reload();
-		await incident.getByRole('button', { name: 'Acknowledge' }).click();
-		await expect(incident).toBeHidden();
+		expect(await cluster.json('GET', '/api/v1/incidents')).toEqual([]);
 		await page.getByRole('link', { name: 'All events' }).click();
 		const ended = page.getByRole('main').getByText(/signal 9/);
 		await expect(ended.first()).toBeVisible();
@@ -176,8 +177,8 @@ test.describe('failures', () => {
 		checks
 	}) => {
 		// Requests that need a quorum are rejected or time out.
-		checks.expectStatus(503, /^\/api\/v1\/(kv|history)/);
-		checks.expectStatus(504, /^\/api\/v1\/(kv|history)/);
+		checks.expectStatus(503, /^\/v1\/(kv|history)/);
+		checks.expectStatus(504, /^\/v1\/(kv|history)/);
 		await cluster.put('kept', 'from before');
 		const [first, second] = (await cluster.shape()).voters as [string, string];
 		await page.goto('/data');
@@ -280,36 +281,19 @@ test.describe('behind a token', () => {
 		page,
 		checks
 	}) => {
-		await page.goto('/nodes');
-		await expect(page).toHaveURL(/\/sign-in\?next=/);
-		await page.getByLabel('Token').fill(token);
-		await page.keyboard.press('Enter');
-		await expect(page).toHaveURL(/\/nodes$/);
-		await expect(connection(page)).toHaveText(LIVE);
-		await prefetched(page);
-
-		// The session ends elsewhere; the next request fails.
-		await page.evaluate(() => fetch('/sign-out', { method: 'POST' }));
 		checks.expectStatus(401, /./);
+		await page.goto('/nodes');
+		await useToken(page, token);
+		await expect(connection(page)).toHaveText(LIVE);
+
+		// The token is gone, and the next request fails. What was typed stays.
 		await page.getByRole('button', { name: 'Add node' }).first().click();
 		const dialog = page.getByRole('dialog', { name: 'Add node' });
-		await dialog.getByLabel('Name').fill('node4');
+		await dialog.getByLabel('Name').fill('typed');
+		await page.evaluate(() => sessionStorage.clear());
 		await dialog.getByRole('button', { name: 'Add node' }).click();
-		await expect(dialog).toContainText(/sign in/);
-		await dialog.getByRole('button', { name: 'Cancel' }).click();
-		const banner = page.getByRole('alert').filter({ hasText: 'Sign in to continue' });
-		const signIn = banner.getByRole('link', { name: 'Sign in' });
-		await expect(signIn).toHaveAttribute('href', '/sign-in?next=%2Fnodes');
-
-		// Another page shows the banner as well, and returns to itself after the sign-in.
-		await page.getByRole('link', { name: 'Data' }).click();
-		await expect(page.getByRole('heading', { level: 1, name: 'Data' })).toBeVisible();
-		await expect(signIn).toHaveAttribute('href', '/sign-in?next=%2Fdata');
-		await signIn.click();
-		await expect(page).toHaveURL(/\/sign-in\?next=%2Fdata$/);
-		await page.getByLabel('Token').fill(token);
-		await page.keyboard.press('Enter');
-		await expect(page.getByRole('heading', { level: 1, name: 'Data' })).toBeVisible();
-		await expect(connection(page)).toHaveText(LIVE);
+		await expect(page.getByText('Your session has expired')).toBeVisible();
+		await useToken(page, token);
+		await expect(dialog.getByLabel('Name')).toHaveValue('typed');
 	});
 });

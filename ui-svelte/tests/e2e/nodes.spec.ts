@@ -49,7 +49,7 @@ async function membersOfEach(cluster: Cluster): Promise<string[][]> {
 	const nodes = (await cluster.nodes()).filter((node) => node.role !== null);
 	return Promise.all(
 		nodes.map(async ({ id }) => {
-			const { members } = await cluster.json<Members>('GET', `/api/v1/members?node=${id}`);
+			const { members } = await cluster.json<Members>('GET', `/v1/members?node=${id}`);
 			return members.map((member) => member.name).sort();
 		})
 	);

@@ -50,27 +50,25 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 
 	await context.grantPermissions(['notifications']);
 	await page.clock.install();
-	await page.goto('/incidents');
-	await page.getByRole('button', { name: 'Alerts' }).click();
-	const dialog = page.getByRole('dialog', { name: 'Alerts' });
-	await expect(dialog.getByLabel('Slow disk')).toHaveValue('500');
-	await dialog.getByLabel('Slow disk').fill('9000');
-	await dialog
-		.getByLabel('Webhook')
-		.fill(`http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`);
-	await dialog.getByLabel('Notify me in this browser').check();
-	await dialog.getByRole('button', { name: 'Save and test' }).click();
+	await page.goto('/alerts');
+	await expect(page.getByLabel('Slow disk')).toHaveValue('500');
+	await page.getByLabel('Slow disk').fill('9000');
+	await page.getByLabel('URL').fill(`http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`);
+	await page.getByRole('button', { name: 'Save and test' }).click();
 	await delivered('test alert');
 	expect((await cluster.json<AlertSettings>('GET', '/api/v1/alerts')).sync_p99_ms).toBe(9000);
+	await page.getByRole('link', { name: 'Incidents' }).click();
+	await page.getByLabel('Notify me in this browser').check();
 
 	const notifications = await hide(page);
 	const stopped = await followers(cluster);
 	for (const name of stopped) await cluster.act(name, 'stop');
-	await delivered('2 needed. Next: Start node');
+	await delivered('Next: Start node');
+	expect(received.at(-1)).toContain('Quorum lost: 1 of 3');
 	await expect.poll(() => page.title()).toMatch(/^No quorum/);
 	await expect
 		.poll(() => notifications.jsonValue())
-		.toEqual([expect.stringContaining('Axon: Outage: Quorum lost')]);
+		.toEqual([expect.stringContaining('Axon: Outage: ')]);
 	await expect(cluster.put('rejected', 'x')).rejects.toThrow(/50[34]/);
 
 	// By now the tab has closed its stream, and still follows the cluster.
@@ -86,11 +84,15 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 	await expect(incident).toContainText(
 		/Outage at .*\d\d:\d\d:\d\d, resolved after .*, \d+ requests? failed/
 	);
-	await expect(incident).toContainText(/Next: \w/);
+	await expect(incident).not.toContainText('Next:');
 	// Even below an incident, a low screen shows all nodes.
 	await expect(overview.locator('tbody[data-node]').last()).toBeInViewport({ ratio: 0.9 });
 	await incident.getByText('Timeline').click();
 	await expect(incident).toContainText(`asked to start ${stopped[0]}`);
+	await incident.getByRole('link', { name: `Log of ${stopped[0]}` }).click();
+	await expect(overview.getByText(/^From \d/)).toBeVisible();
+	await expect(overview.getByText(/^[1-9][\d,]* lines/)).toBeVisible();
+	await overview.goBack();
 	await incident.getByRole('button', { name: 'Acknowledge' }).click();
 	await expect(incident).toBeHidden();
 });

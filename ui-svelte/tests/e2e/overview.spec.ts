@@ -33,7 +33,7 @@ test('shows a healthy cluster', async ({ page, cluster }) => {
 test('shows the number of keys and when it was counted', async ({ page, cluster }) => {
 	const prefix = `counted-${Date.now()}/`;
 	for (let i = 0; i < 5; i++) await cluster.put(`${prefix}${i}`, 'x');
-	const { count } = await cluster.json<{ count: number }>('GET', '/api/v1/kv?count_only=true');
+	const { count } = await cluster.json<{ count: number }>('GET', '/v1/kv?count_only=true');
 	await page.goto('/');
 	const keys = page.getByRole('region', { name: 'Keys' });
 	await expect(keys).toContainText(count.toLocaleString('en'));

@@ -47,6 +47,8 @@ const PAGES = {
 	metrics: '/metrics',
 	events: '/events',
 	incidents: '/incidents',
+	alerts: '/alerts',
+	usage: '/usage',
 	operations: '/operations',
 	operation: '/operations/1',
 	reference: '/reference'
@@ -61,12 +63,16 @@ test.describe('of every page', () => {
 			await cluster.put('config/prod/limits', JSON.stringify({ rate, hosts: ['a', 'b'] }));
 			await cluster.put('config/prod/greeting', 'Hello');
 		}
-		await cluster.json('POST', '/api/v1/locks/jobs%2Fnightly', { ttl: 900, wait: 0 });
-		await cluster.json('PUT', '/api/v1/roles/reader', {
+		await cluster.json('POST', '/v1/locks/jobs%2Fnightly', { ttl: 900, wait: 0 });
+		await cluster.json('PUT', '/v1/roles/reader', {
 			permissions: [{ allow: 'read', prefix: 'config/' }]
 		});
 		const load = cluster.load({ prefix: 'user/', perSecond: 20 });
-		await cluster.act(await cluster.follower(), 'kill');
+		const down = await cluster.follower();
+		await cluster.act(down, 'stop');
+		const incidents = () => cluster.json<unknown[]>('GET', '/api/v1/incidents');
+		await until('there is an incident', async () => (await incidents()).length > 0);
+		await cluster.act(down, 'start');
 		await cluster.ready(3);
 		await cluster.act(await cluster.follower(), 'transfer');
 		for (const [width, height] of [

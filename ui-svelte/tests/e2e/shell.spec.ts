@@ -163,7 +163,7 @@ test('the palette finds keys, and opens them @smoke', async ({ page, cluster }) 
 	await palette(page).fill('palette/');
 	await page.getByRole('option', { name: 'palette/one' }).click();
 	await expect(page).toHaveURL(/\/data\?.*key=palette%2Fone/);
-	await cluster.send('DELETE', '/api/v1/kv/palette%2Fone');
+	await cluster.send('DELETE', '/v1/kv/palette%2Fone');
 });
 
 test('the skip link leads past the navigation', async ({ page }) => {

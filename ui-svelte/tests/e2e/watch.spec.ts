@@ -45,7 +45,7 @@ test('changes appear in order, including those received while paused @smoke', as
 	}
 	expect(seen).toEqual(Array.from({ length: 100 }, (_, n) => String(n).padStart(3, '0')));
 
-	await cluster.json('DELETE', '/api/v1/kv/ordered%2F099');
+	await cluster.json('DELETE', '/v1/kv/ordered%2F099');
 	await expect(rows(page)).toHaveText('101 rows');
 	await page.getByRole('searchbox', { name: 'Filter by key' }).fill('/099');
 	await expect(rows(page)).toHaveText('2 of 101 rows');
@@ -59,11 +59,11 @@ test('a watch starts at a revision, and reports an invalid one', async ({
 	cluster,
 	checks
 }) => {
-	const put = await cluster.json<{ revision: number }>('PUT', '/api/v1/kv/since%2Fa', 1);
+	const put = await cluster.json<{ revision: number }>('PUT', '/v1/kv/since%2Fa', 1);
 	await cluster.put('since/b', 'two');
 	await page.goto(`/data/watch?prefix=since%2F&from=${put.revision}`);
 	await expect(rows(page)).toHaveText('2 rows');
-	checks.expectStatus(400, /^\/api\/v1\/watch/);
+	checks.expectStatus(400, /^\/v1\/watch/);
 	await page.getByLabel('From revision').fill('99999999');
 	await page.getByRole('button', { name: 'Watch', exact: true }).click();
 	await expect(page.getByRole('alert')).toContainText('The watch failed');
@@ -81,7 +81,7 @@ test('the number of rows is limited', async ({ page, cluster }) => {
 		const success = Array.from({ length: 128 }, (_, n) => ({
 			put: { key: `flood/${batch * 128 + n}`, value: 'x' }
 		}));
-		await cluster.json('POST', '/api/v1/txn', { success });
+		await cluster.json('POST', '/v1/txn', { success });
 	}
 	await expect(rows(page)).toHaveText('5,000 rows');
 	await expect(page.getByText('760 older rows dropped')).toBeVisible();
@@ -93,7 +93,7 @@ test.describe('after a lost connection', () => {
 	test('the watch resumes and misses nothing', async ({ page, cluster, checks }) => {
 		test.setTimeout(120_000);
 		checks.expectDown();
-		checks.expectStatus(503, /^\/api\/v1\//);
+		checks.expectStatus(503, /^\/v1\//);
 		await page.goto('/data/watch?prefix=break%2F');
 		await expect(state(page)).toHaveText('Live');
 		await cluster.put('break/1', 'x');

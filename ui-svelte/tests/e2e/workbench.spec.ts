@@ -88,7 +88,7 @@ test('a prefix is shown as it was, with what has changed since, and a key is res
 	await cluster.put('past/a', 'old');
 	await cluster.put('past/gone', 'x');
 	type Latest = { revision: number; time: number };
-	const { revision, time: written } = await cluster.json<Latest>('GET', '/api/v1/revision');
+	const { revision, time: written } = await cluster.json<Latest>('GET', '/v1/revision');
 	// The field has whole seconds.
 	await until('a second begins', () => Math.floor(Date.now() / 1_000) * 1_000 >= written);
 	await page.goto('/data?prefix=past%2F');
@@ -101,7 +101,7 @@ test('a prefix is shown as it was, with what has changed since, and a key is res
 	await cluster.put('past/a', 'new');
 	await cluster.put('past/b', 'created');
 	await cluster.put('past-later/a', 'created');
-	await cluster.json('DELETE', '/api/v1/kv/past%2Fgone');
+	await cluster.json('DELETE', '/v1/kv/past%2Fgone');
 	// The field omits zero seconds, and `fill` accepts only that form.
 	await time.getByLabel('Time').fill(`${day}T${clock.replace(/:00$/, '')}`);
 	await time.getByRole('button', { name: 'Show' }).click();
@@ -160,7 +160,7 @@ async function openSearch(page: Page, cluster: Cluster, count: number) {
 		for (let start = starts.pop(); start !== undefined; start = starts.pop()) {
 			const put = (n: number) => ({ put: { key: `many/${n}/checkout`, value: '' } });
 			const success = Array.from({ length: 100 }, (_, n) => put((start ?? 0) + n));
-			await cluster.json('POST', '/api/v1/txn', { compare: [], success, failure: [] });
+			await cluster.json('POST', '/v1/txn', { compare: [], success, failure: [] });
 		}
 	};
 	await Promise.all(Array.from({ length: 16 }, writeAll));
@@ -206,7 +206,7 @@ test('a search ends at 500 matches, and can be cancelled', async ({ page, cluste
 	await expect(page.getByTestId('found')).toContainText('500 matches in 500 keys');
 
 	// The next one is held back, so that it still runs when it is cancelled.
-	await page.route(/\/api\/v1\/kv\?/, (route) => isSearch(route.request()) || route.continue());
+	await page.route(/\/v1\/kv\?/, (route) => isSearch(route.request()) || route.continue());
 	const sent = page.waitForRequest(isSearch);
 	await search.fill('nowhere');
 	await sent;
@@ -237,7 +237,7 @@ test('a restore does not overwrite a newer version, and its toast covers no butt
 	cluster,
 	checks
 }) => {
-	checks.expectStatus(412, /^\/api\/v1\/kv\//);
+	checks.expectStatus(412, /^\/v1\/kv\//);
 	for (const value of ['first', 'second']) await cluster.put('versions/b', value);
 	await page.goto('/data?key=versions%2Fb&view=history');
 	const restore = detail(page).getByRole('button', { name: 'Restore version 1' });
@@ -267,10 +267,7 @@ test('controls and wrapped JSON strings have the colours of the theme', async ({
 	await expect(page.getByLabel('Learner only')).toHaveCSS('appearance', 'none');
 });
 
-test('a field of all values is changed in one transaction, after a preview', async ({
-	page,
-	cluster
-}) => {
+test('a field of all values is changed, after a preview', async ({ page, cluster }) => {
 	for (const n of [1, 2, 3]) await cluster.put(`field/${n}`, `{"limits":{"max":${n}},"n":${n}}`);
 	await cluster.put('field/text', 'no JSON');
 	await page.goto('/data?prefix=field%2F');
@@ -286,11 +283,50 @@ test('a field of all values is changed in one transaction, after a preview', asy
 	expect(await cluster.get('field/1')).toBe('{"limits":{"max":3},"n":1}');
 	const { items } = await cluster.json<{ items: { mod_revision: number }[] }>(
 		'GET',
-		'/api/v1/kv?prefix=field/&limit=2'
+		'/v1/kv?prefix=field/&limit=2'
 	);
 	expect(items[0]?.mod_revision).toBe(items[1]?.mod_revision);
 	await page.getByRole('button', { name: 'Undo' }).click();
 	await until('it is undone', async () => (await cluster.get('field/1'))?.includes('"max":1'));
+});
+
+test('a bulk edit changes a thousand values, except one that was modified since its preview', async ({
+	page,
+	cluster
+}) => {
+	for (let from = 0; from < 1_000; from += 100) {
+		const put = (_: unknown, at: number) => ({
+			put: { key: `many/${from + at}`, value: '{"n":1}' }
+		});
+		await cluster.json('POST', '/v1/txn', { success: Array.from({ length: 100 }, put) });
+	}
+	await page.goto('/data?prefix=many%2F');
+	await menu(page, /Bulk edit/);
+	await page.getByRole('textbox', { name: 'Field' }).fill('n');
+	await page.getByRole('textbox', { name: 'New value' }).fill('2');
+	await page.getByRole('button', { name: 'Preview' }).click();
+	await expect(page.getByText('1,000 values would change')).toBeVisible();
+	await cluster.put('many/500', '{"n":7}');
+	await page.getByRole('button', { name: 'Change 1,000 values' }).click();
+	await expect(page.getByRole('status').filter({ hasText: 'Changed 999' })).toContainText(
+		'1 skipped'
+	);
+	const values = await Promise.all([0, 500, 999].map((at) => cluster.get(`many/${at}`)));
+	expect(values).toEqual(['{"n":2}', '{"n":7}', '{"n":2}']);
+});
+
+test('a key of 4 KB leaves Edit within reach, and a binary value opens as hex', async ({
+	page,
+	cluster
+}) => {
+	const key = 'long/'.padEnd(4_000, 'x');
+	await cluster.put(key, Uint8Array.of(8, 1, 18, 2));
+	for (const width of [1440, 390]) {
+		await page.setViewportSize({ width, height: 800 });
+		await page.goto(`/data?prefix=long%2F&key=${encodeURIComponent(key)}`);
+		await expect(page.getByRole('button', { name: 'Edit', exact: true })).toBeInViewport();
+		await expect(page.getByRole('radio', { name: 'Hex' })).toBeChecked();
+	}
 });
 
 test('an import shows what it would overwrite', async ({ page, cluster }) => {
@@ -330,7 +366,7 @@ test.describe('a new cluster of one node', () => {
 		cluster,
 		checks
 	}) => {
-		checks.expectStatus(503, /^\/api\/v1\//);
+		checks.expectStatus(503, /^\/v1\//);
 		await page.goto('/');
 		await expect(page.getByTestId('health')).toContainText('No redundancy');
 		await expect(page.getByTestId('health')).toContainText('Add 2 nodes to survive one');
@@ -339,7 +375,9 @@ test.describe('a new cluster of one node', () => {
 		await page.getByRole('radio', { name: 'Rust' }).check();
 		await expect(page.getByTestId('snippet')).toContainText(`put("http://${node?.address}/v1/kv`);
 		await page.getByRole('radio', { name: 'etcdctl' }).check();
-		await expect(page.getByTestId('snippet')).toContainText(`ETCDCTL_ENDPOINTS=${node?.address}`);
+		await expect(page.getByTestId('snippet')).toContainText(
+			`ETCDCTL_ENDPOINTS=http://${node?.address}`
+		);
 		await page.getByRole('button', { name: 'Add sample data' }).click();
 		await expect(row(page, 'sample/flags/dark_mode')).toBeVisible();
 

@@ -11,7 +11,7 @@
 
 use super::line::{Line, LineFilter};
 use super::{OLD_FILES_MAX, old, part, plain};
-use crate::wire::millis;
+use axon_dashboard::wire::millis;
 use parking_lot::RwLock;
 use std::fmt;
 use std::io;

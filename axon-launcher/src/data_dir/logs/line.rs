@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// The level of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogLevel"))]
 pub enum Level {
     Trace,
     Debug,
@@ -19,7 +18,6 @@ pub enum Level {
 
 /// A parsed log line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogLine"))]
 pub struct Line {
     /// The timestamp of the line, if any, in milliseconds since 1970.
     pub time: Option<u64>,
@@ -42,24 +40,31 @@ pub struct LineFilter {
     pub level: Option<Level>,
     /// With this text in lower case, ignoring case.
     pub text: Option<String>,
-    /// Whether the level of the last line with one was accepted.
-    level_accepted: Option<bool>,
+    /// Written at or after this time, in milliseconds since 1970.
+    pub since: Option<u64>,
+    /// Written at or before this time.
+    pub until: Option<u64>,
+    /// Whether the last line with a level and a time was accepted. Lines without them continue it.
+    accepted: Option<bool>,
 }
 
 impl LineFilter {
     /// Selects lines of a level or a higher one, with a text.
     pub fn new(level: Option<Level>, text: Option<&str>) -> Self {
-        Self { level, text: text.map(str::to_lowercase), level_accepted: None }
+        Self { level, text: text.map(str::to_lowercase), ..Self::default() }
     }
 
     /// Returns whether it selects a line. Must be called for all lines, in order.
     pub fn accepts(&mut self, line: &Line) -> bool {
-        let accepted = match (self.level, line.level) {
-            (None, _) => true,
-            (Some(least), Some(level)) => level >= least,
-            (Some(_), None) => self.level_accepted.unwrap_or(true),
+        let period = self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);
+        let accepted = match (line.level, line.time) {
+            (None, None) => self.accepted.unwrap_or(true),
+            (level, time) => {
+                level.is_none_or(|level| Some(level) >= self.level)
+                    && time.is_none_or(|time| period.contains(&time))
+            }
         };
-        self.level_accepted = Some(accepted);
+        self.accepted = Some(accepted);
         accepted && self.text.as_ref().is_none_or(|text| line.text.to_lowercase().contains(text))
     }
 }
@@ -87,7 +92,7 @@ pub fn level(name: &str) -> Option<Level> {
 
 /// Parses a time such as `2026-01-02T03:04:05.678901Z` to milliseconds since 1970.
 fn millis(text: &str) -> Option<u64> {
-    humantime::parse_rfc3339(text).ok().map(crate::wire::millis)
+    humantime::parse_rfc3339(text).ok().map(axon_dashboard::wire::millis)
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 //! Its requests are the operations of `/api/v1`, with two differences: a request waits for the running operation on the
 //! same node instead of failing, and returns when the operation is done or only waits.
 
-use super::request::{Id, actor, body, detached};
-use crate::actions::plan::Action;
+use super::detached;
 use crate::actions::{Actions, Started};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
+use axon_dashboard::plan::Action;
+use axon_server::dashboard::request::{Id, actor, body};
 use axon_server::wire::problem::Problem;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
@@ -77,9 +78,10 @@ mod tests {
     use super::*;
     use crate::auth::guard::Access;
     use crate::data_dir::DataDir;
-    use crate::http::api::{BODY_BYTES_MAX, router};
-    use crate::http::ui::Ui;
+    use crate::http::api::router;
     use crate::launcher::Launcher;
+    use axon_dashboard::ui::Ui;
+    use axon_server::dashboard::request::BODY_BYTES_MAX;
     use axum::body::Body;
     use axum::http::Request;
     use http_body_util::BodyExt;

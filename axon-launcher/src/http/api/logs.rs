@@ -1,13 +1,13 @@
 //! `GET /api/v1/nodes/{id}/logs`: the last lines of a node's log, and new ones as they are written.
 
-use super::events::{accepts_lines, as_lines};
-use super::request::{Id, too_many};
-use super::sse;
+use crate::actions::Actions;
 use crate::data_dir::logs::follow::{Batch, Position};
 use crate::data_dir::logs::line::{self, Line, LineFilter};
 use crate::data_dir::manifest::NodeName;
-use crate::monitor::live::{FOLLOWERS_MAX, Live};
 use crate::supervisor::node::Location;
+use axon_dashboard::wire::millis;
+use axon_server::dashboard::request::Id;
+use axon_server::dashboard::{accepts_lines, as_lines, sse};
 use axon_server::params::Params;
 use axon_server::wire::problem::{Code, Problem};
 use axum::Router;
@@ -20,7 +20,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The default and the maximum number of lines.
 const LINES: usize = 500;
@@ -30,17 +30,20 @@ const LINES_MAX: u64 = 10_000;
 const BATCH_LINES: usize = 200;
 const READ_EVERY: Duration = Duration::from_millis(100);
 
-pub fn routes(live: Arc<Live>) -> Router {
-    Router::new().route("/api/v1/nodes/{id}/logs", get(logs)).with_state(live)
+/// A permit for each follower of a log.
+static FOLLOWERS: Semaphore = Semaphore::const_new(32);
+
+pub fn routes(actions: Actions) -> Router {
+    Router::new().route("/api/v1/nodes/{id}/logs", get(logs)).with_state(actions)
 }
 
 async fn logs(
-    State(live): State<Arc<Live>>,
+    State(actions): State<Actions>,
     Id(name): Id<NodeName>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let location = live.supervisor.nodes.find(name.as_str())?.location;
+    let location = actions.supervisor.nodes.find(name.as_str())?.location;
     let mut params = Params::parse(query.as_deref())?;
     let count = params.number("lines")?.map_or(LINES, |count| count.min(LINES_MAX) as usize);
     let (follows, from) = (params.flag("follow")?, params.text("from")?);
@@ -48,12 +51,14 @@ async fn logs(
         let error = || format!("level must be trace, debug, info, warn or error, not {name:?}");
         line::level(&name).ok_or_else(|| Problem::bad_request(error()))
     });
-    let filter = LineFilter::new(level.transpose()?, params.text("q")?.as_deref());
+    let mut filter = LineFilter::new(level.transpose()?, params.text("q")?.as_deref());
+    filter.since = params.time("since")?.map(millis);
+    filter.until = params.time("until")?.map(millis);
     params.finish()?;
     if follows {
         let last = headers.get("last-event-id").and_then(|id| id.to_str().ok().map(str::to_owned));
         let from = last.filter(|id| !id.is_empty()).or(from);
-        return follow(live, location, filter, count, from.as_deref()).await;
+        return follow(actions, location, filter, count, from.as_deref()).await;
     }
     if from.is_some() {
         return Err(Problem::bad_request("from requires follow=true"));
@@ -79,15 +84,15 @@ async fn last(
 }
 
 async fn follow(
-    live: Arc<Live>,
+    actions: Actions,
     location: Arc<Location>,
     filter: LineFilter,
     count: usize,
     from: Option<&str>,
 ) -> Result<Response, Problem> {
-    let permit = live.followers.clone().try_acquire_owned().map_err(|_| {
-        too_many(format!("too many log streams (limit {FOLLOWERS_MAX}); close one first"))
-    })?;
+    let permit = FOLLOWERS
+        .try_acquire()
+        .map_err(|_| Problem::overloaded("too many log streams; close one first"))?;
     let (lines, at, filter) = match from {
         Some("end") | None => {
             let count = if from.is_some() { 0 } else { count };
@@ -101,7 +106,7 @@ async fn follow(
         // Only now: a client that reconnects before it has all of them does not resume.
         first.push(last.id(at.to_string()));
     }
-    let follower = Follower { live, location, filter, at, _permit: permit };
+    let follower = Follower { actions, location, filter, at, _permit: permit };
     let next = stream::unfold(follower, |mut follower| async move {
         let events = follower.next().await?;
         Some((stream::iter(events), follower))
@@ -114,11 +119,11 @@ fn event(lines: &[Line]) -> Event {
 }
 
 struct Follower {
-    live: Arc<Live>,
+    actions: Actions,
     location: Arc<Location>,
     filter: LineFilter,
     at: Position,
-    _permit: OwnedSemaphorePermit,
+    _permit: SemaphorePermit<'static>,
 }
 
 impl Follower {
@@ -126,10 +131,10 @@ impl Follower {
     async fn next(&mut self) -> Option<Vec<Event>> {
         loop {
             tokio::time::sleep(READ_EVERY).await;
-            if self.live.ring.is_closed() {
+            if self.actions.monitor.ring.is_closed() {
                 return None;
             }
-            let found = self.live.supervisor.nodes.find(self.location.name.as_str());
+            let found = self.actions.supervisor.nodes.find(self.location.name.as_str());
             let exists = found.is_ok_and(|node| Arc::ptr_eq(&node.location, &self.location));
             let location = Arc::clone(&self.location);
             let (mut at, mut filter) = (self.at, self.filter.clone());

@@ -1,46 +1,60 @@
 //! HTTP in front of the [`Launcher`]: the control API, the dashboard, and the guard before both.
 
-mod alerts;
 mod control;
-mod events;
-mod incidents;
 mod logs;
-mod metrics;
 mod nodes;
 mod operations;
 mod proxy;
-mod request;
-mod sse;
-mod stream;
 
 use crate::auth::guard;
-use crate::http::ui::{self, Ui};
+use crate::error::ControlError;
 use crate::launcher::Launcher;
+use axon_dashboard::ui::Ui;
+use axon_server::dashboard::{self, request::BODY_BYTES_MAX};
 use axon_server::wire::problem::{Code, Problem};
-use axum::extract::DefaultBodyLimit;
-use axum::{Router, middleware};
-use request::BODY_BYTES_MAX;
+use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::http::Method;
+use axum::response::Response;
+use axum::{Extension, Router, middleware};
 use std::sync::Arc;
 
 /// Creates the router for all requests to the launcher.
 pub fn router(launcher: &Launcher, ui: Ui) -> Router {
-    let Launcher { guard, actions, live, .. } = launcher;
-    let supervisor = &actions.supervisor;
-    Router::new()
-        .merge(alerts::routes(live.clone()))
+    let Launcher { guard, actions, .. } = launcher;
+    dashboard::routes()
         .merge(control::routes(actions.clone()))
-        .merge(events::routes(supervisor.events.clone()))
-        .merge(incidents::routes(live.clone()))
-        .merge(logs::routes(live.clone()))
-        .merge(metrics::routes(live.clone()))
-        .merge(nodes::routes(actions.clone(), live.clone()))
+        .merge(logs::routes(actions.clone()))
+        .merge(nodes::routes(actions.clone()))
         .merge(operations::routes(actions.clone()))
-        .merge(proxy::routes(supervisor.clone()))
-        .merge(stream::routes(live.clone()))
+        .merge(proxy::routes(actions.supervisor.clone()))
         .method_not_allowed_fallback(async || {
             Problem::new(Code::MethodNotAllowed, "method not allowed; see the `Allow` header")
         })
-        .fallback_service(Router::new().fallback(ui::serve).with_state(Arc::new(ui)))
+        .fallback_service(Router::new().fallback(page).with_state(Arc::new(ui)))
+        .layer(Extension(actions.monitor.clone()))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::from_fn_with_state(guard.clone(), guard::guard))
+}
+
+async fn page(State(ui): State<Arc<Ui>>, request: Request) -> Result<Response, Problem> {
+    let path = request.uri().path();
+    if guard::is_api(path) {
+        // Paths never name files; but an attempt to traverse directories is a bad request.
+        if path.split('/').skip(1).any(|segment| matches!(segment, "" | "." | "..")) {
+            return Err(Problem::bad_request(format!("{path} has an empty or dot segment")));
+        }
+        return Err(Problem::new(Code::NotFound, format!("no route for {path}")));
+    }
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        return Err(Problem::method_not_allowed("GET, HEAD"));
+    }
+    ui.serve("", path.trim_start_matches('/'), request.headers())
+        .ok_or_else(dashboard::no_such_file)
+}
+
+/// Runs `work` to its end, also when the client disconnects.
+async fn detached<T: Send + 'static>(
+    work: impl Future<Output = Result<T, ControlError>> + Send + 'static,
+) -> Result<T, Problem> {
+    Ok(tokio::spawn(work).await.map_err(ControlError::from)??)
 }

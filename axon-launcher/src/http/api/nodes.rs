@@ -1,59 +1,36 @@
-//! `/api/v1/nodes`, `/api/v1/actions`, `/api/v1/cluster`: the nodes, and actions on them.
+//! `/api/v1/nodes`, `/api/v1/actions`: actions on the nodes that the launcher runs.
 //!
 //! `?dry_run=true` returns what an action would do. Otherwise the action starts and returns 202 with its operation, or,
 //! with `?wait=true`, 200 once it has ended.
 
-use super::request::{Id, actor, body, detached};
-use crate::actions::plan::Action;
+use super::detached;
 use crate::actions::{Actions, Started};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
-use crate::monitor::live::Live;
-use crate::wire::{Cluster, Node, Progress};
+use axon_dashboard::plan::Action;
+use axon_dashboard::wire::Progress;
+use axon_server::dashboard::request::{Id, actor, body};
 use axon_server::params::Params;
 use axon_server::wire::problem::{Code, Problem};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::post;
 use axum::{Json, Router};
 use bytes::Bytes;
 use serde::Deserialize;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest wait for the end of an operation; then the response is 202.
 const WAIT_MAX: Duration = Duration::from_mins(2);
 
-pub fn routes(actions: Actions, live: Arc<Live>) -> Router {
-    let state = Router::new()
-        .route("/api/v1/cluster", get(cluster))
-        .route("/api/v1/nodes", get(nodes))
-        .route("/api/v1/nodes/{id}", get(node))
-        .with_state(live);
+pub fn routes(actions: Actions) -> Router {
     Router::new()
         .route("/api/v1/nodes", post(add))
         .route("/api/v1/nodes/{id}/actions/{action}", post(act))
         .route("/api/v1/actions/rolling_restart", post(rolling_restart))
         .with_state(actions)
-        .merge(state)
-}
-
-async fn cluster(State(live): State<Arc<Live>>) -> Json<Cluster> {
-    Json(live.state().0)
-}
-
-async fn nodes(State(live): State<Arc<Live>>) -> Json<Vec<Node>> {
-    Json(live.state().1)
-}
-
-async fn node(
-    State(live): State<Arc<Live>>,
-    Id(name): Id<NodeName>,
-) -> Result<Json<Node>, Problem> {
-    let found = live.state().1.into_iter().find(|node| node.id == name.as_str());
-    Ok(Json(found.ok_or_else(|| ControlError::UnknownNode(name.to_string()))?))
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,9 +1,9 @@
 //! `/api/v1/operations`: running and recent operations, and how to cancel them.
 
-use super::request::{Id, actor};
 use crate::actions::Actions;
 use crate::error::ControlError;
-use crate::wire::{Event, Operation, Severity};
+use axon_dashboard::wire::{Event, Operation, Severity};
+use axon_server::dashboard::request::{Id, actor};
 use axon_server::wire::problem::Problem;
 use axum::extract::State;
 use axum::http::HeaderMap;

@@ -1,35 +1,51 @@
 //! Status and administration of the cluster.
 
 use super::openapi::responses::{QUORUM, REPLICA, problems};
-use super::params::parse_digits;
+use super::params::{Params, parse_digits};
 use super::{Answer, Request};
-use super::{json, parameter};
-use crate::service::Call;
+use super::{json, json_document, parameter};
+use crate::service::{Call, Question};
 use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::NodeId;
 use axon_core::config::validate_name;
 use axon_core::wire::Endpoints;
 use std::sync::Arc;
+use utoipa::IntoParams;
 
 /// The largest body of an administrative request.
 const BODY_BYTES_MAX: usize = 4 << 10;
 
 problems! {
     StatusProblems = REPLICA;
+    AskProblems = [Code::NotFound], REPLICA;
     ChangeProblems = [Code::NotFound, Code::Conflict], QUORUM;
     TransferProblems = [Code::NotFound, Code::Conflict, Code::TooLarge], QUORUM;
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct NodeParam {
+    /// The name of another member that answers in place of this node.
+    node: Option<String>,
+}
+
+/// Responds with the answer of this node, or of the member that `request` names.
+pub(super) async fn ask(call: &Call, request: Request, question: Question) -> Answer {
+    let mut params = Params::parse(request.uri().query())?;
+    let NodeParam { node } = NodeParam { node: params.text("node")? };
+    params.finish()?;
+    Ok(json_document(call.ask(node.as_deref(), question).await?))
 }
 
 /// Returns the status of this node and its view of the cluster.
 #[utoipa::path(
     get, path = "/v1/status", tag = "cluster",
-    responses((status = 200, description = "The status.", body = wire::Status), StatusProblems),
+    params(NodeParam),
+    responses((status = 200, description = "The status.", body = wire::Status), AskProblems),
 )]
-pub(crate) async fn status(call: Arc<Call>, _: Request) -> Answer {
-    let expires = call.options.tls.as_ref().and_then(|tls| tls.expires());
-    let certificate_expires = expires.map(|seconds| seconds.saturating_mul(1_000));
-    Ok(json(&wire::Status { certificate_expires, ..call.cluster.status()?.into() }))
+pub(crate) async fn status(call: Arc<Call>, request: Request) -> Answer {
+    ask(&call, request, Question::Status).await
 }
 
 /// Returns what a client needs to find the other nodes. Needs no leader.
@@ -52,11 +68,11 @@ pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
 /// Lists the members of the cluster and the nodes known from gossip. Needs no leader.
 #[utoipa::path(
     get, path = "/v1/members", tag = "cluster",
-    responses((status = 200, description = "The members and nodes, as this node sees them.", body = wire::Members), StatusProblems),
+    params(NodeParam),
+    responses((status = 200, description = "The members and nodes, as this node sees them.", body = wire::Members), AskProblems),
 )]
-pub(crate) async fn members(call: Arc<Call>, _: Request) -> Answer {
-    let (members, seen) = (call.cluster.members()?, call.cluster.seen()?);
-    Ok(json(&wire::Members::new(members, seen)))
+pub(crate) async fn members(call: Arc<Call>, request: Request) -> Answer {
+    ask(&call, request, Question::Members).await
 }
 
 /// Promotes a learner to voter.

@@ -1,16 +1,15 @@
 //! Health, metrics and version, for supervisors, load balancers and monitoring.
 
+use super::cluster::{NodeParam, ask};
 use super::json;
 use super::openapi::responses::{Problems, QUORUM, REPLICA, problems};
 use super::{Answer, Request};
-use crate::service::Call;
 use crate::service::metrics;
+use crate::service::{Call, Question};
 use crate::wire::counters::Counters;
-use crate::wire::problem::Problem;
+use crate::wire::problem::{Code, Problem};
 use crate::wire::usage::Usage;
 use crate::wire::{self, Check, EtcdHealth, Health, Version};
-use axon_core::KeyRange;
-use axon_core::access::Permission;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Response};
@@ -18,7 +17,7 @@ use std::sync::Arc;
 
 problems! {
     ReadyProblems = QUORUM;
-    UsageProblems = REPLICA;
+    UsageProblems = [Code::NotFound], REPLICA;
 }
 
 /// Reports whether the process responds.
@@ -53,7 +52,7 @@ pub(crate) async fn readyz(call: Arc<Call>, request: Request) -> Answer {
 /// Reports the same as `/readyz`, in etcd's format.
 #[utoipa::path(
     get, path = "/health", tag = "process",
-    params(("serializable" = Option<bool>, Query, description = "With `true`, a node is healthy if it can serve local reads, also without a quorum.")),
+    params(("serializable" = Option<String>, Query, description = "With `true`, a node is healthy if it can serve local reads, also without a quorum.")),
     responses((status = 200, description = "The node is ready.", body = wire::EtcdHealth), ReadyProblems),
 )]
 pub(crate) async fn health(call: Arc<Call>, request: Request) -> Answer {
@@ -122,14 +121,11 @@ pub(crate) async fn counters(call: Arc<Call>, _: Request) -> Answer {
 /// Returns the load on this node in the last minute, by user, address and key prefix.
 #[utoipa::path(
     get, path = "/v1/usage", tag = "process",
+    params(NodeParam),
     responses((status = 200, description = "The heaviest 100 of each kind.", body = Usage), UsageProblems),
 )]
-pub(crate) async fn usage(call: Arc<Call>, _: Request) -> Answer {
-    let access = call.cluster.access()?;
-    // A prefix is a part of a key, or all of it.
-    let may_read =
-        |prefix: &[u8]| call.caller.has(&access, &Permission::Read(KeyRange::key(prefix)));
-    Ok(json(&call.usage.report(may_read)))
+pub(crate) async fn usage(call: Arc<Call>, request: Request) -> Answer {
+    ask(&call, request, Question::Usage { user: call.caller.name().cloned() }).await
 }
 
 /// Returns the version of the server.

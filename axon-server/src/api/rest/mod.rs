@@ -23,6 +23,7 @@ pub(crate) mod lock;
 pub(crate) mod openapi;
 pub mod params;
 pub(crate) mod range;
+pub(crate) mod space;
 pub(crate) mod txn;
 pub(crate) mod undo;
 pub(crate) mod value;

@@ -84,7 +84,7 @@ impl<'a> Params<'a> {
     }
 
     /// Takes the parameter `name` as a time: milliseconds since 1970, or RFC 3339 in UTC.
-    pub(crate) fn time(&mut self, name: &str) -> Result<Option<SystemTime>, Problem> {
+    pub fn time(&mut self, name: &str) -> Result<Option<SystemTime>, Problem> {
         let parse = |text: &str| match parse_digits(text.as_bytes()) {
             // These are seconds, by mistake: as milliseconds, they would select the whole history.
             Some(1..100_000_000_000) => Err(()),

@@ -28,8 +28,6 @@ pub struct Settings {
     pub peer_listen: HostPort,
     /// The advertised address, if it differs from the listen addresses.
     advertise: Option<Advertise>,
-    /// Whether other machines may connect without a token.
-    pub insecure: bool,
     /// Whether the replica leaves its cluster when the node is stopped.
     pub leave_on_stop: bool,
     /// The filter of the log.
@@ -221,7 +219,6 @@ impl Settings {
             listen,
             peer_listen,
             advertise: values.advertise,
-            insecure: values.insecure,
             leave_on_stop: values.leave_on_stop,
             log: values.log,
             log_format: values.log_format,
@@ -377,7 +374,7 @@ impl Settings {
                  address at which others reach this node"
             ));
         }
-        if !self.insecure && options.token.is_none() && !listen.is_loopback() {
+        if !options.insecure && options.token.is_none() && !listen.is_loopback() {
             return Err(format!(
                 "anyone who can connect to {listen} could read and change all data: use --token-file FILE \
                  (generated with openssl rand -hex 32), listen on 127.0.0.1 (--listen), or allow it with \

@@ -53,6 +53,8 @@ settings! {
         /// Further names and addresses by which clients reach this node, such as a load balancer's.
         /// They are accepted in `Host`, and are in the certificate that a node with --secret-file issues.
         "public-hosts": hosts() => options.public_hosts;
+        /// Serve the dashboard at /ui, keep its history and send alerts.
+        "dashboard": switch() => options.dashboard;
     }
 
     "Cluster" {
@@ -115,7 +117,7 @@ settings! {
         /// Minimum length of a new password, in characters.
         "password-length-min": text("N") => options.password_length_min;
         /// Serve other machines without --token-file.
-        "insecure": switch() => insecure, common();
+        "insecure": switch() => options.insecure, common();
     }
 
     "Logging" {

@@ -2,6 +2,7 @@
 
 use axon_core::config::Secret;
 use p256::elliptic_curve::sec1::ToEncodedPoint;
+use parking_lot::Mutex;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm,
@@ -10,13 +11,16 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, Der, PrivatePkcs8KeyDer, TrustAnchor};
 use rustls::sign::CertifiedKey;
 use sha2::{Digest, Sha256};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 /// What its key is derived for.
 const PURPOSE: &str = "axon authority";
 /// How long before now a certificate is valid, for clients with a slow clock, and how long after.
 const VALID_BEFORE: Duration = Duration::from_hours(24);
 const VALID_AFTER: Duration = Duration::from_hours(24 * 30);
+/// The most certificates that it keeps. Clients choose their names.
+const ISSUED_MAX: usize = 64;
 
 /// What surrounds the private and the public key in PKCS #8 (RFC 5958, RFC 5915).
 const PKCS8: [&[u8]; 2] = [
@@ -36,6 +40,14 @@ pub struct Authority {
     key: KeyPair,
     /// The key of the certificates that it issues for this process.
     own_key: KeyPair,
+    /// The certificates that it has issued for this process, the least recently used first.
+    issued: Mutex<Vec<Issued>>,
+}
+
+struct Issued {
+    names: Vec<String>,
+    at: SystemTime,
+    certificate: Arc<CertifiedKey>,
 }
 
 impl Authority {
@@ -68,6 +80,7 @@ impl Authority {
             key,
             own_key: KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
                 .expect("there are random numbers"),
+            issued: Mutex::default(),
         }
     }
 
@@ -83,11 +96,24 @@ impl Authority {
         self.key.public_key_raw()
     }
 
-    /// Issues a certificate for this process, with these names and addresses.
-    pub(super) fn issue(&self, names: Vec<String>) -> CertifiedKey {
-        let key = PrivatePkcs8KeyDer::from(self.own_key.serialize_der());
-        let key = rustls::crypto::ring::sign::any_ecdsa_type(&key.into()).expect("it is a key");
-        CertifiedKey::new(vec![self.sign(names, &self.own_key)], key)
+    /// Returns a certificate for this process, with these names and addresses. It stays the same for a while: a browser
+    /// remembers the one that its user has accepted.
+    pub(super) fn issue(&self, names: Vec<String>) -> Arc<CertifiedKey> {
+        let mut issued = self.issued.lock();
+        issued.retain(|it| it.at.elapsed().is_ok_and(|age| age < VALID_AFTER / 2));
+        let known = issued.iter().position(|it| it.names == names).map(|at| issued.remove(at));
+        let found = known.unwrap_or_else(|| {
+            let key = PrivatePkcs8KeyDer::from(self.own_key.serialize_der());
+            let key = rustls::crypto::ring::sign::any_ecdsa_type(&key.into()).expect("it is a key");
+            let certificate = CertifiedKey::new(vec![self.sign(names.clone(), &self.own_key)], key);
+            Issued { names, at: SystemTime::now(), certificate: certificate.into() }
+        });
+        if issued.len() == ISSUED_MAX {
+            issued.remove(0);
+        }
+        let certificate = found.certificate.clone();
+        issued.push(found);
+        certificate
     }
 
     /// Signs the key of a server with these names and addresses.

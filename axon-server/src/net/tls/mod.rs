@@ -298,7 +298,7 @@ fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String
     Ok(certificates)
 }
 
-/// Chooses the certificate of a connection: the operator's, or a new one for the address that the client has connected to
+/// Chooses the certificate of a connection: the operator's, or one for the address that the client has connected to
 /// and the name that it asks for.
 #[derive(Clone, Default)]
 struct Chooser {
@@ -319,7 +319,7 @@ impl ResolvesServerCert for Chooser {
         let address = self.address.map(|address| address.to_string());
         let names = asked.map(str::to_owned).into_iter().chain(address);
         let names = names.chain(self.hosts.clone()).collect();
-        Some(Arc::new(self.authority.as_ref()?.issue(names)))
+        Some(self.authority.as_ref()?.issue(names))
     }
 }
 

@@ -84,7 +84,7 @@ async fn the_reference_of_metrics_is_current() {
     let directory = tempfile::tempdir().unwrap();
     let (leader, peer) = leader_and_peer(directory.path()).await;
     let options = Options { tls: Some(tls()), ..Options::default() };
-    let node = Arc::new(Node::new(leader.clone(), options, crate::api::router()));
+    let node = Node::new(leader.clone(), options, crate::api::router());
     node.metrics.observe(&crate::routes()[0], &Method::GET, StatusCode::OK, Duration::ZERO);
     drop(GrpcCall::new(node.clone(), "etcdserverpb.KV", "Put"));
 

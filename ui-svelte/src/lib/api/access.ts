@@ -24,22 +24,25 @@ export type Token = {
 export type NewToken = { token: string; expires: number };
 export type Invitation = NewToken & { id: string };
 
-const named = (kind: 'users' | 'roles', name: string) =>
-	`/api/v1/${kind}/${encodeURIComponent(name)}`;
+const named = (kind: 'users' | 'roles', name: string) => `/v1/${kind}/${encodeURIComponent(name)}`;
 
-export const me = () => request<Me>('GET', '/api/v1/me');
+export const me = () => request<Me>('GET', '/v1/me');
+
+/** A password may wait 15 s for its turn. */
+export const login = (user: string, password: string) =>
+	request<NewToken>('POST', '/v1/login', { json: { user, password }, timeoutMs: 20_000 });
+
+export const logout = () => request<unknown>('POST', '/v1/logout');
 
 /** `enforced` is false while permissions are off, as before `etcdctl auth enable`. */
-export const listUsers = () =>
-	request<{ users: User[]; enforced?: boolean }>('GET', '/api/v1/users');
+export const listUsers = () => request<{ users: User[]; enforced?: boolean }>('GET', '/v1/users');
 
 export const putUser = (name: string, change: { password?: string; roles?: string[] }) =>
 	request<unknown>('PUT', named('users', name), { json: change });
 
 export const deleteUser = (name: string) => request<unknown>('DELETE', named('users', name));
 
-export const listRoles = async () =>
-	(await request<{ roles: Role[] }>('GET', '/api/v1/roles')).roles;
+export const listRoles = async () => (await request<{ roles: Role[] }>('GET', '/v1/roles')).roles;
 
 export const putRole = (name: string, permissions: Permission[]) =>
 	request<unknown>('PUT', named('roles', name), { json: { permissions } });
@@ -48,18 +51,14 @@ export const deleteRole = (name: string) => request<unknown>('DELETE', named('ro
 
 /** The tokens of the user who is signed in. */
 export const listTokens = async () =>
-	(await request<{ tokens: Token[] }>('GET', '/api/v1/tokens')).tokens;
+	(await request<{ tokens: Token[] }>('GET', '/v1/tokens')).tokens;
 
 export const createToken = (name: string) =>
-	request<NewToken>('POST', '/api/v1/tokens', { json: { name } });
+	request<NewToken>('POST', '/v1/tokens', { json: { name } });
 
 export const deleteToken = ({ user, name }: { user: string; name: string }) =>
-	request<unknown>(
-		'DELETE',
-		`/api/v1/tokens/${encodeURIComponent(user)}/${encodeURIComponent(name)}`
-	);
+	request<unknown>('DELETE', `/v1/tokens/${encodeURIComponent(user)}/${encodeURIComponent(name)}`);
 
-export const createInvitation = () => request<Invitation>('POST', '/api/v1/invitations');
+export const createInvitation = () => request<Invitation>('POST', '/v1/invitations');
 
-export const revokeInvitation = (id: string) =>
-	request<unknown>('DELETE', `/api/v1/invitations/${id}`);
+export const revokeInvitation = (id: string) => request<unknown>('DELETE', `/v1/invitations/${id}`);

@@ -1,13 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import {
-	launcherResponds,
-	ApiError,
-	onUnauthorized,
-	percentEncode,
-	raw,
-	request,
-	url
-} from './client';
+import { serverResponds, ApiError, onDenied, percentEncode, raw, request, url } from './client';
 
 const fetched = vi.fn<typeof fetch>();
 
@@ -154,7 +146,7 @@ describe('a failure', () => {
 
 	it('without a session notifies the subscribers', async () => {
 		const listener = vi.fn();
-		const end = onUnauthorized(listener);
+		const end = onDenied(listener);
 		answer(401, { code: 'unauthorized', error: 'show the token' });
 		await failure(raw('GET', '/x'));
 		end();
@@ -164,13 +156,13 @@ describe('a failure', () => {
 	});
 });
 
-describe('launcherResponds', () => {
+describe('serverResponds', () => {
 	it('is true for any response, also for an error', async () => {
 		answer(200, {});
-		expect(await launcherResponds()).toBe(true);
+		expect(await serverResponds()).toBe(true);
 		answer(401, { code: 'unauthorized', error: 'show the token' });
-		expect(await launcherResponds()).toBe(true);
+		expect(await serverResponds()).toBe(true);
 		fetched.mockRejectedValueOnce(new TypeError('Failed to fetch'));
-		expect(await launcherResponds()).toBe(false);
+		expect(await serverResponds()).toBe(false);
 	});
 });

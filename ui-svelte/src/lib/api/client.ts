@@ -1,6 +1,7 @@
 // The only module that calls fetch. Every failure becomes an ApiError, which tells whether a retry can
 // help and whether the request was applied.
 
+import { ROOT, token } from './credentials';
 import type { Problem } from './types';
 
 export type Outcome = 'not_applied' | 'unknown' | null;
@@ -73,6 +74,7 @@ export function percentEncode(bytes: Uint8Array): string {
 	return encoded;
 }
 
+/** Returns the URL of a path of the API. */
 export function url(path: string, query: Query = {}): string {
 	const params: string[] = [];
 	for (const [name, value] of Object.entries(query)) {
@@ -81,15 +83,15 @@ export function url(path: string, query: Query = {}): string {
 			typeof value === 'object' ? percentEncode(value) : encodeURIComponent(String(value));
 		params.push(`${encodeURIComponent(name)}=${encoded}`);
 	}
-	return params.length === 0 ? path : `${path}?${params.join('&')}`;
+	return ROOT + (params.length === 0 ? path : `${path}?${params.join('&')}`);
 }
 
-const unauthorized = new Set<() => void>();
+const denials = new Set<() => void>();
 
-/** Calls `listener` for each response that requires a sign-in. Returns a function that unsubscribes. */
-export function onUnauthorized(listener: () => void): () => void {
-	unauthorized.add(listener);
-	return () => unauthorized.delete(listener);
+/** Calls `listener` for each response with the status 401 or 403. Returns a function that unsubscribes. */
+export function onDenied(listener: () => void): () => void {
+	denials.add(listener);
+	return () => denials.delete(listener);
 }
 
 /** Sends a request and returns its response; throws an ApiError unless it succeeds. */
@@ -110,8 +112,7 @@ export async function raw(
 			headers: headersOf(options),
 			body: options.json === undefined ? (options.body ?? null) : JSON.stringify(options.json),
 			signal: AbortSignal.any(signals),
-			cache: 'no-store',
-			credentials: 'same-origin'
+			cache: 'no-store'
 		});
 		if (!response.ok) throw await problemOf(response, isWrite(method));
 		return response;
@@ -143,10 +144,10 @@ export async function parse<T>(method: Method, response: Response): Promise<T> {
 	}
 }
 
-/** Whether the launcher responds at all, even with an error. */
-export async function launcherResponds(): Promise<boolean> {
+/** Whether the server responds at all, even with an error. */
+export async function serverResponds(): Promise<boolean> {
 	try {
-		await raw('GET', '/api/v1/cluster', { timeoutMs: 2_000 });
+		await raw('GET', '/v1/me', { timeoutMs: 2_000 });
 		return true;
 	} catch (error) {
 		return error instanceof ApiError && error.status !== 0;
@@ -157,8 +158,11 @@ function isWrite(method: Method): boolean {
 	return method !== 'GET' && method !== 'HEAD';
 }
 
-function headersOf(options: RequestOptions): Headers {
+/** Returns the headers of a request, with the user's token. */
+export function headersOf(options: RequestOptions): Headers {
 	const headers = new Headers(options.headers);
+	const bearer = token.get();
+	if (bearer !== null) headers.set('authorization', `Bearer ${bearer}`);
 	// The events name the dashboard as the actor.
 	headers.set('x-axon-actor', 'dashboard');
 	if (options.json !== undefined) headers.set('content-type', 'application/json');
@@ -171,9 +175,7 @@ function noResponse(method: Method, cause: unknown, timeoutMs: number | null): A
 	return new ApiError({
 		status: 0,
 		code: timedOut ? 'timeout' : 'unreachable',
-		message: timedOut
-			? `No response within ${seconds} s.`
-			: 'The launcher is not responding. Is it running?',
+		message: timedOut ? `No response within ${seconds} s.` : 'The server is not responding.',
 		retryable: true,
 		// A request without a response may have been applied.
 		outcome: isWrite(method) ? 'unknown' : null,
@@ -183,7 +185,7 @@ function noResponse(method: Method, cause: unknown, timeoutMs: number | null): A
 
 /** Converts an error response to an ApiError. `write`: whether the request was a write. */
 export async function problemOf(response: Response, write: boolean): Promise<ApiError> {
-	if (response.status === 401) for (const listener of unauthorized) listener();
+	if ([401, 403].includes(response.status)) for (const listener of denials) listener();
 	const problem = await readProblem(response);
 	const seconds = Number(response.headers.get('retry-after') ?? Number.NaN);
 	return new ApiError({
@@ -198,7 +200,7 @@ export async function problemOf(response: Response, write: boolean): Promise<Api
 	});
 }
 
-/** A proxy between the page and the launcher may respond with something else than a problem document. */
+/** A proxy between the page and the server may respond with something else than a problem document. */
 async function readProblem(response: Response): Promise<Partial<Problem>> {
 	try {
 		const body: unknown = await response.json();

@@ -1,4 +1,4 @@
-// The events that the launcher stores.
+// The events that the server stores.
 
 import { raw, request, type Query } from './client';
 import type { Event, Severity } from './types';

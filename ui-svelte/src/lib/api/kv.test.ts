@@ -22,7 +22,8 @@ const entry = {
 	size: 5,
 	create_revision: 1,
 	mod_revision: 3,
-	version: 2
+	version: 2,
+	lease: null
 };
 
 function answer(body: unknown, headers: Record<string, string> = {}, status = 200): void {
@@ -46,7 +47,7 @@ describe('a key', () => {
 			'x-axon-applied-index': '14'
 		});
 		const found = await getKey(bytes('a/ü'), { consistency: 'local', node: 'node2' });
-		expect(requested()).toBe('/api/v1/kv/a%2F%C3%BC?consistency=local&node=node2');
+		expect(requested()).toBe('/v1/kv/a%2F%C3%BC?consistency=local&node=node2');
 		expect(headers().get('accept')).toBe('application/json');
 		expect(found?.entry).toEqual(entry);
 		expect(found?.read).toEqual({ revision: 9, servedBy: 'node2', appliedIndex: 14 });
@@ -62,14 +63,14 @@ describe('a key', () => {
 	it('may be any bytes', async () => {
 		answer({ ...envelope, key: '/wAv', key_encoding: 'base64', value: '/wAv', encoding: 'base64' });
 		const found = await getKey(binary);
-		expect(requested()).toBe('/api/v1/kv/%FF%00%2F');
+		expect(requested()).toBe('/v1/kv/%FF%00%2F');
 		expect([found?.entry.key, found?.entry.value]).toEqual([binary, binary]);
 	});
 
 	it('is previewed with the size of the whole value', async () => {
 		answer({ items: [{ ...envelope, value: 'he', value_bytes: 5 }], next: null, revision: 3 });
 		const found = await getKey(bytes('a'), { preview: 2 });
-		expect(requested()).toBe('/api/v1/kv?start=a&end=a%00&limit=1&preview=2');
+		expect(requested()).toBe('/v1/kv?start=a&end=a%00&limit=1&preview=2');
 		expect(found?.entry).toEqual({ ...entry, value: bytes('he') });
 	});
 
@@ -89,10 +90,10 @@ describe('a key', () => {
 	it('named "." or ".." is written in a transaction, since browsers remove it from paths', async () => {
 		answer({ succeeded: true, revision: 7, results: [{ put: { mod_revision: 7, version: 1 } }] });
 		await putKey(bytes('..'), bytes('x'), { ifNoneMatch: '*' });
-		expect(requested()).toBe('/api/v1/txn');
+		expect(requested()).toBe('/v1/txn');
 		expect(JSON.parse(String(fetched.mock.lastCall?.[1]?.body))).toEqual({
 			compare: [{ key: '..', target: 'version', op: '=', version: 0 }],
-			success: [{ put: { key: '..', value: 'x' } }],
+			success: [{ put: { key: '..', value: 'x', lease: 'keep' } }],
 			failure: [{ get: { key: '..' } }]
 		});
 		answer({
@@ -108,7 +109,7 @@ describe('a key', () => {
 		});
 		answer({ items: [], next: null, revision: 7 });
 		expect(await getKey(bytes('..'))).toBeNull();
-		expect(requested()).toBe('/api/v1/kv?start=..&end=..%00&limit=1');
+		expect(requested()).toBe('/v1/kv?start=..&end=..%00&limit=1');
 		await expect(history(bytes('..'))).rejects.toMatchObject({ code: 'no_path' });
 	});
 
@@ -129,7 +130,7 @@ describe('keys', () => {
 	it('come in pages', async () => {
 		answer({ items: [envelope], next: 'c1', revision: 9, count: null });
 		const page = await getPage({ prefix: bytes('a/'), limit: 2, reverse: true, cursor: 'c0' });
-		expect(requested()).toBe('/api/v1/kv?prefix=a%2F&limit=2&cursor=c0&reverse=true');
+		expect(requested()).toBe('/v1/kv?prefix=a%2F&limit=2&cursor=c0&reverse=true');
 		expect(page).toMatchObject({ items: [entry], next: 'c1', revision: 9 });
 	});
 
@@ -145,7 +146,7 @@ describe('keys', () => {
 			revision: 9
 		});
 		const { children } = await prefixes({ delimiter: bytes('/'), prefix: bytes('') });
-		expect(requested()).toBe('/api/v1/kv?delimiter=%2F');
+		expect(requested()).toBe('/v1/kv?delimiter=%2F');
 		expect(children).toEqual([
 			{ prefix: bytes('a/'), count: 2, more: false },
 			{ prefix: binary, count: 9, more: true }
@@ -155,7 +156,7 @@ describe('keys', () => {
 	it('are counted', async () => {
 		answer({ items: [], next: null, revision: 9, count: 7 });
 		expect(await countKeys({ prefix: bytes('a/') })).toEqual({ count: 7, revision: 9 });
-		expect(requested()).toBe('/api/v1/kv?prefix=a%2F&count_only=true');
+		expect(requested()).toBe('/v1/kv?prefix=a%2F&count_only=true');
 	});
 
 	it('are base64 when they are not text', () => {
@@ -191,7 +192,7 @@ describe('a watch', () => {
 				}
 			);
 		});
-		expect(requested()).toBe('/api/v1/watch?prefix=x%2F&from=3&initial=true');
+		expect(requested()).toBe('/v1/watch?prefix=x%2F&from=3&initial=true');
 		const previous = { ...entry, value: bytes('old'), size: 3 };
 		expect(received).toEqual([
 			3,

@@ -51,6 +51,8 @@ export interface Entry {
 	create_revision: number;
 	mod_revision: number;
 	version: number;
+	/** The lease that deletes the key when it ends. */
+	lease: string | null;
 }
 
 /** Which node served a read, and how up to date it was. */
@@ -88,11 +90,16 @@ export type Version = { user: string | null; time: number | null } & (
 	{ deleted: false; entry: Entry } | { deleted: true; key: Uint8Array; mod_revision: number }
 );
 
-const KV = '/api/v1/kv';
+const KV = '/v1/kv';
 
 // Browsers remove the segments `.` and `..` from URLs, even when they are percent-encoded. Requests for
 // these two keys use a transaction or a range instead of a path.
 const hasNoPath = (key: Uint8Array) => /^\.\.?$/.test(encodeText(key).text);
+
+function noPath(what: string): ApiError {
+	const message = `Browsers cannot ${what} of the keys "." and "..".`;
+	return new ApiError({ status: 0, code: 'no_path', message });
+}
 
 const keyPath = (key: Uint8Array) => `${KV}/${percentEncode(key)}`;
 
@@ -118,7 +125,8 @@ function entryOf(wire: KeyValue): Entry {
 		size: wire.value_bytes ?? value?.length ?? null,
 		create_revision: wire.create_revision,
 		mod_revision: wire.mod_revision,
-		version: wire.version
+		version: wire.version,
+		lease: wire.lease ?? null
 	};
 }
 
@@ -249,6 +257,10 @@ export interface PutOptions {
 	ifNoneMatch?: '*' | undefined;
 	/** Requests with the same idempotency key are applied once. */
 	idempotencyKey?: string | undefined;
+	/** A new time to live in seconds, or 0 for none. Default: the key keeps its lease. */
+	ttl?: number | undefined;
+	/** The lease to attach the key to instead. */
+	lease?: string | undefined;
 }
 
 function conditions({ ifMatch, ifNoneMatch, idempotencyKey }: PutOptions): Record<string, string> {
@@ -264,9 +276,10 @@ export async function putKey(
 	value: Uint8Array,
 	options: PutOptions = {}
 ): Promise<Put> {
-	// An edit must not make an expiring key permanent.
-	const keep = options.ifMatch === undefined ? {} : ({ lease: 'keep' } as const);
+	const { ttl, lease = 'keep' } = options;
+	const keep = ttl === undefined ? { lease } : {};
 	if (hasNoPath(key)) {
+		if (ttl) throw noPath('set the time to live');
 		const done = await changeOne(
 			key,
 			{ put: { ...keyFields(key), ...valueFields(value), ...keep } },
@@ -276,7 +289,11 @@ export async function putKey(
 	}
 	// A copy, since the caller may change the bytes while they are sent.
 	const body = new Blob([value.slice()], { type: 'application/octet-stream' });
-	return request('PUT', keyPath(key), { body, query: keep, headers: conditions(options) });
+	return request('PUT', keyPath(key), {
+		body,
+		query: ttl ? { ttl } : keep,
+		headers: conditions(options)
+	});
 }
 
 export async function deleteKey(
@@ -317,11 +334,8 @@ export async function history(
 	> = {},
 	signal?: AbortSignal
 ): Promise<HistoryPage> {
-	if (hasNoPath(key)) {
-		const message = 'Browsers cannot request the history of the keys "." and "..".';
-		throw new ApiError({ status: 0, code: 'no_path', message });
-	}
-	const path = `/api/v1/history/${percentEncode(key)}`;
+	if (hasNoPath(key)) throw noPath('request the history');
+	const path = `/v1/history/${percentEncode(key)}`;
 	const { versions, next } = await request<History>('GET', path, { query: { ...query }, signal });
 	return { versions: versions.map(versionOf), next };
 }
@@ -360,7 +374,7 @@ export type TxnCompare = KeyFields & { op: '=' | '!=' | '<' | '>' } & (
 
 export type TxnOp =
 	| { get: KeyFields }
-	| { put: KeyFields & ValueFields & { lease?: 'keep' } }
+	| { put: KeyFields & ValueFields & { lease?: string } }
 	| { delete: KeyFields }
 	| { delete_range: { prefix: string; key_encoding?: 'base64' } };
 
@@ -387,7 +401,7 @@ export function valueFields(value: Uint8Array): ValueFields {
 }
 
 export const txn = (body: TxnBody, options: Pick<PutOptions, 'idempotencyKey'> = {}) =>
-	request<TxnResponse>('POST', '/api/v1/txn', { json: body, headers: conditions(options) });
+	request<TxnResponse>('POST', '/v1/txn', { json: body, headers: conditions(options) });
 
 /** Changes one key in a transaction, with the preconditions and errors of the key's own path. */
 async function changeOne(key: Uint8Array, op: TxnOp, options: PutOptions): Promise<TxnResponse> {
@@ -463,7 +477,7 @@ export function watch(query: WatchQuery, handlers: WatchHandlers): Closable {
 	const params = { ...rangeQuery(query), key, from, user, time, progress, node, ...flags };
 	let ended: ApiError | null = null;
 	return sse(
-		'/api/v1/watch',
+		'/v1/watch',
 		{ query: params },
 		{
 			onopen: () => handlers.onopen?.(),
@@ -518,7 +532,7 @@ export type { Closable };
 
 /** Returns a new idempotency key. */
 export function newIdempotencyKey(): string {
-	// `randomUUID` exists only on secure origins, and the launcher may be served over plain HTTP.
+	// `randomUUID` exists only on secure origins, and the server may be served over plain HTTP.
 	const random = crypto.getRandomValues(new Uint8Array(16));
 	return `ui-${Array.from(random, (byte) => byte.toString(16).padStart(2, '0')).join('')}`;
 }

@@ -39,11 +39,9 @@ interface WireCandidate extends Omit<Candidate, 'value'> {
 }
 
 export async function listLeases(signal?: AbortSignal): Promise<LeasePage> {
-	const page = await request<{ leases: WireLease[]; next: string | null }>(
-		'GET',
-		'/api/v1/leases',
-		{ signal }
-	);
+	const page = await request<{ leases: WireLease[]; next: string | null }>('GET', '/v1/leases', {
+		signal
+	});
 	const leases = page.leases.map((lease) => ({
 		...lease,
 		keys: lease.keys.map(({ key, key_encoding }) => decodeText(key, key_encoding))
@@ -51,11 +49,14 @@ export async function listLeases(signal?: AbortSignal): Promise<LeasePage> {
 	return { leases, more: page.next !== null };
 }
 
-export const revokeLease = (id: string) => request<Delete>('DELETE', `/api/v1/leases/${id}`);
+export const getLease = (id: string, signal?: AbortSignal) =>
+	request<Pick<Lease, 'ttl' | 'remaining'>>('GET', `/v1/leases/${id}`, { signal });
+
+export const revokeLease = (id: string) => request<Delete>('DELETE', `/v1/leases/${id}`);
 
 /** The candidates of a lock or an election, in queue order. */
 export async function candidates(name: Uint8Array, signal?: AbortSignal): Promise<Candidate[]> {
-	const path = `/api/v1/elections/${percentEncode(name)}`;
+	const path = `/v1/elections/${percentEncode(name)}`;
 	const found = await request<{ leader: WireCandidate | null; candidates: WireCandidate[] }>(
 		'GET',
 		path,

@@ -3,15 +3,24 @@
 import { raw, type ApiError } from './client';
 import { backOff } from './backoff';
 import { sse, type Closable } from './sse';
-import type { LogLevel, LogLine } from './types';
 
-export type { LogLevel };
+export type LogLevel = 'trace' | 'debug' | 'info' | 'warn' | 'error';
+
+export interface LogLine {
+	/** The timestamp of the line, if any. */
+	time: number | null;
+	level: LogLevel | null;
+	/** The line, without colours. */
+	text: string;
+}
 
 export interface LogQuery {
 	/** The lowest level to include. */
 	level?: LogLevel | undefined;
 	/** Search in the text, case-insensitive. */
 	q?: string | undefined;
+	since?: number | undefined;
+	until?: number | undefined;
 	/** How many of the last lines to return first. */
 	lines?: number | undefined;
 	/** The position to resume from, in place of the last lines. */

@@ -1,9 +1,8 @@
-// Long-range metrics.
+// The history of the metrics.
 
 import { request } from './client';
 import type { MetricsPage } from './types';
 
-export type HoursRange = '1h' | '6h' | '24h';
-
-export const getMetrics = (range: HoursRange, signal?: AbortSignal) =>
-	request<MetricsPage>('GET', '/api/v1/metrics', { query: { range }, signal });
+/** Returns the metrics of a period, in the finest interval that is retained for it. */
+export const getMetrics = (period: { since: number; until?: number }, signal?: AbortSignal) =>
+	request<MetricsPage>('GET', '/api/v1/metrics', { query: period, signal });

@@ -1,7 +1,7 @@
 // Nodes, the actions on them, and the operations that carry the actions out.
 
 import { request } from './client';
-import type { Cluster, DryRun, Members, Operation, Status } from './types';
+import type { Cluster, DryRun, Members, Node, Operation, Status } from './types';
 
 export type Action =
 	'start' | 'stop' | 'restart' | 'kill' | 'promote' | 'transfer' | 'replace' | 'decommission';
@@ -16,14 +16,28 @@ export function addNode({ id, learner }: { id: string; learner: boolean }): Prom
 	return request('POST', '/api/v1/nodes', { json: { id, membership } });
 }
 
+type Target = Pick<Node, 'id' | 'node_id' | 'managed'>;
+
+/** Starts an operation of the launcher. */
 export const act = (id: string, action: Action) =>
 	request<Operation>('POST', `${nodePath(id)}/actions/${action}`);
 
-export const dryRun = (id: string, action: Action, signal?: AbortSignal) =>
-	request<DryRun>('POST', `${nodePath(id)}/actions/${action}`, {
-		query: { dry_run: true },
-		signal
-	});
+/** Promotes or removes a member that no launcher runs, or transfers leadership to it. */
+export function changeMember({ node_id: to }: Target, action: Action): Promise<unknown> {
+	// By id: a new member may have the name by now. A learner may first have to catch up.
+	const [path, timeoutMs] = [`/v1/members/${to}`, 60_000];
+	if (action === 'promote') return request('POST', `${path}/promote`, { timeoutMs });
+	if (action === 'decommission') return request('DELETE', path, { timeoutMs });
+	return request('POST', '/v1/leader/transfer', { json: { to }, timeoutMs });
+}
+
+export const dryRun = ({ id, managed }: Target, action: Action, signal?: AbortSignal) =>
+	managed
+		? request<DryRun>('POST', `${nodePath(id)}/actions/${action}`, {
+				query: { dry_run: true },
+				signal
+			})
+		: request<DryRun>('GET', `${nodePath(id)}/plan`, { query: { action }, signal });
 
 export const rollingRestart = () => request<Operation>('POST', ROLLING_RESTART);
 
@@ -37,8 +51,8 @@ export const cancelOperation = (id: number) =>
 
 /** The node's own status, and its view of the cluster. */
 export const nodeStatus = (id: string, signal?: AbortSignal) =>
-	request<Status>('GET', '/api/v1/status', { query: { node: id }, signal });
+	request<Status>('GET', '/v1/status', { query: { node: id }, signal });
 
 /** The members as the node sees them, and the nodes that it can reach. */
 export const nodeMembers = (id: string, signal?: AbortSignal) =>
-	request<Members>('GET', '/api/v1/members', { query: { node: id }, signal });
+	request<Members>('GET', '/v1/members', { query: { node: id }, signal });

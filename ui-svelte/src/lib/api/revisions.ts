@@ -10,7 +10,7 @@ export interface RevisionTime {
 
 /** Looks up a revision, or the one that the store had at a time. Works without a quorum. */
 export const getRevision = (query: { time: number } | { revision: number }, signal?: AbortSignal) =>
-	request<RevisionTime>('GET', '/api/v1/revision', {
+	request<RevisionTime>('GET', '/v1/revision', {
 		query: { ...query, consistency: 'local' },
 		signal
 	});

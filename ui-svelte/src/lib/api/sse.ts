@@ -2,7 +2,7 @@
 // stops for good at the first response that is not 200. The page could not distinguish "sign in again"
 // from "the history is compacted", nor an idle stream from a dead one.
 
-import { ApiError, problemOf, url, type Query } from './client';
+import { ApiError, headersOf, problemOf, url, type Query } from './client';
 
 export interface Message {
 	event: string;
@@ -129,7 +129,7 @@ async function connect(
 	closed: AbortSignal,
 	onopen: () => void
 ): Promise<ApiError | null> {
-	const headers = new Headers({ accept: 'text/event-stream' });
+	const headers = headersOf({ headers: { accept: 'text/event-stream' } });
 	if (parser.lastEventId !== '') headers.set('last-event-id', parser.lastEventId);
 	parser.reset();
 	const dead = new AbortController();
@@ -154,7 +154,7 @@ async function connect(
 		return new ApiError({
 			status: 0,
 			code: 'unreachable',
-			message: 'The connection to the launcher was lost.',
+			message: 'The connection to the server was lost.',
 			retryable: true,
 			cause
 		});

@@ -1,5 +1,5 @@
-// The JSON types of the API. Times are milliseconds since 1970 by the launcher's clock; unknown values
-// are null, never 0. The launcher's types are in `wire.ts`. `types.test.ts` checks the servers' types
+// The JSON types of the API. Times are milliseconds since 1970 by the server's clock; unknown values
+// are null, never 0. The types of `/api/v1` are in `wire.ts`. `types.test.ts` checks the servers' types
 // against the servers' fixtures.
 
 export type * from './wire';
@@ -17,6 +17,7 @@ export interface KeyValue {
 	create_revision: number;
 	mod_revision: number;
 	version: number;
+	lease?: string;
 }
 
 /** A deleted key. */

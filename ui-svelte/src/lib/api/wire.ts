@@ -1,14 +1,15 @@
-// The launcher's shapes, made of axon-launcher/src/wire.rs by its tests. Not written by hand:
-// UPDATE=1 cargo test -p axon-launcher --lib wire && npm --prefix ui-svelte run format
+// Generated from axon-dashboard/src/wire.rs:
+// UPDATE=1 cargo test -p axon-dashboard --lib wire && npm --prefix ui-svelte run format
 
 /**
- * The state of a node's process.
+ * The state of a node. One that no launcher runs is `running`, `unhealthy` or `unreachable`.
  */
 export type State =
 	| 'stopped'
 	| 'starting'
 	| 'running'
 	| 'unhealthy'
+	| 'unreachable'
 	| 'crashed'
 	| 'stopping'
 	| 'decommissioning'
@@ -18,7 +19,14 @@ export type State =
  * A node, as `GET /api/v1/nodes` lists it and the stream's `node` event carries it.
  */
 export type Node = {
+	/**
+	 * Its name.
+	 */
 	id: string;
+	/**
+	 * Whether the launcher that serves this dashboard runs it, and can start and stop it.
+	 */
+	managed: boolean;
 	node_id: number | null;
 	address: string;
 	peer_address: string;
@@ -119,7 +127,7 @@ export type Node = {
 	 */
 	rss: number | null;
 	/**
-	 * The size of its data directory, in bytes.
+	 * The size of its log and its state on disk, in bytes.
 	 */
 	disk: number | null;
 	/**
@@ -180,7 +188,7 @@ export type Cluster = {
 	 */
 	leader: string | null;
 	/**
-	 * The names of the voters; a member without a known name appears as `#7`.
+	 * The names of the voters.
 	 */
 	voters: Array<string>;
 	learners: Array<string>;
@@ -216,7 +224,7 @@ export type Severity = 'info' | 'warning' | 'error';
  */
 export type Event = {
 	/**
-	 * Increases by one, also across restarts of the launcher.
+	 * Increases by one, also across restarts of the monitor.
 	 */
 	id: number;
 	t: number;
@@ -375,15 +383,19 @@ export type Tick = {
 	 */
 	read_p99_ms: number | null;
 	/**
-	 * The metrics of each node, by name.
+	 * The metrics of each node.
 	 */
-	nodes: Record<string, NodeTick>;
+	nodes: Array<NodeTick>;
 };
 
 /**
  * The metrics of one node in a tick.
  */
 export type NodeTick = {
+	/**
+	 * Its name.
+	 */
+	id: string;
 	/**
 	 * Entries behind the leader.
 	 */
@@ -401,7 +413,7 @@ export type NodeTick = {
 	 */
 	log_bytes: number | null;
 	/**
-	 * The size of its data directory, in bytes.
+	 * The size of its log and its state on disk, in bytes.
 	 */
 	disk: number | null;
 	/**
@@ -432,9 +444,12 @@ export type MetricsPage = {
  * A period in which the cluster or a node needed attention, as `GET /api/v1/incidents` lists it.
  */
 export type Incident = {
+	/**
+	 * Later incidents have higher ids. Each monitor has its own id for the same incident.
+	 */
 	id: number;
 	/**
-	 * `outage`, `no_redundancy`, `lag`, `slow_disk` or `low_space`.
+	 * `outage`, `node_down`, `no_redundancy`, `lag`, `slow_disk` or `low_space`.
 	 */
 	kind: string;
 	/**
@@ -459,20 +474,29 @@ export type Incident = {
 	 */
 	failed_requests: number;
 	/**
-	 * The suggested next step.
+	 * The suggested next step; null once it has ended.
 	 */
 	next_step: string | null;
 	acknowledged_by: string | null;
+	/**
+	 * The last alert about it that any monitor has sent.
+	 */
+	alerted: Alert | null;
 };
+
+/**
+ * An alert about an incident.
+ */
+export type Alert = 'firing' | 'resolved';
 
 /**
  * The thresholds of incidents, and the webhook: `/api/v1/alerts`.
  */
 export type AlertSettings = {
 	/**
-	 * Receives a JSON message when an incident begins or ends; null disables it.
+	 * Receives a message when an incident begins or ends; null disables it.
 	 */
-	webhook: string | null;
+	webhook: Webhook | null;
 	/**
 	 * The lag of a node, in entries, that is an incident after a minute.
 	 */
@@ -488,11 +512,35 @@ export type AlertSettings = {
 };
 
 /**
+ * Where alerts are sent.
+ */
+export type Webhook = {
+	/**
+	 * An `http` or `https` URL.
+	 */
+	url: string;
+	format: WebhookFormat;
+	/**
+	 * Further request headers, such as `Authorization`.
+	 */
+	headers: Record<string, string>;
+	/**
+	 * What alerts call the cluster; null: the start of its id.
+	 */
+	cluster_name: string | null;
+};
+
+/**
+ * The body of an alert.
+ */
+export type WebhookFormat = 'json' | 'slack' | 'alertmanager';
+
+/**
  * The first message of a stream: the whole current state.
  */
 export type Snapshot = {
 	/**
-	 * Identifies this run of the launcher; ids of messages are `<epoch>-<seq>`.
+	 * Identifies this run of the monitor; ids of messages are `<epoch>-<seq>`.
 	 */
 	epoch: number;
 	/**
@@ -500,11 +548,15 @@ export type Snapshot = {
 	 */
 	seq: number;
 	/**
-	 * The launcher's time.
+	 * The monitor's time.
 	 */
 	now: number;
 	/**
-	 * The launcher's version, so that a page can detect an upgrade.
+	 * The node that serves the dashboard; null: the launcher.
+	 */
+	served_by: string | null;
+	/**
+	 * The monitor's version, so that a page can detect an upgrade.
 	 */
 	version: string;
 	cluster: Cluster;
@@ -525,24 +577,4 @@ export type Snapshot = {
 	 * Up to 15 minutes of ticks, oldest first.
 	 */
 	ticks: Array<Tick>;
-};
-
-/**
- * The level of a log line.
- */
-export type LogLevel = 'trace' | 'debug' | 'info' | 'warn' | 'error';
-
-/**
- * A parsed log line.
- */
-export type LogLine = {
-	/**
-	 * The timestamp of the line, if any, in milliseconds since 1970.
-	 */
-	time: number | null;
-	level: LogLevel | null;
-	/**
-	 * The line, without colours.
-	 */
-	text: string;
 };

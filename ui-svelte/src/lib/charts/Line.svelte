@@ -5,7 +5,6 @@
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import ChartLine from '@lucide/svelte/icons/chart-line';
 	import Table from '@lucide/svelte/icons/table-2';
-	import LineTable from './LineTable.svelte';
 	import { placeMarks, type Mark } from './marks';
 	import type { Plot, PlotLine } from './plot';
 	import { greatest, rangeText, summary, ticks } from './scale';
@@ -86,7 +85,8 @@
 		let gone = false;
 		import('./plot').then(
 			({ Plot }) => {
-				if (!gone) plot = new Plot(target, wanted, data(), (index) => (cursor = index));
+				const oncursor = (index: number | null) => (cursor = index);
+				if (!gone) plot = new Plot(target, wanted, data(), oncursor, (span) => sync.zoom(span));
 			},
 			// Without the library the chart still has its legend and its table.
 			() => {}
@@ -145,12 +145,19 @@
 		/>
 	</div>
 	<p class="sr-only">
-		{title}, last {rangeText(sync.range)}. {series
+		{title}, {sync.period ? 'in the chosen range' : `last ${rangeText(sync.range)}`}. {series
 			.map((one) => summary(one.label, one.values, format))
 			.join(' ')}
 	</p>
 	{#if asTable}
-		<LineTable {title} {t} {series} {unit} {format} height={height + 36} />
+		{#await import('./LineTable.svelte') then { default: LineTable }}<LineTable
+				{title}
+				{t}
+				{series}
+				{unit}
+				{format}
+				height={height + 36}
+			/>{/await}
 	{:else}
 		<div class="mt-4 mr-1 ml-10 {stale ? 'opacity-60' : ''}" aria-hidden="true">
 			<div class="relative" style:height="{height}px">
@@ -183,15 +190,15 @@
 				<div
 					bind:this={host}
 					bind:clientWidth={width}
-					class="absolute inset-x-0 -inset-y-0.5"
+					class="absolute inset-x-0 -inset-y-0.5 cursor-crosshair [&_.u-select]:bg-accent/15!"
 				></div>
 			</div>
 			<div class="mt-1.5 flex justify-between num text-2xs text-ink-3">
 				{#if last !== undefined}
 					{#each times as time (time)}<span>{time}</span>{/each}
-					<span>{stale ? clockTime(last) : 'now'}</span>
+					<span>{stale || sync.period ? clockTime(span.to) : 'now'}</span>
 				{:else}
-					<span>No data yet</span>
+					<span>{sync.period ? 'No data in this range' : 'No data yet'}</span>
 				{/if}
 			</div>
 		</div>

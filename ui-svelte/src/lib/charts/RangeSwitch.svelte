@@ -1,5 +1,4 @@
 <script lang="ts">
-	import { replaceState } from '$app/navigation';
 	import { page } from '$app/state';
 	import { series } from '$lib/live/series.svelte';
 	import { CHART_RANGES, prefs, type ChartRange } from '$lib/state/prefs.svelte';
@@ -7,27 +6,28 @@
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import { sync } from './sync.svelte';
 
-	const options = CHART_RANGES.map((range) => ({ value: range, label: range }));
+	/** No option is chosen while a period is shown. */
+	const options: { value: ChartRange | ''; label: string }[] = CHART_RANGES.map((range) => ({
+		value: range,
+		label: range
+	}));
 
 	const linked = CHART_RANGES.find((range) => range === page.url.searchParams.get('range'));
 	if (linked) prefs.chartRange = linked;
 
-	/** Writes the range to the URL, so that a link shows the same charts. */
-	function updateUrl(range: ChartRange) {
-		const url = new URL(location.href);
-		url.searchParams.set('range', range);
-		replaceState(url, page.state);
-	}
-
 	function step(by: 1 | -1) {
-		sync.step(by);
-		updateUrl(sync.range);
+		sync.follow(CHART_RANGES[CHART_RANGES.indexOf(sync.range) + by] ?? sync.range);
 	}
 
-	$effect(() => series.follow(prefs.chartRange));
+	$effect(() => series.follow(sync.shown));
 
 	shortcut('[', 'Shorter time range', () => step(-1));
 	shortcut(']', 'Longer time range', () => step(1));
 </script>
 
-<Segmented label="Time range" {options} mono bind:value={prefs.chartRange} onchange={updateUrl} />
+<Segmented
+	label="Time range"
+	{options}
+	mono
+	bind:value={() => (sync.period ? '' : sync.range), (range) => range && sync.follow(range)}
+/>

@@ -11,7 +11,7 @@
 		events: readonly Event[];
 		nodes: readonly Node[];
 		range: ChartRange;
-		/** The launcher's time. */
+		/** The server's time. */
 		now: number;
 		/** The present leader, as the cluster reports it. */
 		leader: string | null;

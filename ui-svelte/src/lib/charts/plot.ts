@@ -48,7 +48,8 @@ export class Plot {
 		host: HTMLElement,
 		lines: readonly PlotLine[],
 		data: PlotData,
-		oncursor: (index: number | null) => void
+		oncursor: (index: number | null) => void,
+		onselect: (period: { from: number; to: number }) => void
 	) {
 		this.#data = data;
 		const colour = resolver(host);
@@ -58,6 +59,12 @@ export class Plot {
 			gradient.addColorStop(0, colour(tone, 16));
 			gradient.addColorStop(1, colour(tone, 0));
 			return gradient;
+		};
+		const select = (plot: uPlot) => {
+			const { left, width } = plot.select;
+			if (width === 0) return;
+			plot.setSelect({ left: 0, top: 0, width: 0, height: 0 }, false);
+			onselect({ from: plot.posToVal(left, 'x'), to: plot.posToVal(left + width, 'x') });
 		};
 		this.#plot = new uPlot(
 			{
@@ -72,8 +79,12 @@ export class Plot {
 				},
 				cursor: {
 					y: false,
-					drag: { x: false, y: false },
-					sync: { key: SYNC, scales: ['x', null] },
+					drag: { x: true, y: false, setScale: false, dist: 8 },
+					sync: {
+						key: SYNC,
+						scales: ['x', null],
+						filters: { pub: (type) => type === 'mousemove' }
+					},
 					points: { size: 6 }
 				},
 				series: [
@@ -86,7 +97,7 @@ export class Plot {
 						points: { show: false, size: 4, fill: () => colour(tone), filter: isolated }
 					}))
 				],
-				hooks: { setCursor: [(plot) => oncursor(plot.cursor.idx ?? null)] }
+				hooks: { setCursor: [(plot) => oncursor(plot.cursor.idx ?? null)], setSelect: [select] }
 			},
 			this.#aligned(),
 			host

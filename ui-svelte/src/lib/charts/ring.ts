@@ -42,7 +42,7 @@ const LOOK_TEXT: Record<Look, string> = {
 	alone: 'leader without a quorum',
 	down: 'not responding',
 	stopped: 'stopped',
-	unknown: 'not managed by this launcher'
+	unknown: 'unknown'
 };
 
 function lookOf(node: Node | undefined, learner: boolean): Look {

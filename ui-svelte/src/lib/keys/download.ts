@@ -1,11 +1,15 @@
 /** File names and commands for exported data. */
-import { percentEncode } from '$lib/api/client';
+import { percentEncode, url } from '$lib/api/client';
+import { token } from '$lib/api/credentials';
 import { display } from '$lib/format/key';
+
+/** Returns the start of a curl command, with the token of the user in a variable. */
+export const curl = () => (token.get() === null ? 'curl' : 'curl --oauth2-bearer "$AXON_TOKEN"');
 
 /** Returns a curl command that reads the key. */
 export function curlOf(key: Uint8Array, origin = location.origin): string {
 	// Without this option curl removes `.` and `..` from the path.
-	return `curl --path-as-is '${origin}/api/v1/kv/${percentEncode(key)}'`;
+	return `${curl()} --path-as-is '${origin}${url(`/v1/kv/${percentEncode(key)}`)}'`;
 }
 
 /** Returns a safe file name for the value of `key`. */

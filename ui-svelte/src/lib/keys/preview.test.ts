@@ -8,7 +8,8 @@ const entry = (value: Uint8Array, size = value.length) => ({
 	size,
 	create_revision: 1,
 	mod_revision: 1,
-	version: 1
+	version: 1,
+	lease: null
 });
 
 describe('a row of the key list', () => {

@@ -41,7 +41,7 @@ export function valuePreview(entry: Entry): string {
 const CONTROL = /[\u0000-\u0008\u000e-\u001f]/;
 
 /** Returns the bytes as text, if they are readable text. */
-function readable(bytes: Uint8Array, cut: boolean): string | null {
+export function readable(bytes: Uint8Array, cut = false): string | null {
 	const text = beginningOf(bytes, cut);
 	return text === null || CONTROL.test(text) ? null : text;
 }

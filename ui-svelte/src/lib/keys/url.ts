@@ -2,6 +2,7 @@
  * The state of the data page in its URL. Keys are bytes: those that are not text are percent-encoded, and
  * `URLSearchParams` cannot decode them.
  */
+import { resolve } from '$app/paths';
 import { percentEncode } from '$lib/api/client';
 import type { Consistency } from '$lib/api/kv';
 import { toBytes } from '$lib/format/key';
@@ -72,9 +73,13 @@ export function dataHref(state: Partial<ViewState>): string {
 	const { prefix = NO_BYTES, key = null, read = null, at = null, find = null } = state;
 	const text = find === null ? null : toBytes(find);
 	const view = key !== null && state.history ? 'history' : null;
-	return `/data${search({ prefix, key, read, at: at === null ? null : String(at), find: text, view })}`;
+	return `${resolve('/data')}${search({ prefix, key, read, at: at === null ? null : String(at), find: text, view })}`;
 }
 
 export function watchHref(prefix: Uint8Array): string {
-	return `/data/watch${search({ prefix })}`;
+	return `${resolve('/data/watch')}${search({ prefix })}`;
+}
+
+export function usageHref(prefix: Uint8Array): string {
+	return `${resolve('/usage')}${search({ prefix })}`;
 }

@@ -1,4 +1,4 @@
-// The launcher's time, updated once a second. Ages are relative to it.
+// The server's time, updated once a second. Ages are relative to it.
 
 class Clock {
 	#now = $state(Date.now());
@@ -6,12 +6,12 @@ class Clock {
 	#running = 0;
 	#timer: ReturnType<typeof setInterval> | undefined;
 
-	/** Milliseconds since 1970 by the launcher's clock. */
+	/** Milliseconds since 1970 by the server's clock. */
 	get now(): number {
 		return this.#now;
 	}
 
-	/** How far the launcher's clock is ahead of the browser's. */
+	/** How far the server's clock is ahead of the browser's. */
 	set aheadMs(ms: number) {
 		if (ms === this.#aheadMs) return;
 		this.#aheadMs = ms;

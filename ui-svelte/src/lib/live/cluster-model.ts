@@ -32,6 +32,8 @@ type NodePatch = Partial<Node> & { id: string; gone?: boolean };
 
 export class ClusterModel {
 	version: string | null = null;
+	/** The node that serves the stream; null: the launcher. */
+	servedBy: string | null = null;
 	cluster: Cluster | null = null;
 	/** In natural order. */
 	nodes: Node[] = [];
@@ -41,7 +43,7 @@ export class ClusterModel {
 	events: Event[] = [];
 	/** Newest first. */
 	incidents: Incident[] = [];
-	/** How far the launcher's clock is ahead of the browser's. */
+	/** How far the server's clock is ahead of the browser's. */
 	clockAheadMs = 0;
 
 	/** Applies a message of the stream and records in `changes` what it has changed. */
@@ -68,13 +70,15 @@ export class ClusterModel {
 	}
 
 	private reset(snapshot: Snapshot, changes: Changes): void {
+		if (snapshot.served_by !== this.servedBy) this.events = [];
 		this.version = snapshot.version;
+		this.servedBy = snapshot.served_by;
 		this.cluster = snapshot.cluster;
 		this.nodes = [...snapshot.nodes].sort((a, b) => natural.compare(a.id, b.id));
 		this.operations = [...snapshot.operations].sort((a, b) => b.id - a.id);
 		this.incidents = snapshot.incidents;
 		this.clockAheadMs = snapshot.now - Date.now();
-		// Event ids continue across restarts of the launcher, so known events stay.
+		// Event ids continue across restarts of a server, so known events stay. Each server has its own.
 		this.addEvents(snapshot.events, changes);
 		changes.ticks = snapshot.ticks;
 		Object.assign(changes, { cluster: true, nodes: true, operations: true, incidents: true });
@@ -117,8 +121,7 @@ export class ClusterModel {
 
 	/** Returns the state, for another tab. */
 	dump(): ClusterModelDump {
-		const { version, cluster, nodes, operations, events, incidents, clockAheadMs } = this;
-		return { version, cluster, nodes, operations, events, incidents, clockAheadMs };
+		return { ...this };
 	}
 
 	load(dump: ClusterModelDump, changes: Changes): void {
@@ -133,7 +136,4 @@ export class ClusterModel {
 	}
 }
 
-export type ClusterModelDump = Pick<
-	ClusterModel,
-	'version' | 'cluster' | 'nodes' | 'operations' | 'events' | 'incidents' | 'clockAheadMs'
->;
+export type ClusterModelDump = Omit<ClusterModel, 'apply' | 'dump' | 'load'>;

@@ -1,5 +1,5 @@
 // @vitest-environment jsdom
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { Message } from '../api/sse';
 import { cluster, event, node, snapshot } from '../testing/shapes';
 import type { ShareHandlers } from './share';
@@ -7,7 +7,7 @@ import type { StreamHandlers, StreamStatus } from './stream';
 
 type Handlers = ShareHandlers<unknown, unknown>;
 
-// The two mocked interfaces: the other tabs, and the launcher's stream.
+// The two mocked interfaces: the other tabs, and the server's stream.
 const mocks = vi.hoisted(() => ({
 	share: null as Handlers | null,
 	sent: [] as unknown[],
@@ -37,7 +37,7 @@ vi.mock('./stream', async (original) => ({
 	}
 }));
 
-const OPEN: StreamStatus = { phase: 'open', attempt: 0, retryAt: null, signInNeeded: false };
+const OPEN: StreamStatus = { phase: 'open', attempt: 0, retryAt: null };
 
 const message = (event: string, id: string, body: unknown): Message => ({
 	event,
@@ -88,10 +88,6 @@ describe('the live cluster', () => {
 
 	it('is unknown before the first message', () => {
 		expect([live.connection, live.cluster, live.stale]).toEqual(['connecting', null, true]);
-		expect(live.canWrite).toEqual({
-			ok: false,
-			reason: 'The state of the cluster is not known yet.'
-		});
 	});
 
 	it('is updated once per frame', async () => {
@@ -121,21 +117,13 @@ describe('the live cluster', () => {
 
 	it('keeps the last state while the launcher is down, and knows when it reconnects', async () => {
 		await begin();
-		mocks.stream?.onstatus({ phase: 'waiting', attempt: 2, retryAt: 7, signInNeeded: false });
+		mocks.stream?.onstatus({ phase: 'waiting', attempt: 2, retryAt: 7 });
 		expect([live.connection, live.attempt, live.retryAt]).toEqual(['reconnecting', 2, 7]);
-		expect(live.canWrite).toEqual({ ok: false, reason: 'The launcher is not responding.' });
+		expect(live.canWrite).toEqual({ ok: false, reason: 'The server is not responding.' });
 		expect(live.nodes).toHaveLength(3);
 		vi.spyOn(navigator, 'onLine', 'get').mockReturnValue(false);
 		dispatchEvent(new Event('offline'));
 		expect(live.connection).toBe('offline');
-	});
-
-	it('needs a sign-in after a 401, until the stream is open again', async () => {
-		await begin();
-		mocks.stream?.onstatus({ phase: 'waiting', attempt: 1, retryAt: 7, signInNeeded: true });
-		expect(live.signInNeeded).toBe(true);
-		mocks.stream?.onstatus(OPEN);
-		expect(live.signInNeeded).toBe(false);
 	});
 
 	it('has the reason why writes are not possible', async () => {
@@ -151,6 +139,7 @@ describe('the live cluster', () => {
 
 	it('keeps receiving while it is paused, and shows everything afterwards', async () => {
 		await begin();
+		onTestFinished((await import('./clock.svelte')).clock.start());
 		live.paused = true;
 		stream('cluster', '1-6', cluster({ health: 'degraded' }));
 		stream('event', '1-7', event(9));
@@ -165,7 +154,7 @@ describe('the live cluster', () => {
 
 	it('has chart data that does not change while it is paused', async () => {
 		const figures = { reads: 1, writes: 2, errors: 0, commits: null };
-		const rest = { write_p50_ms: null, write_p99_ms: null, read_p99_ms: null, nodes: {} };
+		const rest = { write_p50_ms: null, write_p99_ms: null, read_p99_ms: null, nodes: [] };
 		const tick = (t: number) => ({ t, ...figures, ...rest });
 		const shown = () => [...series.seconds('1m').column('writes')];
 		read();

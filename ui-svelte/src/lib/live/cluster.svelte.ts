@@ -3,7 +3,7 @@
 // Every tab applies the messages of the stream to a plain `ClusterModel`. The reactive state is updated
 // from it once per frame, and not at all while the page is paused.
 
-import { onUnauthorized } from '../api/client';
+import { ROOT } from '../api/credentials';
 import { listIncidents } from '../api/incidents';
 import { getCluster } from '../api/nodes';
 import type { Message } from '../api/sse';
@@ -45,10 +45,10 @@ class Live {
 	#events = $state.raw<Event[]>([]);
 	#incidents = $state.raw<Incident[]>([]);
 	#version = $state<string | null>(null);
+	#servedBy = $state<string | null>(null);
 	#lastMessageAt = $state<number | null>(null);
 	#stale = $state(true);
 	#status = $state.raw<StreamStatus>(CONNECTING);
-	#unauthorized = $state(false);
 	#online = $state(true);
 	#pausedAt = $state<number | null>(null);
 
@@ -97,11 +97,19 @@ class Live {
 	get incidents(): Incident[] {
 		return this.#incidents;
 	}
-	/** The launcher's version. */
+	/** The node that serves the dashboard; null: the launcher, or not known yet. */
+	get servedBy(): string | null {
+		return this.#servedBy;
+	}
+	/** Whether the launcher serves the dashboard, and so can add and restart nodes. */
+	get hasLauncher(): boolean {
+		return this.#cluster !== null && this.#servedBy === null;
+	}
+	/** The server's version. */
 	get version(): string | null {
 		return this.#version;
 	}
-	/** Whether the launcher's version has changed since the page was loaded. */
+	/** Whether the server's version has changed since the page was loaded. */
 	get outdated(): boolean {
 		return this.#version !== null && this.#version !== this.#firstVersion;
 	}
@@ -120,9 +128,6 @@ class Live {
 	/** Whether there was no message for more than 3 s, so that the state is out of date. */
 	get stale(): boolean {
 		return this.#stale;
-	}
-	get signInNeeded(): boolean {
-		return this.#unauthorized || this.#status.signInNeeded;
 	}
 	/** Whether updates are received but not shown. */
 	get paused(): boolean {
@@ -174,8 +179,6 @@ class Live {
 			else this.#join();
 		};
 		const ononline = () => (this.#online = navigator.onLine);
-		const stopClock = clock.start();
-		const stopListening = onUnauthorized(() => (this.#unauthorized = true));
 		document.addEventListener('visibilitychange', onvisibility);
 		addEventListener('online', ononline);
 		addEventListener('offline', ononline);
@@ -186,8 +189,6 @@ class Live {
 			document.removeEventListener('visibilitychange', onvisibility);
 			removeEventListener('online', ononline);
 			removeEventListener('offline', ononline);
-			stopListening();
-			stopClock();
 			this.#leave();
 			cancelAnimationFrame(this.#frame);
 			this.#frame = 0;
@@ -195,7 +196,7 @@ class Live {
 	}
 
 	#join(): void {
-		this.#share ??= share<TabMessage, TabState>('axon.live', {
+		this.#share ??= share<TabMessage, TabState>(`axon.live${ROOT}`, {
 			read: () => this.#read(),
 			onmessage: (received) => {
 				if ('status' in received) this.#status = received.status;
@@ -237,7 +238,6 @@ class Live {
 			onstatus: (status) => {
 				this.#share?.broadcast({ status });
 				this.#status = status;
-				if (status.phase === 'open') this.#unauthorized = false;
 			}
 		});
 		return () => stream.close();
@@ -313,6 +313,7 @@ class Live {
 		const [model, changes] = [this.#model, this.#changes];
 		this.#changes = noChanges();
 		this.#version = model.version;
+		this.#servedBy = model.servedBy;
 		if (changes.cluster) this.#cluster = model.cluster;
 		if (changes.nodes) this.#nodes = model.nodes;
 		if (changes.operations) this.#operations = model.operations;
@@ -321,8 +322,9 @@ class Live {
 	}
 
 	#readOnlyReason(): string | null {
-		if (this.#status.phase === 'waiting') return 'The launcher is not responding.';
-		if (this.#cluster === null) return 'The state of the cluster is not known yet.';
+		if (this.#status.phase === 'waiting') return 'The server is not responding.';
+		// A user who may not see the cluster learns of an outage from the response.
+		if (this.#cluster === null) return null;
 		if (this.#cluster.health === 'no_quorum') return this.#cluster.sentence;
 		if (this.#cluster.health === 'no_leader') return 'A leader is being elected.';
 		return null;

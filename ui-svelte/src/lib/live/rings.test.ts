@@ -8,7 +8,7 @@ const ALL = Number.POSITIVE_INFINITY;
 function tick(second: number, writes: number | null = second, lag: number | null = 1): Tick {
 	const rest = { errors: 0, commits: null, write_p50_ms: null, write_p99_ms: 2, read_p99_ms: 3 };
 	const unknown = { rss: null, disk: null, sync_p99_ms: null, probe_rtt_ms: null };
-	const nodes = { node1: { lag, cpu: 0.5, log_bytes: 9, ...unknown } };
+	const nodes = [{ id: 'node1', lag, cpu: 0.5, log_bytes: 9, ...unknown }];
 	return { t: T0 + second * 1_000, reads: 1, writes, ...rest, nodes };
 }
 
@@ -63,7 +63,7 @@ describe('the rings', () => {
 		const rings = new Rings();
 		const gone: Tick = {
 			...tick(0),
-			nodes: { old: { ...tick(0).nodes['node1'], lag: 7 } as NodeTick }
+			nodes: [{ ...tick(0).nodes[0], id: 'old', lag: 7 } as NodeTick]
 		};
 		rings.take([gone]);
 		for (let second = 1; second < 3 * ROWS_MAX; second++) rings.take([tick(second)]);

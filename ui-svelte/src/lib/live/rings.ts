@@ -7,7 +7,7 @@ export const ROWS_MAX = 3_600;
 /** Ticks that are further apart than this many intervals have a gap between them in the charts. */
 const GAP_INTERVALS = 2.5;
 
-/** The launcher's clock may go back this far without a restart of the data. */
+/** The server's clock may go back this far without a restart of the data. */
 const SET_BACK_MS = 5_000;
 
 export const CLUSTER_COLUMNS = [
@@ -56,7 +56,7 @@ export class Rings {
 
 	/** Adds ticks, oldest first; known ones are ignored. */
 	take(ticks: readonly Tick[]): void {
-		// The launcher's clock was set back: the rows are in its future.
+		// The server's clock was set back: the rows are in its future.
 		const newest = ticks.at(-1);
 		if (newest && newest.t < this.last - SET_BACK_MS) this.clear();
 		for (const tick of ticks) if (!(tick.t <= this.last)) this.push(tick);
@@ -67,9 +67,9 @@ export class Rings {
 		if (tick.t - this.last > GAP_INTERVALS * intervalMs) this.row(this.last + intervalMs);
 		const at = this.row(tick.t);
 		for (const column of CLUSTER_COLUMNS) this.column(column)[at] = unknown(tick[column]);
-		for (const [node, figures] of Object.entries(tick.nodes)) {
+		for (const figures of tick.nodes) {
 			for (const column of NODE_COLUMNS) {
-				this.column(nodeKey(node, column))[at] = unknown(figures[column]);
+				this.column(nodeKey(figures.id, column))[at] = unknown(figures[column]);
 			}
 		}
 	}

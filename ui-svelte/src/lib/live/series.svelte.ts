@@ -1,8 +1,10 @@
 // The data of the charts, with a version that limits how often they are drawn.
 //
-// The stream has every second of the last minutes. Long-range metrics are loaded while a chart shows them.
+// The stream has every second of the last minutes. Other periods are loaded while a chart shows them.
 
-import { getMetrics, type HoursRange } from '../api/metrics';
+import { untrack } from 'svelte';
+import { getMetrics } from '../api/metrics';
+import { clock } from './clock.svelte';
 import { Rings, type ClusterColumn, type NodeColumn } from './rings';
 
 export type { ClusterColumn, NodeColumn } from './rings';
@@ -17,6 +19,12 @@ export const RANGES = {
 } as const;
 export type Range = keyof typeof RANGES;
 
+/** An absolute range of time. */
+export interface Period {
+	from: number;
+	to: number;
+}
+
 export interface Seconds {
 	/** Milliseconds since 1970, oldest first. */
 	t: Float64Array;
@@ -25,8 +33,11 @@ export interface Seconds {
 	nodeColumn: (node: string, name: NodeColumn) => Float64Array;
 }
 
-const isHours = (range: Range | number): range is HoursRange =>
-	typeof range === 'string' && range.endsWith('h');
+/** Returns the name under which a range is loaded; null if the stream has it. */
+function nameOf(range: Range | Period | number): string | null {
+	if (typeof range === 'object') return `${range.from}-${range.to}`;
+	return typeof range === 'string' && range.endsWith('h') ? range : null;
+}
 
 /** The time between two requests for long-range metrics: their finest interval. */
 const LOAD_EVERY_MS = 10_000;
@@ -41,21 +52,19 @@ class Series {
 	#timer: ReturnType<typeof setTimeout> | undefined;
 	/** The last shown time while paused. */
 	#until = Number.POSITIVE_INFINITY;
-	/** Long-range metrics, for the range that was loaded last. */
-	#hours: { range: HoursRange; rings: Rings } | null = null;
+	/** The range that was loaded last. */
+	#loaded = $state.raw<{ name: string; rings: Rings } | null>(null);
 
 	/** Increases when there is new data to draw, at most twice a second. */
 	get version(): number {
 		return this.#version;
 	}
 
-	/** Returns the latest seconds. Reactive: effects that read it run again with each version. */
-	seconds(range: Range | number): Seconds {
+	/** Returns the metrics of a period, or of the latest seconds. Reactive: it changes with each version. */
+	seconds(range: Range | Period | number): Seconds {
 		void this.#version;
 		const rings = this.#ringsOf(range);
-		const seconds = typeof range === 'number' ? range : RANGES[range];
-		const until = Math.min(this.#until, rings.last);
-		const since = until - seconds * 1_000;
+		const [since, until] = this.#bounds(range, rings);
 		return {
 			t: rings.times(since, until),
 			column: (name) => rings.cluster(name, since, until),
@@ -63,21 +72,26 @@ class Series {
 		};
 	}
 
-	/** Loads long-range metrics until the returned function is called. Other ranges need no loading. */
-	follow(range: Range): (() => void) | undefined {
-		if (!isHours(range)) return undefined;
+	/** Loads a range until the returned function is called, unless the stream has it. */
+	follow(range: Range | Period): (() => void) | undefined {
+		const name = nameOf(range);
+		if (name === null) return undefined;
 		const ended = new AbortController();
 		const load = async () => {
-			if (Number.isFinite(this.#until) || document.hidden) return;
+			const paused = Number.isFinite(this.#until) && this.#loaded?.name === name;
+			if (paused || document.hidden) return;
+			const period =
+				typeof range === 'object'
+					? { since: range.from, until: range.to }
+					: { since: clock.now - RANGES[range] * 1_000 };
 			// A failed request is repeated; until then the chart ends earlier.
-			const page = await getMetrics(range, ended.signal).catch(() => null);
+			const page = await getMetrics(period, ended.signal).catch(() => null);
 			if (page === null || ended.signal.aborted) return;
 			const rings = new Rings(page.interval_ms);
 			rings.take(page.ticks);
-			this.#hours = { range, rings };
-			this.changed();
+			this.#loaded = { name, rings };
 		};
-		void load();
+		void untrack(load);
 		const timer = setInterval(() => void load(), LOAD_EVERY_MS);
 		return () => {
 			clearInterval(timer);
@@ -85,9 +99,16 @@ class Series {
 		};
 	}
 
-	#ringsOf(range: Range | number): Rings {
-		if (!isHours(range)) return this.rings;
-		return this.#hours?.range === range ? this.#hours.rings : new Rings();
+	#ringsOf(range: Range | Period | number): Rings {
+		const name = nameOf(range);
+		if (name === null) return this.rings;
+		return this.#loaded?.name === name ? this.#loaded.rings : new Rings();
+	}
+
+	#bounds(range: Range | Period | number, rings: Rings): [since: number, until: number] {
+		if (typeof range === 'object') return [range.from - 1, range.to];
+		const until = Math.min(this.#until, rings.last);
+		return [until - (typeof range === 'number' ? range : RANGES[range]) * 1_000, until];
 	}
 
 	/** Reports new data. */

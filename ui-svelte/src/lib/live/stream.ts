@@ -1,4 +1,4 @@
-// The connection to the launcher's stream, in the tab that reads it.
+// The connection to the server's stream, in the tab that reads it.
 
 import { backOff } from '../api/backoff';
 import { sse, type Closable, type Message } from '../api/sse';
@@ -10,14 +10,12 @@ export interface StreamStatus {
 	attempt: number;
 	/** The time of the next attempt, by the browser's clock. */
 	retryAt: number | null;
-	signInNeeded: boolean;
 }
 
 export const CONNECTING: StreamStatus = {
 	phase: 'connecting',
 	attempt: 0,
-	retryAt: null,
-	signInNeeded: false
+	retryAt: null
 };
 
 export interface StreamHandlers {
@@ -47,8 +45,7 @@ export function openStream(lastEventId: string, handlers: StreamHandlers): Closa
 				handlers.onstatus({
 					phase: 'waiting',
 					attempt,
-					retryAt: Date.now() + wait,
-					signInNeeded: error?.status === 401
+					retryAt: Date.now() + wait
 				});
 				return wait;
 			}

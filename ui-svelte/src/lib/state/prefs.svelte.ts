@@ -29,6 +29,17 @@ class Prefs {
 		store('notifications', this.#notifications);
 	}
 
+	#zone = $state(oneOf('zone', ['local', 'utc'] as const, 'local'));
+
+	/** The time zone of all times: the browser's, or UTC. */
+	get zone(): 'local' | 'utc' {
+		return this.#zone;
+	}
+	set zone(value: 'local' | 'utc') {
+		this.#zone = value;
+		store('zone', value);
+	}
+
 	#keyShare = $state(Number(stored('key-share')) || KEY_SHARE);
 
 	get keyShare(): number {

@@ -6,6 +6,7 @@ import type { Cluster, Event, Node, Operation, Snapshot } from '../api/types';
 export function aNode(but: Partial<Node> = {}): Node {
 	return {
 		id: 'node1',
+		managed: true,
 		node_id: 1,
 		address: '127.0.0.1:9000',
 		peer_address: '127.0.0.1:9001',
@@ -96,6 +97,7 @@ export function snapshot(more: Partial<Snapshot> = {}): Snapshot {
 		epoch: 1,
 		seq: 5,
 		now: Date.now(),
+		served_by: null,
 		version: '0.1.0',
 		cluster: cluster(),
 		nodes: [node('node1', { role: 'leader' }), node('node10'), node('node2')],

@@ -4,7 +4,7 @@
 	import { clock } from '$lib/live/clock.svelte';
 
 	type Props = {
-		/** The time, by the launcher's clock. */
+		/** The time, by the server's clock. */
 		at: number | null;
 		class?: string | undefined;
 	};

@@ -1,6 +1,5 @@
 <!-- A component that is loaded on demand. Shows a toast if it cannot be loaded. -->
 <script lang="ts">
-	import { launcherResponds } from '$lib/api/client';
 	import { toasts } from './toasts.svelte';
 	import type { Component } from 'svelte';
 
@@ -14,12 +13,10 @@
 		try {
 			return (await load()).default;
 		} catch {
-			// This request makes a banner appear if the launcher is down or requires a sign-in.
-			void launcherResponds();
 			toasts.add({
 				tone: 'crit',
 				title: 'A part of this page could not be loaded',
-				text: 'Nothing was changed. Try again when the launcher is responding.'
+				text: 'Nothing was changed. Try again when the server is responding.'
 			});
 			onfail?.();
 			return null;

@@ -61,7 +61,9 @@
 		<div class="flex max-h-[inherit] min-h-[inherit] flex-col">
 			<header class="flex items-start gap-3 px-5 pt-4">
 				<div class="min-w-0 flex-1">
-					<h2 id="{id}-title" class="text-lg font-semibold tracking-tight break-words">{title}</h2>
+					<h2 id="{id}-title" class="line-clamp-3 text-lg font-semibold tracking-tight break-words">
+						{title}
+					</h2>
 					{#if description}
 						<p id="{id}-text" class="mt-1 text-sm text-ink-2">{description}</p>
 					{/if}

@@ -21,6 +21,7 @@
 					: { label: 'Online', icon: 'dot', colour: 'text-ink-2', since: false };
 			case 'starting':
 				return { label: 'Starting', icon: CircleDashed, colour: 'text-warn', since: true };
+			case 'unreachable':
 			case 'unhealthy':
 				// A node that responds but is not ready is reachable.
 				return node.role === null

@@ -1,6 +1,5 @@
 <script lang="ts">
 	import Download from '@lucide/svelte/icons/download';
-	import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
 	import { page } from '$app/state';
 	import { ApiError } from '$lib/api/client';
 	import { exportEvents } from '$lib/api/events';
@@ -31,7 +30,6 @@
 <PageHeader title="Events">
 	{#snippet sub()}Changes in the cluster and requested actions{/snippet}
 	{#snippet actions()}
-		<Button icon={TriangleAlert} href="/incidents">Incidents and alerts</Button>
 		<Button icon={Download} busy={exporting} onclick={download}>Export JSONL</Button>
 	{/snippet}
 </PageHeader>

@@ -19,6 +19,7 @@
 	import { membersText } from '$lib/features/overview/figures';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -38,6 +39,7 @@
 	const view = new NodesView(page.url.searchParams);
 	const selected = new SvelteSet<string>();
 
+	const restarts = $derived(live.hasLauncher && session.may('operator'));
 	const loaded = $derived(live.cluster !== null);
 	const nodes = $derived(
 		sorted(filtered(live.nodes, view.search, view.state), view.sort, clock.now)
@@ -55,7 +57,9 @@
 			.map(({ value, count }) => ({ value, label: `${STATE_LABEL[value]} (${count})` }))
 	]);
 	/** The selected nodes that are shown: actions never apply to hidden ones. */
-	const chosen = $derived(nodes.filter((node) => selected.has(node.id)).map((node) => node.id));
+	const chosen = $derived(
+		nodes.filter((node) => restarts && node.managed && selected.has(node.id)).map((node) => node.id)
+	);
 	const onAll = $derived(
 		live.operations.find((operation) => operation.state === 'running' && operation.node === null)
 	);
@@ -64,7 +68,7 @@
 
 	function restartChosen() {
 		const all = live.nodes
-			.filter((node) => node.desired_running)
+			.filter((node) => node.managed && node.desired_running)
 			.every(({ id }) => selected.has(id));
 		if (all) openRollingRestart();
 		else openRestartEach(chosen);
@@ -79,8 +83,11 @@
 		{#if live.cluster}{membersText(live.cluster, live.nodes)}. {live.cluster.sentence}{/if}
 	{/snippet}
 	{#snippet actions()}
-		<Button icon={RefreshCw} onclick={openRollingRestart}>Rolling restart</Button>
-		<Button variant="primary" icon={Plus} onclick={openAddNode}>Add node</Button>
+		{#if restarts}<Button icon={RefreshCw} onclick={openRollingRestart}>Rolling restart</Button
+			>{/if}
+		{#if session.may('operator')}<Button variant="primary" icon={Plus} onclick={openAddNode}
+				>Add node</Button
+			>{/if}
 	{/snippet}
 </PageHeader>
 
@@ -141,7 +148,14 @@
 		</Card>
 	{:else}
 		<Card flush class="max-md:hidden">
-			<NodesTable {nodes} {view} {selected} {head} {committed} {window} />
+			<NodesTable
+				{nodes}
+				{view}
+				selected={restarts ? selected : null}
+				{head}
+				{committed}
+				{window}
+			/>
 		</Card>
 		<ul class="space-y-2.5 md:hidden" aria-label="Nodes">
 			{#each nodes as node (node.id)}<NodeCard {node} {head} {committed} {window} />{/each}

@@ -1,10 +1,10 @@
 //! The routes of nodes and operations, with a cluster that does not exist yet.
 #![allow(clippy::unwrap_used, reason = "tests")]
 use crate::data_dir::DataDir;
-use crate::http::api::request::{BODY_BYTES_MAX, actor};
 use crate::http::api::router;
-use crate::http::ui::Ui;
 use crate::launcher::Launcher;
+use axon_dashboard::ui::Ui;
+use axon_server::dashboard::request::{BODY_BYTES_MAX, actor};
 use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request};
@@ -60,8 +60,6 @@ async fn a_bad_id_is_rejected_everywhere_and_changes_nothing() {
                 &path[..path.len().min(60)]
             );
         }
-        let (status, _, problem) = ask(&app, "GET", &format!("/api/v1/nodes/{id}"), "").await;
-        assert_eq!((status, &problem["code"]), (400, &json!("bad_request")));
     }
     for id in ["../x", "", "..", "ö", "Node", &"x".repeat(2_000), "a\u{0}"] {
         let body = json!({ "id": id }).to_string();

@@ -7,12 +7,12 @@
 		deleteUser,
 		listRoles,
 		listUsers,
-		me,
-		type Me,
 		type Role,
 		type User
 	} from '$lib/api/access';
 	import { ApiError } from '$lib/api/client';
+	import { ROOT } from '$lib/api/credentials';
+	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Card from '$lib/ui/Card.svelte';
@@ -27,7 +27,6 @@
 	import { isEditable, toLine } from './permissions';
 	import Tokens from './Tokens.svelte';
 
-	let self = $state.raw<Me | null>(null);
 	let users = $state.raw<User[]>([]);
 	let roles = $state.raw<Role[]>([]);
 	let enforced = $state(true);
@@ -37,15 +36,13 @@
 	let role = $state.raw<Role | null | undefined>();
 	let removed = $state.raw<{ kind: 'user' | 'role'; name: string } | null>(null);
 
-	const administers = $derived(
-		self !== null && (self.unrestricted || self.permissions.some(({ allow }) => allow === 'admin'))
-	);
+	const self = $derived(session.me);
+	const administers = $derived(session.may('admin'));
 
 	$effect(() => void load());
 
 	async function load() {
 		try {
-			self = await me();
 			if (administers) {
 				const [listed, allRoles] = await Promise.all([listUsers(), listRoles()]);
 				users = listed.users;
@@ -71,16 +68,13 @@
 		}
 		await load();
 	}
+
+	const client = $derived(session.hasToken ? 'client with the token' : 'client');
 </script>
 
 <PageHeader title="Access">
 	{#snippet sub()}
 		{#if self?.user}Signed in as {self.user}{:else}Users, roles and tokens{/if}
-	{/snippet}
-	{#snippet actions()}
-		{#if self?.user}
-			<form method="post" action="/sign-out"><Button type="submit">Sign out</Button></form>
-		{/if}
 	{/snippet}
 </PageHeader>
 
@@ -91,13 +85,13 @@
 {#if administers}
 	{#if users.length === 0 && error === null}
 		<Banner tone="info" title="The cluster has no users" inline>
-			Every client has full access. Add a role with the permissions admin and operator, then a user
+			Every {client} has full access. Add a role with the permissions admin and operator, then a user
 			with that role and a password. From then on, every client must sign in.
 		</Banner>
 	{:else if users.length > 0 && !enforced}
 		<Banner tone="warn" title="Permissions are not enforced" role="status" inline>
-			The cluster has users, but every client has full access. To enforce permissions, save a user
-			here or run <code class="num">etcdctl auth enable</code>.
+			The cluster has users, but every {client} has full access. To enforce permissions, save a user here
+			or run <code class="num">etcdctl auth enable</code>.
 		</Banner>
 	{/if}
 	<Card title="Users">
@@ -158,10 +152,21 @@
 			{/each}
 		</ul>
 	</Card>
-	<Invitations />
+	{#if ROOT === ''}<Invitations />{/if}
 {/if}
 
-{#if self?.user}<Tokens />{/if}
+{#if self?.user}
+	<Card title="Your permissions">
+		<ul class="num text-xs break-all">
+			{#each self.permissions as permission, at (at)}
+				<li>{toLine(permission)}</li>
+			{:else}
+				<li class="font-sans text-sm text-ink-3">None. Ask an administrator for a role.</li>
+			{/each}
+		</ul>
+	</Card>
+	<Tokens />
+{/if}
 
 {#if user !== undefined}
 	<EditUser {user} {roles} onsaved={load} onclose={() => (user = undefined)} />

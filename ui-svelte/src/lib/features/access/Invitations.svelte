@@ -1,10 +1,12 @@
-<!-- Invitations for nodes that the launcher does not start. The cluster stores none: these were made on this page. -->
+<!-- Invitations for nodes that an operator starts. The cluster stores none: these were made on this page. -->
 <script lang="ts">
 	import Plus from '@lucide/svelte/icons/plus';
 	import Trash from '@lucide/svelte/icons/trash-2';
 	import { createInvitation, revokeInvitation, type Invitation } from '$lib/api/access';
 	import { ApiError } from '$lib/api/client';
+	import { joinCommand } from '$lib/features/nodes/commands';
 	import { dateTime } from '$lib/format/time';
+	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Card from '$lib/ui/Card.svelte';
 	import Copy from '$lib/ui/Copy.svelte';
@@ -35,14 +37,12 @@
 	{#snippet actions()}<Button icon={Plus} onclick={create}>Invite a node</Button>{/snippet}
 	<ul class="divide-y divide-line" aria-label="Invitations">
 		{#each invitations as { id, token, expires } (id)}
-			{@const command = `axon-server run --name NAME --data-dir DIR --listen 127.0.0.1:0 --join-token ${token}`}
+			{@const command = joinCommand(live.nodes, `--join-token ${token}`)}
 			<li class="flex items-start gap-2 py-1.5">
 				<div class="min-w-0 flex-1">
 					<code class="num text-xs break-all">{command}</code>
 					<p class="mt-1 text-xs text-ink-3">
-						Add --token-file if the other nodes require a token. Shown only once. Expires {dateTime(
-							expires
-						)}. ID <span class="num break-all">{id}</span>
+						Shown only once. Expires {dateTime(expires)}. ID <span class="num break-all">{id}</span>
 					</p>
 				</div>
 				<Copy text={command} label="Copy command" />
@@ -50,8 +50,8 @@
 			</li>
 		{:else}
 			<li class="text-sm text-ink-3">
-				An invitation is a single-use join token for a node that you start yourself on this machine.
-				It is valid for an hour and does not disclose the cluster secret.
+				An invitation is a single-use join token for a node that you start yourself. It is valid for
+				an hour and does not disclose the cluster secret.
 			</li>
 		{/each}
 	</ul>

@@ -1,6 +1,8 @@
 <script lang="ts">
+	import { resolve } from '$app/paths';
 	import { openAction } from '$lib/features/nodes/actions.svelte';
 	import { live } from '$lib/live/cluster.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import { missing, remedy, recoveryAction } from './quorum-lost';
@@ -31,13 +33,14 @@
 			? '; local reads still work'
 			: ''}.
 		{remedy(cluster, live.nodes)}
+		{#if live.servedBy}If only {live.servedBy} is cut off, the others may have a quorum.{/if}
 		{#snippet actions()}
-			{#if next}
+			{#if next && session.may('operator')}
 				<Button variant="critical" {busy} onclick={() => void openAction(next.action, next.name)}
 					>{next.action === 'start' ? 'Start' : 'Restart'} {next.name}</Button
 				>
 			{/if}
-			<Button variant="danger" href="/nodes">Show nodes</Button>
+			<Button variant="danger" href={resolve('/nodes')}>Show nodes</Button>
 		{/snippet}
 	</Banner>
 {/if}

@@ -26,6 +26,6 @@ export function remedy(cluster: Cluster, nodes: readonly Node[]): string {
 
 /** Returns the action that brings a node back, if there is one. */
 export function recoveryAction(node: Node | undefined): 'start' | 'restart' | null {
-	if (node?.state === 'stopped' || node?.state === 'crashed') return 'start';
+	if (['stopped', 'crashed', 'unreachable'].includes(node?.state ?? '')) return 'start';
 	return node?.state === 'unhealthy' ? 'restart' : null;
 }

@@ -10,6 +10,7 @@
 	import NewKeyDialog from './editor/NewKeyDialog.svelte';
 	import ChangesDialog from './history/ChangesDialog.svelte';
 	import TimeDialog from './history/TimeDialog.svelte';
+	import UndoDialog from './history/UndoDialog.svelte';
 	import type { DialogRequest } from './list/dialog-request';
 	import GoToDialog from './list/GoToDialog.svelte';
 
@@ -58,6 +59,7 @@
 	const goTo = opened('go_to');
 	const time = opened('time');
 	const changes = opened('changes');
+	const undo = opened('undo');
 	const editField = opened('edit_field');
 </script>
 
@@ -82,3 +84,4 @@
 <TimeDialog bind:open={time.get, time.set} ongo={on.onpast} />
 <ChangesDialog bind:open={changes.get, changes.set} {prefix} {since} onchanged={on.onchanged} />
 <EditFieldDialog bind:open={editField.get, editField.set} {prefix} ondone={on.onchanged} />
+<UndoDialog bind:open={undo.get, undo.set} {prefix} ondone={on.onchanged} />

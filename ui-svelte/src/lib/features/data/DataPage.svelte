@@ -12,9 +12,10 @@
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import { keyId, type Bytes } from '$lib/keys/range';
+	import { readOnlyReason } from '$lib/keys/read-only';
 	import { dataHref, parseViewState, watchHref, type ViewState } from '$lib/keys/url';
-	import { live } from '$lib/live/cluster.svelte';
 	import { prefs } from '$lib/state/prefs.svelte';
+	import { ALL_KEYS, session } from '$lib/state/session.svelte';
 	import { shortcut } from '$lib/state/shortcuts.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
@@ -67,8 +68,13 @@
 	const draft = $derived(openId === null ? null : (drafts.get(openId) ?? null));
 	const past = $derived(view.at);
 	const findText = $derived(view.find);
-	const writeReason = $derived(
-		live.canWrite.reason ?? (past === null ? null : 'Past revisions are read-only')
+	const writeReason = $derived(readOnlyReason(undefined, past));
+	/** Whether no key has the prefix. Then its last part is searched for inside the names. */
+	const missed = $derived(
+		keyId(list.prefix) === prefixId &&
+			!list.loading &&
+			list.error === null &&
+			list.rows.length === 0
 	);
 
 	function go(change: Partial<ViewState>, replaceState = false): Promise<void> {
@@ -76,6 +82,12 @@
 		return goto(href, { keepFocus: true, noScroll: true, replaceState });
 	}
 
+	// A user who may read only one prefix starts there.
+	$effect(() => {
+		const [only, ...others] = session.readable;
+		if (page.url.search !== '' || only === undefined || others.length > 0) return;
+		if (!session.may('read', ALL_KEYS)) untrack(() => void go(only, true));
+	});
 	$effect(() => {
 		void prefixId;
 		const [now, revision] = [read, past];
@@ -86,8 +98,8 @@
 	});
 	$effect(() => {
 		void prefixId;
-		const [text, now, revision] = [findText, read, past];
-		const started = text === null ? null : untrack(() => new Find(view.prefix, text));
+		const [text, now, revision, guess] = [findText, read, past, findText === null && missed];
+		const started = untrack(() => search(text, guess));
 		find = started;
 		void started?.run(now, revision ?? undefined);
 		return () => started?.cancel();
@@ -117,6 +129,12 @@
 		};
 	});
 
+	function search(text: string | null, guess: boolean): Find | null {
+		const end = guess ? view.prefix.lastIndexOf(0x2f) + 1 : view.prefix.length;
+		const wanted = guess ? display(view.prefix.subarray(end)).text : text;
+		return wanted ? new Find(session.readableIn(view.prefix.subarray(0, end)), wanted) : null;
+	}
+
 	function switchRead(now: Consistency) {
 		prefs.readConsistency = now;
 		void go({ read: now }, true);
@@ -142,7 +160,7 @@
 
 	async function edit() {
 		const target = openKey;
-		if (target === null || writeReason !== null || draft !== null) return;
+		if (target === null || readOnlyReason({ key: target.key }, past) || draft !== null) return;
 		// The shortcut may be pressed while the key is still loading.
 		await target.loaded;
 		const value = await target.loadRest();
@@ -244,7 +262,9 @@
 		{#snippet actions()}
 			<Segmented label="Read consistency" options={READS} bind:value={() => read, switchRead} />
 			<Button icon={Clock} onclick={() => (request = { kind: 'time' })}>Time travel</Button>
-			<Button icon={Radio} href={watchHref(view.prefix)}>Watch</Button>
+			<Button icon={Radio} href={watchHref(session.readableIn(view.prefix)[0] ?? view.prefix)}
+				>Watch</Button
+			>
 			<Button
 				icon={Upload}
 				disabledReason={writeReason}
@@ -283,6 +303,7 @@
 			{writeReason}
 			onask={(what) => (request = what)}
 			{find}
+			{findText}
 			onfind={(text) => void go({ find: text, key: null }, true)}
 			onsearch={(prefix) => go({ prefix, key: null, find: null }, true)}
 			onsearchnow={searchNow}

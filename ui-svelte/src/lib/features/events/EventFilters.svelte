@@ -1,5 +1,6 @@
 <script lang="ts">
 	// The filters of an event list. Each change is reported immediately; the parent holds the state.
+	import { fromField, toField } from '$lib/format/time';
 	import type { Severity } from '$lib/api/types';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
@@ -46,17 +47,6 @@
 			value === 'between' ? Math.floor(clock.now / MINUTE) * MINUTE - 60 * MINUTE : null;
 		const last = value === 'between' || value === ALL ? null : (value as Span);
 		onchange({ last, since, until: null });
-	}
-
-	/** Formats a time for a `datetime-local` field: `2026-11-23T14:30:05`, in the browser's time zone. */
-	function toField(ms: number | null): string {
-		if (ms === null) return '';
-		const local = ms - new Date(ms).getTimezoneOffset() * 60_000;
-		return new Date(local).toISOString().slice(0, 19);
-	}
-	function fromField(value: string): number | null {
-		const ms = new Date(value).getTime();
-		return Number.isFinite(ms) ? ms : null;
 	}
 
 	const row = $derived(stacked ? 'flex flex-col gap-3' : 'flex flex-wrap items-center gap-2');

@@ -2,7 +2,7 @@
 	// An event on two lines: a link to its details, or a button if the page shows them itself.
 	import { resolve } from '$app/paths';
 	import type { Event } from '$lib/api/types';
-	import { clockTime, dateTime } from '$lib/format/time';
+	import { clockTime, dateTime, day } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
 	import EventIcon from './EventIcon.svelte';
 	import { actorText, eventText, kindLabel, lacksActor, severityLabel } from './kinds';
@@ -18,7 +18,6 @@
 	let { event, onselect, selected = false, node = true }: Props = $props();
 
 	const href = $derived(resolve(`/events?event=${event.id}`));
-	const day = (ms: number) => new Date(ms).toDateString();
 	const today = $derived(day(event.t) === day(clock.now));
 	const shape =
 		'flex w-full min-w-0 items-center gap-3 rounded-ctl px-2 py-1.5 text-left hover:bg-hover';

@@ -256,7 +256,7 @@
 		<EventDetails event={opened} />
 	{:else if missing}
 		<p class="text-ink-2">
-			Event {wanted} was not found. The launcher retains the latest 20 MiB of events.
+			Event {wanted} was not found. The latest 4 MiB of events are retained.
 		</p>
 	{:else}
 		<Skeleton class="h-24 w-full" />

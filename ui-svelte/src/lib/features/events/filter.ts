@@ -73,7 +73,7 @@ export function filterParams(filter: Filter): URLSearchParams {
 	return params;
 }
 
-/** Converts a filter to the parameters of the API; `now` is the launcher's time. */
+/** Converts a filter to the parameters of the API; `now` is the server's time. */
 export function toApi(filter: Filter, now: number): EventFilter {
 	const { kinds, severity, node, q, last, since, until } = filter;
 	const from = last ? now - SPANS[last].ms : since;
@@ -89,7 +89,7 @@ export function toApi(filter: Filter, now: number): EventFilter {
 
 const rank = (severity: Severity) => SEVERITIES.indexOf(severity);
 
-/** Whether a live event matches the filter, by the same rules as the launcher. */
+/** Whether a live event matches the filter, by the same rules as the server. */
 export function accepts(filter: EventFilter, event: Event): boolean {
 	const { kinds = [], severity, node, q, since, until } = filter;
 	return (

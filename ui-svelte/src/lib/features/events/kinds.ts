@@ -1,5 +1,5 @@
 // The label, group and icon of each kind of event. Kinds that are not in the table, from a newer
-// launcher, get a label derived from their name.
+// server, get a label derived from their name.
 import type { Event, Operation, Severity } from '$lib/api/types';
 import { sentence } from '$lib/format/sentence';
 import type { Icon, Tone } from '$lib/ui/types';
@@ -88,8 +88,7 @@ const KINDS: Record<string, Look> = {
 	decommission: { label: 'Decommission requested', group: 'Requests', icon: Trash2 },
 	rolling_restart: { label: 'Rolling restart', group: 'Requests', icon: RotateCw },
 	incident: { label: 'Incident', group: 'Requests', icon: CircleCheck },
-	operation: { label: 'Operation', group: 'Requests', icon: ListChecks },
-	sign_in_refused: { label: 'Sign-in rejected', group: 'Requests', icon: ShieldAlert }
+	operation: { label: 'Operation', group: 'Requests', icon: ListChecks }
 };
 
 /** The known kinds by group, in display order. */

@@ -3,13 +3,15 @@
 	import BookOpen from '@lucide/svelte/icons/book-open';
 	import Database from '@lucide/svelte/icons/database';
 	import { goto } from '$app/navigation';
+	import { resolve } from '$app/paths';
 	import { txn } from '$lib/api/kv';
 	import { problemText } from '$lib/api/problem';
 	import { toBytes } from '$lib/format/key';
+	import { readOnlyReason } from '$lib/keys/read-only';
 	import { dataHref } from '$lib/keys/url';
-	import { live } from '$lib/live/cluster.svelte';
+	import { endpoints } from '$lib/live/endpoints';
 	import Button from '$lib/ui/Button.svelte';
-	import Copy from '$lib/ui/Copy.svelte';
+	import Command from '$lib/ui/Command.svelte';
 	import Segmented from '$lib/ui/Segmented.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import { LANGUAGES, SAMPLE, snippet, type Language } from './snippets';
@@ -17,10 +19,7 @@
 	let language = $state<Language>('curl');
 	let busy = $state(false);
 
-	const addresses = $derived(
-		live.nodes.filter((node) => node.role !== null).map((node) => node.address)
-	);
-	const text = $derived(snippet(language, addresses));
+	const text = $derived(snippet(language, endpoints()));
 
 	async function addSample() {
 		busy = true;
@@ -48,23 +47,14 @@
 		</div>
 		<Segmented label="Client" options={LANGUAGES} bind:value={language} />
 	</div>
-	<div class="mt-3 flex items-start gap-2 rounded-ctl bg-inset py-2 pr-2 pl-3">
-		<!-- svelte-ignore a11y_no_noninteractive_tabindex (a scrollable region must be focusable) -->
-		<pre
-			class="min-w-0 flex-1 overflow-x-auto num text-xs leading-5"
-			tabindex="0"
-			role="region"
-			aria-label="Example"
-			data-testid="snippet">{text}</pre>
-		<Copy {text} label="Copy code" />
-	</div>
+	<div class="mt-3" data-testid="snippet"><Command {text} label="Copy code" /></div>
 	<div class="mt-3 flex flex-wrap gap-2">
 		<Button
 			icon={Database}
 			{busy}
-			disabledReason={live.canWrite.reason}
+			disabledReason={readOnlyReason({ prefix: toBytes('sample/') })}
 			onclick={() => void addSample()}>Add sample data</Button
 		>
-		<Button icon={BookOpen} href="/reference">API reference</Button>
+		<Button icon={BookOpen} href={resolve('/reference')}>API reference</Button>
 	</div>
 </section>

@@ -1,39 +1,49 @@
 // Commands and code for the first requests to a cluster.
 
+import { ROOT, token } from '$lib/api/credentials';
+import { curl } from '$lib/keys/download';
+
 export type Language = 'curl' | 'etcdctl' | 'rust';
 
 export const LANGUAGES: readonly { value: Language; label: string }[] = [
 	{ value: 'curl', label: 'curl' },
-	{ value: 'etcdctl', label: 'etcdctl' },
+	// gRPC cannot be served below a path.
+	...(ROOT === '' ? [{ value: 'etcdctl' as const, label: 'etcdctl' }] : []),
 	{ value: 'rust', label: 'Rust' }
 ];
 
-/** Returns code that writes and reads a key through the nodes at `addresses`, all of which serve both. */
-export function snippet(language: Language, addresses: readonly string[]): string {
-	const [first = '127.0.0.1:9000', second = first] = addresses;
-	if (language === 'curl') {
-		return [
-			`curl -X PUT http://${first}/v1/kv/greeting -d hello`,
-			`curl http://${second}/v1/kv/greeting`,
-			`curl -N 'http://${first}/v1/watch?prefix=greeting'   # changes, as they happen`
-		].join('\n');
-	}
-	if (language === 'etcdctl') {
-		return [
-			`export ETCDCTL_ENDPOINTS=${addresses.join(',') || first}`,
+/** Returns code that writes and reads a key through the nodes at `urls`, all of which serve both. */
+export function snippet(language: Language, urls: readonly [string, ...string[]]): string {
+	const [first, second = first] = urls;
+	const [tls, signedIn] = [first.startsWith('https:'), token.get() !== null];
+	const header = signedIn ? '.header("authorization", &bearer)' : '';
+	const lines = {
+		curl: [
+			tls && 'export CURL_CA_BUNDLE=ca.pem   # from `axon-server ca`',
+			signedIn && 'export AXON_TOKEN=...          # from the page Access',
+			`${curl()} -X PUT ${first}/v1/kv/greeting -d hello`,
+			`${curl()} ${second}/v1/kv/greeting`,
+			`${curl()} -N '${first}/v1/watch?prefix=greeting'   # changes, as they happen`
+		],
+		etcdctl: [
+			`export ETCDCTL_ENDPOINTS=${urls.join(',')}`,
+			tls && 'export ETCDCTL_CACERT=ca.pem   # from `axon-server ca`',
+			signedIn && 'export ETCDCTL_USER=NAME:PASSWORD',
 			'etcdctl put greeting hello',
 			'etcdctl get greeting'
-		].join('\n');
-	}
-	return [
-		'// cargo add ureq@3',
-		'fn main() -> Result<(), ureq::Error> {',
-		`    ureq::put("http://${first}/v1/kv/greeting").send("hello")?;`,
-		`    let mut found = ureq::get("http://${second}/v1/kv/greeting").call()?;`,
-		'    println!("{}", found.body_mut().read_to_string()?);',
-		'    Ok(())',
-		'}'
-	].join('\n');
+		],
+		rust: [
+			'// cargo add ureq@3',
+			'fn main() -> Result<(), ureq::Error> {',
+			signedIn && '    let bearer = format!("Bearer {}", std::env::var("AXON_TOKEN").unwrap());',
+			`    ureq::put("${first}/v1/kv/greeting")${header}.send("hello")?;`,
+			`    let mut found = ureq::get("${second}/v1/kv/greeting")${header}.call()?;`,
+			'    println!("{}", found.body_mut().read_to_string()?);',
+			'    Ok(())',
+			'}'
+		]
+	};
+	return lines[language].filter(Boolean).join('\n');
 }
 
 /** Sample data. */

@@ -8,12 +8,14 @@
 	import EventRow from '$lib/features/events/EventRow.svelte';
 	import { dateTime, moment } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
+	import { live } from '$lib/live/cluster.svelte';
+	import { ALL_KEYS, session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import CircleCheck from '@lucide/svelte/icons/circle-check';
 	import OctagonX from '@lucide/svelte/icons/octagon-x';
 	import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
-	import { eventsAround, incidentEffect, incidentTitle } from './incidents';
+	import { eventsAround, incidentEffect, incidentTitle, periodAround } from './incidents';
 
 	let { incident }: { incident: Incident } = $props();
 
@@ -23,7 +25,14 @@
 	/** The events of that time, oldest first; null: not loaded. */
 	let events = $state.raw<Event[] | null>(null);
 	let failed = $state(false);
+	let changes = $state(false);
 
+	const LINK = 'inline-flex min-h-6 items-center text-accent hover:underline';
+	const period = $derived(periodAround(incident, clock.now));
+	/** The nodes whose logs tell about it. */
+	const logged = $derived(
+		live.nodes.filter(({ id }) => incident.node === null || incident.node === id)
+	);
 	const resolved = $derived(incident.ended !== null);
 	const Mark = $derived(
 		resolved ? CircleCheck : incident.severity === 'error' ? OctagonX : TriangleAlert
@@ -76,7 +85,18 @@
 		{#if incident.acknowledged_by !== null}
 			<p class="mt-0.5 text-xs text-ink-3">Acknowledged by {incident.acknowledged_by}</p>
 		{/if}
-		<details class="mt-1" ontoggle={(event) => event.currentTarget.open && void load()}>
+		<div class="mt-1 flex flex-wrap items-center gap-x-4 text-xs">
+			<a class={LINK} href={resolve(`/metrics?from=${period.from}&to=${period.to}`)}>Charts</a>
+			{#each logged as { id } (id)}
+				<a class={LINK} href={resolve(`/nodes/${id}/logs?since=${period.from}&until=${period.to}`)}
+					>Log of {id}</a
+				>
+			{/each}
+			{#if session.may('read', ALL_KEYS)}
+				<button type="button" class={LINK} onclick={() => (changes = true)}>Changed keys</button>
+			{/if}
+		</div>
+		<details ontoggle={(event) => event.currentTarget.open && void load()}>
 			<summary class="min-h-6 cursor-pointer text-xs text-accent hover:underline">Timeline</summary>
 			{#if failed}
 				<p class="text-xs text-crit">The events could not be loaded.</p>
@@ -90,7 +110,12 @@
 			{/if}
 		</details>
 	</div>
-	{#if incident.acknowledged_by === null}
+	{#if incident.acknowledged_by === null && session.may('operator')}
 		<Button size="sm" class="ml-7" {busy} onclick={() => void confirm()}>Acknowledge</Button>
 	{/if}
 </article>
+{#if changes}
+	{#await import('./IncidentChanges.svelte') then { default: IncidentChanges }}
+		<IncidentChanges {period} onclose={() => (changes = false)} />
+	{/await}
+{/if}

@@ -2,19 +2,26 @@
 	import { messageOf } from '$lib/api/client';
 	import { listIncidents } from '$lib/api/incidents';
 	import type { Incident } from '$lib/api/types';
+	import { zoneName } from '$lib/format/time';
 	import { live } from '$lib/live/cluster.svelte';
-	import Button from '$lib/ui/Button.svelte';
+	import { prefs } from '$lib/state/prefs.svelte';
+	import Checkbox from '$lib/ui/Checkbox.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
-	import Bell from '@lucide/svelte/icons/bell';
 	import CircleCheck from '@lucide/svelte/icons/circle-check';
-	import AlertsDialog from './AlertsDialog.svelte';
+	import { toasts } from '$lib/ui/toasts.svelte';
 	import IncidentRow from './IncidentRow.svelte';
 
 	let stored = $state.raw<Incident[] | null>(null);
 	let error = $state<string | null>(null);
-	let alerts = $state(false);
+
+	async function notifyHere(box: HTMLInputElement) {
+		const on = box.checked;
+		const denied = on && (await window.Notification?.requestPermission()) !== 'granted';
+		if (denied) toasts.add({ tone: 'warn', title: 'Notifications are blocked in this browser' });
+		box.checked = prefs.notifications = on && !denied;
+	}
 
 	// The stream has only the incidents that need attention.
 	$effect(() => {
@@ -35,9 +42,13 @@
 
 <div class="space-y-4">
 	<PageHeader title="Incidents">
-		{#snippet sub()}Outages and alerts, newest first{/snippet}
+		{#snippet sub()}What has needed attention, newest first. Times are in {zoneName()}.{/snippet}
 		{#snippet actions()}
-			<Button icon={Bell} onclick={() => (alerts = true)}>Alerts</Button>
+			<Checkbox
+				label="Notify me in this browser"
+				checked={prefs.notifications}
+				onchange={(event) => void notifyHere(event.currentTarget)}
+			/>
 		{/snippet}
 	</PageHeader>
 	<section class="overflow-hidden card" aria-label="Incidents">
@@ -54,4 +65,3 @@
 		{/if}
 	</section>
 </div>
-<AlertsDialog bind:open={alerts} />

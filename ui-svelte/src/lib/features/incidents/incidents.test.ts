@@ -12,7 +12,8 @@ const outage: Incident = {
 	causes: ['node2: was killed (signal 9)'],
 	failed_requests: 14,
 	next_step: null,
-	acknowledged_by: null
+	acknowledged_by: null,
+	alerted: null
 };
 
 it('describes the length and the effect', () => {

@@ -5,6 +5,7 @@ import { age, duration } from '$lib/format/duration';
 
 const TITLES: Record<string, string> = {
 	outage: 'Outage',
+	node_down: 'Node down',
 	no_redundancy: 'No redundancy',
 	lag: 'Replication lag',
 	slow_disk: 'Slow disk',
@@ -37,4 +38,11 @@ const AFTER_MS = 30_000;
 export function eventsAround({ started, ended }: Incident): { since: number; until?: number } {
 	const since = started - BEFORE_MS;
 	return ended === null ? { since } : { since, until: ended + AFTER_MS };
+}
+
+/** The charts, logs and changed keys of an incident begin this long before it, and end this long after it. */
+const CONTEXT_MS = 60_000;
+
+export function periodAround({ started, ended }: Incident, now: number) {
+	return { from: started - CONTEXT_MS, to: (ended ?? now) + CONTEXT_MS };
 }

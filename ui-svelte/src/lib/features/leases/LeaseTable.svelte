@@ -5,6 +5,7 @@
 	import { display } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import { dataHref } from '$lib/keys/url';
+	import { session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
 
 	type Props = { leases: readonly Lease[]; onrevoke: (lease: Lease) => void };
@@ -45,8 +46,13 @@
 						{/if}
 					</td>
 					<td class="px-3 pr-4 text-right">
-						<Button size="sm" aria-label={`Revoke ${lease.id}`} onclick={() => onrevoke(lease)}
-							>Revoke</Button
+						<Button
+							size="sm"
+							disabledReason={lease.keys.every((key) => session.may('write', { key }))
+								? null
+								: 'You may not write its keys'}
+							aria-label={`Revoke ${lease.id}`}
+							onclick={() => onrevoke(lease)}>Revoke</Button
 						>
 					</td>
 				</tr>

@@ -39,7 +39,9 @@
 	</Card>
 {:else}
 	{#if list.queues.length > 0}
-		<Card flush title="Locks and elections"><QueueTable queues={list.queues} /></Card>
+		<Card flush title="Locks and elections"
+			><QueueTable queues={list.queues} leases={list.page.leases} /></Card
+		>
 	{/if}
 	<Card
 		flush

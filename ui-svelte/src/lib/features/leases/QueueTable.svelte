@@ -1,11 +1,15 @@
 <!-- Locks and elections, each with its holder and its waiters. -->
 <script lang="ts">
+	import type { Lease } from '$lib/api/leases';
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
+	import Candidate from './Candidate.svelte';
 	import type { Queue } from './queues';
 
-	let { queues }: { queues: readonly Queue[] } = $props();
+	let { queues, leases }: { queues: readonly Queue[]; leases: readonly Lease[] } = $props();
+
+	const WAITERS_MAX = 3;
 </script>
 
 <!-- A scrollable region must be focusable. -->
@@ -17,25 +21,34 @@
 				<th scope="col" class="py-1.5 pr-3 pl-4 text-left font-medium">Name</th>
 				<th scope="col" class="px-3 text-left font-medium">Holder</th>
 				<th scope="col" class="px-3 text-right font-medium">Fencing token</th>
-				<th scope="col" class="px-3 pr-4 text-right font-medium">Waiters</th>
+				<th scope="col" class="px-3 pr-4 text-left font-medium">Waiters</th>
 			</tr>
 		</thead>
 		<tbody>
 			{#each queues as { name, candidates } (display(name).text)}
-				{@const holder = candidates[0]}
+				{@const [holder, ...waiters] = candidates}
 				<tr class="h-10 border-t border-line">
 					<th scope="row" class="max-w-60 pr-3 pl-4 text-left font-normal"
 						><KeyName bytes={name} /></th
 					>
-					<td class="px-3 whitespace-nowrap">
-						{#if holder && holder.value.length > 0}
-							<span class="num">{display(holder.value.subarray(0, 60)).text}</span>
-							<span class="text-ink-3">by</span>
-						{/if}
-						<span class="num text-ink-2">{holder?.lease}</span>
-					</td>
+					<td class="px-3"
+						>{#if holder}{#key holder.token}<Candidate
+									{name}
+									candidate={holder}
+									{leases}
+								/>{/key}{/if}</td
+					>
 					<td class="px-3 text-right num">{count(holder?.token)}</td>
-					<td class="px-3 pr-4 text-right num">{count(candidates.length - 1)}</td>
+					<td class="px-3 py-1.5 pr-4">
+						{#each waiters.slice(0, WAITERS_MAX) as candidate (candidate.token)}<Candidate
+								{name}
+								{candidate}
+								{leases}
+							/>{:else}<span class="text-ink-3">none</span>{/each}
+						{#if waiters.length > WAITERS_MAX}<span class="text-xs text-ink-3"
+								>and {count(waiters.length - WAITERS_MAX)} more</span
+							>{/if}
+					</td>
 				</tr>
 			{/each}
 		</tbody>

@@ -2,6 +2,7 @@
 
 import type { Lease, Candidate } from '$lib/api/leases';
 import { display } from '$lib/format/key';
+import { queueOf } from '$lib/keys/lock';
 
 export interface Queue {
 	name: Uint8Array;
@@ -9,17 +10,13 @@ export interface Queue {
 	candidates: readonly Candidate[];
 }
 
-const decoder = new TextDecoder();
-
-/** The names of the queues that these leases are in: the key of a candidate is `NAME/LEASE`. */
+/** The names of the queues that these leases are in. */
 export function queueNames(leases: readonly Lease[]): Uint8Array[] {
 	const names = new Map<string, Uint8Array>();
 	for (const { id, keys } of leases) {
 		for (const key of keys) {
-			const end = key.length - id.length - 1;
-			if (end <= 0 || decoder.decode(key.subarray(end)) !== `/${id}`) continue;
-			const name = key.slice(0, end);
-			names.set(display(name).text, name);
+			const name = queueOf(key, id);
+			if (name !== null) names.set(display(name).text, name);
 		}
 	}
 	return [...names].sort(([one], [other]) => (one < other ? -1 : 1)).map(([, name]) => name);

@@ -9,8 +9,9 @@
 	import { goto } from '$app/navigation';
 	import { page } from '$app/state';
 	import { ApiError } from '$lib/api/client';
-	import { logFile, type LogLevel } from '$lib/api/logs';
+	import { logFile, type LogLevel, type LogQuery } from '$lib/api/logs';
 	import { count, plural } from '$lib/format/count';
+	import { dateTime } from '$lib/format/time';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
@@ -27,7 +28,7 @@
 	import ProcessEnd from './ProcessEnd.svelte';
 	import { Tail } from './tail.svelte';
 
-	let { id }: { id: string } = $props();
+	let { id, since, until }: { id: string } & Pick<LogQuery, 'since' | 'until'> = $props();
 
 	const ALL = '';
 	const levels = [
@@ -43,7 +44,9 @@
 	const q = $derived(params.get('q') ?? '');
 	const query = $derived({
 		level: level === ALL ? undefined : (level as LogLevel),
-		q: q === '' ? undefined : q
+		q: q === '' ? undefined : q,
+		since,
+		until
 	});
 
 	const tail = new Tail();
@@ -60,8 +63,11 @@
 	});
 	const unseen = $derived(follow ? 0 : newest - seen);
 
-	function setQuery(change: { level?: string; q?: string }) {
-		const params = Object.entries({ level, q, ...change }).filter(([, value]) => value !== '');
+	function setQuery(change: Record<string, string>) {
+		const period = { since: String(since ?? ''), until: String(until ?? '') };
+		const params = Object.entries({ level, q, ...period, ...change }).filter(
+			([, value]) => value !== ''
+		);
 		const next = new URLSearchParams(params);
 		follow = true;
 		const address = next.size > 0 ? `?${next}` : page.url.pathname;
@@ -99,6 +105,20 @@
 		<Banner tone="warn" title="The log stream is disconnected" role="status" inline>
 			{tail.error.reason?.message ?? 'The connection was closed.'}
 			{tail.error.retryAt === null ? '' : 'Reconnecting automatically.'}
+		</Banner>
+	{/if}
+
+	{#if since !== undefined}
+		<Banner
+			tone="info"
+			inline
+			title="From {dateTime(since)}{until === undefined ? '' : ` to ${dateTime(until)}`}"
+		>
+			{#snippet actions()}
+				<Button size="sm" onclick={() => setQuery({ since: '', until: '' })}
+					>Show the latest lines</Button
+				>
+			{/snippet}
 		</Banner>
 	{/if}
 

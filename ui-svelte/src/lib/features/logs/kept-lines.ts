@@ -1,5 +1,5 @@
 // The log lines that the page keeps: the newest ones, each with a stable id.
-import type { LogLine } from '$lib/api/types';
+import type { LogLine } from '$lib/api/logs';
 
 /** The most lines to keep; older ones are dropped. */
 export const LINES_MAX = 20_000;

@@ -2,6 +2,8 @@
 // `2026-01-02T03:04:05.678901Z  INFO target: message key=value`, or the same as JSON. Any other line, such as
 // a panic, is a message as a whole.
 
+import { clockTime } from '$lib/format/time';
+
 export interface Parts {
 	target: string | null;
 	message: string;
@@ -85,12 +87,9 @@ export function highlight(text: string, search: string): { text: string; hit: bo
 	return pieces;
 }
 
-const TWO = new Intl.NumberFormat('en', { minimumIntegerDigits: 2, useGrouping: false });
 const THREE = new Intl.NumberFormat('en', { minimumIntegerDigits: 3, useGrouping: false });
 
 /** Formats a time with milliseconds: `14:30:21.042`. */
 export function lineTime(ms: number): string {
-	const at = new Date(ms);
-	const parts = [at.getHours(), at.getMinutes(), at.getSeconds()].map((part) => TWO.format(part));
-	return `${parts.join(':')}.${THREE.format(at.getMilliseconds())}`;
+	return `${clockTime(ms)}.${THREE.format(ms % 1000)}`;
 }

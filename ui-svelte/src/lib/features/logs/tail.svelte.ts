@@ -15,7 +15,7 @@ export class Tail {
 	error = $state.raw<{ reason: ApiError | null; retryAt: number | null } | null>(null);
 
 	/** Follows a log until the returned function is called. */
-	follow(id: string, query: Pick<LogQuery, 'level' | 'q'>): () => void {
+	follow(id: string, query: Omit<LogQuery, 'lines' | 'from'>): () => void {
 		const kept = new KeptLines();
 		this.entries = [];
 		this.open = false;

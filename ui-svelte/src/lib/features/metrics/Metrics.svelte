@@ -2,6 +2,7 @@
 	import { replaceState } from '$app/navigation';
 	import { page } from '$app/state';
 	import Line from '$lib/charts/Line.svelte';
+	import PeriodButton from '$lib/charts/PeriodButton.svelte';
 	import RangeSwitch from '$lib/charts/RangeSwitch.svelte';
 	import { sync } from '$lib/charts/sync.svelte';
 	import { leadership } from '$lib/charts/timeline';
@@ -28,7 +29,7 @@
 	const names = $derived(
 		live.nodes.filter((node) => node.state !== 'removed').map((node) => node.id)
 	);
-	const seconds = $derived(series.seconds(sync.range));
+	const seconds = $derived(series.seconds(sync.shown));
 	const gaps = $derived.by(() => {
 		const { cluster } = live;
 		if (cluster === null) return [];
@@ -56,12 +57,13 @@
 					Paused, <span class="num">{age(live.behindMs)}</span> behind
 				</p>
 			{:else}
-				<p>Metrics are retained for 24 hours</p>
+				<p>Retained for 24 hours. Drag across a chart to zoom in.</p>
 			{/if}
 		{/snippet}
 		{#snippet actions()}
 			<Segmented label="Show" options={OPTIONS} bind:value={by} onchange={saveChoice} />
 			<RangeSwitch />
+			<PeriodButton />
 			<Button
 				icon={live.paused ? Play : Pause}
 				onclick={() => (live.paused = !live.paused)}

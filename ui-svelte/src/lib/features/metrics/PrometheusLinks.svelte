@@ -1,27 +1,30 @@
 <script lang="ts">
 	import type { Node } from '$lib/api/types';
 	import ArrowUpRight from '@lucide/svelte/icons/arrow-up-right';
+	import { urlOf } from '$lib/live/endpoints';
+	import { session } from '$lib/state/session.svelte';
 
 	interface Props {
 		nodes: readonly Node[];
 	}
 	let { nodes }: Props = $props();
 
-	const shown = $derived(nodes.filter((node) => node.state !== 'removed'));
+	const shown = $derived(nodes.filter((node) => node.state !== 'removed' && urlOf(node)));
 </script>
 
 <section class="card p-4" aria-labelledby="prometheus">
 	<h2 id="prometheus" class="font-medium">Prometheus</h2>
 	<p class="mt-0.5 text-sm text-ink-2">
 		Each node exposes all its metrics, including histograms, for Prometheus to scrape.
+		{#if session.hasToken}It needs a token with the permission monitor.{/if}
 	</p>
 	<ul class="mt-2.5 flex flex-wrap gap-x-6 gap-y-1.5 text-sm">
 		{#each shown as node (node.id)}
 			<li>
-				{#if node.role !== null}
-					<!-- eslint-disable svelte/no-navigation-without-resolve -- another server's page -->
+				{#if session.hasToken}<span class="num text-xs text-ink-2">{urlOf(node)}/metrics</span
+					>{:else if node.role !== null}
 					<a
-						href="http://{node.address}/metrics"
+						href="{urlOf(node)}/metrics"
 						target="_blank"
 						rel="noreferrer"
 						class="inline-flex min-h-6 items-center gap-1 num text-accent hover:underline"
@@ -29,7 +32,6 @@
 						{node.id}
 						<ArrowUpRight class="size-3" aria-hidden="true" />
 					</a>
-					<!-- eslint-enable svelte/no-navigation-without-resolve -->
 				{:else}
 					<span class="inline-flex min-h-6 items-center gap-1.5 text-ink-3"
 						><span class="num">{node.id}</span> is not responding</span

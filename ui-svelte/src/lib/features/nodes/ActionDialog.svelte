@@ -1,15 +1,19 @@
 <!-- Shows the effect of an action on a node and on the quorum, and carries it out when it is confirmed. -->
 <script lang="ts">
-	import { act, dryRun, type Action } from '$lib/api/nodes';
-	import type { DryRun } from '$lib/api/types';
+	import { act, changeMember, dryRun, type Action } from '$lib/api/nodes';
+	import type { DryRun, Node } from '$lib/api/types';
+	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import ConfirmType from '$lib/ui/ConfirmType.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
+	import { toasts } from '$lib/ui/toasts.svelte';
 	import { announce, failed, rejectionReason } from './actions.svelte';
 	import LiveDryRun from './LiveDryRun.svelte';
 	import { ACTION_LABEL } from './availability';
 
-	let { action, name, onclose }: { action: Action; name: string; onclose: () => void } = $props();
+	let { action, node, onclose }: { action: Action; node: Node; onclose: () => void } = $props();
+
+	const name = $derived(node.id);
 
 	const TEXTS: Record<Action, { title: string; text: string; confirm: string }> = $derived({
 		start: {
@@ -49,7 +53,7 @@
 		},
 		decommission: {
 			title: `Decommission ${name}?`,
-			text: 'Removes the node from the cluster permanently and deletes its data directory. This cannot be undone.',
+			text: `Removes the node from the cluster permanently${node.managed ? ' and deletes its data directory' : ''}. This cannot be undone.`,
 			confirm: `Decommission ${name}`
 		}
 	});
@@ -77,7 +81,11 @@
 	async function confirm() {
 		busy = true;
 		try {
-			announce(await act(name, action));
+			if (node.managed) announce(await act(name, action));
+			else {
+				await changeMember(node, action);
+				toasts.add({ tone: 'ok', title: `${texts.title.slice(0, -1)}: done` });
+			}
 			open = false;
 		} catch (error) {
 			failed(`${ACTION_LABEL[action]}: ${name}`, error);
@@ -88,7 +96,7 @@
 </script>
 
 {#snippet effect()}
-	<LiveDryRun bind:dry ask={(signal) => dryRun(name, action, signal)} {after} {moves} />
+	<LiveDryRun bind:dry ask={(signal) => dryRun(node, action, signal)} {after} {moves} />
 {/snippet}
 
 {#if action === 'decommission'}
@@ -103,6 +111,9 @@
 		{onclose}
 	>
 		<p class="text-ink-2">{texts.text}</p>
+		{#if name === live.servedBy}<p class="text-warn">
+				{name} serves this page. Open the dashboard of another node afterwards.
+			</p>{/if}
 		{@render effect()}
 	</ConfirmType>
 {:else}

@@ -1,4 +1,4 @@
-<!-- Shows the result of a dry run as the launcher returned it. -->
+<!-- Shows the result of a dry run as the server returned it. -->
 <script lang="ts">
 	import type { DryRun } from '$lib/api/types';
 	import { sentence } from '$lib/format/sentence';

@@ -48,8 +48,8 @@
 						{member.itself ? 'self' : member.alive ? 'yes' : 'no'}
 						{#if member.others.responds !== null}<Differs
 								>{member.others.responds
-									? 'responds to the launcher'
-									: 'does not respond to the launcher'}</Differs
+									? 'responds to the server'
+									: 'does not respond to the server'}</Differs
 							>{/if}
 					</td>
 					<td class="px-3 text-right num">

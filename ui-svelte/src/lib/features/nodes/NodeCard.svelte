@@ -5,12 +5,11 @@
 	import LogLane from '$lib/charts/LogLane.svelte';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
-	import { isAlone } from './member-views';
+	import { hasFailed, isAlone } from './diagnosis';
 	import NodeState from '$lib/ui/NodeState.svelte';
 	import RolePill from '$lib/ui/RolePill.svelte';
 	import Figure from './Figure.svelte';
 	import NodeMenu from './NodeMenu.svelte';
-	import NodeNotes from './NodeNotes.svelte';
 	import { lastEnds } from './last.svelte';
 	import { hasNotes, notesOf } from './notes';
 	import { COLUMNS } from './table';
@@ -26,7 +25,7 @@
 		notesOf(node, live.cluster, live.operations, (id) => live.nameOf(id), clock.now)
 	);
 	const edge = $derived.by(() => {
-		if (node.state === 'crashed' || node.state === 'unhealthy') return 'border-crit-line';
+		if (hasFailed(node)) return 'border-crit-line';
 		return node.id === live.cluster?.leader ? 'border-accent-line' : '';
 	});
 </script>
@@ -52,6 +51,8 @@
 		{/each}
 	</dl>
 	{#if hasNotes(notes)}
-		<div class="mt-2.5 border-t border-line pt-2.5"><NodeNotes {node} /></div>
+		<div class="mt-2.5 border-t border-line pt-2.5">
+			{#await import('./NodeNotes.svelte') then { default: NodeNotes }}<NodeNotes {node} />{/await}
+		</div>
 	{/if}
 </li>

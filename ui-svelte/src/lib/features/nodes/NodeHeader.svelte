@@ -6,14 +6,15 @@
 	import { age } from '$lib/format/duration';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
-	import { isAlone } from './member-views';
+	import { session } from '$lib/state/session.svelte';
+	import { isAlone } from './diagnosis';
 	import Button from '$lib/ui/Button.svelte';
 	import NodeState from '$lib/ui/NodeState.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
 	import RolePill from '$lib/ui/RolePill.svelte';
 	import ChevronLeft from '@lucide/svelte/icons/chevron-left';
 	import { ICON, disabledReason, openAction } from './actions.svelte';
-	import { ACTION_LABEL } from './availability';
+	import { ACTION_LABEL, actionsOn } from './availability';
 	import NodeMenu from './NodeMenu.svelte';
 	import NodeNotes from './NodeNotes.svelte';
 	import { hasNotes, notesOf } from './notes';
@@ -27,9 +28,11 @@
 	const notes = $derived(
 		notesOf(node, live.cluster, live.operations, (id) => live.nameOf(id), clock.now)
 	);
-	const mainActions = $derived<Action[]>(
-		node.state === 'stopped' ? ['start'] : ['restart', 'stop']
-	);
+	const mainActions = $derived.by((): readonly Action[] => {
+		if (!session.may('operator')) return [];
+		if (!node.managed) return actionsOn(node).slice(0, 1);
+		return node.state === 'stopped' ? ['start'] : ['restart', 'stop'];
+	});
 
 	async function ask(action: Action) {
 		opening = action;

@@ -31,9 +31,12 @@
 	]);
 	const items = $derived.by(() => {
 		const [first, ...rest] = nodeActions(node);
-		if (!pages || !first) return nodeActions(node);
+		if (!pages) return nodeActions(node);
+		if (!first) return links;
 		return [...links, { ...first, separator: true }, ...rest];
 	});
 </script>
 
-<Menu label="Actions on {node.id}" {items} onopen={() => void loadRejections(node.id)} />
+{#if items.length > 0}
+	<Menu label="Actions on {node.id}" {items} onopen={() => void loadRejections(node)} />
+{/if}

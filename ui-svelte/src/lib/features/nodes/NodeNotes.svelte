@@ -9,6 +9,7 @@
 	import LoaderCircle from '@lucide/svelte/icons/loader-circle';
 	import Split from '@lucide/svelte/icons/split';
 	import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
+	import { session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import { disabledReason, openAction } from './actions.svelte';
 	import { ACTION_LABEL } from './availability';
@@ -51,7 +52,7 @@
 					<a class="text-accent underline" href={resolve(`/nodes/${node.id}/logs`)}>Show log</a>
 				{/if}
 			</div>
-			{#if diagnosis.remedy}
+			{#if diagnosis.remedy && session.may('operator')}
 				{@const { remedy } = diagnosis}
 				<Button
 					size="sm"

@@ -5,7 +5,7 @@
 	import LogLane from '$lib/charts/LogLane.svelte';
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
-	import { isAlone } from './member-views';
+	import { hasFailed, isAlone } from './diagnosis';
 	import Checkbox from '$lib/ui/Checkbox.svelte';
 	import NodeState from '$lib/ui/NodeState.svelte';
 	import RolePill from '$lib/ui/RolePill.svelte';
@@ -24,7 +24,8 @@
 	type Props = {
 		nodes: readonly Node[];
 		view: NodesView;
-		selected: SvelteSet<string>;
+		/** Null: there is no action for several nodes. */
+		selected: SvelteSet<string> | null;
 		/** The last index of the longest log. */
 		head: number | null;
 		committed: number | null;
@@ -33,11 +34,11 @@
 
 	let { nodes, view, selected, head, committed, window }: Props = $props();
 
-	const chosen = $derived(nodes.filter((node) => selected.has(node.id)).length);
+	const chosen = $derived(nodes.filter((node) => selected?.has(node.id)).length);
 
 	function select(id: string, on: boolean) {
-		if (on) selected.add(id);
-		else selected.delete(id);
+		if (on) selected?.add(id);
+		else selected?.delete(id);
 	}
 
 	function selectAll(on: boolean) {
@@ -45,7 +46,7 @@
 	}
 
 	function rowLook(node: Node): string {
-		if (node.state === 'crashed' || node.state === 'unhealthy') return 'bg-crit-soft/35';
+		if (hasFailed(node)) return 'bg-crit-soft/35';
 		return node.id === live.cluster?.leader ? 'bg-accent-soft/35' : '';
 	}
 </script>
@@ -56,15 +57,19 @@
 	<table class="w-full text-sm">
 		<thead class="text-xs text-ink-3">
 			<tr class="bg-inset/50">
-				<th scope="col" class="w-9 pl-3 text-left">
-					<Checkbox
-						quiet
-						label="Select all shown nodes"
-						checked={chosen > 0 && chosen === nodes.length}
-						indeterminate={chosen > 0 && chosen < nodes.length}
-						onchange={(event) => selectAll(event.currentTarget.checked)}
-					/>
-				</th>
+				<svelte:element
+					this={selected ? 'th' : 'td'}
+					scope={selected ? 'col' : undefined}
+					class="text-left {selected ? 'w-9 pl-3' : 'w-1'}"
+				>
+					{#if selected}<Checkbox
+							quiet
+							label="Select all shown nodes"
+							checked={chosen > 0 && chosen === nodes.length}
+							indeterminate={chosen > 0 && chosen < nodes.length}
+							onchange={(event) => selectAll(event.currentTarget.checked)}
+						/>{/if}
+				</svelte:element>
 				{#each view.columns as column (column.id)}
 					{@const sorts = view.sort.column === column.id}
 					<th
@@ -106,13 +111,13 @@
 				{@attach tintOn(() => `${node.state} ${node.role} ${node.membership}`)}
 			>
 				<tr class="h-11">
-					<td class="pl-3">
-						<Checkbox
-							quiet
-							label="Select {node.id}"
-							checked={selected.has(node.id)}
-							onchange={(event) => select(node.id, event.currentTarget.checked)}
-						/>
+					<td class={selected ? 'pl-3' : ''}>
+						{#if selected}<Checkbox
+								quiet
+								label="Select {node.id}"
+								checked={selected.has(node.id)}
+								onchange={(event) => select(node.id, event.currentTarget.checked)}
+							/>{/if}
 					</td>
 					{#each view.columns as column (column.id)}
 						{#if column.id === 'node'}

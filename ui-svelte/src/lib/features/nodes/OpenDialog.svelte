@@ -1,6 +1,8 @@
 <script lang="ts">
+	import { live } from '$lib/live/cluster.svelte';
 	import ActionDialog from './ActionDialog.svelte';
 	import AddNode from './AddNode.svelte';
+	import CommandDialog from './CommandDialog.svelte';
 	import RestartEach from './RestartEach.svelte';
 	import RollingRestart from './RollingRestart.svelte';
 	import { dialogs } from './actions.svelte';
@@ -14,10 +16,14 @@
 
 {#if open?.kind === 'action'}
 	{#key open}
-		<ActionDialog action={open.action} name={open.name} {onclose} />
+		<ActionDialog action={open.action} node={open.node} {onclose} />
 	{/key}
-{:else if open?.kind === 'add'}
+{:else if open?.kind === 'command'}
+	<CommandDialog node={open.node} {onclose} />
+{:else if open?.kind === 'add' && live.hasLauncher}
 	<AddNode {onclose} />
+{:else if open?.kind === 'add'}
+	<CommandDialog node={null} {onclose} />
 {:else if open?.kind === 'rolling_restart'}
 	<RollingRestart {onclose} />
 {:else if open?.kind === 'restart_each'}

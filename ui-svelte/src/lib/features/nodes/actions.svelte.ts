@@ -2,13 +2,15 @@
 // dialogs; the layout mounts it once.
 
 import { SvelteMap, SvelteSet } from 'svelte/reactivity';
+import { resolve } from '$app/paths';
 import { act, dryRun, type Action } from '$lib/api/nodes';
 import { messageOf } from '$lib/api/client';
 import type { DryRun, Node, Operation } from '$lib/api/types';
 import { sentence } from '$lib/format/sentence';
 import { live } from '$lib/live/cluster.svelte';
+import { session } from '$lib/state/session.svelte';
 import { toasts } from '$lib/ui/toasts.svelte';
-import { ACTION_LABEL, ACTIONS, GUARDED, needsDialog, unavailableReason } from './availability';
+import { ACTION_LABEL, actionsOn, GUARDED, needsDialog, unavailableReason } from './availability';
 import ArrowUpFromLine from '@lucide/svelte/icons/arrow-up-from-line';
 import Crown from '@lucide/svelte/icons/crown';
 import Play from '@lucide/svelte/icons/play';
@@ -24,7 +26,8 @@ export type { Action };
 
 /** The dialog that is open, if any. */
 type Open =
-	| { kind: 'action'; action: Action; name: string }
+	| { kind: 'action'; action: Action; node: Node }
+	| { kind: 'command'; node: Node }
 	| { kind: 'add' }
 	| { kind: 'rolling_restart' }
 	| { kind: 'restart_each'; names: string[] };
@@ -33,7 +36,7 @@ class Dialogs {
 	open = $state.raw<Open | null>(null);
 	/** Operations of this page whose end is reported by a toast. */
 	readonly followed = new SvelteSet<number>();
-	/** Why the launcher would reject an action, by node, as of the last dry run. */
+	/** Why the server would reject an action, by node, as of the last dry run. */
 	readonly rejections = new SvelteMap<string, Partial<Record<Action, string>>>();
 }
 
@@ -52,7 +55,7 @@ export const ICON = {
 
 /** Opens the dialog for adding a node. */
 export function openAddNode(): void {
-	dialogs.open = { kind: 'add' };
+	if (session.may('operator')) dialogs.open = { kind: 'add' };
 }
 
 /** Opens the dialog for restarting all nodes, one at a time. */
@@ -67,12 +70,18 @@ export function openRestartEach(names: string[]): void {
 
 /** Carries an action out immediately if it is harmless, or else opens a dialog that shows its effect. */
 export async function openAction(action: Action, name: string): Promise<void> {
+	const node = live.node(name);
+	if (node === undefined) return;
 	const ask = () => {
-		dialogs.open = { kind: 'action', action, name };
+		dialogs.open = { kind: 'action', action, node };
 	};
 	if (action !== 'restart' && action !== 'start') return ask();
+	if (!node.managed) {
+		dialogs.open = { kind: 'command', node };
+		return;
+	}
 	try {
-		if (needsDialog(action, await dryRun(name, action))) return ask();
+		if (needsDialog(action, await dryRun(node, action))) return ask();
 		announce(await act(name, action));
 	} catch (error) {
 		failed(`${ACTION_LABEL[action]} ${name}`, error);
@@ -81,7 +90,8 @@ export async function openAction(action: Action, name: string): Promise<void> {
 
 /** Returns the items of a node's menu. Unavailable actions are disabled, with the reason. */
 export function nodeActions(node: Node): MenuItem[] {
-	return ACTIONS.map((action) => ({
+	if (!session.may('operator')) return [];
+	return actionsOn(node).map((action) => ({
 		label: ACTION_LABEL[action],
 		icon: ICON[action],
 		danger: action === 'decommission' || action === 'kill',
@@ -93,29 +103,31 @@ export function nodeActions(node: Node): MenuItem[] {
 
 /** Returns why an action on a node is unavailable now; null if it is available. */
 export function disabledReason(action: Action, node: Node): string | null {
-	if (live.connection === 'offline') return 'The launcher is not responding';
+	if (live.connection === 'offline') return 'The server is not responding';
 	const reason = unavailableReason(action, node, live.operations);
 	return reason ?? dialogs.rejections.get(node.id)?.[action] ?? null;
 }
 
-/** Loads the reasons why the launcher would reject actions on a node. Called when its menu opens. */
-export async function loadRejections(name: string): Promise<void> {
-	dialogs.rejections.delete(name);
-	const results = await Promise.allSettled(GUARDED.map((action) => dryRun(name, action)));
+/** Loads the reasons why the server would reject actions on a node. Called when its menu opens. */
+export async function loadRejections(node: Node): Promise<void> {
+	if (!session.may('operator')) return;
+	dialogs.rejections.delete(node.id);
+	const guarded = actionsOn(node).filter((action) => GUARDED.includes(action));
+	const results = await Promise.allSettled(guarded.map((action) => dryRun(node, action)));
 	const rejections: Partial<Record<Action, string>> = {};
 	results.forEach((result, at) => {
-		const action = GUARDED[at];
+		const action = guarded[at];
 		if (action && result.status === 'fulfilled' && !result.value.allowed) {
 			rejections[action] = rejectionReason(result.value);
 		}
 	});
-	dialogs.rejections.set(name, rejections);
+	dialogs.rejections.set(node.id, rejections);
 }
 
 /** Returns the reason of a rejected dry run as a sentence. */
 export function rejectionReason(dry: DryRun): string {
 	const names = live.nodes.map((node) => node.id);
-	return dry.reason ? sentence(dry.reason, names) : 'Rejected by the launcher';
+	return dry.reason ? sentence(dry.reason, names) : 'Rejected by the server';
 }
 
 /** Shows a toast for a started operation, with a link to it. Another toast will report its end. */
@@ -125,7 +137,7 @@ export function announce(operation: Operation): void {
 		tone: 'info',
 		title: operationTitle(operation),
 		text: sentence(operation.steps.map((step) => step.name).join(', ')),
-		href: `/operations/${operation.id}`
+		href: resolve(`/operations/${operation.id}`)
 	});
 }
 

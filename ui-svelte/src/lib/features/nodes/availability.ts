@@ -13,7 +13,13 @@ export const ACTIONS: readonly Action[] = [
 	'decommission'
 ];
 
-/** Actions that the launcher rejects if they would lose the quorum. It always carries out the others. */
+/** Returns the actions on a node. Without the launcher, `start` and `restart` only show what to run. */
+export function actionsOn({ managed, role }: Node): readonly Action[] {
+	if (managed) return ACTIONS;
+	return [role === null ? 'start' : 'restart', 'transfer', 'promote', 'decommission'];
+}
+
+/** Actions that the server rejects if they would lose the quorum. It always carries out the others. */
 export const GUARDED: readonly Action[] = ['promote', 'transfer', 'replace', 'decommission'];
 
 /** Actions that are allowed while another operation runs on the node. */
@@ -43,7 +49,7 @@ export function conflictingOperation(
 
 /**
  * Returns why an action is unavailable in the present state of a node; null if it is available. The effect
- * on the quorum is not considered: only the launcher computes it.
+ * on the quorum is not considered: only the server computes it.
  */
 export function unavailableReason(
 	action: Action,
@@ -64,6 +70,7 @@ export function unavailableReason(
 
 function stateReason(action: Action, node: Node): string | null {
 	const runs = node.pid !== null;
+	if (!node.managed && action === 'start') return null;
 	switch (action) {
 		case 'start':
 			return runs && node.desired_running ? 'Already running' : null;

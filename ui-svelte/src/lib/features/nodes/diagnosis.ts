@@ -1,8 +1,9 @@
 // Diagnoses an unhealthy node. A process that hangs is distinguished from one that has exited. Pure
 // functions.
 
-import type { Node } from '$lib/api/types';
+import type { Cluster, Node } from '$lib/api/types';
 import { age } from '$lib/format/duration';
+import { sentence } from '$lib/format/sentence';
 
 export interface Diagnosis {
 	tone: 'warn' | 'crit';
@@ -18,6 +19,10 @@ export interface Diagnosis {
 
 /** The exit code of a node that has halted because of corrupt data or a disk failure. */
 const CORRUPT = 3;
+
+/** Whether a node has failed, rather than was stopped. */
+export const hasFailed = ({ state }: Node) =>
+	state === 'crashed' || state === 'unhealthy' || state === 'unreachable';
 
 /** Returns what is wrong with a node; null if nothing is, or if its state is intended. */
 export function diagnose(node: Node, now: number): Diagnosis | null {
@@ -47,6 +52,12 @@ export function diagnose(node: Node, now: number): Diagnosis | null {
 				next: node.error,
 				lines: [],
 				remedy: 'restart'
+			};
+		case 'unreachable':
+			return {
+				...notice('crit', 'Not responding: the process is down, or cut off'),
+				next: node.error && sentence(node.error),
+				remedy: 'start'
 			};
 		case 'removed':
 			return notice('warn', 'Removed from the cluster; will not be restarted');
@@ -81,4 +92,31 @@ function restartText(node: Node, now: number): string {
 	const often = node.failures > 1 ? ` (${node.failures} consecutive failures)` : '';
 	if (node.next_start === null) return `No automatic restart${often}`;
 	return `Restarting in ${age(Math.max(0, node.next_start - now))}${often}`;
+}
+
+/**
+ * Describes a node's view of the leader if it differs from the cluster's. Null if they agree, or if either is
+ * unknown.
+ */
+export function disagreement(
+	node: Node,
+	cluster: Cluster | null,
+	nameOf: (id: number | null) => string | null
+): string | null {
+	if (!cluster?.leader || node.role === null || node.term === null) return null;
+	if (node.role === 'leader') {
+		return node.id === cluster.leader
+			? null
+			: `${node.id} considers itself the leader in term ${node.term}`;
+	}
+	if (node.leader_seen === null) return `${node.id} sees no leader in term ${node.term}`;
+	const seen = nameOf(node.leader_seen) ?? `#${node.leader_seen}`;
+	return seen === cluster.leader
+		? null
+		: `${node.id} sees ${seen} as the leader in term ${node.term}`;
+}
+
+/** Whether a node considers itself the leader although it has no quorum. */
+export function isAlone(node: Node, cluster: Cluster | null): boolean {
+	return node.role === 'leader' && cluster !== null && cluster.leader === null;
 }

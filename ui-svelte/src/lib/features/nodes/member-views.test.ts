@@ -1,43 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import type { Members, Status } from '$lib/api/types';
-import { compare, disagreement, isAlone, memberViews } from './member-views';
+import { compare, memberViews } from './member-views';
 import { aCluster, aNode } from '$lib/testing/shapes';
 
 const nameOf = (id: number | null) => (id !== null && id <= 3 ? `node${id}` : null);
-
-describe('a node’s view of the leader', () => {
-	const view = (but: Parameters<typeof aNode>[0], cluster = aCluster()) =>
-		disagreement(aNode(but), cluster, nameOf);
-
-	it('is null where it matches the cluster', () => {
-		expect(view({})).toBeNull();
-		expect(view({ id: 'node2', role: 'leader' })).toBeNull();
-	});
-
-	it('is described where it differs', () => {
-		const old = { id: 'node3', leader_seen: 1, term: 3 };
-		expect(view(old)).toBe('node3 sees node1 as the leader in term 3');
-		expect(view({ ...old, leader_seen: 9 })).toBe('node3 sees #9 as the leader in term 3');
-		expect(view({ ...old, leader_seen: null })).toBe('node3 sees no leader in term 3');
-		expect(view({ id: 'node1', role: 'leader', term: 3 })).toBe(
-			'node1 considers itself the leader in term 3'
-		);
-	});
-
-	it('is null for a node that does not respond, and without a leader of the cluster', () => {
-		expect(view({ role: null, term: null, leader_seen: null })).toBeNull();
-		expect(view({ leader_seen: 1 }, aCluster({ leader: null }))).toBeNull();
-		expect(disagreement(aNode(), null, nameOf)).toBeNull();
-	});
-});
-
-it('recognizes a leader without a quorum', () => {
-	const leads = aNode({ role: 'leader' });
-	expect(isAlone(leads, aCluster({ leader: null }))).toBe(true);
-	expect(isAlone(leads, aCluster({ leader: 'node2' }))).toBe(false);
-	expect(isAlone(aNode(), aCluster({ leader: null }))).toBe(false);
-	expect(isAlone(leads, null)).toBe(false);
-});
 
 describe('the comparison', () => {
 	const status = {

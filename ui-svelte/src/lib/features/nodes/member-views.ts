@@ -2,33 +2,6 @@
 
 import type { Cluster, Members, Node, Status } from '$lib/api/types';
 
-/**
- * Describes a node's view of the leader if it differs from the cluster's. Null if they agree, or if either is
- * unknown.
- */
-export function disagreement(
-	node: Node,
-	cluster: Cluster | null,
-	nameOf: (id: number | null) => string | null
-): string | null {
-	if (!cluster?.leader || node.role === null || node.term === null) return null;
-	if (node.role === 'leader') {
-		return node.id === cluster.leader
-			? null
-			: `${node.id} considers itself the leader in term ${node.term}`;
-	}
-	if (node.leader_seen === null) return `${node.id} sees no leader in term ${node.term}`;
-	const seen = nameOf(node.leader_seen) ?? `#${node.leader_seen}`;
-	return seen === cluster.leader
-		? null
-		: `${node.id} sees ${seen} as the leader in term ${node.term}`;
-}
-
-/** Whether a node considers itself the leader although it has no quorum. */
-export function isAlone(node: Node, cluster: Cluster | null): boolean {
-	return node.role === 'leader' && cluster !== null && cluster.leader === null;
-}
-
 /** A property as the node and the cluster see it. */
 export interface Comparison {
 	label: string;
@@ -72,7 +45,7 @@ export function compare(
 export interface MemberView {
 	id: number;
 	name: string;
-	/** Whether the launcher runs a node of that name. */
+	/** Whether the page lists a node of that name. */
 	known: boolean;
 	itself: boolean;
 	membership: string;
@@ -83,7 +56,7 @@ export interface MemberView {
 	/** Known only to the leader. */
 	matched: number | null;
 	lag: number | null;
-	/** What the cluster and the launcher see; null: the same, or unknown. */
+	/** What the cluster and the server see; null: the same, or unknown. */
 	others: { membership: string | null; responds: boolean | null };
 }
 

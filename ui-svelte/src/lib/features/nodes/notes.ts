@@ -1,6 +1,5 @@
 import type { Cluster, Node, Operation } from '$lib/api/types';
-import { disagreement } from './member-views';
-import { diagnose, type Diagnosis } from './diagnosis';
+import { diagnose, disagreement, type Diagnosis } from './diagnosis';
 
 export interface Notes {
 	diagnosis: Diagnosis | null;

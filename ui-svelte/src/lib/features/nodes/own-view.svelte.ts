@@ -11,7 +11,7 @@ const POLL_EVERY_MS = 1_000;
 export class OwnView {
 	status = $state.raw<Status | null>(null);
 	members = $state.raw<Members | null>(null);
-	/** The time of the last response, by the launcher's clock. */
+	/** The time of the last response, by the server's clock. */
 	at = $state<number | null>(null);
 	/** The error of the last request. */
 	error = $state<string | null>(null);

@@ -79,7 +79,6 @@ export function storageFacts(node: Node, logBytes: number | null): Fact[] {
 
 export function processFacts(node: Node, now: number): Fact[] {
 	const facts: Fact[] = [
-		{ label: 'Desired state', value: node.desired_running ? 'running' : 'stopped', text: true },
 		{ label: 'PID', value: node.pid === null ? '–' : String(node.pid) },
 		{ label: 'Started', value: ofProcess(node, node.started, dateTime) },
 		{ label: 'Uptime', value: ofProcess(node, uptime(node, now), age) },
@@ -96,6 +95,10 @@ export function processFacts(node: Node, now: number): Fact[] {
 		},
 		{ label: 'Version', value: node.version }
 	];
+	if (node.managed) {
+		const value = node.desired_running ? 'running' : 'stopped';
+		facts.unshift({ label: 'Desired state', value, text: true });
+	}
 	if (node.failures > 0) {
 		facts.push({ label: 'Consecutive failures', value: count(node.failures), tone: 'warn' });
 	}

@@ -42,6 +42,7 @@ const ROLE_ORDER: Record<string, number> = { leader: 0, candidate: 1, follower: 
 const STATE_ORDER: Record<State, number> = {
 	crashed: 0,
 	unhealthy: 1,
+	unreachable: 1,
 	removed: 2,
 	decommissioning: 3,
 	stopping: 4,
@@ -53,7 +54,8 @@ const STATE_ORDER: Record<State, number> = {
 export const STATE_LABEL: Record<State, string> = {
 	running: 'Online',
 	starting: 'Starting',
-	unhealthy: 'Unreachable',
+	unhealthy: 'Unhealthy',
+	unreachable: 'Unreachable',
 	crashed: 'Crashed',
 	stopping: 'Stopping',
 	stopped: 'Stopped',

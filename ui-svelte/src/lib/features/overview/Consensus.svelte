@@ -68,11 +68,7 @@
 						{#each votes as { name, up } (name)}
 							<span
 								class="mark h-1.5 w-7 rounded-full {pip(up)}"
-								title="{name}: {up === null
-									? 'not managed by this launcher'
-									: up
-										? 'online'
-										: 'not responding'}"
+								title="{name}: {up === null ? 'unknown' : up ? 'online' : 'not responding'}"
 							></span>
 						{/each}
 					</div>

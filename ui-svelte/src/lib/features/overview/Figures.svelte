@@ -7,6 +7,7 @@
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import type { Seconds } from '$lib/live/series.svelte';
+	import { ALL_KEYS, session } from '$lib/state/session.svelte';
 	import FigureCard from './FigureCard.svelte';
 	import { countSince, mean } from './figures';
 	import type { Keys } from './keys.svelte';
@@ -75,6 +76,7 @@
 	});
 	const keysSub = $derived.by(() => {
 		const { last, error } = keys;
+		if (!session.may('read', ALL_KEYS)) return 'You may not read all keys';
 		if (last === null) return error === null ? 'Counting' : `Not counted: ${error}`;
 		const when = `counted ${ago(clock.now - last.at)}`;
 		return last.consistency === 'local' ? `${when} on one node, may be stale` : when;

@@ -4,16 +4,15 @@
 	import { laneScale, laneWindow } from '$lib/charts/lane';
 	import LogLane from '$lib/charts/LogLane.svelte';
 	import { greatest } from '$lib/charts/scale';
+	import { hasFailed, isAlone } from '$lib/features/nodes/diagnosis';
 	import Figure from '$lib/features/nodes/Figure.svelte';
 	import { lastEnds } from '$lib/features/nodes/last.svelte';
 	import NodeCard from '$lib/features/nodes/NodeCard.svelte';
 	import NodeMenu from '$lib/features/nodes/NodeMenu.svelte';
-	import NodeNotes from '$lib/features/nodes/NodeNotes.svelte';
 	import { hasNotes, notesOf } from '$lib/features/nodes/notes';
 	import { COLUMNS, type ColumnId } from '$lib/features/nodes/table';
 	import { tintOn } from '$lib/features/nodes/tint.svelte';
 	import { clock } from '$lib/live/clock.svelte';
-	import { isAlone } from '$lib/features/nodes/member-views';
 	import { live } from '$lib/live/cluster.svelte';
 	import { series } from '$lib/live/series.svelte';
 	import NodeState from '$lib/ui/NodeState.svelte';
@@ -39,8 +38,7 @@
 		return laneWindow(cluster.voters.map((name) => greatest([recent.nodeColumn(name, 'lag')])));
 	});
 
-	const isDown = ({ state, role }: Node) =>
-		role === null && (state === 'crashed' || state === 'unhealthy');
+	const isDown = (node: Node) => node.role === null && hasFailed(node);
 	const isLeader = (node: Node) => node.id === cluster.leader;
 	const tint = (node: Node) =>
 		isDown(node) ? 'bg-crit-soft/35' : isLeader(node) ? 'bg-accent-soft/35' : '';
@@ -119,7 +117,13 @@
 					<td class="pr-3 pl-2 text-right"><NodeMenu {node} /></td>
 				</tr>
 				{#if hasNotes(notes)}
-					<tr><td colspan={figures.length + 5} class="px-4 pb-2.5"><NodeNotes {node} /></td></tr>
+					<tr
+						><td colspan={figures.length + 5} class="px-4 pb-2.5"
+							>{#await import('$lib/features/nodes/NodeNotes.svelte') then { default: NodeNotes }}<NodeNotes
+									{node}
+								/>{/await}</td
+						></tr
+					>
 				{/if}
 			</tbody>
 		{/each}

@@ -8,6 +8,7 @@
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import { series } from '$lib/live/series.svelte';
+	import { ALL_KEYS, session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
@@ -50,19 +51,21 @@
 		live.incidents.some((one) => one.ended === null || one.acknowledged_by === null)
 	);
 	const nodesFirst = $derived(low.current || attention);
-	const known = $derived(cluster !== null && live.nodes.length > 0);
+	const counts = $derived(live.nodes.length > 0 && session.may('read', ALL_KEYS));
 	$effect(() => history.follow());
-	$effect(() => (known ? keys.start() : undefined));
+	$effect(() => (counts ? keys.start() : undefined));
 </script>
 
 <div class="space-y-4">
 	<PageHeader title="Overview">
 		{#snippet sub()}
-			{#if cluster}<Headline {cluster} {gap} />{:else}<p>Waiting for the launcher</p>{/if}
+			{#if cluster}<Headline {cluster} {gap} />{:else}<p>Waiting for the server</p>{/if}
 		{/snippet}
 		{#snippet actions()}
 			<RangeSwitch />
-			<Button variant="primary" icon={Plus} onclick={openAddNode}>Add node</Button>
+			{#if session.may('operator')}<Button variant="primary" icon={Plus} onclick={openAddNode}
+					>Add node</Button
+				>{/if}
 		{/snippet}
 	</PageHeader>
 

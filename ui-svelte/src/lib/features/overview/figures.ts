@@ -1,4 +1,4 @@
-// Values that the Overview derives from the launcher's data. Pure functions.
+// Values that the Overview derives from the server's data. Pure functions.
 import type { Mark } from '$lib/charts/marks';
 import type { Cluster, Event, Node } from '$lib/api/types';
 import { plural } from '$lib/format/count';

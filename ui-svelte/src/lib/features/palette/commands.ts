@@ -1,17 +1,18 @@
 // The commands of the palette.
 
-import Bell from '@lucide/svelte/icons/bell';
 import KeyRound from '@lucide/svelte/icons/key-round';
 import Plus from '@lucide/svelte/icons/plus';
 import Server from '@lucide/svelte/icons/server';
 import { goto } from '$app/navigation';
+import { resolve } from '$app/paths';
 import { getPage } from '$lib/api/kv';
 import type { Node } from '$lib/api/types';
 import { nodeActions, openAddNode } from '$lib/features/nodes/actions.svelte';
-import { ACCESS, PAGES } from '$lib/features/shell/pages';
+import { allowedPages } from '$lib/features/shell/pages';
 import { display, toBytes } from '$lib/format/key';
 import { dataHref } from '$lib/keys/url';
 import { live } from '$lib/live/cluster.svelte';
+import { session } from '$lib/state/session.svelte';
 import type { Icon } from '$lib/ui/types';
 import { matches } from './match';
 
@@ -31,15 +32,8 @@ export type Command = {
 const FIRST = 4;
 const KEYS_MAX = 6;
 
-const INCIDENTS = {
-	href: '/incidents',
-	label: 'Incidents and alerts',
-	icon: Bell,
-	keys: undefined
-};
-
 const pages = (): Command[] =>
-	[...PAGES, ACCESS, INCIDENTS].map(({ href, label, icon, keys }) => ({
+	allowedPages().map(({ href, label, icon, keys }) => ({
 		group: 'Pages',
 		label,
 		icon,
@@ -54,7 +48,7 @@ const nodes = (all: readonly Node[]): Command[] =>
 		note: [node.role ?? node.membership, node.address].filter(Boolean).join(' · '),
 		icon: Server,
 		mono: true,
-		run: () => void goto(`/nodes/${node.id}`)
+		run: () => void goto(resolve(`/nodes/${node.id}`))
 	}));
 
 const actions = (all: readonly Node[]): Command[] => [
@@ -72,7 +66,7 @@ const actions = (all: readonly Node[]): Command[] => [
 
 /** Returns the matching pages, nodes and actions; a few of each for an empty search. */
 export function commands(query: string, all: readonly Node[]): Command[] {
-	const groups = [pages(), nodes(all), actions(all)];
+	const groups = [pages(), nodes(all), session.may('operator') ? actions(all) : []];
 	if (query.trim() === '') {
 		const [first = [], ...others] = groups;
 		return [...first, ...others.flatMap((group) => group.slice(0, FIRST))];
@@ -84,9 +78,11 @@ export function commands(query: string, all: readonly Node[]): Command[] {
 
 /** Returns the first keys that start with the search text. */
 export async function keysOf(query: string, signal: AbortSignal): Promise<Command[]> {
+	const prefix = toBytes(query);
+	if (!session.may('read', { prefix })) return [];
 	const { items } = await getPage(
 		{
-			prefix: toBytes(query),
+			prefix,
 			limit: KEYS_MAX,
 			keysOnly: true,
 			// Without a leader only local reads work.

@@ -1,12 +1,13 @@
 <script lang="ts">
 	// The API of the nodes, from the document that they serve.
 	import { messageOf, request } from '$lib/api/client';
-	import { live } from '$lib/live/cluster.svelte';
+	import { endpoints } from '$lib/live/endpoints';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Copy from '$lib/ui/Copy.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import PageHeader from '$lib/ui/PageHeader.svelte';
+	import { save } from '$lib/ui/save';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import Search from '@lucide/svelte/icons/search';
 	import Prose from './Prose.svelte';
@@ -19,16 +20,14 @@
 	async function load() {
 		error = null;
 		try {
-			document = await request<OpenApi>('GET', '/api/openapi.json');
+			document = await request<OpenApi>('GET', '/openapi.json');
 		} catch (reason) {
 			error = messageOf(reason);
 		}
 	}
 	void load();
 
-	const address = $derived(
-		live.nodes.find((node) => node.role !== null)?.address ?? '127.0.0.1:9000'
-	);
+	const address = $derived(endpoints()[0]);
 	const matches = ({ method, path, summary }: Endpoint) =>
 		`${method} ${path} ${summary}`.toLowerCase().includes(search.trim().toLowerCase());
 	const shown = $derived(
@@ -51,7 +50,11 @@
 			Every node serves this API, for example at <span class="num">{address}</span>
 		{/snippet}
 		{#snippet actions()}
-			<Button href="/api/openapi.json" reload>OpenAPI document</Button>
+			<Button
+				disabledReason={document ? null : 'Not loaded'}
+				onclick={() => save(new Blob([JSON.stringify(document)]), 'openapi.json')}
+				>OpenAPI document</Button
+			>
 		{/snippet}
 	</PageHeader>
 	{#if error !== null}

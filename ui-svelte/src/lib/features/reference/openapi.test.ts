@@ -36,7 +36,7 @@ it('lists the endpoints by their tags', () => {
 		]
 	});
 	const put = data?.endpoints[0];
-	expect(put && curl(put, '127.0.0.1:9000')).toBe(
+	expect(put && curl(put, 'http://127.0.0.1:9000')).toBe(
 		"curl -X PUT 'http://127.0.0.1:9000/v1/kv/KEY' -d 'VALUE'"
 	);
 });

@@ -1,5 +1,7 @@
 // Reads the nodes' OpenAPI document, as far as the reference shows it. Pure functions.
 
+import { curl as command } from '$lib/keys/download';
+
 export interface Parameter {
 	name: string;
 	in: string;
@@ -110,10 +112,10 @@ export function typeText({ schema }: Parameter): string {
 
 /** Returns a command that calls an endpoint, with names in capitals to fill in. */
 export function curl({ method, path, body }: Endpoint, address: string): string {
-	const url = `http://${address}${path.replace(/\{(\w+)\}/g, (_, name: string) => name.toUpperCase())}`;
+	const url = `${address}${path.replace(/\{(\w+)\}/g, (_, name: string) => name.toUpperCase())}`;
 	const isJson = body?.types[0] === 'application/json';
 	return [
-		'curl',
+		command(),
 		...(method === 'GET' ? [] : ['-X', method]),
 		`'${url}'`,
 		...(body ? (isJson ? ["-H 'content-type: application/json'", "-d '{…}'"] : ["-d 'VALUE'"]) : [])

@@ -25,3 +25,8 @@
 		<span class="h-7"></span>
 	{/if}
 </div>
+{#if live.servedBy}
+	<p class="mt-1.5 truncate px-2.5 text-2xs text-ink-3">
+		As seen from <span class="num">{live.servedBy}</span>
+	</p>
+{/if}

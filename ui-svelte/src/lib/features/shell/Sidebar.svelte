@@ -1,36 +1,40 @@
 <script lang="ts">
 	import BookOpen from '@lucide/svelte/icons/book-open';
 	import Keyboard from '@lucide/svelte/icons/keyboard';
+	import LogOut from '@lucide/svelte/icons/log-out';
+	import { resolve } from '$app/paths';
 	import { page } from '$app/state';
 	import { live } from '$lib/live/cluster.svelte';
 	import { help } from '$lib/state/help.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import Kbd from '$lib/ui/Kbd.svelte';
 	import ClusterCard from './ClusterCard.svelte';
 	import Connection from './Connection.svelte';
 	import { errorsSeen } from './errors-seen.svelte';
 	import Logo from './Logo.svelte';
-	import { ACCESS, isWithin, PAGES } from './pages';
+	import { allowedPages, isWithin } from './pages';
 	import ThemeSwitch from './ThemeSwitch.svelte';
 
 	const ROW = 'press touch-y flex w-full items-center gap-2.5 rounded-ctl px-2.5 py-1.75 text-sm';
 
 	const errors = $derived(errorsSeen.count(live.events));
+	const ongoing = $derived(live.incidents.filter(({ ended }) => ended === null).length);
 </script>
 
 <aside
 	class="sticky top-0 hidden h-dvh w-56 shrink-0 flex-col overflow-y-auto border-r border-line bg-surface/60 px-3 py-4 lg:flex"
 >
-	<a href="/" class="flex items-center gap-2.5 rounded-ctl px-2">
+	<a href={resolve('/')} class="flex items-center gap-2.5 rounded-ctl px-2">
 		<Logo />
 		<span class="text-lg font-semibold tracking-tight">Axon</span>
 		{#if live.version}
 			<span class="ml-auto num text-2xs text-ink-3">{live.version}</span>
 		{/if}
 	</a>
-	<div class="mt-5"><ClusterCard /></div>
+	{#if session.may('monitor')}<div class="mt-5"><ClusterCard /></div>{/if}
 	<nav class="mt-4 space-y-0.5" aria-label="Main">
-		{#each [...PAGES, ACCESS] as { href, label, icon: Glyph } (href)}
-			{@const here = isWithin(href, page.url.pathname)}
+		{#each allowedPages() as { route, href, label, icon: Glyph } (href)}
+			{@const here = isWithin(route, page.route.id)}
 			<a
 				{href}
 				aria-current={here ? 'page' : undefined}
@@ -40,9 +44,13 @@
 			>
 				<Glyph class="size-3.5" aria-hidden="true" />
 				<span class="flex-1">{label}</span>
-				{#if href === '/nodes' && live.nodes.length > 0}
+				{#if route === '/nodes' && live.nodes.length > 0}
 					<span class="px-1.5 num text-2xs text-ink-3">{live.nodes.length}</span>
-				{:else if href === '/events' && errors > 0}
+				{:else if route === '/incidents' && ongoing > 0}
+					<span class="rounded-full bg-warn-soft px-1.5 num text-2xs font-semibold text-warn">
+						{ongoing}<span class="sr-only"> ongoing</span>
+					</span>
+				{:else if route === '/events' && errors > 0}
 					<span class="rounded-full bg-crit-soft px-1.5 num text-2xs font-semibold text-crit">
 						{errors}<span class="sr-only"> new errors</span>
 					</span>
@@ -52,8 +60,8 @@
 	</nav>
 	<div class="mt-auto space-y-0.5 pt-4">
 		<a
-			href="/reference"
-			aria-current={page.url.pathname === '/reference' ? 'page' : undefined}
+			href={resolve('/reference')}
+			aria-current={page.route.id === '/reference' ? 'page' : undefined}
 			class="{ROW} text-ink-2 hover:bg-hover hover:text-ink"
 		>
 			<BookOpen class="size-3.5" aria-hidden="true" />API reference
@@ -66,10 +74,21 @@
 			<Keyboard class="size-3.5" aria-hidden="true" /><span class="flex-1">Shortcuts</span>
 			<Kbd keys="?" />
 		</button>
+		{#if session.hasToken}
+			<button
+				type="button"
+				class="{ROW} text-left text-ink-2 hover:bg-hover hover:text-ink"
+				onclick={() => void session.signOut()}
+			>
+				<LogOut class="size-3.5 shrink-0" aria-hidden="true" />
+				<span class="shrink-0">Sign out</span>
+				<span class="ml-auto truncate text-xs text-ink-3">{session.me?.user}</span>
+			</button>
+		{/if}
 		<div
 			class="mt-2 flex flex-wrap items-center justify-between gap-1 border-t border-line pt-3 pl-2.5"
 		>
-			<Connection />
+			{#if session.may('monitor')}<Connection />{/if}
 			<ThemeSwitch />
 		</div>
 	</div>

@@ -2,7 +2,7 @@
 	import { page } from '$app/state';
 	import { live } from '$lib/live/cluster.svelte';
 	import { errorsSeen } from './errors-seen.svelte';
-	import { isWithin, PAGES } from './pages';
+	import { allowedPages, isWithin, TABS } from './pages';
 
 	const errors = $derived(errorsSeen.count(live.events));
 </script>
@@ -11,8 +11,8 @@
 	aria-label="Main"
 	class="fixed inset-x-0 bottom-0 z-10 flex justify-around border-t border-line bg-surface px-1 pt-1.5 pb-[max(0.5rem,env(safe-area-inset-bottom))] lg:hidden"
 >
-	{#each PAGES as { href, label, icon: Glyph } (href)}
-		{@const here = isWithin(href, page.url.pathname)}
+	{#each allowedPages().slice(0, TABS) as { route, href, label, icon: Glyph } (href)}
+		{@const here = isWithin(route, page.route.id)}
 		<a
 			{href}
 			aria-current={here ? 'page' : undefined}
@@ -22,7 +22,7 @@
 		>
 			<Glyph class="size-5" aria-hidden="true" />
 			{label}
-			{#if href === '/events' && errors > 0}
+			{#if route === '/events' && errors > 0}
 				<span
 					class="absolute top-0 right-1.5 rounded-full bg-crit px-1 num text-2xs leading-4 font-semibold text-surface"
 				>

@@ -1,9 +1,11 @@
 <script lang="ts">
 	// Replaces the sidebar on small screens.
 	import { goto } from '$app/navigation';
+	import { resolve } from '$app/paths';
 	import BookOpen from '@lucide/svelte/icons/book-open';
 	import EllipsisVertical from '@lucide/svelte/icons/ellipsis-vertical';
 	import Keyboard from '@lucide/svelte/icons/keyboard';
+	import LogOut from '@lucide/svelte/icons/log-out';
 	import Monitor from '@lucide/svelte/icons/monitor';
 	import Moon from '@lucide/svelte/icons/moon';
 	import Search from '@lucide/svelte/icons/search';
@@ -11,6 +13,7 @@
 	import { live } from '$lib/live/cluster.svelte';
 	import { help } from '$lib/state/help.svelte';
 	import { palette } from '$lib/state/palette.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import { theme } from '$lib/state/theme.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import Menu from '$lib/ui/Menu.svelte';
@@ -18,10 +21,19 @@
 	import Connection from './Connection.svelte';
 	import { healthMark, shortId } from './health';
 	import Logo from './Logo.svelte';
+	import { allowedPages, TABS } from './pages';
 
 	const mark = $derived(healthMark(live.cluster));
-	const more: MenuItem[] = [
-		{ label: 'Theme: system', icon: Monitor, onselect: () => theme.set('system') },
+	const more: MenuItem[] = $derived([
+		...allowedPages()
+			.slice(TABS)
+			.map(({ label, icon, href }) => ({ label, icon, onselect: () => void goto(href) })),
+		{
+			label: 'Theme: system',
+			icon: Monitor,
+			separator: allowedPages().length > TABS,
+			onselect: () => theme.set('system')
+		},
 		{ label: 'Theme: light', icon: Sun, onselect: () => theme.set('light') },
 		{ label: 'Theme: dark', icon: Moon, onselect: () => theme.set('dark') },
 		{
@@ -30,14 +42,17 @@
 			separator: true,
 			onselect: () => (help.open = true)
 		},
-		{ label: 'API reference', icon: BookOpen, onselect: () => void goto('/reference') }
-	];
+		{ label: 'API reference', icon: BookOpen, onselect: () => void goto(resolve('/reference')) },
+		...(session.hasToken
+			? [{ label: 'Sign out', icon: LogOut, onselect: () => void session.signOut() }]
+			: [])
+	]);
 </script>
 
 <header
 	class="sticky top-0 z-10 flex items-center gap-2.5 border-b border-line bg-surface px-4 py-2 lg:hidden"
 >
-	<a href="/" aria-label="Axon, Overview" class="rounded-ctl"><Logo /></a>
+	<a href={resolve('/')} aria-label="Axon, first page" class="rounded-ctl"><Logo /></a>
 	<span class="flex min-w-0 items-center gap-1.5">
 		{#if live.cluster}
 			<span class="mark size-2 shrink-0 rounded-full {mark.dot}" aria-hidden="true"></span>
@@ -47,7 +62,9 @@
 			<span class="truncate font-semibold">Axon</span>
 		{/if}
 	</span>
-	<span class="ml-auto"><Connection /></span>
+	<span class="ml-auto"
+		>{#if session.may('monitor')}<Connection />{/if}</span
+	>
 	<span class="-mr-2 flex">
 		<IconButton icon={Search} label="Search" hint={false} onclick={() => (palette.open = true)} />
 		<Menu label="More" items={more}>

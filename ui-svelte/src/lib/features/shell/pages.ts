@@ -1,28 +1,65 @@
+// The pages, and who may see each.
+
+import Bell from '@lucide/svelte/icons/bell';
 import ChartLine from '@lucide/svelte/icons/chart-line';
+import ChartPie from '@lucide/svelte/icons/chart-pie';
 import Database from '@lucide/svelte/icons/database';
 import LayoutDashboard from '@lucide/svelte/icons/layout-dashboard';
 import ListTree from '@lucide/svelte/icons/list-tree';
 import LockKeyhole from '@lucide/svelte/icons/lock-keyhole';
-import Users from '@lucide/svelte/icons/users';
 import Server from '@lucide/svelte/icons/server';
+import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
+import Users from '@lucide/svelte/icons/users';
+import { resolve } from '$app/paths';
+import { ALL_KEYS, session } from '$lib/state/session.svelte';
 import type { Icon } from '$lib/ui/types';
 
-export type Page = { href: string; label: string; icon: Icon; keys: string };
+export type Page = {
+	route: string;
+	href: string;
+	label: string;
+	icon: Icon;
+	keys: string;
+	allowed: () => boolean;
+};
 
-/** The pages in the navigation. */
-export const PAGES: readonly Page[] = [
-	{ href: '/', label: 'Overview', icon: LayoutDashboard, keys: 'g o' },
-	{ href: '/nodes', label: 'Nodes', icon: Server, keys: 'g n' },
-	{ href: '/data', label: 'Data', icon: Database, keys: 'g d' },
-	{ href: '/leases', label: 'Leases', icon: LockKeyhole, keys: 'g l' },
-	{ href: '/events', label: 'Events', icon: ListTree, keys: 'g e' },
-	{ href: '/metrics', label: 'Metrics', icon: ChartLine, keys: 'g m' }
-];
+const monitor = () => session.may('monitor');
+const reader = () => session.may('read');
 
-/** A page that the sidebar and the palette offer, but not the narrow tab bar. */
-export const ACCESS: Page = { href: '/access', label: 'Access', icon: Users, keys: 'g a' };
+const TABLE = [
+	['/', 'Overview', LayoutDashboard, 'o', monitor],
+	['/nodes', 'Nodes', Server, 'n', monitor],
+	['/data', 'Data', Database, 'd', reader],
+	['/leases', 'Leases', LockKeyhole, 'l', () => session.may('read', ALL_KEYS)],
+	['/events', 'Events', ListTree, 'e', monitor],
+	['/metrics', 'Metrics', ChartLine, 'm', monitor],
+	['/incidents', 'Incidents', TriangleAlert, 'i', monitor],
+	['/alerts', 'Alerts', Bell, 'w', () => session.may('operator')],
+	['/usage', 'Usage', ChartPie, 'u', () => monitor() || reader()],
+	['/access', 'Access', Users, 'a', () => true]
+] as const;
 
-/** Whether `path` is this page or one below it. */
-export function isWithin(href: string, path: string): boolean {
-	return href === '/' ? path === '/' : path === href || path.startsWith(`${href}/`);
+export const PAGES: readonly Page[] = TABLE.map(([route, label, icon, key, allowed]) => ({
+	route,
+	href: resolve(route),
+	label,
+	icon,
+	keys: `g ${key}`,
+	allowed
+}));
+
+/** The number of pages in the tab bar of small screens. The others are in its menu. */
+export const TABS = 6;
+
+export const allowedPages = () => PAGES.filter(({ allowed }) => allowed());
+
+/** Whether the route `current` is `route` or one below it. */
+export function isWithin(route: string, current: string | null): boolean {
+	return current === route || (current?.startsWith(`${route}/`) ?? false);
+}
+
+/** Whether the user may see a route. */
+export function isAllowed(current: string | null): boolean {
+	if (isWithin('/operations', current)) return monitor();
+	return PAGES.find(({ route }) => isWithin(route, current))?.allowed() ?? true;
 }

@@ -67,7 +67,7 @@
 					{:else}
 						<b class="num font-semibold">{plural(job.count, 'key')}</b>
 						{prefix.length === 0 ? 'in the whole store' : ''} will be deleted in batches of 1,000. Other
-						keys are not affected. This cannot be undone.
+						keys are not affected. Locks and elections among them are released.
 					{/if}
 				</p>
 				<Field label={`Type ${word} to confirm`}>

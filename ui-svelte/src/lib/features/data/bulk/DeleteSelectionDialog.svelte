@@ -3,6 +3,7 @@
 	import type { Entry } from '$lib/api/kv';
 	import { plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
+	import { queueOf } from '$lib/keys/lock';
 	import { keyId } from '$lib/keys/range';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -25,6 +26,7 @@
 	const stage = $derived(job?.steps.stage ?? 'ready');
 	const finished = $derived(job?.steps.finished ?? false);
 	const chosen = $derived(job?.entries ?? []);
+	const locks = $derived(chosen.filter(({ key, lease }) => queueOf(key, lease)).length);
 
 	async function run() {
 		await job?.run();
@@ -39,7 +41,11 @@
 >
 	{#if job !== null}
 		{#if stage === 'ready'}
-			<p>Keys modified since they were listed are skipped. This cannot be undone.</p>
+			<p>Keys modified since they were listed are skipped.</p>
+			{#if locks > 0}<p class="mt-2 font-medium text-warn">
+					{plural(locks, 'key')} of locks or elections: a lock would pass on while its holder may still
+					be working.
+				</p>{/if}
 			<ul class="mt-2 num text-xs text-ink-2">
 				{#each chosen.slice(0, NAMED) as entry (keyId(entry.key))}
 					<li class="truncate">{display(entry.key).text}</li>

@@ -1,27 +1,18 @@
 <script lang="ts">
-	// Sets a field in all JSON values of a prefix: shows what would change, then changes all in one transaction.
+	// Sets a field in all JSON values of a prefix: shows what would change, then changes them in batches.
 	import { problemText } from '$lib/api/problem';
 	import { count, plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import { keyId, type Bytes } from '$lib/keys/range';
 	import { live } from '$lib/live/cluster.svelte';
-	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import Field from '$lib/ui/Field.svelte';
 	import Input from '$lib/ui/Input.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
-	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { jsonError } from '../value/json';
-	import {
-		applyChanges,
-		CHANGES_MAX,
-		fieldText,
-		previewField,
-		reversed,
-		type FieldChange,
-		type FieldPreview
-	} from './field-edit';
+	import { FieldEdit } from './field-edit.svelte';
+	import StepsView from './StepsView.svelte';
 
 	type Props = { open: boolean; prefix: Bytes; ondone: () => void };
 
@@ -31,88 +22,51 @@
 
 	let path = $state('');
 	let value = $state('');
-	let preview = $state.raw<FieldPreview | null>(null);
-	let error = $state.raw<unknown>(null);
-	let stale = $state(false);
-	let busy = $state(false);
+	let job = $state.raw<FieldEdit | null>(null);
 
 	$effect(() => {
 		if (!open) return;
 		path = value = '';
-		preview = null;
-		error = null;
-		stale = false;
+		job = null;
 	});
 
+	const stage = $derived(job?.steps.stage ?? 'ready');
+	const busy = $derived(stage === 'running' || stage === 'stuck');
 	const invalid = $derived(value === '' ? null : jsonError(value));
 	const reason = $derived.by(() => {
 		if (path === '') return 'Enter a field first';
 		return value === '' || invalid ? 'Enter a JSON value first' : null;
 	});
-	const changes = $derived(preview?.changes ?? []);
-	const applyReason = $derived.by(() => {
-		if (preview?.tooMany) return 'Too many keys for one transaction';
-		return changes.length === 0 ? 'Nothing would change' : live.canWrite.reason;
-	});
 
-	async function show() {
-		busy = true;
-		error = null;
-		stale = false;
+	async function undo(done: FieldEdit) {
 		try {
-			preview = await previewField(prefix, path, value, new AbortController().signal);
+			toasts.add({ tone: 'ok', title: `Restored ${plural(await done.undo(), 'value')}` });
 		} catch (failure) {
-			error = failure;
-		} finally {
-			busy = false;
+			toasts.add({ tone: 'crit', ...problemText(failure, 'Undo failed') });
 		}
+		ondone();
 	}
 
-	async function undo(done: readonly FieldChange[], revision: number) {
-		try {
-			const undone = await applyChanges(reversed(done, revision));
-			toasts.add(
-				undone === null
-					? { tone: 'crit', title: 'Undo failed', text: 'A key was modified concurrently.' }
-					: { tone: 'ok', title: `Restored ${plural(done.length, 'value')}` }
-			);
-			ondone();
-		} catch (failure) {
-			toasts.add({ tone: 'crit', title: 'Undo failed', text: problemText(failure, '').text });
-		}
-	}
-
-	async function apply() {
-		busy = true;
-		error = null;
-		try {
-			const done = changes;
-			const revision = await applyChanges(done);
-			if (revision === null) {
-				preview = null;
-				stale = true;
-				return;
-			}
-			open = false;
-			toasts.add({
-				tone: 'ok',
-				title: `Changed ${plural(done.length, 'value')}`,
-				text: `Revision ${count(revision)}`,
-				timeoutMs: UNDO_MS,
-				action: { label: 'Undo', run: () => void undo(done, revision) }
-			});
-			ondone();
-		} catch (failure) {
-			error = failure;
-		} finally {
-			busy = false;
-		}
+	async function apply(edit: FieldEdit) {
+		await edit.run();
+		ondone();
+		if (edit.steps.stage !== 'done') return;
+		open = false;
+		const skipped = edit.counts.changes - edit.changed;
+		toasts.add({
+			tone: skipped > 0 ? 'warn' : 'ok',
+			title: `Changed ${plural(edit.changed, 'value')}`,
+			text: skipped > 0 ? `${count(skipped)} skipped: modified since the preview` : undefined,
+			timeoutMs: UNDO_MS,
+			action: { label: 'Undo', run: () => void undo(edit) }
+		});
 	}
 </script>
 
 <Dialog
 	bind:open
 	size="lg"
+	onclose={() => job?.steps.cancel()}
 	title="Bulk edit a field"
 	description={prefix.length === 0
 		? 'In all keys whose value is JSON with this field'
@@ -123,7 +77,9 @@
 		class="space-y-4"
 		onsubmit={(event) => {
 			event.preventDefault();
-			if (reason === null) void show();
+			if (reason !== null || busy) return;
+			job = new FieldEdit(prefix, path, value);
+			void job.preview();
 		}}
 	>
 		<div class="grid gap-3 sm:grid-cols-2">
@@ -134,7 +90,8 @@
 					autocomplete="off"
 					autocapitalize="off"
 					spellcheck="false"
-					oninput={() => (preview = null)}
+					readonly={busy}
+					oninput={() => (job = null)}
 				/>
 			</Field>
 			<Field
@@ -148,28 +105,30 @@
 					autocomplete="off"
 					autocapitalize="off"
 					spellcheck="false"
-					oninput={() => (preview = null)}
+					readonly={busy}
+					oninput={() => (job = null)}
 				/>
 			</Field>
 		</div>
-		{#if stale}
-			<Banner tone="warn" role="alert" inline title="Nothing was changed">
-				A key has been modified since the preview. Preview again.
-			</Banner>
-		{/if}
-		{#if error !== null}<ErrorBanner {error} what="The values were not changed" />{/if}
-		{#if preview !== null}
+		{#if job !== null && stage !== 'ready'}
+			{@const { changes, same, without } = job.counts}
+			{@const reading = job.revision === null}
+			<StepsView
+				steps={job.steps}
+				label={reading ? 'Keys read' : 'Values changed'}
+				done={reading ? changes + same + without : job.changed}
+				total={reading ? null : changes}
+				failure={reading ? 'The keys could not be read' : 'Not all values were changed'}
+			/>
+		{:else if job !== null}
+			{@const { changes, same, without } = job.counts}
 			<p role="status">
-				{plural(changes.length, 'value')} would change{#if preview.same > 0}, {count(preview.same)}
-					already {preview.same === 1 ? 'has' : 'have'} this value{/if}{#if preview.without > 0},
-					{plural(preview.without, 'key')} without this field{/if}.
+				{plural(changes, 'value')} would change{#if same > 0}, {count(same)}
+					already {same === 1 ? 'has' : 'have'} this value{/if}{#if without > 0},
+					{plural(without, 'key')} without this field{/if}.
+				{#if changes > job.examples.length}The first {job.examples.length}:{/if}
 			</p>
-			{#if preview.tooMany}
-				<Banner tone="warn" inline title="Too many keys">
-					One transaction changes at most {count(CHANGES_MAX)} keys: choose a longer prefix.
-				</Banner>
-			{/if}
-			{#if changes.length > 0}
+			{#if changes > 0}
 				<!-- svelte-ignore a11y_no_noninteractive_tabindex (a scrollable region must be focusable) -->
 				<div
 					class="max-h-72 overflow-auto rounded-ctl border border-line"
@@ -186,13 +145,13 @@
 							</tr>
 						</thead>
 						<tbody class="num">
-							{#each changes.slice(0, CHANGES_MAX) as change (keyId(change.key))}
+							{#each job.examples as change (keyId(change.key))}
 								<tr class="border-b border-line/70 last:border-0">
 									<th scope="row" class="max-w-72 truncate px-3 py-1 text-left font-medium"
 										>{display(change.key).text}</th
 									>
-									<td class="max-w-40 truncate px-3 text-crit">{fieldText(change.before, path)}</td>
-									<td class="max-w-40 truncate px-3 text-ok">{fieldText(change.after, path)}</td>
+									<td class="max-w-40 truncate px-3 text-crit">{change.before}</td>
+									<td class="max-w-40 truncate px-3 text-ok">{value}</td>
 								</tr>
 							{/each}
 						</tbody>
@@ -203,13 +162,17 @@
 	</form>
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-		{#if preview === null}
+		{#if job === null || job.revision === null || job.steps.finished}
 			<Button variant="primary" type="submit" form="edit-field" {busy} disabledReason={reason}
 				>Preview</Button
 			>
 		{:else}
-			<Button variant="primary" {busy} disabledReason={applyReason} onclick={() => void apply()}
-				>Change {plural(changes.length, 'value')}</Button
+			{@const edit = job}
+			<Button
+				variant="primary"
+				{busy}
+				disabledReason={edit.counts.changes === 0 ? 'Nothing would change' : live.canWrite.reason}
+				onclick={() => void apply(edit)}>Change {plural(edit.counts.changes, 'value')}</Button
 			>
 		{/if}
 	{/snippet}

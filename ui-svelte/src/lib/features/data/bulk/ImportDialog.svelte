@@ -55,7 +55,8 @@
 			A JSON Lines file in the export format: <code class="num text-xs"
 				>{'{"key":"a","value":"b"}'}</code
 			>, with <code class="num text-xs">"key_encoding"</code> or
-			<code class="num text-xs">"encoding":"base64"</code> for binary data. Existing keys are overwritten.
+			<code class="num text-xs">"encoding":"base64"</code> for binary data. Existing keys are overwritten,
+			and keep their leases.
 		</p>
 		<div class="flex items-center gap-3">
 			<Button

@@ -278,7 +278,7 @@ export class Import {
 	async #write(batch: readonly ImportEntry[]): Promise<void> {
 		if (batch.length === 0) return;
 		const success = batch.map(({ key, value }) => ({
-			put: { ...keyFields(key), ...valueFields(value) }
+			put: { ...keyFields(key), ...valueFields(value), lease: 'keep' }
 		}));
 		const done = await this.steps.step((idempotencyKey) =>
 			txn({ compare: [], success }, { idempotencyKey })

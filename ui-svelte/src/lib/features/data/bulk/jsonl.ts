@@ -33,6 +33,8 @@ export function parseLine(line: string): Line {
 		return { kind: 'invalid', reason: 'is not a JSON object' };
 	}
 	const members = new Map<string, unknown>(Object.entries(document));
+	// Without its lease, the key would stay forever.
+	if (members.get('lease')) return { kind: 'invalid', reason: 'is a key with a lease' };
 	const key = member(members, 'key', 'key_encoding');
 	if (typeof key === 'string') return { kind: 'invalid', reason: key };
 	if (key.length === 0) return { kind: 'invalid', reason: 'has an empty key' };

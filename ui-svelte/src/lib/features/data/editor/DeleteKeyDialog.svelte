@@ -1,17 +1,19 @@
 <script lang="ts">
 	// Deletes one key, only if it has not changed since it was shown. The delete can be undone for 10 s.
-	import { deleteKey, getKey, newIdempotencyKey, putKey, type Entry } from '$lib/api/kv';
-	import { isConflict, isUnknown, problemText } from '$lib/api/problem';
+	import { deleteKey, getKey, newIdempotencyKey, type Entry } from '$lib/api/kv';
+	import { isConflict, isUnknown } from '$lib/api/problem';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import { display } from '$lib/format/key';
 	import KeyName from '$lib/keys/KeyName.svelte';
 	import type { Bytes } from '$lib/keys/range';
-	import { live } from '$lib/live/cluster.svelte';
+	import { readOnlyReason } from '$lib/keys/read-only';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
+	import { restore, UNDO_MS } from '../history/restore';
+	import KeyLease from './KeyLease.svelte';
 
 	type Props = {
 		open: boolean;
@@ -21,8 +23,6 @@
 	};
 
 	let { open = $bindable(), entry, ondeleted, onrestored }: Props = $props();
-
-	const UNDO_MS = 10_000;
 
 	let busy = $state(false);
 	let error = $state.raw<unknown>(null);
@@ -49,8 +49,7 @@
 			await deleteKey(key, { ifMatch: mod_revision, idempotencyKey });
 			open = false;
 			ondeleted(key);
-			const whole = found?.entry.mod_revision === mod_revision ? found.entry.value : null;
-			showToast(key, whole);
+			showToast(key, found?.entry.mod_revision === mod_revision ? found.entry : null);
 		} catch (reason) {
 			error = reason;
 		} finally {
@@ -58,35 +57,10 @@
 		}
 	}
 
-	function showToast(key: Bytes, value: Bytes | null) {
-		const action =
-			value === null ? undefined : { label: 'Undo', run: () => void restore(key, value) };
-		toasts.add({
-			tone: 'ok',
-			title: `Deleted ${display(key).text}`,
-			timeoutMs: UNDO_MS,
-			action
-		});
-	}
-
-	async function restore(key: Bytes, value: Bytes) {
-		const name = display(key).text;
-		try {
-			await putKey(key, value, { ifNoneMatch: '*', idempotencyKey: newIdempotencyKey() });
-			toasts.add({
-				tone: 'ok',
-				title: `Restored ${name}`,
-				text: 'Its version restarts at 1.'
-			});
-			onrestored(key);
-		} catch (reason) {
-			const text = isConflict(reason)
-				? 'The key has been recreated and was left unchanged.'
-				: isUnknown(reason)
-					? 'Outcome unknown: the key may have been restored. Check the key before you retry.'
-					: problemText(reason, '').text;
-			toasts.add({ tone: 'crit', title: `${name} was not restored`, text });
-		}
+	function showToast(key: Bytes, deleted: Entry | null) {
+		const run = () => void restore(key, deleted, null, 'its last value', () => onrestored(key));
+		const action = deleted === null ? undefined : { label: 'Undo', run };
+		toasts.add({ tone: 'ok', title: `Deleted ${display(key).text}`, timeoutMs: UNDO_MS, action });
 	}
 
 	/** Checks the outcome of a delete that had no response. */
@@ -109,12 +83,13 @@
 </script>
 
 <Dialog bind:open title="Delete this key?" size="sm">
-	<p class="font-medium"><KeyName bytes={entry.key} wrap /></p>
+	<p class="line-clamp-4 font-medium"><KeyName bytes={entry.key} wrap /></p>
 	<p class="mt-1 text-ink-2">
 		{bytes(entry.size)}, version {count(entry.version)}, revision
 		<span class="num">{count(entry.mod_revision)}</span>. The delete fails if the key has been
 		modified since.
 	</p>
+	{#if entry.lease}<KeyLease key={entry.key} lease={entry.lease} />{/if}
 	{#if error !== null}
 		<div class="mt-3">
 			{#if isUnknown(error)}
@@ -131,8 +106,11 @@
 	{/if}
 	{#snippet footer()}
 		<Button variant="ghost" onclick={() => (open = false)}>Cancel</Button>
-		<Button variant="danger" {busy} disabledReason={live.canWrite.reason} onclick={remove}
-			>{error !== null && isUnknown(error) ? 'Retry delete' : 'Delete key'}</Button
+		<Button
+			variant="danger"
+			{busy}
+			disabledReason={readOnlyReason({ key: entry.key })}
+			onclick={remove}>{error !== null && isUnknown(error) ? 'Retry delete' : 'Delete key'}</Button
 		>
 	{/snippet}
 </Dialog>

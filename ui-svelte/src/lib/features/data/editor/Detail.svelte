@@ -12,8 +12,8 @@
 	import { asText, display } from '$lib/format/key';
 	import { curlOf, fileName } from '$lib/keys/download';
 	import KeyName from '$lib/keys/KeyName.svelte';
+	import { readOnlyReason } from '$lib/keys/read-only';
 	import { watchHref } from '$lib/keys/url';
-	import { live } from '$lib/live/cluster.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import { copyText } from '$lib/ui/clipboard';
@@ -27,12 +27,10 @@
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import { prettyJson } from '../value/json';
-	import ValueView, { type Form } from '../value/ValueView.svelte';
-	import ChangedBanner from './ChangedBanner.svelte';
+	import ValueView, { bestForm, type Form } from '../value/ValueView.svelte';
 	import { PREVIEW_BYTES, type OpenKey } from './detail.svelte';
 	import DetailHead from './DetailHead.svelte';
 	import type { Draft } from './draft.svelte';
-	import EditPane from './EditPane.svelte';
 
 	type Props = {
 		open: OpenKey;
@@ -58,9 +56,7 @@
 	const open = $derived(props.open);
 	const opened = $derived(open.opened);
 	const name = $derived(display(open.key));
-	const writeReason = $derived(
-		live.canWrite.reason ?? (open.past === null ? null : 'Past revisions are read-only')
-	);
+	const writeReason = $derived(readOnlyReason({ key: open.key }, open.past));
 	const text = $derived(opened === null ? null : asText(opened.value));
 	const forms = $derived.by(() => {
 		const json = text !== null && opened?.whole === true && prettyJson(text) !== null;
@@ -75,7 +71,8 @@
 	let chosen = $state<Form | 'history' | null>(props.history ? 'history' : null);
 	/** The chosen form if the value has it, or else its best form. */
 	const form = $derived(
-		forms.find(({ value }) => value === chosen)?.value ?? forms[0]?.value ?? 'hex'
+		forms.find(({ value }) => value === chosen)?.value ??
+			(opened ? bestForm(opened.value, opened.whole) : 'hex')
 	);
 
 	async function wholeValue(): Promise<Uint8Array> {
@@ -99,7 +96,9 @@
 	<div class={`border-b border-line ${props.bare ? 'pb-3' : 'p-4'}`}>
 		{#if !props.bare}
 			<div class="mb-3 flex items-start gap-1">
-				<h2 class="min-w-0 flex-1 text-sm font-semibold"><KeyName bytes={open.key} wrap /></h2>
+				<h2 class="line-clamp-4 min-w-0 flex-1 text-sm font-semibold" title={name.text}>
+					<KeyName bytes={open.key} wrap />
+				</h2>
 				<Copy text={name.text} label="Copy key" />
 				<IconButton icon={X} label="Close" onclick={props.onclose} />
 			</div>
@@ -120,7 +119,12 @@
 		</div>
 	{/if}
 	{#if props.draft !== null}
-		<EditPane {open} draft={props.draft} onsaved={props.onsaved} ondiscard={props.ondiscard} />
+		{@const { draft, onsaved, ondiscard } = props}
+		{#await import('./EditPane.svelte') then { default: EditPane }}
+			<EditPane {open} {draft} {onsaved} {ondiscard} />
+		{:catch error}
+			<div class="p-3"><ErrorBanner {error} what="The editor could not be loaded" /></div>
+		{/await}
 	{:else if opened !== null}
 		<div class="flex flex-wrap items-center gap-1 border-b border-line px-3 py-1.5">
 			<Segmented
@@ -177,7 +181,13 @@
 			</div>
 		{/if}
 		{#if open.changed !== null}
-			<div class="mx-4 mb-3"><ChangedBanner {open} changed={open.changed} /></div>
+			{@const { changed } = open}
+			<div class="mx-4 mb-3">
+				{#await import('./ChangedBanner.svelte') then { default: ChangedBanner }}<ChangedBanner
+						{open}
+						{changed}
+					/>{/await}
+			</div>
 		{/if}
 		<div class="flex shrink-0 items-center gap-2 border-t border-line p-3">
 			<Button

@@ -3,6 +3,7 @@
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
 	import type { OpenKey } from './detail.svelte';
+	import KeyLease from './KeyLease.svelte';
 
 	let { open }: { open: OpenKey } = $props();
 
@@ -28,6 +29,11 @@
 		{/each}
 	</dl>
 {/if}
+{#if open.entry?.lease}<KeyLease
+		key={open.key}
+		lease={open.entry.lease}
+		past={open.past !== null}
+	/>{/if}
 {#if open.read === 'local' && open.source}
 	<p class="mt-2 text-2xs text-warn">
 		Local read, served by <span class="num">{open.source.servedBy ?? 'an unknown node'}</span> at

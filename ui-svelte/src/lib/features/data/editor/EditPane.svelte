@@ -1,5 +1,6 @@
 <script lang="ts">
 	// Edits the value of an existing key in place.
+	import { queueOf } from '$lib/keys/lock';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import ChangedBanner from './ChangedBanner.svelte';
@@ -7,6 +8,7 @@
 	import type { Draft } from './draft.svelte';
 	import InvalidJson from './InvalidJson.svelte';
 	import SaveError from './SaveError.svelte';
+	import TtlField from './TtlField.svelte';
 	import ValueEditor from './ValueEditor.svelte';
 
 	type Props = {
@@ -20,8 +22,8 @@
 
 	/** Whether a text that is not valid JSON was about to be saved. */
 	let stopped = $state(false);
-	const now = $derived(draft.bytes());
-	const reason = $derived(live.canWrite.reason ?? (now.ok ? null : now.reason));
+	const lease = $derived(open.entry?.lease ?? null);
+	const reason = $derived(live.canWrite.reason ?? draft.invalid);
 
 	async function finish(attempt: Promise<number | null>) {
 		const revision = await attempt;
@@ -44,10 +46,12 @@
 <div class="min-h-28 flex-1"><ValueEditor {draft} focus onsave={save} /></div>
 <!-- Shrinks and scrolls, so that the buttons below stay in view. -->
 <div class="min-h-0 space-y-3 overflow-y-auto px-3 pt-3 empty:hidden">
+	{#if !queueOf(open.key, lease)}<TtlField {draft} leased={lease !== null} />{/if}
 	{#if stopped && draft.jsonError !== null}
 		<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
 	{/if}
 	<SaveError
+		leased={lease !== null}
 		{draft}
 		disabledReason={live.canWrite.reason}
 		onreload={ondiscard}

@@ -2,6 +2,7 @@
 	// Creates a key, only if it does not exist.
 	import { display, fromEscapes, toBytes } from '$lib/format/key';
 	import { keyId, type Bytes } from '$lib/keys/range';
+	import { readOnlyReason } from '$lib/keys/read-only';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
@@ -11,6 +12,7 @@
 	import { Draft } from './draft.svelte';
 	import InvalidJson from './InvalidJson.svelte';
 	import SaveError from './SaveError.svelte';
+	import TtlField from './TtlField.svelte';
 	import ValueEditor from './ValueEditor.svelte';
 
 	type Props = {
@@ -55,8 +57,7 @@
 		return untouched ? `Add a name after ${typed}` : null;
 	});
 	const changed = $derived(open && (typed !== display(start).text || draft.changed));
-	const value = $derived(draft.bytes());
-	const reason = $derived(live.canWrite.reason ?? invalid ?? (value.ok ? null : value.reason));
+	const reason = $derived(invalid ?? readOnlyReason(key ? { key } : undefined) ?? draft.invalid);
 
 	async function finish(attempt: Promise<number | null>, made: Bytes) {
 		const revision = await attempt;
@@ -110,6 +111,7 @@
 				{#key draft}<ValueEditor {draft} onsave={save} />{/key}
 			</div>
 		</div>
+		<TtlField {draft} leased={false} />
 		{#if stopped && draft.jsonError !== null}
 			<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
 		{/if}

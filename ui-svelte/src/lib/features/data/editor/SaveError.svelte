@@ -11,6 +11,8 @@
 
 	type Props = {
 		draft: Draft;
+		/** Whether the key had a lease when it was opened. */
+		leased?: boolean;
 		disabledReason: string | null;
 		onreload: () => void;
 		onoverwrite: () => void;
@@ -18,7 +20,15 @@
 		onretry: () => void;
 	};
 
-	let { draft, disabledReason, onreload, onoverwrite, oncheck, onretry }: Props = $props();
+	let {
+		draft,
+		leased = false,
+		disabledReason,
+		onreload,
+		onoverwrite,
+		oncheck,
+		onretry
+	}: Props = $props();
 
 	let comparing = $state(false);
 	const saving = $derived(draft.saving);
@@ -37,6 +47,7 @@
 			Not saved.
 			{#if current === null}
 				The key no longer exists.
+				{#if leased}It had a lease: to recreate it, it needs a new time to live, or 0 for none.{/if}
 			{:else if draft.base === null}
 				The key already exists: version {count(current.version)}, revision
 				<span class="num">{count(current.modRevision)}</span>.
@@ -53,7 +64,13 @@
 			<Button size="sm" onclick={onreload}
 				>{current === null ? 'Discard my changes' : 'Discard my changes and reload'}</Button
 			>
-			<Button size="sm" variant="danger" {disabledReason} onclick={onoverwrite}
+			<Button
+				size="sm"
+				variant="danger"
+				disabledReason={current === null && leased && draft.ttl === ''
+					? 'Enter a time to live'
+					: disabledReason}
+				onclick={onoverwrite}
 				>{current === null ? 'Recreate key' : `Overwrite version ${count(current.version)}`}</Button
 			>
 		</div>

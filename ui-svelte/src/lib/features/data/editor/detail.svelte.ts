@@ -30,7 +30,7 @@ export interface Changed {
 	readonly revision: number;
 	/** The new version; null: the key was deleted. */
 	readonly version: number | null;
-	/** When the change was received, by the launcher's clock. */
+	/** When the change was received, by the server's clock. */
 	readonly at: number;
 }
 

@@ -5,13 +5,15 @@
  * * A save succeeds only if the key has not changed since it was opened.
  * * A save without a response is retried only by the user, with the same idempotency key, so that it is
  *   applied once.
- * * JSON is edited with indentation, and saved as it was: without whitespace if it had none.
+ * * A save keeps the key's lease, and the layout of its value. Only JSON without whitespace is edited with
+ *   indentation, and saved without it again.
  */
 import { decodeText, encodeText } from '$lib/api/base64';
 import { getKey, newIdempotencyKey, putKey, type PutOptions } from '$lib/api/kv';
 import { isConflict, isUnknown } from '$lib/api/problem';
 import { asText, toBytes } from '$lib/format/key';
 import { hexText, parseHex } from '$lib/keys/hex';
+import { readable } from '$lib/keys/preview';
 import { equal, type Bytes } from '$lib/keys/range';
 import { outcomeOf, type StoredValue } from '../value/conflict';
 import { compactJson, jsonError, prettyJson, type JsonError } from '../value/json';
@@ -48,13 +50,19 @@ export interface SavedDraft {
 	readonly text: string;
 }
 
-/** Whether a text is meant to be a JSON object or array. */
-const looksLikeJson = (text: string) => /^\s*[{[]/.test(text);
+/** Whether a text is meant to be a JSON object or array, unlike `[section]` or `{{template}}`. */
+const looksLikeJson = (text: string) => /^\s*(\{(?![{%])|\[\s*[{"])/.test(text);
+
+const isJson = (text: string) => /^\s*[{[]/.test(text) && jsonError(text) === null;
+
+const TTL_SECONDS_MAX = 31_536_000;
 
 export class Draft {
 	mode = $state<DraftMode>('text');
 	/** The edited text or hexadecimal digits. */
 	text = $state('');
+	/** The new time to live in seconds; empty: the key keeps its lease. */
+	ttl = $state('');
 	file = $state.raw<{ name: string; bytes: Bytes } | null>(null);
 	saving = $state.raw<Saving>({ state: 'editing' });
 	/** The revision that a save expects; null: the key must be absent. */
@@ -64,9 +72,9 @@ export class Draft {
 	/** Whether the draft was restored after a reload. */
 	restored = false;
 	/** `original` as it was first shown. */
-	#shown: string | null = null;
-	/** Whether `original` is JSON without whitespace. */
-	#compact = false;
+	#shown = '';
+	/** If `original` is JSON without whitespace between its tokens: the whitespace after them. */
+	#compactEnd: string | null = null;
 	#attempt: Attempt | null = null;
 
 	constructor(
@@ -80,13 +88,14 @@ export class Draft {
 
 	/** Starts editing `value`, as text if possible. */
 	show(value: Bytes): void {
-		const text = asText(value);
-		const pretty = text !== null && looksLikeJson(text) ? prettyJson(text) : null;
+		const text = readable(value);
+		const trimmed = text?.trimEnd() ?? '';
+		const compact = text !== null && isJson(text) && trimmed === compactJson(text);
 		this.original = value;
-		this.#shown = pretty;
-		this.#compact = pretty !== null && text === compactJson(pretty);
+		this.#compactEnd = compact ? text.slice(trimmed.length) : null;
+		this.#shown = (compact ? prettyJson(text) : text) ?? '';
 		this.mode = text === null ? 'hex' : 'text';
-		this.text = pretty ?? text ?? hexText(value);
+		this.text = text === null ? hexText(value) : this.#shown;
 		this.file = null;
 	}
 
@@ -96,9 +105,19 @@ export class Draft {
 		return !now.ok || !equal(now.bytes, this.original);
 	}
 
-	/** Whether the text should be JSON: it looks like it, or the original value was. */
+	/** Why it cannot be saved. */
+	get invalid(): string | null {
+		const now = this.bytes();
+		if (!now.ok) return now.reason;
+		const isTtl = /^\d*$/.test(this.ttl) && Number(this.ttl) <= TTL_SECONDS_MAX;
+		return isTtl ? null : 'The time to live must be a number of seconds, up to a year';
+	}
+
+	/** Whether the text should be JSON: the original value was, or only the edit looks like it. */
 	get expectsJson(): boolean {
-		return this.mode === 'text' && (this.#shown !== null || looksLikeJson(this.text));
+		if (this.mode !== 'text') return false;
+		if (isJson(this.#shown) || isJson(this.text)) return true;
+		return looksLikeJson(this.text) && !looksLikeJson(this.#shown);
 	}
 
 	/** The first error, if the text should be JSON and is not. */
@@ -106,7 +125,8 @@ export class Draft {
 
 	/** Indents the text, if it is JSON. */
 	format(): void {
-		this.text = prettyJson(this.text) ?? this.text;
+		const pretty = prettyJson(this.text);
+		if (pretty !== null) this.text = pretty + this.text.slice(this.text.trimEnd().length);
 	}
 
 	/** Returns the draft without its chosen file, which cannot be stored. */
@@ -130,7 +150,7 @@ export class Draft {
 		if (now.ok && mode === 'text') {
 			const text = asText(now.bytes);
 			if (text === null) return;
-			this.text = (looksLikeJson(text) ? prettyJson(text) : null) ?? text;
+			this.text = (this.#compactEnd === null ? null : prettyJson(text)) ?? text;
 		}
 		if (now.ok && mode === 'hex') this.text = hexText(now.bytes);
 		this.mode = mode;
@@ -151,9 +171,8 @@ export class Draft {
 	}
 
 	#textBytes(): Bytes {
-		if (this.text === this.#shown) return this.original;
-		const compact = this.#compact && jsonError(this.text) === null;
-		return toBytes(compact ? compactJson(this.text) : this.text);
+		if (this.#compactEnd === null || !isJson(this.text)) return toBytes(this.text);
+		return toBytes(compactJson(this.text) + this.#compactEnd);
 	}
 
 	/** Saves the value. Returns the revision if it was certainly saved, or else null. */
@@ -162,7 +181,8 @@ export class Draft {
 		if (!value.ok) return null;
 		const base = this.base;
 		const condition: PutOptions = base === null ? { ifNoneMatch: '*' } : { ifMatch: base };
-		const options = { ...condition, idempotencyKey: newIdempotencyKey() };
+		const ttl = this.ttl === '' ? undefined : Number(this.ttl);
+		const options = { ...condition, ttl, idempotencyKey: newIdempotencyKey() };
 		this.#attempt = { value: value.bytes, options, base };
 		return this.#send(key);
 	}

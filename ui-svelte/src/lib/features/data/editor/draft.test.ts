@@ -17,11 +17,23 @@ describe('a draft of JSON', () => {
 		expect([textOf(draft), draft.changed]).toEqual(['{"a":2,"big":12345678901234567890}', true]);
 	});
 
-	it('keeps its own layout if it had one', () => {
-		const draft = new Draft(7, toBytes('{"a": 1}'));
-		expect(textOf(draft)).toBe('{"a": 1}');
-		draft.text = '{\n  "a": 2\n}';
-		expect(textOf(draft)).toBe('{\n  "a": 2\n}');
+	it.each(['{"a": 1}', '{"a":1}\n', '{\n\t"a": 1\n}\n', '{\r\n    "a": [1]\r\n}', '[a]\nb = 1\n'])(
+		'keeps the layout of %j',
+		(value) => {
+			const draft = new Draft(7, toBytes(value));
+			draft.text = draft.text.replace('1', '2');
+			expect([textOf(draft), draft.jsonError]).toEqual([value.replace('1', '2'), null]);
+		}
+	);
+
+	it.each(['[section]', '[[table]]', '[2026-01-01] started', '{{name}}'])('is not %j', (text) => {
+		const draft = new Draft(null, new Uint8Array());
+		draft.text = text;
+		expect(draft.jsonError).toBeNull();
+	});
+
+	it('is edited as hex if it has control characters', () => {
+		expect(new Draft(7, Uint8Array.of(8, 1, 0)).mode).toBe('hex');
 	});
 
 	it('reports the first error', () => {

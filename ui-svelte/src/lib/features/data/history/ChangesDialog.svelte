@@ -6,25 +6,27 @@
 	import { display } from '$lib/format/key';
 	import { moment } from '$lib/format/time';
 	import { keyId, type Bytes } from '$lib/keys/range';
+	import { readOnlyReason } from '$lib/keys/read-only';
 	import { clock } from '$lib/live/clock.svelte';
-	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Diff, { type Named } from '../value/Diff.svelte';
 	import { ChangesSince, CHANGES_MAX, type ChangedKey } from './changes-since.svelte';
-	import { restore } from './restore';
+	import { restore, type KeyState } from './restore';
 
 	type Props = {
 		open: boolean;
 		prefix: Bytes;
 		/** The revision to compare with. */
 		since: number;
+		/** The last revision to include. Default: the latest. */
+		until?: number;
 		/** Called after a key was restored. */
 		onchanged: () => void;
 	};
 
-	let { open = $bindable(), prefix, since, onchanged }: Props = $props();
+	let { open = $bindable(), prefix, since, until = Infinity, onchanged }: Props = $props();
 
 	const SHOWN = 200;
 	const EMPTY = new Uint8Array();
@@ -39,7 +41,7 @@
 		void reads;
 		if (!open) return;
 		compared = null;
-		const fresh = new ChangesSince(prefix, since);
+		const fresh = new ChangesSince(prefix, since, until);
 		found = fresh;
 		void timeOf(since).then((time) => (from = time));
 		return fresh.start();
@@ -55,19 +57,18 @@
 		return changes === 1 ? 'Modified' : `Modified ${count(changes)} times`;
 	}
 
-	async function valueAt(key: Bytes, revision: number | undefined): Promise<Bytes | null> {
-		if (revision === undefined) return null;
-		return (await getKey(key, { revision }))?.entry.value ?? null;
+	async function entryAt(key: Bytes, revision: number | undefined): Promise<KeyState> {
+		return revision === undefined ? null : ((await getKey(key, { revision }))?.entry ?? null);
 	}
 
 	/** Runs `work` with the values of a key before and after, and shows its error. */
 	async function attempt(
 		{ key, before, after }: ChangedKey,
-		work: (before: Bytes | null, after: Bytes | null) => unknown
+		work: (before: KeyState, after: KeyState) => unknown
 	) {
 		error = null;
 		try {
-			const values = [before, after].map((one) => valueAt(key, one?.revision));
+			const values = [before, after].map((one) => entryAt(key, one?.revision));
 			const [old = null, now = null] = await Promise.all(values);
 			await work(old, now);
 		} catch (reason) {
@@ -79,15 +80,14 @@
 		attempt(row, (before, after) => {
 			compared = {
 				row,
-				before: { name: 'the old value', value: before ?? EMPTY },
-				after: { name: 'the current value', value: after ?? EMPTY }
+				before: { name: 'the old value', value: before?.value ?? EMPTY },
+				after: { name: 'the new value', value: after?.value ?? EMPTY }
 			};
 		});
 
 	const restoreKey = (row: ChangedKey) =>
 		attempt(row, (before, after) => {
-			const now = { value: after, revision: row.after?.revision ?? null };
-			return restore(row.key, before, now, `revision ${count(since)}`, () => {
+			return restore(row.key, before, after, `revision ${count(since)}`, () => {
 				reads += 1;
 				onchanged();
 			});
@@ -98,7 +98,7 @@
 	bind:open
 	size="xl"
 	title={prefix.length === 0 ? 'Changes to all keys' : `Changes under ${display(prefix).text}`}
-	description={`Since ${from === null ? '' : `${moment(from, clock.now)}, `}revision ${count(since)}`}
+	description={`Since ${from === null ? '' : `${moment(from, clock.now)}, `}revision ${count(since)}${Number.isFinite(until) ? `, up to revision ${count(until)}` : ''}`}
 >
 	{#if error !== null}
 		<div class="mb-3"><ErrorBanner {error} what="The key could not be read" tone="warn" /></div>
@@ -157,7 +157,7 @@
 								<Button size="sm" variant="ghost" onclick={() => void compare(row)}>Compare</Button>
 								<Button
 									size="sm"
-									disabledReason={live.canWrite.reason}
+									disabledReason={readOnlyReason({ key: row.key })}
 									onclick={() => void restoreKey(row)}>Restore</Button
 								>
 							</td>

@@ -5,19 +5,17 @@
 	import { getKey, history, type Consistency, type Version } from '$lib/api/kv';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
-	import { asText } from '$lib/format/key';
 	import { moment } from '$lib/format/time';
 	import type { Bytes } from '$lib/keys/range';
+	import { readOnlyReason } from '$lib/keys/read-only';
 	import { clock } from '$lib/live/clock.svelte';
-	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Diff, { type Named } from '../value/Diff.svelte';
-	import { prettyJson } from '../value/json';
-	import ValueView from '../value/ValueView.svelte';
+	import ValueView, { bestForm } from '../value/ValueView.svelte';
 	import { restore } from './restore';
 
 	type Props = {
@@ -72,10 +70,9 @@
 		void load(null);
 	});
 
-	async function valueAt(revision: number): Promise<Bytes | null> {
-		const found = await getKey(key, { revision, consistency: read });
-		return found?.entry.value ?? null;
-	}
+	const entryAt = async (revision: number) =>
+		(await getKey(key, { revision, consistency: read }))?.entry ?? null;
+	const valueAt = async (revision: number) => (await entryAt(revision))?.value ?? null;
 
 	/** Runs `work`, and shows its error above the list. */
 	async function attempt(revision: number, work: () => Promise<void>) {
@@ -124,19 +121,9 @@
 	function restoreKey(revision: number) {
 		void attempt(revision, async () => {
 			if (latest === undefined) return;
-			const now = latest.deleted ? null : revisionOf(latest);
-			const [value, current] = await Promise.all([
-				valueAt(revision),
-				now === null ? null : valueAt(now)
-			]);
-			await restore(key, value, { value: current, revision: now }, nameOf(revision), onchanged);
+			const [old, now] = await Promise.all([entryAt(revision), entryAt(revisionOf(latest))]);
+			await restore(key, old, now, nameOf(revision), onchanged);
 		});
-	}
-
-	function formOf(value: Bytes) {
-		const text = asText(value);
-		if (text === null) return 'hex';
-		return prettyJson(text) === null ? 'text' : 'json';
 	}
 </script>
 
@@ -200,7 +187,7 @@
 							<IconButton
 								icon={Undo2}
 								label={`Restore ${nameOf(revision)}`}
-								disabledReason={live.canWrite.reason ?? (busy === null ? null : 'Please wait')}
+								disabledReason={readOnlyReason({ key }) ?? (busy === null ? null : 'Please wait')}
 								onclick={() => restoreKey(revision)}
 							/>
 						{:else}
@@ -215,7 +202,7 @@
 							{#if past.value === null}
 								<p class="px-3 py-2 text-ink-2">The key did not exist.</p>
 							{:else}
-								<div class="h-48"><ValueView value={past.value} form={formOf(past.value)} /></div>
+								<div class="h-48"><ValueView value={past.value} form={bestForm(past.value)} /></div>
 							{/if}
 						</section>
 					{/if}

@@ -1,10 +1,11 @@
 <script lang="ts">
 	// Chooses a moment in the past, and finds the revision that the store had then.
+	import { untrack } from 'svelte';
 	import { ApiError } from '$lib/api/client';
 	import { isAborted } from '$lib/api/problem';
 	import { getRevision, timeOf } from '$lib/api/revisions';
 	import { count } from '$lib/format/count';
-	import { dateTime, moment } from '$lib/format/time';
+	import { fromField, moment, toField, zoneName } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
@@ -29,20 +30,17 @@
 	let missing = $state<string | null>(null);
 	let error = $state.raw<unknown>(null);
 
-	/** Formats a time for the field, in the browser's time zone. */
-	const local = (ms: number) => dateTime(ms).replace(' ', 'T');
-
 	$effect(() => {
-		if (open) typed = local(Date.now() - 5 * MINUTE);
+		if (open) typed = toField(untrack(() => clock.now) - 5 * MINUTE);
 	});
 
-	const time = $derived(new Date(typed).getTime());
+	const time = $derived(fromField(typed));
 
 	$effect(() => {
 		[revision, missing, error] = [null, null, null];
-		if (!open || Number.isNaN(time)) return;
+		if (!open || time === null) return;
 		const request = new AbortController();
-		void find(Math.max(time, 0), request.signal);
+		void find(time, request.signal);
 		return () => request.abort();
 	});
 
@@ -62,7 +60,7 @@
 	}
 
 	const reason = $derived.by(() => {
-		if (Number.isNaN(time)) return 'Choose a date and a time.';
+		if (time === null) return 'Choose a date and a time.';
 		return revision === null ? (missing ?? 'Loading') : null;
 	});
 </script>
@@ -85,14 +83,14 @@
 	>
 		<Field
 			label="Time"
-			hint={revision === null ? undefined : `Revision ${count(revision)}`}
+			hint={zoneName() + (revision === null ? '' : `. Revision ${count(revision)}`)}
 			error={missing}
 		>
 			<Input type="datetime-local" step="1" bind:value={typed} mono />
 		</Field>
 		<div class="flex flex-wrap gap-2">
 			{#each AGO as { label, ms } (ms)}
-				<Button size="sm" onclick={() => (typed = local(Date.now() - ms))}>{label}</Button>
+				<Button size="sm" onclick={() => (typed = toField(clock.now - ms))}>{label}</Button>
 			{/each}
 		</div>
 		{#if error !== null}<ErrorBanner {error} what="The revision could not be found" />{/if}

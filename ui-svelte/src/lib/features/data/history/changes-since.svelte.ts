@@ -63,7 +63,8 @@ export class ChangesSince {
 
 	constructor(
 		readonly prefix: Bytes,
-		readonly revision: number
+		readonly revision: number,
+		readonly until: number
 	) {}
 
 	/** Reads the changes until the returned function is called, or all are read. */
@@ -78,7 +79,7 @@ export class ChangesSince {
 	async #read(): Promise<void> {
 		try {
 			const query = { prefix: this.prefix, limit: 1, keysOnly: true };
-			const { revision: newest } = await getPage(query, this.#request.signal);
+			const newest = Math.min((await getPage(query, this.#request.signal)).revision, this.until);
 			if (newest <= this.revision) this.stage = 'done';
 			else this.#follow(newest);
 		} catch (error) {
@@ -107,6 +108,7 @@ export class ChangesSince {
 		} as const;
 		this.#stream = watch(query, {
 			onchange: (revision, changes, user, time) => {
+				if (revision > newest) return finish('done');
 				for (const change of changes) {
 					const id = keyId(change.type === 'put' ? change.entry.key : change.key);
 					rows.set(id, added(rows.get(id), change, revision, user, time));

@@ -5,6 +5,7 @@ import { toBytes } from '$lib/format/key';
 import { added } from './changes-since.svelte';
 
 const entry = (mod_revision: number, version: number): Entry => ({
+	lease: null,
 	key: toBytes('a'),
 	value: null,
 	size: 1,

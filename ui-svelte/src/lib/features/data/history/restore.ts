@@ -1,43 +1,57 @@
-/** Sets a key to an earlier state by compare-and-swap, with undo. */
-import { deleteKey, newIdempotencyKey, putKey } from '$lib/api/kv';
+/** Sets a key to an earlier version by compare-and-swap, with undo. */
+import { ApiError } from '$lib/api/client';
+import { deleteKey, newIdempotencyKey, putKey, type Entry } from '$lib/api/kv';
 import { isConflict, isUnknown, problemText } from '$lib/api/problem';
 import { display } from '$lib/format/key';
 import type { Bytes } from '$lib/keys/range';
 import { toasts } from '$lib/ui/toasts.svelte';
 
-/** The state of a key; a null `value`: it is absent. */
-export interface KeyState {
-	readonly value: Bytes | null;
-	/** The revision that stored it; null: the key is absent. */
-	readonly revision: number | null;
-}
+/** A version of a key with its whole value; null: the key is absent. */
+export type KeyState = Pick<Entry, 'value' | 'mod_revision' | 'lease'> | null;
 
-const UNDO_MS = 10_000;
+export const UNDO_MS = 10_000;
 
-/** Writes `value`, or deletes the key, if `now` is still its state. Returns the new state. */
-async function set(key: Bytes, value: Bytes | null, now: KeyState): Promise<KeyState> {
+/**
+ * Sets the key to `old` if `now` is still its state, and returns the new state. A key that exists keeps its
+ * lease. A deleted one gets back the lease that it had, so that it does not outlive its owner.
+ */
+async function set(key: Bytes, old: KeyState, now: KeyState): Promise<KeyState> {
 	const idempotencyKey = newIdempotencyKey();
-	const ifMatch = now.revision ?? undefined;
-	if (value === null) {
-		if (now.revision !== null) await deleteKey(key, { ifMatch, idempotencyKey });
-		return { value: null, revision: null };
+	if (old === null) {
+		if (now !== null) await deleteKey(key, { ifMatch: now.mod_revision, idempotencyKey });
+		return null;
 	}
-	const ifNoneMatch = now.revision === null ? ('*' as const) : undefined;
-	const { revision } = await putKey(key, value, { ifMatch, ifNoneMatch, idempotencyKey });
-	return { value, revision };
+	const condition =
+		now === null
+			? { ifNoneMatch: '*' as const, lease: old.lease ?? undefined }
+			: { ifMatch: now.mod_revision };
+	const value = old.value ?? new Uint8Array();
+	const { revision } = await putKey(key, value, { ...condition, idempotencyKey });
+	return { value, mod_revision: revision, lease: (now ?? old).lease };
 }
 
-/** Restores an earlier value and shows the result, with an undo. `what`: `version 3`. */
+function failure(error: unknown): string {
+	if (isConflict(error)) return 'The key was modified concurrently and was left unchanged.';
+	if (isUnknown(error)) {
+		return 'Outcome unknown: the key may have been restored. Check the key before you retry.';
+	}
+	if (error instanceof ApiError && error.code === 'lease_not_found') {
+		return 'The lease of the key has ended. Create the key again if it should exist without it.';
+	}
+	return problemText(error, '').text;
+}
+
+/** Restores an earlier version and shows the result, with an undo. `what`: `version 3`. */
 export async function restore(
 	key: Bytes,
-	value: Bytes | null,
+	old: KeyState,
 	now: KeyState,
 	what: string,
 	onchanged: () => void
 ): Promise<void> {
 	const name = display(key).text;
 	try {
-		const restored = await set(key, value, now);
+		const restored = await set(key, old, now);
 		toasts.add({
 			tone: 'ok',
 			title: `Restored ${name}`,
@@ -45,16 +59,11 @@ export async function restore(
 			timeoutMs: UNDO_MS,
 			action: {
 				label: 'Undo',
-				run: () => void restore(key, now.value, restored, 'the previous value', onchanged)
+				run: () => void restore(key, now, restored, 'the previous value', onchanged)
 			}
 		});
 		onchanged();
 	} catch (error) {
-		const text = isConflict(error)
-			? 'The key was modified concurrently and was left unchanged.'
-			: isUnknown(error)
-				? 'Outcome unknown: the key may have been restored. Check the key before you retry.'
-				: problemText(error, '').text;
-		toasts.add({ tone: 'crit', title: `${name} was not restored`, text });
+		toasts.add({ tone: 'crit', title: `${name} was not restored`, text: failure(error) });
 	}
 }

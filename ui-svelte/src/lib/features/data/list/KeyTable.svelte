@@ -2,6 +2,7 @@
 	// The rows of the key list. Only visible rows are in the DOM; scrolling to either end loads more.
 	import { tick } from 'svelte';
 	import { MediaQuery } from 'svelte/reactivity';
+	import Timer from '@lucide/svelte/icons/timer';
 	import type { Entry } from '$lib/api/kv';
 	import { bytes } from '$lib/format/bytes';
 	import { count } from '$lib/format/count';
@@ -154,7 +155,13 @@
 						else selection.toggle(entry);
 					}}
 				/>
-				<KeyName bytes={entry.key} prefix={list.prefix} />
+				<span class="flex min-w-0 items-center gap-1.5"
+					><KeyName bytes={entry.key} prefix={list.prefix} />{#if entry.lease}<Timer
+							class="size-3.5 shrink-0 text-ink-3"
+							role="img"
+							aria-label="has a lease"
+						/>{/if}</span
+				>
 				<span class="truncate num whitespace-pre text-ink-2 max-sm:hidden"
 					>{valuePreview(entry)}</span
 				>

@@ -10,7 +10,10 @@
 	import { plural } from '$lib/format/count';
 	import { display, toBytes } from '$lib/format/key';
 	import { keyId, type Bytes } from '$lib/keys/range';
+	import { readOnlyReason } from '$lib/keys/read-only';
+	import { dataHref } from '$lib/keys/url';
 	import { pins } from '$lib/state/pins.svelte';
+	import { session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Empty from '$lib/ui/Empty.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
@@ -35,8 +38,9 @@
 		openKey: Bytes | null;
 		writeReason: string | null;
 		onask: (what: DialogRequest) => void;
-		/** The search of key names; null: the list is shown. */
+		/** The search of key names: for `findText`, or else for the end of a prefix that has no keys. */
 		find: Find | null;
+		findText: string | null;
 		onfind: (text: string | null) => void;
 		onsearch: (prefix: Bytes) => void;
 		onsearchnow: (prefix: Bytes) => void;
@@ -54,6 +58,7 @@
 		writeReason,
 		onask,
 		find,
+		findText,
 		onfind,
 		onsearch,
 		onsearchnow,
@@ -75,7 +80,7 @@
 
 	$effect(() => {
 		void prefixId;
-		const text = find?.text ?? null;
+		const text = findText;
 		untrack(() => {
 			// The URL follows the field with a delay, and must not undo what was typed since.
 			if (typing !== undefined) return;
@@ -150,8 +155,13 @@
 		}
 	}
 
+	const prefixReason = $derived(readOnlyReason({ prefix }, list.past));
+	const readReason = $derived(list.permitted ? null : 'You may not read all keys with this prefix');
+	const showsFind = $derived(
+		find !== null && (findText !== null || find.stage !== 'done' || find.matches.length > 0)
+	);
 	const menu = $derived([
-		{ label: 'Go to key…', onselect: () => onask({ kind: 'go_to' }) },
+		{ label: 'Go to key…', disabledReason: readReason, onselect: () => onask({ kind: 'go_to' }) },
 		{ label: 'Copy link to this view', onselect: () => void copyLink() },
 		{
 			label: pins.has(prefix) ? 'Unpin this prefix' : 'Pin this prefix',
@@ -161,15 +171,20 @@
 		{
 			label: 'Bulk edit a field…',
 			separator: true,
-			disabledReason: writeReason,
+			disabledReason: prefixReason,
 			onselect: () => onask({ kind: 'edit_field' })
 		},
-		{ label: 'Export…', onselect: () => onask({ kind: 'export' }) },
+		{
+			label: 'Undo changes…',
+			disabledReason: prefixReason,
+			onselect: () => onask({ kind: 'undo' })
+		},
+		{ label: 'Export…', disabledReason: readReason, onselect: () => onask({ kind: 'export' }) },
 		{
 			label: prefix.length === 0 ? 'Delete every key…' : 'Delete all keys with this prefix…',
 			danger: true,
 			separator: true,
-			disabledReason: writeReason,
+			disabledReason: prefixReason,
 			onselect: () => onask({ kind: 'delete_prefix' })
 		}
 	]);
@@ -187,7 +202,7 @@
 				icon={Search}
 				bind:value={typed}
 				mono
-				placeholder={inside ? 'Part of a key name' : 'Prefix or exact key'}
+				placeholder={inside ? 'Part of a key name' : 'Prefix, key, or part of a name'}
 				aria-label={inside ? 'Part of a key name' : 'Prefix or exact key'}
 				autocomplete="off"
 				autocapitalize="off"
@@ -226,8 +241,20 @@
 			>
 		</div>
 	{/if}
-	{#if find !== null}
+	{#if find !== null && showsFind}
 		<FindResults {find} {openKey} {onopen} />
+	{:else if !list.permitted}
+		<div class="flex-1 overflow-y-auto">
+			<Empty icon={Database} title="You may read these keys">
+				{#each session.readable as keys, at (at)}
+					<Button href={dataHref(keys)}
+						><span class="max-w-64 truncate num"
+							>{display('key' in keys ? keys.key : keys.prefix).text}</span
+						></Button
+					>
+				{/each}
+			</Empty>
+		</div>
 	{:else if list.error !== null}
 		<div class="flex-1 p-3">
 			<ErrorBanner error={list.error} what="The keys could not be read">
@@ -284,5 +311,10 @@
 			</div>
 		{/if}
 	{/if}
-	{#if find === null}<ListFooter {list} {seen} onstart={toStart} onend={toEnd} />{/if}
+	{#if !showsFind && list.permitted}<ListFooter
+			{list}
+			{seen}
+			onstart={toStart}
+			onend={toEnd}
+		/>{/if}
 </section>

@@ -14,7 +14,9 @@
 	);
 </script>
 
-{#if list.total.state === 'known'}
+{#if !list.permitted}
+	Your roles allow only some of these keys
+{:else if list.total.state === 'known'}
 	<span class="num">{count(list.total.count)}</span>
 	{list.total.count === 1 ? 'key' : 'keys'}
 	{list.prefix.length > 0 ? 'with this prefix' : ''}
@@ -38,6 +40,6 @@
 	{/if}
 {:else if list.loading}
 	· loading…
-{:else}
+{:else if list.permitted}
 	· not loaded
 {/if}

@@ -10,6 +10,7 @@
 	import { keyId, type Bytes } from '$lib/keys/range';
 	import { parseViewState } from '$lib/keys/url';
 	import { pins } from '$lib/state/pins.svelte';
+	import { ALL_KEYS, session } from '$lib/state/session.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Select from '$lib/ui/Select.svelte';
 	import Skeleton from '$lib/ui/Skeleton.svelte';
@@ -93,7 +94,8 @@
 	type="button"
 	class={`mb-0.5 flex touch-y w-full items-center gap-1.5 rounded-md px-2 py-1 text-left text-xs press ${chosen === '' ? 'bg-accent-soft font-medium text-accent' : 'text-ink-2 hover:bg-hover'}`}
 	aria-pressed={chosen === ''}
-	onclick={() => onchoose(new Uint8Array())}>All keys</button
+	onclick={() => onchoose(new Uint8Array())}
+	>{session.may('read', ALL_KEYS) ? 'All keys' : 'Your keys'}</button
 >
 {#if pins.all.length > 0}
 	<ul aria-label="Pinned prefixes" class="mb-1 border-b border-line pb-1">
@@ -183,7 +185,7 @@
 		>
 	</div>
 {/each}
-{#if tree.root.revision !== null}
+{#if tree.root.revision}
 	<p class="px-2 pt-1.5 pb-1 text-xs text-ink-3">
 		Counted at revision <span class="num">{count(tree.root.revision)}</span>.
 	</p>

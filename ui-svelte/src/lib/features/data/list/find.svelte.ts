@@ -1,5 +1,5 @@
 /**
- * Searches the key names under a prefix for a substring. The store has no index for that, so all keys
+ * Searches the key names under some prefixes for a substring. The store has no index for that, so all keys
  * are streamed without their values and compared here.
  *
  * * It can be cancelled, and ends after `MATCHES_MAX` matches.
@@ -42,41 +42,46 @@ export class Find {
 	#compared = 0;
 
 	constructor(
-		readonly prefix: Bytes,
+		readonly prefixes: readonly Bytes[],
 		readonly text: string
 	) {}
 
 	async run(consistency: Consistency, revision: number | undefined): Promise<void> {
 		const { signal } = this.#request;
 		try {
-			const query = { prefix: this.prefix, consistency, revision };
-			const reader = (await keyLines(query, signal)).getReader();
-			const lines = new Lines();
-			const match = matcher(this.text);
-			let pausedAt = performance.now();
-			let shownAt = pausedAt;
-			while (this.stage === 'running') {
-				const { done, value } = await reader.read();
-				const read = done ? lines.end() : lines.add(value);
-				for (let at = 0; at < read.length && this.stage === 'running'; at += SLICE_LINES) {
-					this.#compare(read.slice(at, at + SLICE_LINES), match);
-					if (this.stage !== 'running' || performance.now() - pausedAt < BUSY_MS_MAX) continue;
-					await new Promise((resume) => setTimeout(resume));
-					pausedAt = performance.now();
-				}
-				if (done && this.stage === 'running') this.stage = 'done';
-				if (this.stage !== 'running' || pausedAt - shownAt >= SHOW_EVERY_MS) {
-					shownAt = pausedAt;
-					this.matches = [...this.#found];
-					this.scanned = this.#compared;
-				}
+			for (const prefix of this.prefixes) {
+				if (this.stage !== 'running') return;
+				await this.#scan(await keyLines({ prefix, consistency, revision }, signal));
 			}
-			await reader.cancel();
+			if (this.stage === 'running') this.stage = 'done';
 		} catch (error) {
 			if (signal.aborted) return;
 			this.error = error;
 			this.stage = 'failed';
 		}
+	}
+
+	async #scan(stream: ReadableStream<string>): Promise<void> {
+		const [reader, lines, match] = [stream.getReader(), new Lines(), matcher(this.text)];
+		let pausedAt = performance.now();
+		let shownAt = pausedAt;
+		for (let ended = false; !ended;) {
+			const { done, value } = await reader.read();
+			const read = done ? lines.end() : lines.add(value);
+			for (let at = 0; at < read.length && this.stage === 'running'; at += SLICE_LINES) {
+				this.#compare(read.slice(at, at + SLICE_LINES), match);
+				if (this.stage !== 'running' || performance.now() - pausedAt < BUSY_MS_MAX) continue;
+				await new Promise((resume) => setTimeout(resume));
+				pausedAt = performance.now();
+			}
+			ended = done || this.stage !== 'running';
+			if (ended || pausedAt - shownAt >= SHOW_EVERY_MS) {
+				shownAt = pausedAt;
+				this.matches = [...this.#found];
+				this.scanned = this.#compared;
+			}
+		}
+		await reader.cancel();
 	}
 
 	/** Stops; the matches so far stay. */

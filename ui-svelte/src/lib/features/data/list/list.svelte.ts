@@ -14,6 +14,7 @@ import {
 } from '$lib/api/kv';
 import { isAborted } from '$lib/api/problem';
 import { prefixEnd, startsWith, successor, type Bytes } from '$lib/keys/range';
+import { session } from '$lib/state/session.svelte';
 import {
 	append,
 	begin,
@@ -62,6 +63,8 @@ export class KeyList {
 	#more = { before: false, after: false };
 	#request = new AbortController();
 
+	/** Whether the user may list the prefix. */
+	readonly permitted = $derived(session.may('read', { prefix: this.prefix }));
 	readonly rows = $derived(this.#window.pages.flat());
 	readonly atStart = $derived(this.#window.atStart);
 	readonly atEnd = $derived(this.#window.atEnd);
@@ -79,7 +82,8 @@ export class KeyList {
 		this.prefix = prefix;
 		this.read = read;
 		this.past = past;
-		this.loading = true;
+		this.loading = this.permitted;
+		if (!this.permitted) return this.#failed(null, signal);
 		try {
 			const inside = at !== null && startsWith(at, prefix) && at.length > prefix.length;
 			const range = inside ? this.#between(at, null) : this.#between(null, null);
@@ -187,6 +191,7 @@ export class KeyList {
 		if (signal.aborted || isAborted(error)) return;
 		this.error = error;
 		this.source = null;
+		this.total = { state: 'unknown', error };
 		this.#window = begin([], true, true);
 	}
 

@@ -3,6 +3,7 @@ import { prefixes, type Child, type Consistency } from '$lib/api/kv';
 import { isAborted } from '$lib/api/problem';
 import { toBytes } from '$lib/format/key';
 import { keyId, startsWith, type Bytes } from '$lib/keys/range';
+import { session } from '$lib/state/session.svelte';
 
 /** Keys and prefixes of a level to load at a time. */
 const LEVEL_ROWS = 1_000;
@@ -15,7 +16,7 @@ export class Branch {
 	children = $state.raw<readonly Branch[]>([]);
 	/** The cursor for the rest of the level; null: it is complete. */
 	next = $state.raw<string | null>(null);
-	/** The revision of the children; null: not loaded yet. */
+	/** The revision of the children; null: not loaded yet; 0: they are the user's permissions. */
 	revision = $state.raw<number | null>(null);
 	/** The number of loaded keys and prefixes of this level. */
 	seen = $state(0);
@@ -24,7 +25,7 @@ export class Branch {
 
 	constructor(
 		readonly prefix: Bytes,
-		/** The number of its keys; null: the root, which has no count. */
+		/** The number of its keys; null: the root, or the prefix of a permission. */
 		readonly child: Child | null,
 		/** The parent prefix. */
 		readonly parent: Branch | null
@@ -81,6 +82,12 @@ export class PrefixTree {
 	}
 
 	async #load(branch: Branch): Promise<void> {
+		if (!session.may('read', { prefix: branch.prefix })) {
+			const permitted = session.readableIn(branch.prefix);
+			branch.children = permitted.map((prefix) => new Branch(prefix, null, branch));
+			branch.revision = 0;
+			return;
+		}
 		const signal = this.#request.signal;
 		branch.loading = true;
 		branch.error = null;

@@ -1,5 +1,15 @@
 <script lang="ts" module>
+	import { readable } from '$lib/keys/preview';
+	import { prettyJson } from './json';
+
 	export type Form = 'json' | 'text' | 'hex';
+
+	/** Returns the form in which a value is opened. `whole`: whether these are all its bytes. */
+	export function bestForm(value: Uint8Array, whole = true): Form {
+		const text = readable(value);
+		if (text === null) return 'hex';
+		return whole && prettyJson(text) !== null ? 'json' : 'text';
+	}
 </script>
 
 <script lang="ts">
@@ -8,7 +18,6 @@
 	import { hexRow, hexRows } from '$lib/keys/hex';
 	import { tokens } from '$lib/ui/highlight';
 	import VirtualList from '$lib/ui/VirtualList.svelte';
-	import { prettyJson } from './json';
 	import { rowsOf } from './lines';
 
 	type Props = { value: Uint8Array; form: Form };

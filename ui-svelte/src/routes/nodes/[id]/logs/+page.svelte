@@ -1,8 +1,28 @@
 <script lang="ts">
+	import ScrollText from '@lucide/svelte/icons/scroll-text';
 	import { page } from '$app/state';
+	import { parseFilter } from '$lib/features/events/filter';
 	import LogsView from '$lib/features/logs/LogsView.svelte';
+	import { logCommand } from '$lib/features/nodes/commands';
+	import { live } from '$lib/live/cluster.svelte';
+	import { session } from '$lib/state/session.svelte';
+	import Command from '$lib/ui/Command.svelte';
+	import Empty from '$lib/ui/Empty.svelte';
+
+	const id = $derived(page.params.id ?? '');
+	const period = $derived(parseFilter(page.url.searchParams));
+	const since = $derived(period.since ?? undefined);
+	const until = $derived(period.until ?? undefined);
 </script>
 
-{#key page.params.id}
-	<LogsView id={page.params.id ?? ''} />
-{/key}
+{#if !live.node(id)?.managed}
+	<div class="card">
+		<Empty icon={ScrollText} title="The log of {id} is on its machine" text="Under systemd, run:">
+			<Command text={logCommand(since, until)} label="Copy command" />
+		</Empty>
+	</div>
+{:else if session.may('operator')}
+	{#key id}<LogsView {id} {since} {until} />{/key}
+{:else}
+	<div class="card"><Empty icon={ScrollText} title="Logs need the permission operator" /></div>
+{/if}

@@ -18,7 +18,7 @@
 
 	const id = $derived(page.params.id ?? '');
 	const node = $derived(live.node(id));
-	/** Whether the node responds to the launcher, which forwards the requests. */
+	/** Whether the node responds to the server, which forwards the requests. */
 	const responds = $derived(node?.role != null);
 	const { status, members } = $derived(own);
 	const mine = $derived(status?.name === id);

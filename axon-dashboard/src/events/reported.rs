@@ -1,0 +1,248 @@
+//! Copies the events of the members into the event log, without duplicates.
+//!
+//! * An election is recorded once per term. A quorum, or a member, that is lost or back is recorded once within
+//!   [`SAME_WITHIN`], by the first node that reports it.
+//! * Each member's list is read from the last position, also after a restart of the monitor. A restarted member has a new
+//!   list, which is read from the start.
+
+use super::{EventLog, Source};
+use crate::report::ReplicaEvent;
+use crate::wire::{Event, Severity};
+use axon_core::status::EventKind;
+use std::time::Duration;
+
+/// Reports of different nodes within this time are about the same event.
+const SAME_WITHIN: Duration = Duration::from_secs(10);
+
+/// Events about members, which more than one node reports.
+const ABOUT_MEMBERS: [EventKind; 7] = [
+    EventKind::MemberUnreachable,
+    EventKind::MemberBack,
+    EventKind::MemberJoined,
+    EventKind::MemberPromoted,
+    EventKind::MemberRemoved,
+    EventKind::MemberMoved,
+    EventKind::StateDiffers,
+];
+
+const ERRORS: [EventKind; 4] = [
+    EventKind::QuorumLost,
+    EventKind::StateDiffers,
+    EventKind::Quarantined,
+    EventKind::DuplicateIdentity,
+];
+
+const WARNINGS: [EventKind; 6] = [
+    EventKind::ClockSkew,
+    EventKind::LeadershipLost,
+    EventKind::MemberUnreachable,
+    EventKind::MemberRemoved,
+    EventKind::DiskLow,
+    EventKind::DiskSlow,
+];
+
+fn is_one_of(kind: &str, kinds: &[EventKind]) -> bool {
+    kinds.iter().any(|known| known.as_str() == kind)
+}
+
+/// Records the events in `lists`, in the order of their times. A list has the name and the boot of its member.
+pub(crate) fn collect(log: &EventLog, lists: Vec<(String, u64, Vec<ReplicaEvent>)>) {
+    let mut reports = Vec::new();
+    for (node, boot, events) in lists {
+        // A concurrent exchange may have brought some of them.
+        let position = log.position(&node).filter(|(known, _)| *known == boot);
+        let new = events.into_iter().filter(|event| Some((boot, event.seq)) > position);
+        reports
+            .extend(new.map(|event| (Source { node: node.clone(), boot, seq: event.seq }, event)));
+    }
+    reports.sort_by_key(|(source, event)| (event.time, source.seq));
+    for (source, event) in reports {
+        record(log, source, &event);
+    }
+}
+
+fn record(log: &EventLog, source: Source, reported: &ReplicaEvent) {
+    let event = event(&source.node, reported);
+    // A node that has just started may report a leader before it knows the leader's name. The leader reports
+    // the same election with its name.
+    let is_nameless =
+        event.kind == EventKind::LeaderElected.as_str() && reported.text.starts_with("id ");
+    if is_nameless || is_recorded(&event, log) {
+        log.skip(source);
+    } else {
+        log.record_reported(event, source);
+    }
+}
+
+/// Converts an event that `node` reported.
+fn event(node: &str, reported: &ReplicaEvent) -> Event {
+    let kind = reported.kind.as_str();
+    let severity = if is_one_of(kind, &ERRORS) {
+        Severity::Error
+    } else if is_one_of(kind, &WARNINGS) {
+        Severity::Warning
+    } else {
+        Severity::Info
+    };
+    // Events about a member begin with its name and id.
+    let member = reported.text.split_once(" (id ").map(|(name, _)| name);
+    let about = member.filter(|name| !name.contains(' ')).unwrap_or(node);
+    let of_quorum = is_one_of(kind, &[EventKind::QuorumLost, EventKind::QuorumBack]);
+    Event {
+        t: reported.time,
+        node: (!of_quorum).then(|| about.to_owned()),
+        term: term(&reported.text),
+        ..Event::new(severity, kind, reported.text.replace("this replica", node)).actor(node)
+    }
+}
+
+/// Returns the number after the word "term".
+fn term(text: &str) -> Option<u64> {
+    let (_, behind) = text.rsplit_once("term ")?;
+    behind.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// Returns whether another node has reported the same event.
+pub(crate) fn is_recorded(new: &Event, log: &EventLog) -> bool {
+    let is_recent = |event: &Event| u128::from(event.t.abs_diff(new.t)) <= SAME_WITHIN.as_millis();
+    let by_another = |event: &Event| event.node == new.node && event.actor != new.actor;
+    let (elected, of_quorum, of_member) = (
+        new.kind == EventKind::LeaderElected.as_str(),
+        is_one_of(&new.kind, &[EventKind::QuorumLost, EventKind::QuorumBack]),
+        is_one_of(&new.kind, &ABOUT_MEMBERS),
+    );
+    log.any(|event| {
+        event.kind == new.kind
+            && (elected && event.term.is_some() && event.term == new.term
+                || of_quorum && is_recent(event)
+                || of_member && is_recent(event) && by_another(event))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Records the reports of nodes, and returns the actor and text of each recorded event.
+    fn recorded(reports: &[(&str, &'static str, &'static str, u64)]) -> Vec<(String, String)> {
+        let log = EventLog::default();
+        for (seq, (node, kind, text, time)) in (1..).zip(reports) {
+            let event = reported(seq, *time, kind, text);
+            record(&log, Source { node: (*node).to_owned(), boot: 1, seq }, &event);
+        }
+        log.latest(0, 99).into_iter().map(|event| (event.actor, event.text)).collect()
+    }
+
+    fn reported(seq: u64, time: u64, kind: &'static str, text: &'static str) -> ReplicaEvent {
+        ReplicaEvent { seq, time, kind: kind.into(), text: text.into() }
+    }
+
+    fn pair(actor: &str, text: &str) -> (String, String) {
+        (actor.to_owned(), text.to_owned())
+    }
+
+    #[test]
+    fn an_election_is_recorded_once_per_term() {
+        let a = "node1 (id 1) became leader in term 4";
+        let b = "node2 (id 2) became leader in term 5";
+        let got = recorded(&[
+            ("node1", "leader_elected", a, 0),
+            ("node2", "leader_elected", a, 50),
+            ("node2", "leader_elected", b, 60),
+            // It was cut off meanwhile.
+            ("node3", "leader_elected", a, 900_000),
+            ("node3", "leader_elected", b, 900_000),
+        ]);
+        assert_eq!(got, [pair("node1", a), pair("node2", b)]);
+    }
+
+    #[test]
+    fn an_election_is_recorded_with_the_name_of_the_leader() {
+        let named = "node2 (id 2) became leader in term 2";
+        let got = recorded(&[
+            ("node1", "leader_elected", "id 2 became leader in term 2", 0),
+            ("node2", "leader_elected", named, 20),
+        ]);
+        assert_eq!(got, [pair("node2", named)]);
+    }
+
+    #[test]
+    fn a_lost_member_is_recorded_once_until_it_is_lost_again() {
+        let gone = "node3 (id 3) is unreachable";
+        let got = recorded(&[
+            ("node1", "node_unreachable", gone, 1_000),
+            ("node2", "node_unreachable", gone, 1_300),
+            ("node2", "node_unreachable", "node1 (id 1) is unreachable", 1_400),
+            ("node1", "node_back", "node3 (id 3) is reachable again", 2_000),
+            // A second report of the same node is a new event.
+            ("node1", "node_unreachable", gone, 3_000),
+            ("node2", "node_unreachable", gone, 60_000),
+        ]);
+        let actors: Vec<&str> = got.iter().map(|(actor, _)| actor.as_str()).collect();
+        assert_eq!(actors, ["node1", "node2", "node1", "node1", "node2"]);
+    }
+
+    #[test]
+    fn a_state_that_differs_is_recorded_once() {
+        let differs = "node3 (id 3) has a state hash that differs from the majority as of entry 9";
+        let got = recorded(&[
+            ("node1", "state_differs", differs, 1_000),
+            ("node2", "state_differs", differs, 1_100),
+            ("node3", "state_differs", differs, 1_100),
+            ("node3", "quarantined", "this replica halts: quarantined", 1_200),
+            ("node3", "quarantined", "node3 was quarantined as id 3, and rejoined as id 4", 3_000),
+        ]);
+        let back = "node3 was quarantined as id 3, and rejoined as id 4";
+        let halts = pair("node3", "node3 halts: quarantined");
+        assert_eq!(got, [pair("node1", differs), halts, pair("node3", back)]);
+    }
+
+    #[test]
+    fn a_lost_quorum_is_recorded_once_and_an_election_for_each_node() {
+        let got = recorded(&[
+            ("node1", "quorum_lost", "1 of 3 voters are reachable, 2 are needed", 1_000),
+            ("node2", "quorum_lost", "1 of 3 voters are reachable, 2 are needed", 2_000),
+            ("node1", "election_started", "this replica started an election in term 7", 2_000),
+            ("node2", "election_started", "this replica started an election in term 7", 2_000),
+            ("node2", "warp_drive", "this replica is new", 2_000),
+        ]);
+        let asks = |node| pair(node, &format!("{node} started an election in term 7"));
+        assert_eq!(got[0].0, "node1");
+        assert_eq!(&got[1..3], [asks("node1"), asks("node2")]);
+        assert_eq!(got[3], pair("node2", "node2 is new"), "an unknown kind");
+        assert_eq!(got.len(), 4);
+    }
+
+    #[test]
+    fn an_event_concerns_the_node_and_term_in_its_text() {
+        let event = |kind, text| {
+            let event = event("node1", &reported(1, 0, kind, text));
+            (event.node, event.term, event.severity)
+        };
+        let node = |name: &str| Some(name.to_owned());
+        let (info, warning, error) = (Severity::Info, Severity::Warning, Severity::Error);
+        let elected = event("leader_elected", "node2 (id 2) became leader in term 14");
+        assert_eq!(elected, (node("node2"), Some(14), info));
+        let lost =
+            event("leadership_lost", "this replica is no longer the leader; it led in term 3");
+        assert_eq!(lost, (node("node1"), Some(3), warning));
+        let quorum = event("quorum_lost", "1 of 3 voters are reachable, 2 are needed");
+        assert_eq!(quorum, (None, None, error));
+        assert_eq!(
+            event("purged", "the log was purged up to entry 9"),
+            (node("node1"), None, info)
+        );
+    }
+
+    #[test]
+    fn an_event_is_recorded_once_and_the_list_of_a_restarted_member_from_its_start() {
+        let log = EventLog::default();
+        for (boot, numbers, recorded) in
+            [(7, 1..=2, 2), (7, 1..=3, 3), (7, 3..=3, 3), (6, 1..=1, 4)]
+        {
+            let events = numbers.map(|seq| reported(seq, 1, "purged", "x")).collect();
+            collect(&log, vec![("node1".into(), boot, events)]);
+            assert_eq!(log.latest(0, 99).len(), recorded);
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! Incidents: periods in which the cluster or a node needed attention. Pure.
+//!
+//! A [condition](conditions) that holds for long enough opens an incident, which ends when the condition has been absent
+//! for [`QUIET`].
+//!
+//! * Each monitor decides by itself what is ongoing, and [merges](Incidents::merge) the lists of the others. So it learns
+//!   what happened while it was down, who has acknowledged an incident, and which alerts were sent.
+//! * Each monitor would send each alert, but waits [`TURN`] for every monitor before it that it can reach. So one sends it,
+//!   the next one if that fails, and one on each side of a partition.
+//! * The latest [`INCIDENTS_MAX`] are kept.
+
+mod conditions;
+
+pub(crate) use conditions::{OUTAGE, conditions};
+
+use crate::report::Shared;
+use crate::wire::{Alert, AlertSettings, Incident, Severity};
+use conditions::{Condition, SECOND};
+use std::collections::BTreeMap;
+
+const INCIDENTS_MAX: usize = 100;
+const CAUSES_MAX: usize = 10;
+const CAUSE_BYTES_MAX: usize = 300;
+
+/// An incident ends when its condition has been absent for this long. If it returns, the incident continues.
+const QUIET: u64 = 5 * SECOND;
+/// How far apart two monitors may see the same incident.
+const SKEW: u64 = 2 * SECOND;
+/// How long a monitor has to send an alert, and the others to learn of that.
+const TURN: u64 = 15 * SECOND;
+/// An alert about an incident that ended longer ago is not sent any more.
+const STALE: u64 = 3_600 * SECOND;
+
+impl Incident {
+    pub(crate) fn new(kind: &str, started: u64) -> Self {
+        Self {
+            id: 0,
+            kind: kind.to_owned(),
+            severity: Severity::Info,
+            node: None,
+            started,
+            ended: None,
+            causes: Vec::new(),
+            failed_requests: 0,
+            next_step: None,
+            acknowledged_by: None,
+            alerted: None,
+        }
+    }
+
+    /// Returns whether it still needs attention: it has not ended, or nobody has acknowledged it.
+    pub(crate) fn is_open(&self) -> bool {
+        self.ended.is_none() || self.acknowledged_by.is_none()
+    }
+
+    /// Returns the alert that describes it now.
+    pub(crate) fn alert(&self) -> Alert {
+        if self.ended.is_some() { Alert::Resolved } else { Alert::Firing }
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        let reaches = |one: &Self, other: &Self| {
+            one.ended.is_none_or(|ended| ended.saturating_add(SKEW) >= other.started)
+        };
+        self.kind == other.kind
+            && self.node == other.node
+            && reaches(self, other)
+            && reaches(other, self)
+    }
+
+    fn extend(&mut self, condition: &Condition) {
+        self.severity = self.severity.max(condition.severity);
+        self.next_step = Some(condition.next_step.clone());
+        // Those of other kinds have figures that change all the time.
+        let limit = if self.kind == OUTAGE { CAUSES_MAX } else { 1 };
+        for cause in &condition.causes {
+            let cause = cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned();
+            if self.causes.len() < limit && !self.causes.contains(&cause) {
+                self.causes.push(cause);
+            }
+        }
+    }
+
+    /// Adds what another monitor knows. Repeating it changes nothing.
+    fn merge(&mut self, other: Self) {
+        self.alerted = self.alerted.max(other.alerted.min(Some(self.alert())));
+        self.started = self.started.min(other.started);
+        self.ended = self.ended.map(|ended| ended.max(other.ended.unwrap_or_default()));
+        self.severity = self.severity.max(other.severity);
+        self.failed_requests = self.failed_requests.max(other.failed_requests);
+        self.acknowledged_by = self.acknowledged_by.take().or(other.acknowledged_by);
+        if other.causes.len() > self.causes.len() {
+            self.causes = other.causes;
+        }
+    }
+}
+
+/// The incidents and the alert settings of a monitor. Times are milliseconds since 1970.
+#[derive(Debug)]
+pub(crate) struct Incidents {
+    shared: Shared,
+    /// Increases whenever the others should learn of a change of `shared`.
+    revision: u64,
+    /// The conditions that hold, by kind and node: since when, and how many requests have failed since.
+    holding: BTreeMap<(&'static str, Option<String>), (u64, u64)>,
+    /// When the condition of each ongoing incident last held.
+    held: BTreeMap<u64, u64>,
+    /// Since when each alert is due.
+    due: BTreeMap<(u64, Alert), u64>,
+}
+
+impl Incidents {
+    /// Continues with what an earlier run has stored.
+    pub(crate) fn new(shared: Shared, now: u64) -> Self {
+        let (holding, held, due) = Default::default();
+        Self { shared, revision: now * 1_000, holding, held, due }
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    fn change<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.shared.clone();
+        let result = change(self);
+        let list = &mut self.shared.incidents;
+        list.sort_by_key(|incident| incident.id);
+        list.drain(..list.len().saturating_sub(INCIDENTS_MAX));
+        self.revision += u64::from(self.shared != before);
+        result
+    }
+
+    /// Opens, continues and ends incidents by the `conditions` that hold `now`.
+    pub(crate) fn observe(&mut self, now: u64, conditions: &[Condition]) {
+        self.holding.retain(|(kind, node), _| {
+            conditions.iter().any(|it| it.kind == *kind && it.node == *node)
+        });
+        if conditions.is_empty() && self.shared.incidents.iter().all(|it| it.ended.is_some()) {
+            return;
+        }
+        self.change(|this| {
+            for condition in conditions {
+                this.hold(now, condition);
+            }
+            for incident in this.shared.incidents.iter_mut().filter(|it| it.ended.is_none()) {
+                // After a restart it is unknown when the condition last held.
+                let held = *this.held.entry(incident.id).or_insert(now);
+                if now.abs_diff(held) >= QUIET {
+                    (incident.ended, incident.next_step) = (Some(held.max(incident.started)), None);
+                    this.held.remove(&incident.id);
+                }
+            }
+        });
+    }
+
+    fn hold(&mut self, now: u64, condition: &Condition) {
+        let Condition { kind, node, .. } = condition.clone();
+        let (started, failed) = *self.holding.entry((kind, node.clone())).or_insert((now, 0));
+        let is_it = |it: &Incident| it.kind == kind && it.node == node && it.ended.is_none();
+        let at = match self.shared.incidents.iter().position(is_it) {
+            Some(at) => at,
+            None if now.saturating_sub(started) < condition.lasts => return,
+            None => self.push(Incident {
+                node,
+                failed_requests: failed,
+                ..Incident::new(kind, started)
+            }),
+        };
+        self.shared.incidents[at].extend(condition);
+        self.held.insert(self.shared.incidents[at].id, now);
+    }
+
+    /// Adds `incident` with an id of this monitor, and returns its position.
+    fn push(&mut self, incident: Incident) -> usize {
+        let list = &mut self.shared.incidents;
+        let mut ids = incident.started..=u64::MAX;
+        let id = ids.find(|id| list.iter().all(|it| it.id != *id)).unwrap_or_default();
+        list.push(Incident { id, ..incident });
+        list.len() - 1
+    }
+
+    /// Counts requests that have just failed, if there is an outage. The others learn the number with its end.
+    pub(crate) fn count_failures(&mut self, failed: u64) {
+        self.holding.entry((OUTAGE, None)).and_modify(|(_, count)| *count += failed);
+        for incident in &mut self.shared.incidents {
+            if incident.ended.is_none() && incident.kind == OUTAGE {
+                incident.failed_requests = incident.failed_requests.saturating_add(failed);
+            }
+        }
+    }
+
+    /// Adds what another monitor knows.
+    pub(crate) fn merge(&mut self, other: Shared) {
+        self.change(|this| {
+            if other.settings_time > this.shared.settings_time {
+                (this.shared.settings, this.shared.settings_time) =
+                    (other.settings, other.settings_time);
+            }
+            for theirs in other.incidents.into_iter().take(INCIDENTS_MAX) {
+                let same = this.shared.incidents.iter_mut().filter(|ours| ours.is_same(&theirs));
+                match same.min_by_key(|ours| ours.started.abs_diff(theirs.started)) {
+                    Some(ours) => {
+                        // It was ongoing when this monitor stopped.
+                        if ours.ended.is_none()
+                            && !this.held.contains_key(&ours.id)
+                            && theirs.ended.is_some()
+                        {
+                            (ours.ended, ours.next_step) = (theirs.ended, None);
+                        }
+                        ours.merge(theirs);
+                    }
+                    None if theirs.ended.is_some() => drop(this.push(theirs)),
+                    // If it is ongoing here as well, this monitor sees that by itself.
+                    None => {}
+                }
+            }
+        });
+    }
+
+    pub(crate) fn set_settings(&mut self, now: u64, settings: AlertSettings) {
+        self.change(|this| {
+            this.shared.settings = settings;
+            this.shared.settings_time = now.max(this.shared.settings_time.saturating_add(1));
+        });
+    }
+
+    /// Records who has acknowledged an incident; `None` when there is no such incident.
+    pub(crate) fn acknowledge(&mut self, id: u64, actor: &str) -> Option<Incident> {
+        self.edit(id, |incident| {
+            incident.acknowledged_by.get_or_insert_with(|| actor.to_owned());
+        })
+    }
+
+    /// Records that the alert about `incident`, as it was, has been sent.
+    pub(crate) fn mark_alerted(&mut self, incident: &Incident) {
+        self.edit(incident.id, |it| it.alerted = it.alerted.max(Some(incident.alert())));
+    }
+
+    fn edit(&mut self, id: u64, edit: impl FnOnce(&mut Incident)) -> Option<Incident> {
+        self.change(|this| {
+            let incident = this.shared.incidents.iter_mut().find(|incident| incident.id == id)?;
+            edit(incident);
+            Some(incident.clone())
+        })
+    }
+
+    /// Returns the incidents whose alerts this monitor should send `now`. `rank` monitors come before it.
+    pub(crate) fn due_alerts(&mut self, now: u64, rank: usize) -> Vec<Incident> {
+        let is_due = |it: &&Incident| {
+            it.alerted < Some(it.alert())
+                && it.ended.is_none_or(|ended| now.saturating_sub(ended) < STALE)
+        };
+        let mut due: Vec<Incident> = self.shared.incidents.iter().filter(is_due).cloned().collect();
+        self.due.retain(|key, _| due.iter().any(|it| (it.id, it.alert()) == *key));
+        // Without a webhook nobody waits: one that is set later gets only what happens from then on.
+        let turn = if self.shared.settings.webhook.is_some() { rank as u64 * TURN } else { 0 };
+        due.retain(|it| now.abs_diff(*self.due.entry((it.id, it.alert())).or_insert(now)) >= turn);
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests;

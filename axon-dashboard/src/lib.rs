@@ -1,0 +1,37 @@
+//! Axon's dashboard: the health, metrics, events, incidents and alerts of a cluster, and the pages that show them.
+//!
+//! Each node, and the launcher, runs a [`Monitor`]. It asks every member for a [`Report`](report::Report) once a second,
+//! and derives all that the dashboard shows from those that respond. So it needs neither a leader nor a quorum, and never
+//! changes the cluster. `axon-server` has the routes in front of it.
+//!
+//! Each module uses only those above it:
+//!
+//! | module | |
+//! |---|---|
+//! | [`wire`] | the JSON types of `/api/v1`, from which those of the pages are generated |
+//! | [`files`] | durable and private files |
+//! | [`report`] | what monitors exchange |
+//! | [`events`] | the event log |
+//! | `health` | the cluster and its nodes, from the reports |
+//! | [`plan`] | the effect of an action on the quorum |
+//! | `metrics` | 24 hours of rates, latencies and resources |
+//! | `incidents` | what needs attention, and which monitor sends the alert |
+//! | `webhook` | the formats of alerts, and their delivery |
+//! | [`ring`] | the stream that the pages follow |
+//! | `monitor` | runs all of these |
+//! | [`ui`] | the files of the pages |
+
+pub mod events;
+pub mod files;
+mod health;
+mod incidents;
+mod metrics;
+mod monitor;
+pub mod plan;
+pub mod report;
+pub mod ring;
+pub mod ui;
+mod webhook;
+pub mod wire;
+
+pub use monitor::{Monitor, Source};

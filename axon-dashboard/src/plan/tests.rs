@@ -1,0 +1,243 @@
+//! The effect of each action on the quorum, as tables.
+#![allow(clippy::unwrap_used, reason = "tests")]
+use super::*;
+use crate::health::tests::site;
+
+const ACTIONS: [Action; 8] = [
+    Action::Start,
+    Action::Stop,
+    Action::Restart,
+    Action::Kill,
+    Action::Promote,
+    Action::Transfer,
+    Action::Replace,
+    Action::Decommission,
+];
+
+/// A cluster in letters, node1 first: `L` is the leader, `v` a voter that responds, `x` one that does not, `l` a
+/// learner that responds, `y` one that does not, `n` runs and is no member, `b` has no data.
+fn cluster(letters: &str) -> ClusterState {
+    let node = |(number, letter): (usize, char)| NodeState {
+        name: format!("node{}", number + 1),
+        managed: true,
+        membership: match letter {
+            'L' | 'v' | 'x' => Membership::Voter,
+            'l' | 'y' => Membership::Learner,
+            _ => Membership::None,
+        },
+        online: matches!(letter, 'L' | 'v' | 'l' | 'n'),
+        ready: matches!(letter, 'L' | 'v' | 'l'),
+        is_leader: letter == 'L',
+        wanted: true,
+        leaving: false,
+        blank: letter == 'b',
+    };
+    let nodes: Vec<NodeState> = letters.chars().enumerate().map(node).collect();
+    ClusterState { known: nodes.iter().any(|node| node.online), formed: true, nodes }
+}
+
+fn decided(letters: &str, action: Action, name: &str) -> DryRun {
+    decide(&cluster(letters), action, name).unwrap().0
+}
+
+/// Voters, online and needed after the action.
+fn after(decision: &DryRun) -> (usize, usize, usize) {
+    let effect = decision.effect.as_ref().unwrap();
+    (effect.voters_after, effect.online_after, effect.needed_after)
+}
+
+/// The cluster, the action on a node, and voters, online and needed after it; then the reason of a rejection.
+const TABLE: &str = "
+    # Always allowed, whatever it costs.
+    Lvv stop node2 3/2/2
+    Lvx stop node2 3/1/2
+    vxx stop node1 3/0/2
+    Lvx kill node1 3/1/2
+    Lvx start node3 3/3/2
+    Lvv start node3 3/3/2
+    Lvv restart node1 3/2/2
+    Lvx restart node2 3/1/2
+    Lvx restart node3 3/2/2
+    L restart node1 1/0/1
+    Lvxl restart node4 3/2/2
+    vxx restart node2 3/1/2
+    # The others must have the data, and a majority.
+    Lvv replace node1 3/2/2
+    Lvx replace node3 3/2/2
+    Lvx replace node2 3/1/2 replacing node2 leaves 1 of 3 voters, 2 are needed
+    L replace node1 1/0/1 replacing node1 leaves 0 of 1 voters, 1 is needed
+    Lvxl replace node4 3/2/2
+    vxx replace node2 3/1/2 replacing node2 leaves 1 of 3 voters, 2 are needed
+    # Fewer voters need fewer.
+    Lvv decommission node1 2/2/2
+    Lvx decommission node3 2/2/2
+    Lvx decommission node2 2/1/2 decommissioning node2 leaves 1 of 2 voters, 2 are needed
+    Lvvxx decommission node3 4/2/3 decommissioning node3 leaves 2 of 4 voters, 3 are needed
+    Lv decommission node2 1/1/1
+    Ll decommission node1 0/0/1 decommissioning node1 leaves 0 of 0 voters, 1 is needed
+    Lvl decommission node3 2/2/2
+    vxx decommission node3 2/1/2 decommissioning node3 leaves 1 of 2 voters, 2 are needed
+    vvxxl decommission node5 4/2/3 the cluster has no quorum: 2 of 4 voters online, 3 are needed
+    vxxb decommission node4 3/1/2
+    L decommission node1 0/0/1 node1 is the last node; deleting it would delete the cluster and all its data
+    # Votes.
+    Lvvl promote node4 4/4/3
+    Lvxl promote node4 4/3/3
+    Lvxy promote node4 4/2/3 promoting node4 leaves 2 of 4 voters, 3 are needed
+    Lvv promote node2 3/3/2 node2 is already a voter
+    Lvvn promote node4 3/3/2 node4 has not joined as a learner yet
+    Lvv transfer node2 3/3/2
+    Lvx transfer node3 3/2/2 node3 is not responding, so it cannot be the leader
+    Lvl transfer node3 2/2/2 node3 is not a voter, so it cannot be the leader; promote it first
+    vxx transfer node1 3/1/2 the cluster has no quorum: 1 of 3 voters online, 2 are needed
+";
+
+#[test]
+fn each_action_is_allowed_or_rejected_by_its_arithmetic() {
+    let rows = TABLE.lines().map(str::trim).filter(|row| !row.is_empty() && !row.starts_with('#'));
+    for row in rows {
+        let mut words = row.splitn(5, ' ');
+        let mut word = || words.next().unwrap_or_default();
+        let (letters, action, name) = (word(), word(), word());
+        let (counts, reason) = (word(), word());
+        let action = serde_json::from_value(action.into()).unwrap();
+        let decision = decided(letters, action, name);
+        let (voters, online, needed) = after(&decision);
+        assert_eq!(format!("{voters}/{online}/{needed}"), counts, "{row}");
+        assert_eq!(decision.reason.as_deref().unwrap_or_default(), reason, "{row}");
+        assert!(!decision.steps.is_empty());
+    }
+}
+
+#[test]
+fn without_an_answer_the_effect_is_unknown() {
+    for action in ACTIONS {
+        let (decision, checked) = decide(&cluster("xxx"), action, "node1").unwrap();
+        assert_eq!(decision.effect, None, "{action:?}");
+        let unknown = matches!(checked, Err(Rejection::Unavailable(_)));
+        let warned =
+            decision.warnings.iter().any(|warning| warning.contains("the voters are unknown"));
+        assert!(unknown || warned, "{action:?}: {decision:?}");
+        let may = matches!(action, Action::Start | Action::Stop | Action::Kill | Action::Restart);
+        assert_eq!(decision.allowed, may, "{action:?}");
+    }
+    assert!(matches!(decide_rolling(&cluster("xxx")).1, Err(Rejection::Unavailable(_))));
+}
+
+#[test]
+fn leadership_moves_first_if_another_node_can_take_it() {
+    for (letters, action, moves) in [
+        ("Lvv", Action::Stop, true),
+        ("Lvv", Action::Restart, true),
+        ("L", Action::Restart, false),
+        ("Lvv", Action::Replace, true),
+        ("Lvv", Action::Decommission, true),
+        ("Lv", Action::Decommission, true),
+        ("Lvx", Action::Stop, false),
+        ("Lvv", Action::Kill, false),
+        ("vLv", Action::Stop, false),
+        ("vLv", Action::Transfer, true),
+    ] {
+        let decision = decided(letters, action, "node1");
+        assert_eq!(decision.moves_leadership(), moves, "{action:?} of {letters}");
+        let first = decision.steps[0].starts_with("transfer leadership");
+        assert_eq!(first, moves, "{action:?} of {letters}: {:?}", decision.steps);
+    }
+}
+
+#[test]
+fn a_costly_action_has_warnings() {
+    let warns =
+        |letters: &str, action, name: &str| decided(letters, action, name).warnings.join("; ");
+    assert_eq!(
+        warns("Lvx", Action::Stop, "node2"),
+        "stopping node2 leaves 1 of 3 voters, 2 are needed: the quorum is lost, so writes and linearizable reads fail"
+    );
+    assert!(warns("vxx", Action::Stop, "node1").contains("the quorum is lost already"));
+    assert_eq!(warns("Lvv", Action::Stop, "node2"), "another failure stops writes");
+    assert_eq!(
+        warns("Lvv", Action::Restart, "node2"),
+        "another failure while it is down stops writes"
+    );
+    assert_eq!(
+        warns("L", Action::Restart, "node1"),
+        "restarting node1 leaves 0 of 1 voters, 1 is needed: the quorum is lost while it is down, so writes and linearizable reads fail"
+    );
+    assert!(
+        warns("Lvv", Action::Replace, "node2").contains("the data directory of node2 is deleted")
+    );
+    assert_eq!(warns("Lvvvv", Action::Stop, "node2"), "");
+    assert!(
+        warns("Lvv", Action::Kill, "node1").contains("writes wait until a new leader is elected")
+    );
+    assert!(warns("Lvv", Action::Kill, "node2").contains("the launcher restarts node2"));
+    assert_eq!(warns("Lvv", Action::Transfer, "node1"), "node1 is already the leader");
+}
+
+#[test]
+fn a_node_that_is_leaving_can_only_be_deleted_or_killed() {
+    let mut cluster_state = cluster("Lvvv");
+    cluster_state.nodes[3].leaving = true;
+    for action in ACTIONS {
+        let allowed = decide(&cluster_state, action, "node4").unwrap().0.allowed;
+        let may = matches!(action, Action::Kill | Action::Decommission);
+        assert_eq!(allowed, may, "{action:?}");
+    }
+    cluster_state.formed = false;
+    let (decision, _) = decide(&cluster_state, Action::Decommission, "node2").unwrap();
+    assert!(decision.reason.unwrap().contains("does not exist yet"));
+    assert!(decide(&cluster_state, Action::Start, "node9").is_none());
+}
+
+#[test]
+fn a_rolling_restart_ends_with_the_leader_and_needs_all_nodes() {
+    let rolling = |letters: &str| decide_rolling(&cluster(letters)).0;
+    let decision = rolling("vLvll");
+    assert_eq!(decision.reason, None);
+    assert_eq!(
+        decision.steps,
+        [
+            "restart node1",
+            "restart node3",
+            "restart node4",
+            "restart node5",
+            "transfer leadership away from node2, then restart it"
+        ]
+    );
+    assert_eq!(after(&decision), (3, 2, 2));
+    for (letters, reason) in [
+        ("Lvx", "restarting one at a time leaves 1 of 3 voters, 2 are needed"),
+        ("L", "restarting one at a time leaves 0 of 1 voters, 1 is needed"),
+        ("Lvvvx", "node5 is not ready"),
+    ] {
+        let reason_given = rolling(letters).reason.unwrap();
+        assert!(reason_given.starts_with(reason), "{letters}: {reason_given}");
+    }
+    // A node that was stopped on request stays stopped.
+    let mut cluster_state = cluster("Lvvvx");
+    cluster_state.nodes[4].wanted = false;
+    let (decision, _) = decide_rolling(&cluster_state);
+    assert_eq!((decision.reason, decision.steps.len()), (None, 4));
+}
+
+#[test]
+fn the_cluster_state_has_the_members_that_the_launcher_does_not_run() {
+    let mut site = site(3, 1, 4, true);
+    site.manage("node2", State::Stopped);
+    let cluster = ClusterState::of(&site.assess().1, true, |_| true);
+    let nodes = cluster.nodes.iter().map(|it| (it.membership, it.online, it.is_leader, it.blank));
+    assert_eq!(
+        nodes.collect::<Vec<_>>(),
+        [
+            (Membership::Voter, false, false, true),
+            (Membership::Voter, true, true, false),
+            (Membership::Voter, true, false, false),
+            (Membership::Learner, true, false, false),
+        ]
+    );
+    let removal = |name| decide(&cluster, Action::Decommission, name).unwrap().0;
+    assert_eq!(removal("node4").steps, ["remove node4 from the cluster"]);
+    assert!(removal("node4").allowed && !removal("node3").allowed);
+    site.reports.clear();
+    assert!(!ClusterState::of(&site.assess().1, true, |_| false).known);
+}

@@ -1,0 +1,309 @@
+//! The messages of the stream: the latest of them in a ring, and the state that they add up to.
+//!
+//! Every message changes the state under the same lock that gives it its number. So a snapshot is exactly the
+//! sum of the messages up to its number, and a reader that continues behind it misses nothing.
+//!
+//! * Readers hold no resources here. Each asks for the messages after a number, and gets a snapshot if they were
+//!   dropped.
+//! * There are at most [`MESSAGES_MAX`] messages and [`BYTES_MAX`] bytes.
+//! * Figures of a node, or of the cluster, are sent at most twice a second; a change of state, role or leader
+//!   immediately.
+
+use crate::wire::{Cluster, Event, Incident, Node, Operation, Snapshot, Tick, millis};
+use parking_lot::{Mutex, MutexGuard};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Messages in the ring.
+const MESSAGES_MAX: usize = 512;
+
+/// Bytes of the messages in the ring.
+const BYTES_MAX: usize = 256 << 10;
+
+/// Messages in one response to a reader.
+const READ_MAX: usize = 64;
+
+/// Events in a snapshot.
+pub(crate) const EVENTS_MAX: usize = 100;
+
+/// Operations in a snapshot.
+const OPERATIONS_MAX: usize = 100;
+
+/// Incidents in a snapshot.
+const INCIDENTS_MAX: usize = 50;
+
+/// Minimum time between two messages with figures of the same node.
+const FIGURES_EVERY: Duration = Duration::from_millis(500);
+
+/// Minimum time between two messages about a running operation.
+const OPERATION_EVERY: Duration = Duration::from_millis(250);
+
+/// One message of the stream.
+#[derive(Debug)]
+pub struct Message {
+    pub seq: u64,
+    pub event: &'static str,
+    /// Its content: a JSON object on one line.
+    pub data: String,
+}
+
+/// The ring of messages.
+#[derive(Debug)]
+pub struct Ring {
+    /// Identifies this run of the monitor.
+    pub epoch: u64,
+    inner: Mutex<Inner>,
+    last: watch::Sender<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    seq: u64,
+    bytes: usize,
+    messages: VecDeque<Arc<Message>>,
+    closed: bool,
+    cluster: Option<(Cluster, Instant)>,
+    nodes: Vec<(Node, Instant)>,
+    operations: BTreeMap<u64, (Operation, Instant)>,
+    events: VecDeque<Event>,
+    incidents: BTreeMap<u64, Incident>,
+}
+
+impl Default for Ring {
+    fn default() -> Self {
+        let epoch = millis(SystemTime::now());
+        Self { epoch, inner: Mutex::default(), last: watch::channel(0).0 }
+    }
+}
+
+impl Ring {
+    /// Updates the cluster and its nodes, and sends what has changed.
+    pub(crate) fn update(&self, now: Instant, cluster: Cluster, nodes: Vec<Node>) {
+        self.change(|inner| {
+            inner.show_cluster(now, cluster);
+            inner.show_nodes(now, nodes);
+        });
+    }
+
+    /// Sends the work of a second.
+    pub(crate) fn tick(&self, tick: &Tick) {
+        self.change(|inner| inner.push("tick", tick));
+    }
+
+    /// Sends an event, unless it was sent before.
+    pub(crate) fn event(&self, event: Event) {
+        self.change(|inner| {
+            if inner.events.back().is_some_and(|last| last.id >= event.id) {
+                return;
+            }
+            inner.push("event", &event);
+            inner.events.push_back(event);
+            if inner.events.len() > EVENTS_MAX {
+                inner.events.pop_front();
+            }
+        });
+    }
+
+    /// Returns the id of the last event that was sent.
+    pub(crate) fn last_event(&self) -> u64 {
+        self.lock().events.back().map_or(0, |event| event.id)
+    }
+
+    /// Sends the progress of the latest operations, which are listed newest first.
+    pub(crate) fn operations(&self, now: Instant, operations: Vec<Operation>) {
+        self.change(|inner| {
+            for operation in operations.into_iter().take(OPERATIONS_MAX).rev() {
+                inner.show_operation(now, operation);
+            }
+        });
+    }
+
+    /// Sends the latest incidents that have changed, which are listed oldest first.
+    pub(crate) fn incidents(&self, incidents: &[Incident]) {
+        self.change(|inner| {
+            for incident in incidents.iter().rev().take(INCIDENTS_MAX).rev().cloned() {
+                if inner.incidents.get(&incident.id) != Some(&incident) {
+                    inner.push("incident", &incident);
+                    inner.incidents.insert(incident.id, incident);
+                }
+            }
+            while inner.incidents.len() > INCIDENTS_MAX {
+                inner.incidents.pop_first();
+            }
+        });
+    }
+
+    /// Sends the last message.
+    pub(crate) fn close(&self, reason: &str, retry: Duration) {
+        self.change(|inner| {
+            let retry = retry.as_millis() as u64;
+            inner.push("bye", &json!({ "reason": reason, "retry_ms": retry }));
+            inner.closed = true;
+        });
+    }
+
+    /// Returns whether the last message was sent.
+    pub fn is_closed(&self) -> bool {
+        self.lock().closed
+    }
+
+    /// Returns the state, with the number of the last message in it, but without ticks; `None` before the first update.
+    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
+        let inner = self.lock();
+        let (cluster, _) = inner.cluster.as_ref()?;
+        Some(Snapshot {
+            epoch: self.epoch,
+            seq: inner.seq,
+            now: millis(SystemTime::now()),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster: cluster.clone(),
+            nodes: inner.nodes.iter().map(|(node, _)| node.clone()).collect(),
+            operations: inner.operations.values().rev().map(|(shown, _)| shown.clone()).collect(),
+            events: inner.events.iter().cloned().collect(),
+            incidents: inner
+                .incidents
+                .values()
+                .rev()
+                .filter(|one| one.is_open())
+                .cloned()
+                .collect(),
+            ticks: Vec::new(),
+            served_by: None,
+        })
+    }
+
+    /// Returns the messages after number `seq`, if there are any yet; `None` when the number was dropped, or never
+    /// assigned.
+    pub fn following(&self, seq: u64) -> Option<Vec<Arc<Message>>> {
+        let inner = self.lock();
+        let first = inner.messages.front().map_or(inner.seq + 1, |message| message.seq);
+        if seq > inner.seq || seq + 1 < first {
+            return None;
+        }
+        let known = (seq + 1 - first) as usize;
+        Some(inner.messages.iter().skip(known).take(READ_MAX).cloned().collect())
+    }
+
+    /// Waits for a message after number `seq`.
+    pub async fn until_after(&self, seq: u64) {
+        let mut last = self.last.subscribe();
+        // Fails only when the ring is dropped, which the caller holds.
+        last.wait_for(|last| *last > seq).await.ok();
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Inner)) {
+        let mut inner = self.lock();
+        if !inner.closed {
+            change(&mut inner);
+            self.last.send_if_modified(|last| std::mem::replace(last, inner.seq) != inner.seq);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock()
+    }
+}
+
+impl Inner {
+    fn push(&mut self, event: &'static str, data: &impl Serialize) {
+        self.seq += 1;
+        let data = serde_json::to_string(data).expect("API types serialize to JSON");
+        self.bytes += data.len();
+        self.messages.push_back(Arc::new(Message { seq: self.seq, event, data }));
+        while self.messages.len() > MESSAGES_MAX || self.bytes > BYTES_MAX {
+            let Some(oldest) = self.messages.pop_front() else { return };
+            self.bytes -= oldest.data.len();
+        }
+    }
+
+    fn show_cluster(&mut self, now: Instant, cluster: Cluster) {
+        if let Some((shown, at)) = &self.cluster {
+            let figures_only =
+                Cluster { term: shown.term, committed: shown.committed, ..cluster.clone() }
+                    == *shown;
+            if *shown == cluster || figures_only && now < *at + FIGURES_EVERY {
+                return;
+            }
+        }
+        self.push("cluster", &cluster);
+        self.cluster = Some((cluster, now));
+    }
+
+    fn show_nodes(&mut self, now: Instant, nodes: Vec<Node>) {
+        let gone = |(shown, _): &(Node, _)| nodes.iter().all(|node| node.id != shown.id);
+        for gone in self.nodes.extract_if(.., |shown| gone(shown)).collect::<Vec<_>>() {
+            self.push("node", &json!({ "id": gone.0.id, "gone": true }));
+        }
+        for (place, node) in nodes.into_iter().enumerate() {
+            let Some(at) = self.nodes.iter().position(|(shown, _)| shown.id == node.id) else {
+                self.push("node", &node);
+                self.nodes.insert(place.min(self.nodes.len()), (node, now));
+                continue;
+            };
+            let (shown, sent) = &self.nodes[at];
+            let figures_only = without_figures(shown) == without_figures(&node);
+            if *shown == node || figures_only && now < *sent + FIGURES_EVERY {
+                continue;
+            }
+            let patch = patch(shown, &node);
+            self.push("node", &patch);
+            self.nodes[at] = (node, now);
+        }
+    }
+
+    fn show_operation(&mut self, now: Instant, operation: Operation) {
+        if let Some((shown, sent)) = self.operations.get(&operation.id) {
+            // The next update has the latest progress.
+            let waits = shown.state == operation.state && now < *sent + OPERATION_EVERY;
+            if *shown == operation || waits {
+                return;
+            }
+        }
+        self.push("operation", &operation);
+        self.operations.insert(operation.id, (operation, now));
+        if self.operations.len() > OPERATIONS_MAX {
+            self.operations.pop_first();
+        }
+    }
+}
+
+/// Returns the node without its figures, which change all the time.
+fn without_figures(node: &Node) -> Node {
+    Node {
+        last_log: None,
+        committed: None,
+        applied: None,
+        matched: None,
+        lag: None,
+        snapshot: None,
+        purged: None,
+        quorum_ack_age_ms: None,
+        probe_rtt_ms: None,
+        sync_p99_ms: None,
+        cpu: None,
+        rss: None,
+        disk: None,
+        disk_free: None,
+        ..node.clone()
+    }
+}
+
+/// Returns the fields that differ, and the id.
+fn patch(before: &Node, after: &Node) -> Map<String, Value> {
+    let fields = |node: &Node| match serde_json::to_value(node) {
+        Ok(Value::Object(fields)) => fields,
+        _ => Map::new(),
+    };
+    let before = fields(before);
+    let mut patch = fields(after);
+    patch.retain(|field, value| field == "id" || before.get(field) != Some(value));
+    patch
+}
+
+#[cfg(test)]
+mod tests;

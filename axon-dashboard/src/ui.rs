@@ -1,0 +1,302 @@
+//! The files of the dashboard: built in, or from a directory.
+//!
+//! * A path that is not a file is a page of the dashboard and gets `index.html`, except below `/_app`: there it is a
+//!   missing file, such as one that an old page requests from a new build.
+//! * `/_app/immutable` has names made of content hashes and is cached forever; other files are revalidated.
+//! * Each response with a page has a new nonce in its scripts and its content security policy, so that injected scripts
+//!   do not run.
+//! * The pages work below any path: `index.html` is told its base when it is served.
+//! * A path never leaves the directory: only plain names are looked up.
+
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use rust_embed::RustEmbed;
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+/// Served in place of a dashboard that was not built.
+const NOT_BUILT: &str = "\
+The dashboard has not been built. The cluster and the API at /api/v1 work without it.
+
+To build it, install Node.js and run in the repository:
+
+    npm --prefix ui-svelte ci
+    npm --prefix ui-svelte run build
+
+Then build this program again.
+";
+
+#[derive(RustEmbed)]
+#[folder = "$CARGO_MANIFEST_DIR/../ui-svelte/build"]
+#[allow_missing = true]
+struct Built;
+
+/// The source of the dashboard.
+#[derive(Debug)]
+pub enum Ui {
+    BuiltIn,
+    /// A directory, read for each request.
+    Directory(PathBuf),
+}
+
+struct Asset {
+    bytes: Cow<'static, [u8]>,
+    etag: String,
+}
+
+impl Ui {
+    /// Selects `directory` if there is one, or else the built-in files.
+    pub fn choose(directory: Option<&Path>) -> Result<Self, String> {
+        let Some(directory) = directory else { return Ok(Self::BuiltIn) };
+        let root = directory
+            .canonicalize()
+            .map_err(|error| format!("--ui-dir {}: {error}", directory.display()))?;
+        if !root.join("index.html").is_file() {
+            return Err(format!("--ui-dir {} has no index.html", root.display()));
+        }
+        Ok(Self::Directory(root))
+    }
+
+    fn find(&self, name: &str) -> Option<Asset> {
+        let plain = |part: &str| {
+            !part.is_empty() && !part.starts_with('.') && !part.contains(['\\', '\0', ':'])
+        };
+        if !name.split('/').all(plain) {
+            return None;
+        }
+        match self {
+            Self::BuiltIn => {
+                let file = Built::get(name)?;
+                let hash = file.metadata.sha256_hash();
+                let hash =
+                    u128::from_be_bytes(*hash.first_chunk().expect("a SHA-256 hash has 32 bytes"));
+                Some(Asset { bytes: file.data, etag: format!("\"{hash:032x}\"") })
+            }
+            Self::Directory(root) => {
+                // A link may lead out of the directory.
+                let path = root.join(name).canonicalize().ok().filter(|p| p.starts_with(root))?;
+                let found = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
+                let age = found.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+                let etag = format!("\"{:x}-{:x}\"", age.as_nanos(), found.len());
+                Some(Asset { bytes: std::fs::read(path).ok()?.into(), etag })
+            }
+        }
+    }
+}
+
+impl Ui {
+    /// Serves the file or page `name` of the dashboard at the path `base`, which has no trailing slash. `None` if there is no
+    /// such file.
+    pub fn serve(&self, base: &str, name: &str, headers: &HeaderMap) -> Option<Response> {
+        if extension(name) != "html"
+            && let Some(response) = asset(self, name, headers)
+        {
+            return Some(response);
+        }
+        if name == "_app" || name.starts_with("_app/") {
+            return None;
+        }
+        let index = self.find("index.html");
+        Some(index.map_or_else(
+            || NOT_BUILT.into_response(),
+            |it| page(&String::from_utf8_lossy(&it.bytes), base),
+        ))
+    }
+}
+
+fn extension(name: &str) -> &str {
+    Path::new(name).extension().and_then(|ext| ext.to_str()).unwrap_or("")
+}
+
+fn asset(ui: &Ui, name: &str, headers: &HeaderMap) -> Option<Response> {
+    let plain = ui.find(name)?;
+    let accepts = |encoding: &str| {
+        headers
+            .get_all(header::ACCEPT_ENCODING)
+            .iter()
+            .filter_map(|value| value.to_str().ok())
+            .flat_map(|value| value.split(','))
+            .any(|offer| {
+                let mut parts = offer.split(';').map(str::trim);
+                parts.next() == Some(encoding) && parts.next() != Some("q=0")
+            })
+    };
+    let packed = [("br", "br"), ("gzip", "gz")]
+        .into_iter()
+        .filter(|(encoding, _)| accepts(encoding))
+        .find_map(|(encoding, suffix)| Some((encoding, ui.find(&format!("{name}.{suffix}"))?)));
+    let (encoding, found) = match packed {
+        Some((encoding, found)) => (Some(encoding), found),
+        None => (None, plain),
+    };
+    let keep = if name.starts_with("_app/immutable/") {
+        "public, max-age=31536000, immutable"
+    } else {
+        "no-cache"
+    };
+    let same = headers
+        .get(header::IF_NONE_MATCH)
+        .and_then(|value| value.to_str().ok())
+        .is_some_and(|tags| tags.split(',').any(|tag| tag.trim() == found.etag));
+    let cache = [
+        (header::CACHE_CONTROL, keep),
+        (header::VARY, "accept-encoding"),
+        (header::ETAG, found.etag.as_str()),
+    ];
+    if same {
+        return Some((StatusCode::NOT_MODIFIED, cache).into_response());
+    }
+    let kind = [(header::CONTENT_TYPE, content_type(name))];
+    let encoding = encoding.map(|encoding| [(header::CONTENT_ENCODING, encoding)]);
+    Some((cache, kind, encoding, found.bytes.into_owned()).into_response())
+}
+
+/// Serves a page below `base`, with a nonce for its own scripts.
+fn page(text: &str, base: &str) -> Response {
+    let nonce = format!("{:032x}", rand::random::<u128>());
+    // SvelteKit writes the paths of files from the root, and reads its base from this field.
+    let text = text
+        .replace("\"/", &format!("\"{base}/"))
+        .replace("base: \"\"", &format!("base: \"{base}\""))
+        .replace("<script", &format!("<script nonce=\"{nonce}\""));
+    let policy = format!(
+        "default-src 'self'; script-src 'self' 'nonce-{nonce}'; style-src 'self' 'unsafe-inline'; \
+         img-src 'self' data:; object-src 'none'; base-uri 'none'; form-action 'self'; \
+         frame-ancestors 'none'"
+    );
+    let headers = [
+        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::CONTENT_SECURITY_POLICY, policy.as_str()),
+        (header::REFERRER_POLICY, "same-origin"),
+        (header::HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
+    ];
+    (headers, text).into_response()
+}
+
+fn content_type(name: &str) -> &'static str {
+    match extension(name) {
+        "js" | "mjs" => "text/javascript; charset=utf-8",
+        "css" => "text/css; charset=utf-8",
+        "json" | "map" => "application/json",
+        "webmanifest" => "application/manifest+json",
+        "svg" => "image/svg+xml",
+        "png" => "image/png",
+        "ico" => "image/x-icon",
+        "woff2" => "font/woff2",
+        "wasm" => "application/wasm",
+        "txt" => "text/plain; charset=utf-8",
+        _ => "application/octet-stream",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use http_body_util::BodyExt;
+    use std::sync::Arc;
+
+    async fn ask(ui: &Arc<Ui>, path: &str, extra: &[(&'static str, &str)]) -> (Response, String) {
+        let mut headers = HeaderMap::new();
+        for (name, value) in extra {
+            headers.insert(*name, value.parse().unwrap());
+        }
+        let mut response =
+            ui.serve("", &path[1..], &headers).unwrap_or(StatusCode::NOT_FOUND.into_response());
+        let body = std::mem::take(response.body_mut()).collect().await.unwrap().to_bytes();
+        (response, String::from_utf8_lossy(&body).into_owned())
+    }
+
+    fn header<'a>(response: &'a Response, name: &str) -> &'a str {
+        response.headers().get(name).map_or("", |value| value.to_str().unwrap())
+    }
+
+    fn built() -> (tempfile::TempDir, Arc<Ui>) {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().join("build");
+        for (name, text) in [
+            ("index.html", "<script>go()</script>"),
+            ("_app/immutable/a.js", "plain"),
+            ("_app/immutable/a.js.br", "brotli"),
+            ("_app/immutable/a.js.gz", "gzip"),
+            ("theme.js", "theme"),
+            (".secret", "secret"),
+        ] {
+            std::fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
+            std::fs::write(root.join(name), text).unwrap();
+        }
+        std::fs::write(directory.path().join("outside.txt"), "beyond").unwrap();
+        std::os::unix::fs::symlink(directory.path().join("outside.txt"), root.join("link.txt"))
+            .unwrap();
+        let ui = Ui::choose(Some(&root)).unwrap();
+        (directory, Arc::new(ui))
+    }
+
+    #[tokio::test]
+    async fn without_a_dashboard_every_page_says_how_to_build_it() {
+        let empty = tempfile::tempdir().unwrap();
+        let ui = Arc::new(Ui::Directory(empty.path().to_owned()));
+        for path in ["/", "/nodes", "/nodes/node1", "/index.html"] {
+            let (response, body) = ask(&ui, path, &[]).await;
+            assert_eq!((response.status().as_u16(), body.as_str()), (200, NOT_BUILT), "{path}");
+        }
+        assert_eq!(ask(&ui, "/_app/immutable/old.js", &[]).await.0.status(), 404);
+    }
+
+    #[tokio::test]
+    async fn each_page_has_a_new_nonce_in_its_scripts_and_its_policy() {
+        let (_directory, ui) = built();
+        let (response, body) = ask(&ui, "/", &[]).await;
+        let policy = header(&response, "content-security-policy");
+        let nonce = policy.split("'nonce-").nth(1).unwrap().split('\'').next().unwrap();
+        assert_eq!(body, format!("<script nonce=\"{nonce}\">go()</script>"));
+        assert_ne!(ask(&ui, "/", &[]).await.1, body);
+    }
+
+    #[tokio::test]
+    async fn assets_are_cached_by_name_and_compressed_as_the_browser_accepts() {
+        let (_directory, ui) = built();
+        let path = "/_app/immutable/a.js";
+        for (accept, body, encoding) in [
+            ("", "plain", ""),
+            ("gzip", "gzip", "gzip"),
+            ("gzip, deflate, br", "brotli", "br"),
+            ("br;q=0, gzip;q=0.5", "gzip", "gzip"),
+        ] {
+            let (response, got) = ask(&ui, path, &[("accept-encoding", accept)]).await;
+            assert_eq!((got.as_str(), header(&response, "content-encoding")), (body, encoding));
+            assert!(header(&response, "cache-control").contains("immutable"));
+            assert_eq!(header(&response, "content-type"), "text/javascript; charset=utf-8");
+        }
+        let (response, _) = ask(&ui, "/theme.js", &[]).await;
+        assert_eq!(header(&response, "cache-control"), "no-cache");
+        let etag = header(&response, "etag").to_owned();
+        let (response, body) = ask(&ui, "/theme.js", &[("if-none-match", &etag)]).await;
+        assert_eq!((response.status().as_u16(), body.as_str()), (304, ""));
+    }
+
+    #[tokio::test]
+    async fn unknown_paths_are_pages_and_no_path_leaves_the_directory() {
+        let (_directory, ui) = built();
+        for path in [
+            "/",
+            "/nodes/node1",
+            "/../outside.txt",
+            "/_app/../../outside.txt/",
+            "/.secret",
+            "/link.txt",
+            "//etc/passwd",
+            "/%2e%2e/outside.txt",
+        ] {
+            let (response, body) = ask(&ui, path, &[]).await;
+            assert!(!body.contains("beyond") && !body.contains("secret"), "{path}");
+            let missing = path.starts_with("/_app");
+            assert_eq!(response.status(), if missing { 404 } else { 200 }, "{path}");
+            if !missing {
+                assert!(body.starts_with("<script nonce=\""), "{path}: {body}");
+            }
+        }
+    }
+}

@@ -1,9 +1,0 @@
-//! Rebuilds a launcher that embeds the dashboard when the dashboard was built.
-
-fn main() {
-    println!("cargo::rerun-if-changed=build.rs");
-    // With debug assertions, the dashboard is read from disk for each request instead.
-    if std::env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_none() {
-        println!("cargo::rerun-if-changed=../ui-svelte/build");
-    }
-}

@@ -1,0 +1,135 @@
+//! Shows the nodes to the dashboard's monitor: their processes, and their reports.
+
+use crate::data_dir::manifest::{Desired, NodeSpec};
+use crate::operations::Operations;
+use crate::supervisor::Supervisor;
+use crate::supervisor::client::Observation;
+use crate::supervisor::lifecycle::Phase;
+use crate::supervisor::report::id_of;
+use crate::supervisor::view::View;
+use axon_dashboard::Source;
+use axon_dashboard::report::{Query, Report};
+use axon_dashboard::wire::{Node, Operation, State};
+use futures_util::future::BoxFuture;
+use hyper::Method;
+use std::time::Duration;
+
+/// How long a node may take to report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What the launcher knows.
+pub struct Processes {
+    pub supervisor: Supervisor,
+    pub operations: Operations,
+}
+
+impl Source for Processes {
+    fn name(&self) -> Option<&str> {
+        None
+    }
+
+    fn ask<'a>(&'a self, name: &'a str, query: Query) -> BoxFuture<'a, Option<Report>> {
+        Box::pin(async move {
+            let Supervisor { nodes, client, .. } = &self.supervisor;
+            // A member that the launcher does not run is asked through one that it does.
+            let node = nodes.find(name).ok().or_else(|| nodes.best());
+            let port = node.filter(|node| node.view().status().is_some())?.location.api_port;
+            let (path, query) =
+                (format!("/api/v1/reports/{name}"), serde_json::to_vec(&query).ok()?);
+            let response = client.send(Method::POST, port, &path, query, REPORT_TIMEOUT).await;
+            serde_json::from_slice(&response.ok()?.body).ok()
+        })
+    }
+
+    fn cluster_id(&self) -> Option<String> {
+        Some(self.supervisor.manifest.get().cluster_id.to_string())
+    }
+
+    fn processes(&self) -> Vec<Node> {
+        let (manifest, views) = (self.supervisor.manifest.get(), self.supervisor.nodes.views());
+        let node = |spec: &NodeSpec| Some(node(spec, views.get(spec.name.as_str())?));
+        manifest.nodes.iter().filter_map(node).collect()
+    }
+
+    fn operations(&self) -> Vec<Operation> {
+        self.operations.list()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.supervisor.nodes.check_open().is_err()
+    }
+}
+
+fn node(spec: &NodeSpec, view: &View) -> Node {
+    let state = match view.phase {
+        Phase::Removed => State::Removed,
+        _ if spec.decommission.is_some() => State::Decommissioning,
+        Phase::Stopped => State::Stopped,
+        Phase::Running { .. } if view.observed != Observation::Joining => State::Running,
+        Phase::Starting { .. } | Phase::Running { .. } => State::Starting,
+        Phase::Unhealthy { .. } => State::Unhealthy,
+        Phase::Stopping { .. } => State::Stopping,
+        Phase::Crashed { .. } => State::Crashed,
+    };
+    Node {
+        id: spec.name.to_string(),
+        managed: true,
+        node_id: id_of(spec, Some(view)).map(|id| id.0),
+        address: format!("127.0.0.1:{}", spec.api_port),
+        peer_address: format!("127.0.0.1:{}", spec.peer_port),
+        state,
+        since: view.since,
+        desired_running: spec.desired == Desired::Running,
+        error: view.error.clone(),
+        exit: view.last_exit.as_ref().filter(|last| !last.wanted).map(|last| last.exit.clone()),
+        failures: view.phase.failures(),
+        next_start: view.next_start,
+        pid: view.pid,
+        started: view.started,
+        ready: view.online() && view.observed.ready(),
+        ..Node::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::data_dir::manifest::{Decommission, Manifest};
+    use crate::supervisor::lifecycle::tests::failed;
+    use crate::supervisor::report::tests::view;
+    use crate::supervisor::view::LastExit;
+    use axon_dashboard::wire::Exit;
+
+    #[test]
+    fn each_phase_has_its_state() {
+        let spec = &mut Manifest::new(9000, 1).unwrap().nodes[0];
+        let mut view = view("node1", 1, "follower", 4);
+        assert_eq!(node(spec, &view).state, State::Running);
+        view.observed = Observation::Joining;
+        for (phase, wanted) in [
+            (view.phase, State::Starting),
+            (Phase::Stopped, State::Stopped),
+            (Phase::Starting { failures: failed(1) }, State::Starting),
+            (Phase::Unhealthy { failures: failed(0) }, State::Unhealthy),
+            (Phase::Stopping { again: true }, State::Stopping),
+            (Phase::Crashed { failures: failed(1), again: true }, State::Crashed),
+            (Phase::Removed, State::Removed),
+        ] {
+            view.phase = phase;
+            assert_eq!(node(spec, &view).state, wanted);
+        }
+        (view.phase, spec.decommission) = (Phase::Stopped, Some(Decommission::Removing));
+        assert_eq!(node(spec, &view).state, State::Decommissioning);
+    }
+
+    #[test]
+    fn an_exit_on_request_is_not_a_crash() {
+        let spec = &Manifest::new(9000, 1).unwrap().nodes[0];
+        for wanted in [true, false] {
+            let exit = Exit { code: Some(3), text: "ended".to_owned(), at: 0, lines: Vec::new() };
+            let view = View { last_exit: Some(LastExit { exit, wanted }), ..View::default() };
+            assert_eq!(node(spec, &view).exit.is_none(), wanted);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The state of the cluster, its metrics, incidents and alerts.
+
+use super::request::{Id, actor, body};
+use crate::api::rest::params::Params;
+use crate::wire::problem::{Code, Problem};
+use axon_dashboard::Monitor;
+use axon_dashboard::plan::{Action, ClusterState, decide};
+use axon_dashboard::wire::{AlertSettings, Cluster, DryRun, Incident, MetricsPage, Node, millis};
+use axum::extract::RawQuery;
+use axum::extract::rejection::BytesRejection;
+use axum::http::HeaderMap;
+use axum::{Extension, Json};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+pub(super) type Shared = Extension<Arc<Monitor>>;
+type Answer<T> = Result<Json<T>, Problem>;
+
+pub(super) async fn cluster(monitor: Shared) -> Json<Cluster> {
+    Json(monitor.state().0)
+}
+
+pub(super) async fn nodes(monitor: Shared) -> Json<Vec<Node>> {
+    Json(monitor.state().1)
+}
+
+pub(super) async fn node(monitor: Shared, Id(name): Id<String>) -> Answer<Node> {
+    monitor.state().1.into_iter().find(|node| node.id == name).map(Json).ok_or_else(unknown_node)
+}
+
+/// Returns what an action that needs no launcher would do.
+pub(super) async fn plan(
+    monitor: Shared,
+    Id(name): Id<String>,
+    RawQuery(query): RawQuery,
+) -> Answer<DryRun> {
+    let mut params = Params::parse(query.as_deref())?;
+    let actions = [Action::Promote, Action::Transfer, Action::Decommission];
+    let action = params.choice("action", &actions.map(|action| (action.as_str(), action)))?;
+    let action = action.ok_or_else(|| Problem::bad_request("the parameter `action` is missing"))?;
+    params.finish()?;
+    let cluster = ClusterState::of(&monitor.state().1, true, |_| false);
+    Ok(Json(decide(&cluster, action, &name).ok_or_else(unknown_node)?.0))
+}
+
+fn unknown_node() -> Problem {
+    Problem::new(Code::NotFound, "there is no such node")
+}
+
+pub(super) async fn metrics(monitor: Shared, RawQuery(query): RawQuery) -> Answer<MetricsPage> {
+    let mut params = Params::parse(query.as_deref())?;
+    let since =
+        params.time("since")?.unwrap_or_else(|| SystemTime::now() - Duration::from_hours(1));
+    let until = params.time("until")?.map_or(u64::MAX, millis);
+    params.finish()?;
+    Ok(Json(monitor.metrics(millis(since), until)))
+}
+
+pub(super) async fn incidents(monitor: Shared) -> Json<Vec<Incident>> {
+    Json(monitor.incidents())
+}
+
+pub(super) async fn acknowledge(
+    monitor: Shared,
+    Id(id): Id<u64>,
+    headers: HeaderMap,
+) -> Answer<Incident> {
+    let unknown = || Problem::new(Code::NotFound, format!("unknown incident {id}"));
+    monitor.acknowledge(id, &actor(&headers)).map(Json).ok_or_else(unknown)
+}
+
+pub(super) async fn settings(monitor: Shared) -> Json<AlertSettings> {
+    Json(monitor.settings())
+}
+
+pub(super) async fn set_settings(
+    monitor: Shared,
+    headers: HeaderMap,
+    received: Result<Bytes, BytesRejection>,
+) -> Answer<AlertSettings> {
+    let settings: AlertSettings = body(received, "the settings that GET returns")?;
+    monitor.set_settings(settings.clone(), &actor(&headers)).map_err(Problem::bad_request)?;
+    Ok(Json(settings))
+}
+
+/// Sends a test message to the webhook, and responds when it was accepted.
+pub(super) async fn test_alert(monitor: Shared) -> Answer<Value> {
+    let error = match monitor.test_alert().await {
+        Some(true) => return Ok(Json(json!({ "delivered": true }))),
+        Some(false) => {
+            "the webhook did not accept the message: check its URL, headers and certificate"
+        }
+        None => "no webhook is configured",
+    };
+    Err(Problem::new(Code::Conflict, error))
+}

@@ -1,0 +1,123 @@
+//! The dashboard: its pages at `/ui`, and the routes of `/api/v1` in front of a [`Monitor`].
+//!
+//! The launcher serves the same [`routes`] for a monitor of its own.
+
+mod events;
+mod handlers;
+pub mod request;
+pub mod sse;
+mod stream;
+
+pub use events::{accepts_lines, as_lines};
+
+use crate::net::RequestBody;
+use crate::service::{Call, Question};
+use crate::wire::key;
+use crate::wire::problem::{Code, Problem};
+use axon_dashboard::Monitor;
+use axon_dashboard::ui::Ui;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::NestedPath;
+use axum::http::{HeaderValue, Request};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use futures_util::{StreamExt, TryStreamExt};
+use request::{ACTOR, BODY_BYTES_MAX};
+use std::future::ready;
+use std::sync::{Arc, LazyLock};
+use tower::ServiceExt;
+
+/// The largest query of a monitor: all its incidents.
+const QUERY_BYTES_MAX: usize = 1 << 20;
+
+type Answer = Result<Response, Problem>;
+
+/// Returns the routes of a monitor, which each request must carry as an extension of the type `Arc<Monitor>`. They check
+/// no permission: [`routes_at`](crate::routes_at) says who may use each.
+pub fn routes() -> Router {
+    Router::new()
+        .route("/api/v1/stream", get(stream::follow))
+        .route("/api/v1/cluster", get(handlers::cluster))
+        .route("/api/v1/nodes", get(handlers::nodes))
+        .route("/api/v1/nodes/{id}", get(handlers::node))
+        .route("/api/v1/nodes/{id}/plan", get(handlers::plan))
+        .route("/api/v1/events", get(events::list))
+        .route("/api/v1/metrics", get(handlers::metrics))
+        .route("/api/v1/incidents", get(handlers::incidents))
+        .route("/api/v1/incidents/{id}/acknowledge", post(handlers::acknowledge))
+        .route("/api/v1/alerts", get(handlers::settings).put(handlers::set_settings))
+        .route("/api/v1/alerts/test", post(handlers::test_alert))
+}
+
+fn enabled(call: &Call) -> Result<Arc<Monitor>, Problem> {
+    let disabled = || Problem::new(Code::NotFound, "the dashboard is disabled on this node");
+    call.monitor.clone().ok_or_else(disabled)
+}
+
+/// Passes a request on to [`routes`].
+pub(super) async fn monitor(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
+    static ROUTES: LazyLock<Router> = LazyLock::new(routes);
+    let (mut head, body) = request.into_parts();
+    // Those of a host's router would be taken for the parameters of the path.
+    head.extensions.clear();
+    head.extensions.insert(enabled(&call)?);
+    // Events name the user, whatever the client claims.
+    let user = call.caller.name().and_then(|name| HeaderValue::from_str(name).ok());
+    head.headers.extend(user.map(|user| (ACTOR, user)));
+    let body = Body::from(call.receive(body, BODY_BYTES_MAX).await?.bytes().to_vec());
+    if !call.route.waits {
+        call.reserve_page().await?;
+    }
+    let Ok(response) = ROUTES.clone().oneshot(Request::from_parts(head, body)).await;
+    if !call.route.waits {
+        return Ok(response);
+    }
+    // The page reconnects, and learns the reason then.
+    Ok(response.map(|body| {
+        let parts = body.into_data_stream().map_err(|_| Problem::panicked());
+        let parts = call.guard(parts).filter_map(|part| ready(part.ok()));
+        Body::from_stream(parts.map(Ok::<_, std::convert::Infallible>))
+    }))
+}
+
+/// Responds to the launcher's monitor with the report of a member.
+pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
+    // A query may rewrite the incidents.
+    if call.caller.name().is_some() {
+        return Err(
+            call.refuse(Problem::new(Code::Forbidden, "only the launcher requests reports"))
+        );
+    }
+    let name = call.route.parameters(request.uri().path()).next().unwrap_or_default();
+    let name = key::text(name)?.into_owned();
+    let received = call.receive(request.into_body(), QUERY_BYTES_MAX).await?;
+    let query = serde_json::from_slice(received.bytes())
+        .map_err(|error| Problem::bad_request(error.to_string()))?;
+    Ok(call.ask(Some(&name), Question::Report(query)).await?.into_response())
+}
+
+/// Returns the path of the pages, which a host's router may have nested.
+fn base(request: &Request<RequestBody>) -> String {
+    let nested = request.extensions().get::<NestedPath>().map_or("", NestedPath::as_str);
+    format!("{}/ui", nested.trim_end_matches('/'))
+}
+
+#[allow(clippy::unused_async, reason = "a handler")]
+pub(super) async fn redirect(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
+    enabled(&call)?;
+    Ok(Redirect::temporary(&format!("{}/", base(&request))).into_response())
+}
+
+#[allow(clippy::unused_async, reason = "a handler")]
+pub(super) async fn page(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
+    enabled(&call)?;
+    let name = call.route.parameters(request.uri().path()).next().unwrap_or_default();
+    Ui::BuiltIn.serve(&base(&request), name, request.headers()).ok_or_else(no_such_file)
+}
+
+/// Returns the error for a file that the dashboard does not have.
+#[must_use]
+pub fn no_such_file() -> Problem {
+    Problem::new(Code::NotFound, "the dashboard has no such file")
+}

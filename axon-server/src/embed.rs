@@ -1,0 +1,58 @@
+//! All routes as a part of a host's axum router.
+
+use crate::api;
+use crate::auth::guard::{Token, random_digits};
+use crate::net::Connection;
+use crate::service::{Node, Options, Service};
+use crate::wire::problem::Problem;
+use axon_core::Cluster;
+use axum::Router;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::response::{IntoResponse, Response};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+/// Returns Axon's HTTP API, `/metrics` and the dashboard for `cluster`, to be nested into a host's router with
+/// [`nest_service`](Router::nest_service).
+///
+/// Clients need [`Options::token`] or the token of a user. If the host's own middleware decides who may reach the router,
+/// set [`Options::insecure`] instead. The name and the limits are those of `cluster`. Connections, their timeouts and TLS are
+/// the host's; with [`ConnectInfo`], budgets and logs know the addresses of clients.
+///
+/// Streams end when `shutdown` completes, so that a graceful shutdown of the host can finish. Until then, or until it stops,
+/// the router keeps the replica alive. Must be called within a tokio runtime.
+pub fn router(
+    cluster: &Cluster,
+    mut options: Options,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Router {
+    (options.name, options.limits) = (cluster.config().name.clone(), cluster.config().limits);
+    if options.token.is_none() && !options.insecure {
+        // Nobody has this one, so only users are served.
+        options.token = Token::new(&random_digits());
+    }
+    let node = Node::new(cluster.clone(), options, api::router());
+    let service = Arc::new(Service::new(node.clone(), false));
+    tokio::spawn(async move {
+        tokio::select! {
+            () = node.run_until(shutdown) => {}
+            _ = node.cluster.stopped() => {}
+        }
+        node.drain().await;
+    });
+    Router::new().fallback(respond).with_state(service)
+}
+
+async fn respond(State(service): State<Arc<Service>>, request: Request) -> Response {
+    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+    let address = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical());
+    // To the budgets, each request is a connection.
+    let connection = Connection::new(service.node.connections.clone(), address);
+    match service.begin(request.map(Into::into), &connection) {
+        Ok(response) => tokio::select! {
+            response = response => response,
+            () = connection.closed() => Problem::overloaded("too many requests are in flight").outcome_unknown().into_response(),
+        },
+        Err(refusal) => *refusal,
+    }
+}

@@ -1,0 +1,81 @@
+//! What a node asks the servers of other members, through the connections between their replicas.
+
+use super::Node;
+use crate::wire;
+use crate::wire::problem::Problem;
+use axon_core::access::Permission;
+use axon_core::config::validate_name;
+use axon_core::{Error, KeyRange};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, Weak};
+
+/// A request for a JSON document. The node that sends it has authorized its client.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Question {
+    Status,
+    Members,
+    /// With the prefixes that `user` may read; with all for a client that may do everything.
+    Usage {
+        user: Option<Arc<str>>,
+    },
+    #[cfg(feature = "dashboard")]
+    Report(Box<axon_dashboard::report::Query>),
+}
+
+impl Node {
+    /// Returns the answer of the member `name`; by default, of this node.
+    pub(crate) async fn ask(
+        &self,
+        name: Option<&str>,
+        question: Question,
+    ) -> Result<Bytes, Problem> {
+        let Some(name) = name.filter(|name| *name != self.cluster.config().name) else {
+            return Ok(self.answer(question)?);
+        };
+        validate_name(name)
+            .map_err(|_| Problem::bad_request("`node` must be the name of a member"))?;
+        let member = self.cluster.members()?.into_iter().rfind(|it| it.member.name == name);
+        let member = member.ok_or_else(|| Error::UnknownMember { member: name.into() })?;
+        // Otherwise each request would wait for its deadline.
+        if !member.alive {
+            return Err(Error::NotReady { reason: format!("{name} is unreachable") }.into());
+        }
+        Ok(self.cluster.ask_host(member.id, wire::encode(&question)).await?)
+    }
+
+    fn answer(&self, question: Question) -> Result<Bytes, Error> {
+        let cluster = &self.cluster;
+        Ok(match question {
+            Question::Status => {
+                let expires = self.options.tls.as_ref().and_then(|tls| tls.expires());
+                let certificate_expires = expires.map(|seconds| seconds.saturating_mul(1_000));
+                wire::encode(&wire::Status { certificate_expires, ..cluster.status()?.into() })
+            }
+            Question::Members => {
+                wire::encode(&wire::Members::new(cluster.members()?, cluster.seen()?))
+            }
+            Question::Usage { user } => {
+                let access = cluster.access()?;
+                // A prefix is a part of a key, or all of it.
+                wire::encode(&self.usage.report(|prefix| {
+                    let needed = Permission::Read(KeyRange::key(prefix));
+                    user.as_ref().is_none_or(|user| access.allows(user, &needed))
+                }))
+            }
+            #[cfg(feature = "dashboard")]
+            Question::Report(query) => {
+                let disabled = || Error::NotReady { reason: "its dashboard is disabled".into() };
+                let monitor = self.monitor.as_ref().ok_or_else(disabled)?;
+                wire::encode(&monitor.report(cluster, super::metrics::counters(self), *query)?)
+            }
+        })
+    }
+}
+
+/// Answers the question of another member.
+pub(super) fn respond(node: &Weak<Node>, request: &[u8]) -> Result<Bytes, String> {
+    let node = node.upgrade().ok_or("its server has stopped")?;
+    let question = serde_json::from_slice(request).map_err(|error| error.to_string())?;
+    node.answer(question).map_err(|error| error.to_string())
+}

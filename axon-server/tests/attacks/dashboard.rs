@@ -1,0 +1,101 @@
+//! The dashboard's routes on real nodes, without a launcher.
+
+use super::Site;
+use axon_testkit::harness::running::Running;
+use axon_testkit::until;
+use axum::routing::post;
+use axum::{Json, Router};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+/// Starts a webhook. Returns its URL and the messages that it receives.
+async fn webhook() -> (String, UnboundedReceiver<Value>) {
+    let (sender, messages) = unbounded_channel();
+    let receive = async move |Json(message): Json<Value>| sender.send(message).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/hook", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().route("/hook", post(receive))).into_future());
+    (url, messages)
+}
+
+impl Site {
+    /// Starts two more nodes, and waits until the first one sees three voters online.
+    async fn grow(&self) -> [Running; 2] {
+        let nodes = ["n2", "n3"].map(|name| self.join(name, &[]));
+        let is_grown = async || (self.get("/api/v1/cluster").await["online"] == 3).then_some(());
+        until("three voters are online", is_grown).await;
+        nodes
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.ok("root", "GET", path, &Value::Null).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
+    let site = Site::start(&[]).await;
+    let [second, third] = site.grow().await;
+    assert_eq!(site.get("/v1/status?node=n3").await["name"], "n3");
+    let (url, mut messages) = webhook().await;
+    let mut settings = site.get("/api/v1/alerts").await;
+    settings["webhook"] = json!({"url": url, "cluster_name": "production"});
+    site.ok("root", "PUT", "/api/v1/alerts", &settings).await;
+
+    let mut next = async || until("an alert arrives", async || messages.try_recv().ok()).await;
+    drop(third);
+    let alert = next().await;
+    assert_eq!(alert["cluster"], "production");
+    assert_eq!([&alert["incident"]["kind"], &alert["incident"]["node"]], ["node_down", "n3"]);
+    // The second node knows the same incident, and that its alert was sent.
+    let header = format!("authorization: {}\r\n", site.tokens["root"]);
+    let is_shared = async || {
+        let (_, body) =
+            second.request_with("GET", "/api/v1/incidents", &header, "", super::WAIT_MAX)?;
+        let incidents: Value = serde_json::from_str(&body).ok()?;
+        (incidents[0]["alerted"] != Value::Null).then_some(incidents)
+    };
+    let incidents = until("the second node knows of the alert", is_shared).await;
+    assert_eq!(incidents.as_array().unwrap().len(), 1, "{incidents}");
+
+    drop(second);
+    assert_eq!(next().await["incident"]["kind"], "outage");
+    assert_eq!(site.get("/api/v1/cluster").await["health"], "no_quorum");
+    assert_eq!(site.get("/api/v1/nodes/n2").await["state"], "unreachable");
+    assert_eq!(site.call("", "GET", "/ui/nodes", "").await.status, 200);
+    // The first request of the Rust client for a write.
+    assert_eq!(site.call("root", "POST", "/v1/sessions", "").await.status, 503);
+    let is_counted =
+        async || (site.get("/api/v1/incidents").await[0]["failed_requests"] != 0).then_some(());
+    until("the outage counts the request", is_counted).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_space_is_summed_up_by_folder_in_parts() {
+    let site = Site::start(&[]).await;
+    for part in 0..6 {
+        let put =
+            |number| json!({"put": {"key": format!("b/{part}{number:02}/key"), "value": "v"}});
+        let txn = json!({"success": (0..100).map(put).collect::<Value>()});
+        site.ok("root", "POST", "/v1/txn", &txn).await;
+    }
+    site.ok("root", "PUT", "/v1/kv/top", &json!(12)).await;
+    let folders = json!([{"prefix": "b/", "keys": 600, "bytes": 6_000}, {"prefix": "", "keys": 1, "bytes": 5}]);
+    assert_eq!(site.get("/v1/space").await, json!({"folders": folders, "next": null}));
+
+    let first = site.get("/v1/space?prefix=b/").await;
+    let rest =
+        site.get(&format!("/v1/space?prefix=b/&cursor={}", first["next"].as_str().unwrap())).await;
+    let lengths = [&first, &rest].map(|part| part["folders"].as_array().unwrap().len());
+    assert_eq!((lengths, &rest["folders"][0]["prefix"]), ([500, 100], &json!("b/500/")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_the_dashboard_serves_and_stores_nothing_of_it() {
+    let site = Site::start(&["--dashboard=false"]).await;
+    for path in ["/", "/ui/", "/api/v1/cluster"] {
+        site.call("root", "GET", path, "").await.is_problem(404, "not_found");
+    }
+    assert!(!site.root.path().join("n1/dashboard").exists());
+}

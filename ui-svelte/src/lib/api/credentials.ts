@@ -1,0 +1,53 @@
+// Where the API is, and the token for it.
+//
+// The token is sent as a header, not as a cookie: a browser sends cookies to all ports of a host, and with the
+// requests of other sites.
+
+import { resolve } from '$app/paths';
+
+/** The path of the API. The pages are at `/ui` below it, except those of the launcher, which are at the root. */
+export const ROOT = resolve('/').replace(/(\/ui)?\/$/, '');
+
+const NAME = `axon.token${ROOT}`;
+
+/** The token if the browser denies its storage. */
+let unstored: string | null = null;
+
+export const token = {
+	get(): string | null {
+		try {
+			return sessionStorage.getItem(NAME) ?? localStorage.getItem(NAME);
+		} catch {
+			return unstored;
+		}
+	},
+
+	/** All tabs share the token of a session, which expires. A token that was pasted ends with its tab. */
+	set(value: string, kind: 'session' | 'pasted'): void {
+		this.clear();
+		unstored = value;
+		try {
+			(kind === 'session' ? localStorage : sessionStorage).setItem(NAME, value);
+		} catch {
+			// It lasts as long as the page.
+		}
+	},
+
+	/** Whether it is the token of a session, which signing out revokes. Others are in use elsewhere. */
+	isSession(): boolean {
+		try {
+			return sessionStorage.getItem(NAME) === null && localStorage.getItem(NAME) !== null;
+		} catch {
+			return false;
+		}
+	},
+
+	clear(): void {
+		unstored = null;
+		try {
+			for (const storage of [sessionStorage, localStorage]) storage.removeItem(NAME);
+		} catch {
+			// Nothing was stored.
+		}
+	}
+};

@@ -1,0 +1,37 @@
+// Undo: a plan, and the same request to apply it.
+
+import { request } from './client';
+import type { Encoding } from './types';
+
+/** The changes to undo: those of a revision, or since a time. */
+export type Selection = ({ revision: number } | { since: number; until?: number }) & {
+	prefix: Uint8Array;
+	user?: string | undefined;
+};
+
+interface Key {
+	key: string;
+	key_encoding?: Encoding;
+}
+
+export interface Undo {
+	/** The revision at which it was planned; after it is applied, that of the store. */
+	revision: number;
+	restore_count: number;
+	skipped_count: number;
+	/** The first keys. Each gets the value and the lease that it had at the revision `to`. */
+	restore: (Key & { to: number; deletes: boolean })[];
+	skipped: (Key & { reason: 'changed' | 'lease_ended' | 'lock'; user?: string })[];
+}
+
+const options = (selection: Selection) => ({
+	query: { ...selection, limit: 100 },
+	timeoutMs: 60_000
+});
+
+export const planUndo = (selection: Selection) =>
+	request<Undo>('GET', '/v1/undo', options(selection));
+
+/** Needs `until` with `since`. It is safe to repeat. */
+export const applyUndo = (selection: Selection) =>
+	request<Undo>('POST', '/v1/undo', options(selection));

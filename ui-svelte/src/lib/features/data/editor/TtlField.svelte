@@ -1,0 +1,17 @@
+<script lang="ts">
+	import Input from '$lib/ui/Input.svelte';
+	import type { Draft } from './draft.svelte';
+
+	/** `leased`: whether the key has a lease now. */
+	let { draft, leased }: { draft: Draft; leased: boolean } = $props();
+
+	const id = $props.id();
+</script>
+
+<div class="flex flex-wrap items-center gap-x-2 gap-y-1 text-xs">
+	<label for={id} class="font-medium">Time to live</label>
+	<Input {id} bind:value={draft.ttl} mono inputmode="numeric" placeholder="seconds" class="w-24" />
+	<span class="text-ink-3">
+		{leased ? 'Empty keeps the lease, 0 removes it' : 'Empty: it never expires'}
+	</span>
+</div>

@@ -1,0 +1,135 @@
+<script lang="ts">
+	// The thresholds of incidents, and the webhook that is told of them.
+	import { getAlerts, putAlerts, testAlerts } from '$lib/api/incidents';
+	import type { WebhookFormat } from '$lib/api/types';
+	import Button from '$lib/ui/Button.svelte';
+	import Card from '$lib/ui/Card.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
+	import Field from '$lib/ui/Field.svelte';
+	import Input from '$lib/ui/Input.svelte';
+	import PageHeader from '$lib/ui/PageHeader.svelte';
+	import Select from '$lib/ui/Select.svelte';
+	import { toasts } from '$lib/ui/toasts.svelte';
+
+	const LIMITS = [
+		{ name: 'lag_entries', label: 'Replication lag', hint: 'Log entries, for 60 s' },
+		{ name: 'sync_p99_ms', label: 'Slow disk', hint: 'fsync p99 in ms, for 30 s' },
+		{ name: 'redundancy_minutes', label: 'No redundancy', hint: 'Minutes' }
+	] as const;
+	const FORMATS: { value: WebhookFormat; label: string; example: string }[] = [
+		{ value: 'json', label: 'JSON', example: 'https://example.com/hook' },
+		{ value: 'slack', label: 'Slack', example: 'https://hooks.slack.com/services/…' },
+		{ value: 'alertmanager', label: 'Alertmanager', example: 'http://HOST:9093/api/v2/alerts' }
+	];
+	const HEADER = /^\s*([^\s:]+):\s*(.*?)\s*$/;
+	const id = $props.id();
+
+	let limits = $state({ lag_entries: '', sync_p99_ms: '', redundancy_minutes: '' });
+	let hook = $state({ url: '', format: 'json' as WebhookFormat, name: '', headers: '' });
+	let loaded = $state(false);
+	let busy = $state(false);
+	let failure = $state.raw<{ error: unknown; what: string } | null>(null);
+
+	getAlerts().then(
+		({ webhook, ...found }) => {
+			for (const { name } of LIMITS) limits[name] = String(found[name]);
+			if (webhook !== null) {
+				const lines = Object.entries(webhook.headers).map((header) => header.join(': '));
+				hook = { ...webhook, name: webhook.cluster_name ?? '', headers: lines.join('\n') };
+			}
+			loaded = true;
+		},
+		(error: unknown) => (failure = { error, what: 'The settings could not be loaded' })
+	);
+
+	const url = $derived(hook.url.trim());
+	const lines = $derived(hook.headers.split('\n').filter((line) => line.trim() !== ''));
+	const reason = $derived.by(() => {
+		if (!loaded) return 'The settings are not loaded yet';
+		if (!lines.every((line) => HEADER.test(line))) return 'Write each header as Name: value';
+		const invalid = LIMITS.find(({ name }) => !/^[1-9]\d{0,8}$/.test(limits[name]));
+		return invalid ? `${invalid.label} must be a positive integer` : null;
+	});
+
+	async function save(test: boolean) {
+		[busy, failure] = [true, null];
+		const headers = Object.fromEntries(lines.map((line) => HEADER.exec(line)?.slice(1) ?? []));
+		const webhook = { url, format: hook.format, headers, cluster_name: hook.name.trim() || null };
+		let what = 'The settings were not saved';
+		try {
+			await putAlerts({
+				webhook: url === '' ? null : webhook,
+				lag_entries: Number(limits.lag_entries),
+				sync_p99_ms: Number(limits.sync_p99_ms),
+				redundancy_minutes: Number(limits.redundancy_minutes)
+			});
+			what = 'Saved, but the test message was not delivered';
+			if (test) await testAlerts();
+			toasts.add({ tone: 'ok', title: test ? 'Test message delivered' : 'Alert settings saved' });
+		} catch (error) {
+			failure = { error, what };
+		} finally {
+			busy = false;
+		}
+	}
+</script>
+
+<PageHeader title="Alerts">
+	{#snippet sub()}One node sends an alert when an incident begins, and when it ends{/snippet}
+</PageHeader>
+<form
+	class="max-w-3xl space-y-4"
+	inert={!loaded && failure === null}
+	onsubmit={(event) => {
+		event.preventDefault();
+		if (reason === null) void save(false);
+	}}
+>
+	<Card title="Thresholds" sub="An outage, a node that is down and low disk space always count">
+		<div class="grid gap-3 sm:grid-cols-3">
+			{#each LIMITS as { name, label, hint } (name)}
+				<Field {label} {hint}><Input bind:value={limits[name]} mono inputmode="numeric" /></Field>
+			{/each}
+		</div>
+	</Card>
+	<Card title="Webhook" sub="Without a URL, no alerts are sent">
+		<div class="grid gap-3 sm:grid-cols-3">
+			<div class="sm:col-span-3">
+				<Field label="URL">
+					<Input
+						bind:value={hook.url}
+						mono
+						type="url"
+						placeholder={FORMATS.find(({ value }) => value === hook.format)?.example}
+						autocomplete="off"
+					/>
+				</Field>
+			</div>
+			<Field label="Format"><Select options={FORMATS} bind:value={hook.format} /></Field>
+			<div class="sm:col-span-2">
+				<Field label="Cluster name" hint="Default: the start of the cluster’s ID">
+					<Input bind:value={hook.name} maxlength={64} placeholder="production" />
+				</Field>
+			</div>
+			<div class="sm:col-span-3">
+				<label for={id} class="mb-1 block text-sm font-medium">Headers, one per line</label>
+				<textarea
+					{id}
+					class="control w-full num"
+					rows="2"
+					spellcheck="false"
+					placeholder="Authorization: Bearer …"
+					bind:value={hook.headers}></textarea>
+			</div>
+		</div>
+	</Card>
+	{#if failure}<ErrorBanner {...failure} />{/if}
+	<div class="flex gap-2">
+		<Button variant="primary" type="submit" {busy} disabledReason={reason}>Save</Button>
+		<Button
+			{busy}
+			disabledReason={reason ?? (url === '' ? 'Enter a URL first' : null)}
+			onclick={() => void save(true)}>Save and test</Button
+		>
+	</div>
+</form>

@@ -1,0 +1,113 @@
+// Who is signed in, and what they may do.
+
+import { login, logout, me, type Me, type Permission } from '$lib/api/access';
+import { ApiError, messageOf, onDenied } from '$lib/api/client';
+import { token } from '$lib/api/credentials';
+import { startsWith, type Bytes } from '$lib/keys/range';
+import { covers, keysOf, type Keys } from './permissions';
+
+export const ALL_KEYS: Keys = { prefix: new Uint8Array() };
+
+const RETRY_MS = 2_000;
+
+class Session {
+	/** Null: not known yet. It stays when the session expires, and so does what the user has typed. */
+	me = $state.raw<Me | null>(null);
+	signInNeeded = $state(false);
+	/** Why the user is not known yet. */
+	error = $state<string | null>(null);
+	#loading: Promise<void> | null = null;
+
+	/** Loads the user, and again when a request is denied, until the returned function is called. */
+	start(): () => void {
+		void this.#load();
+		const retry = setInterval(() => this.error !== null && void this.#load(), RETRY_MS);
+		const stop = onDenied(() => void this.#load());
+		return () => {
+			clearInterval(retry);
+			stop();
+		};
+	}
+
+	/** Whether the user has a permission; for `read` and `write`, for all of `keys`, or else for any key. */
+	may(allow: Permission['allow'], keys?: Keys): boolean {
+		if (this.me?.unrestricted) return true;
+		const granted = this.#granted(allow);
+		if (keys !== undefined) return covers(granted, keys);
+		return granted.length > 0 || (allow === 'monitor' && this.may('operator'));
+	}
+
+	/** The keys and prefixes of the user's permissions to read. */
+	get readable(): Keys[] {
+		return this.#granted('read').flatMap((permission) => keysOf(permission) ?? []);
+	}
+
+	/** Returns `prefix` if the user may read it, or else the outermost prefixes below it that they may read. */
+	readableIn(prefix: Bytes): Bytes[] {
+		if (this.may('read', { prefix })) return [prefix];
+		const found: Bytes[] = [];
+		const all = this.readable.flatMap((keys) => ('prefix' in keys ? [keys.prefix] : []));
+		for (const one of all.sort((a, b) => a.length - b.length)) {
+			if (startsWith(one, prefix) && !found.some((outer) => startsWith(one, outer)))
+				found.push(one);
+		}
+		return found;
+	}
+
+	/** Whether there is a token to sign out of. */
+	get hasToken(): boolean {
+		return this.me !== null && token.get() !== null;
+	}
+
+	async signIn(user: string, password: string): Promise<void> {
+		// An expired token would be rejected first.
+		token.clear();
+		token.set((await login(user, password)).token, 'session');
+		this.#accept(await me());
+	}
+
+	async useToken(pasted: string): Promise<void> {
+		token.set(pasted, 'pasted');
+		try {
+			this.#accept(await me());
+		} catch (error) {
+			token.clear();
+			throw error;
+		}
+	}
+
+	async signOut(): Promise<void> {
+		// Without a quorum the session cannot be revoked. Then this browser only forgets it.
+		if (token.isSession()) await logout().catch(() => undefined);
+		token.clear();
+		location.reload();
+	}
+
+	#granted(allow: Permission['allow']): Permission[] {
+		return this.me?.permissions.filter((permission) => permission.allow === allow) ?? [];
+	}
+
+	#accept(found: Me): void {
+		// Another user must not see what the page has loaded.
+		if (this.me !== null && this.me.user !== found.user) return location.reload();
+		if (JSON.stringify(found) !== JSON.stringify(this.me)) this.me = found;
+		[this.signInNeeded, this.error] = [false, null];
+	}
+
+	async #load(): Promise<void> {
+		this.#loading ??= this.#read().finally(() => (this.#loading = null));
+		return this.#loading;
+	}
+
+	async #read(): Promise<void> {
+		try {
+			this.#accept(await me());
+		} catch (error) {
+			if (error instanceof ApiError && error.status === 401) {
+				[this.signInNeeded, this.error] = [true, null];
+			} else if (this.me === null) this.error = messageOf(error);
+		}
+	}
+}
+
+export const session = new Session();
