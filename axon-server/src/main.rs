@@ -35,9 +35,15 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[cfg(feature = "jemalloc")]
 #[allow(unsafe_code, reason = "jemalloc reads this symbol as a pointer to a C string")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static MALLOC_CONF: &u8 =
-    &c"dirty_decay_ms:500,narenas:2,lg_extent_max_active_fit:20,tcache_max:131072"
-        .to_bytes_with_nul()[0];
+static MALLOC_CONF: &u8 = &concat!(
+    "dirty_decay_ms:500,narenas:2,lg_extent_max_active_fit:20,tcache_max:131072",
+    // Without the thread, it returns memory only while it allocates, and so none at rest.
+    cfg_select! {
+        all(target_os = "linux", target_env = "gnu") => ",background_thread:true\0",
+        _ => "\0",
+    }
+)
+.as_bytes()[0];
 
 /// How long a replica may take to transfer leadership and write its checkpoint. The log has whatever a
 /// checkpoint misses.
