@@ -33,7 +33,9 @@ mod read;
 mod recent;
 mod slot;
 
-pub use crate::watch::{Interest, WatchChange, WatchEvent};
+#[cfg(feature = "testing")]
+pub use crate::watch::Interest;
+pub use crate::watch::{WatchChange, WatchEvent};
 pub use feed::Feed;
 pub use hub::Hub;
 #[cfg(feature = "testing")]
