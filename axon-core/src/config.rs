@@ -1,6 +1,7 @@
 //! The settings of a replica, with defaults and units, and their validation.
 
 pub use crate::error::ConfigError;
+pub use crate::runtime::memory::memory_limit;
 pub use crate::transport::certificate::Certificate;
 #[cfg(feature = "tcp")]
 pub use crate::transport::secret::Secret;
@@ -99,8 +100,24 @@ pub enum RuntimeChoice {
     /// A small runtime of its own, so that a host that blocks its runtime does not lose leadership.
     #[default]
     Own,
-    /// The caller's runtime: one task switch less, for a process that only serves the store.
+    /// The caller's runtime: one task switch less, for a process that only serves the store. Applying a write
+    /// may then block one of its threads on the disk.
     Callers,
+}
+
+/// The shares of [`Config::memory_bytes`]. Memory is taken when it is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryBudget {
+    /// The size of the overlay (the changes since the last checkpoint) that triggers a checkpoint: a quarter. In a larger
+    /// checkpoint, more rows share a page, and a key that changes often is written once.
+    pub checkpoint_bytes: usize,
+    /// The size of the overlay at which writes wait until the previous one is written: five sixteenths.
+    pub overlay_bytes_max: usize,
+    /// The cache of current key-values: a quarter.
+    pub row_cache_bytes: usize,
+    /// The cache of the built-in storage engine: an eighth.
+    pub page_cache_bytes: usize,
 }
 
 /// The settings of a replica.
@@ -139,7 +156,7 @@ pub struct Config {
     pub limits: Limits,
     /// The timeout of a call. Default 5 s: longer than the slowest election.
     pub request_timeout: Duration,
-    /// The interval between a leader's heartbeats. Default 50 ms.
+    /// The interval between a leader's heartbeats. Default 125 ms.
     pub heartbeat_interval: Duration,
     /// The shortest time without a heartbeat after which a follower starts an election. Three round trips to the
     /// most distant voter are added. Default 750 ms.
@@ -152,17 +169,12 @@ pub struct Config {
     pub log_cache_bytes: usize,
     /// Bytes of log retained on disk for lagging members. Default 1 GiB.
     pub log_retention_bytes: u64,
-    /// Bytes in the overlay that trigger a checkpoint. Default 24 MiB: in a larger checkpoint, more rows
-    /// share a page, and a key that changes often is written once.
-    pub checkpoint_bytes: usize,
-    /// Bytes in the overlay at which apply waits for the checkpoint. Default 64 MiB.
-    pub overlay_bytes_max: usize,
+    /// Bytes of memory for recent changes and for caches of the state: see [`MemoryBudget`]. Default `None`: a sixteenth of
+    /// [`memory_limit`], between 32 and 256 MiB.
+    pub memory_bytes: Option<usize>,
     /// The age of a change at which a checkpoint is due, and the longest time that one is slowed down for the sake
     /// of writes. Default 5 s.
     pub checkpoint_interval: Duration,
-    /// Bytes of the state's base cached in memory. Default 8 MiB; the operating system caches more if it has
-    /// free memory.
-    pub state_cache_bytes: usize,
     /// How much history is retained.
     pub history: History,
     /// Members compare the hashes of their states each time this many revisions were written; 0 disables it.
@@ -212,16 +224,14 @@ impl Default for Config {
             voters_min: 3,
             limits: Limits::default(),
             request_timeout: Duration::from_secs(5),
-            heartbeat_interval: Duration::from_millis(50),
+            heartbeat_interval: Duration::from_millis(125),
             election_timeout_min: Duration::from_millis(750),
             election_timeout_max: Duration::from_secs(1),
             inflight_bytes_max: 32 << 20,
             log_cache_bytes: 4 << 20,
             log_retention_bytes: 1 << 30,
-            checkpoint_bytes: 24 << 20,
-            overlay_bytes_max: 64 << 20,
+            memory_bytes: None,
             checkpoint_interval: Duration::from_secs(5),
-            state_cache_bytes: 8 << 20,
             history: History::default(),
             compare_revisions: 10_000,
             scrub_bytes_max: 64 << 20,
@@ -239,6 +249,18 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Returns the shares of [`memory_bytes`](Self::memory_bytes), or of its default.
+    pub fn memory(&self) -> MemoryBudget {
+        let default = || (memory_limit().unwrap_or(usize::MAX) / 16).clamp(32 << 20, 256 << 20);
+        let bytes = self.memory_bytes.unwrap_or_else(default);
+        MemoryBudget {
+            checkpoint_bytes: bytes / 4,
+            overlay_bytes_max: bytes / 16 * 5,
+            row_cache_bytes: bytes / 4,
+            page_cache_bytes: bytes / 8,
+        }
+    }
+
     /// Reports whether it listens for peers, and does not authenticate them.
     pub(crate) fn admits_any_peer(&self) -> bool {
         #[cfg(feature = "tcp")]
@@ -292,11 +314,6 @@ impl Config {
             "election_timeout_max",
             "must be greater than election_timeout_min, or candidates keep splitting the vote",
         )?;
-        check(
-            self.checkpoint_bytes < self.overlay_bytes_max,
-            "overlay_bytes_max",
-            "must be greater than checkpoint_bytes, or every checkpoint stops writes",
-        )?;
         check(self.voters_min > 0, "voters_min", "must be at least 1")?;
         check(
             self.promotion != Promotion::Never || !matches!(self.origin, Origin::Init(_)),
@@ -333,6 +350,7 @@ impl Config {
             ("key_bytes_max", self.limits.key_bytes_max as u64, 1, Some(command)),
             ("value_bytes_max", self.limits.value_bytes_max as u64, 1, Some(command)),
             ("inflight_bytes_max", self.inflight_bytes_max as u64, command, Some(256 << 30)),
+            ("memory_bytes", self.memory_bytes.unwrap_or(usize::MAX) as u64, 8 << 10, None),
             ("disk_reserve_bytes", self.disk_reserve_bytes, 0, Some(1 << 30)),
             ("disk_low_bytes", self.disk_low_bytes, 1 << 20, None),
             // A scrub prevents the reuse of freed pages, so it must end.

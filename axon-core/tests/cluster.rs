@@ -139,8 +139,7 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
         fill!(Config {
             log_retention_bytes: 4 << 20,
             log_cache_bytes: 64 << 10,
-            checkpoint_bytes: 256 << 10,
-            overlay_bytes_max: 1 << 20,
+            memory_bytes: Some(1 << 20),
             checkpoint_interval: Duration::from_millis(200),
             ..config(dir.path(), name, origin)
         })

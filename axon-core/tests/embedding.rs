@@ -3,16 +3,18 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use axon_core::config::Promotion;
+use axon_core::config::{Promotion, RuntimeChoice};
+use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::MemNetwork;
+use axon_core::testing::FaultyDisk;
 use axon_core::{
     Cluster, Error, Expect, KeyRange, NodeId, Op, OpResult, ReadConsistency, Swap, WatchEvent,
     block_on,
 };
 use axon_testkit::fill;
 use axon_testkit::until;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt};
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
@@ -385,4 +387,48 @@ async fn settings_that_cannot_work_are_rejected_by_name() {
     let text = rejected(both).await;
     assert!(text.contains("init") && text.contains("join"), "{text}");
     assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none(), "nothing was changed");
+}
+
+#[tokio::test]
+async fn no_call_reads_the_disk_on_the_thread_of_its_caller() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), FaultyDisk::new());
+    let engine = Arc::new(DiskEngine::on(Arc::new(disk.clone()), 0));
+    let builder = Cluster::builder().data_dir(dir.path()).storage(engine).init();
+    let cluster = builder.clone().start().await.unwrap();
+    // More than fit into a page.
+    for number in 0..20 {
+        cluster.store().put(format!("stored/{number}"), vec![0; 1_000]).await.unwrap();
+    }
+    cluster.shutdown().await.unwrap();
+
+    let cluster = builder.start().await.unwrap();
+    let (store, caller) = (cluster.store(), std::thread::current().id());
+    disk.take_readers();
+    store.get("stored/7").await.unwrap().unwrap();
+    store.prefix("stored/").limit(1).page().await.unwrap();
+    call_everything(&cluster).await;
+    let readers = disk.take_readers();
+    assert!(!readers.is_empty() && !readers.contains(&caller));
+    let local = store.with_consistency(ReadConsistency::Local);
+    assert!(local.get("stored/7").now_or_never().is_some(), "a cached key is read at once");
+    cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_lone_replica_at_rest_rarely_wakes_and_stays_ready() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Cluster::builder().data_dir(dir.path()).init();
+    let cluster =
+        builder.settings(|config| config.runtime = RuntimeChoice::Callers).start().await.unwrap();
+    cluster.store().put("key", "value").await.unwrap();
+    let wake_ups = || tokio::runtime::Handle::current().metrics().worker_park_count(0);
+    until("it wakes at most five times a second", async || {
+        let before = wake_ups();
+        tokio::time::sleep(Duration::from_millis(1_800)).await;
+        (wake_ups() - before <= 9).then_some(())
+    })
+    .await;
+    cluster.readiness().unwrap();
+    assert!(cluster.status().unwrap().leader.is_some());
+    cluster.shutdown().await.unwrap();
 }

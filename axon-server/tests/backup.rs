@@ -164,7 +164,7 @@ async fn an_error_during_a_backup_leaves_the_body_incomplete() {
             .config(fill!(Config {
                 data_dir: Some(dir.path().into()),
                 origin: Origin::Init(None),
-                state_cache_bytes: 64 << 10
+                memory_bytes: Some(512 << 10)
             }))
             .start();
         let cluster = cluster.await.unwrap();

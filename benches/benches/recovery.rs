@@ -59,8 +59,7 @@ async fn kill(count: u64, checkpointed: bool) -> TempDir {
     let builder = Cluster::builder().data_dir(data.path()).init().settings(|config| {
         // No checkpoint but the explicit one.
         config.checkpoint_interval = Duration::from_hours(24);
-        config.checkpoint_bytes = 1 << 30;
-        config.overlay_bytes_max = 2 << 30;
+        config.memory_bytes = Some(4 << 30);
     });
     let cluster = builder.start().await.expect("a replica opens");
     cluster.wait_ready(WAIT_MAX).await.expect("it becomes ready");

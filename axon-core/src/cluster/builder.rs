@@ -80,7 +80,7 @@ impl Builder {
     ///
     /// let builder = Cluster::builder().settings(|config| {
     ///     config.history = History::LatestOnly;
-    ///     config.state_cache_bytes = 64 << 20;
+    ///     config.memory_bytes = Some(64 << 20);
     /// });
     /// # drop(builder);
     /// ```

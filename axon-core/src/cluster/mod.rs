@@ -170,6 +170,14 @@ impl Cluster {
         }
     }
 
+    /// Removes `key` from the row cache, for a test that changes it in the engine.
+    #[doc(hidden)]
+    pub fn evict(&self, key: &[u8]) {
+        if let Ok(running) = self.inner.running() {
+            running.replica.reader().view().moment.base.cache.remove(key);
+        }
+    }
+
     /// Stops the replica without handing anything over, and waits until its directory is free.
     pub(crate) async fn kill(&self) {
         self.inner.request_stop(StopMode::Immediate);

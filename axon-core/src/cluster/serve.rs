@@ -5,8 +5,8 @@ use super::Cluster;
 use crate::error::Error;
 use crate::local::LocalSnapshot;
 use crate::machine::commands::OpenClientSession;
-use crate::store::{Backend, ReadConsistency, Reading, WriteRequest, WriteResult};
-use crate::types::{Revision, SessionId};
+use crate::store::{Backend, Deadline, ReadConsistency, Reading, WriteRequest, WriteResult};
+use crate::types::{KeyValue, Revision, SessionId};
 use std::time::Duration;
 
 impl Cluster {
@@ -37,6 +37,39 @@ impl Cluster {
         let (consistency, timeout) = (ReadConsistency::default(), self.request_timeout());
         let reading = Reading { consistency, at: Some(revision), timeout };
         self.inner.runtime.run(self.local.snapshot(reading)).await
+    }
+
+    /// Reads `key` from `snapshot` without blocking this thread.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`LocalSnapshot::get`], and [`Error::Timeout`].
+    pub async fn read_key(
+        &self,
+        snapshot: &LocalSnapshot,
+        key: &[u8],
+    ) -> Result<Option<KeyValue>, Error> {
+        self.inner.runtime.run(self.local.read_key(snapshot, key, self.deadline())).await
+    }
+
+    /// Runs `read`, which reads a few rows of a [`LocalSnapshot`], on a thread that may block. It does not wait for
+    /// [scans](Self::scan).
+    ///
+    /// Cancel safe: a read that has begun ends by itself.
+    ///
+    /// # Errors
+    /// That of `read`, and [`Error::Timeout`].
+    pub async fn lookup<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.inner.runtime.run(self.local.lookup(self.deadline(), read)).await
+    }
+
+    /// Returns the deadline of a call that begins now, on the replica's clock.
+    fn deadline(&self) -> Deadline {
+        self.inner.runtime.poll(|| Deadline::after(self.request_timeout()))
     }
 
     /// Runs `read`, a long read of a [`LocalSnapshot`], on a thread that may block. A few such reads run at a time, and

@@ -22,12 +22,15 @@ use tokio::sync::{oneshot, watch};
 const RUNTIME_THREADS: usize = 2;
 /// Threads that scan the state for callers.
 const SCAN_THREADS: usize = 8;
+/// Threads that read single rows for callers, who must not wait behind scans.
+const LOOKUP_THREADS: usize = 8;
 
 /// A handle on a replica in any phase of its lifecycle.
 pub(crate) struct Handle {
     pub(crate) config: Arc<Config>,
     session: Session,
     scans: ScanPool,
+    pub(crate) lookups: ScanPool,
     pub(crate) contention: Contention,
     pub(crate) responder: Responder,
     /// Set before the replica is returned.
@@ -70,6 +73,7 @@ impl Handle {
                 config: Arc::new(config),
                 session: Session::default(),
                 scans: ScanPool::new(SCAN_THREADS),
+                lookups: ScanPool::new(LOOKUP_THREADS),
                 contention: Contention::default(),
                 responder: Responder::default(),
                 transport: OnceLock::new(),

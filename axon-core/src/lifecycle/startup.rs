@@ -167,7 +167,9 @@ pub(crate) fn storage_engine(
 ) -> Arc<dyn StorageEngine> {
     match plugged {
         Some(engine) => engine,
-        None if config.data_dir.is_some() => Arc::new(DiskEngine::new(config.state_cache_bytes)),
+        None if config.data_dir.is_some() => {
+            Arc::new(DiskEngine::new(config.memory().page_cache_bytes))
+        }
         None => Arc::new(MemoryEngine::new()),
     }
 }

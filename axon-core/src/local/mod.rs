@@ -86,6 +86,31 @@ impl Local {
         self.handle.scans().run(read).await
     }
 
+    /// Runs a read of a few rows on a thread that may block.
+    pub(crate) async fn lookup<T: Send + 'static>(
+        &self,
+        deadline: Deadline,
+        read: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let reading = tokio::time::timeout(deadline.left(), self.handle.lookups.run(read));
+        // Boxed, because most reads do not get here.
+        Box::pin(reading).await.unwrap_or_else(|_| Err(deadline.error()))
+    }
+
+    /// Reads `key` on this thread if it is in memory, and otherwise on one that may block.
+    pub(crate) async fn read_key(
+        &self,
+        snapshot: &LocalSnapshot,
+        key: &[u8],
+        deadline: Deadline,
+    ) -> Result<Option<KeyValue>> {
+        if let Some(found) = snapshot.cached(key) {
+            return found;
+        }
+        let (snapshot, key) = (snapshot.clone(), key_bytes(key));
+        self.lookup(deadline, move || snapshot.get(key)).await
+    }
+
     /// Runs a long read of the state that `reading` sees.
     async fn read<T: Send + 'static>(
         &self,
@@ -215,13 +240,8 @@ impl Backend for Local {
     }
 
     async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
-        let snapshot = self.snapshot(reading).await?;
-        // The current value is in memory or in one page on disk. The history may take longer.
-        if snapshot.revision() == snapshot.view().revision() {
-            return snapshot.get(key);
-        }
-        let key = key_bytes(key);
-        Box::pin(self.scan(move || snapshot.get(key))).await
+        let deadline = Deadline::after(reading.timeout);
+        self.read_key(&self.snapshot(reading).await?, key, deadline).await
     }
 
     async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
@@ -297,7 +317,10 @@ impl Backend for Local {
         key: &Bytes,
     ) -> Result<Option<(Revision, Bytes)>> {
         let at = self.pinned.as_ref().map(View::revision);
-        self.snapshot(Reading { at, ..reading }).await?.committed(user, key)
+        let deadline = Deadline::after(reading.timeout);
+        let snapshot = self.snapshot(Reading { at, ..reading }).await?;
+        let (user, key) = (user.map(str::to_owned), key.clone());
+        self.lookup(deadline, move || snapshot.committed(user.as_deref(), &key)).await
     }
 
     async fn lease_times(

@@ -1,6 +1,6 @@
 //! Reads ranges of this replica: pages, folders, counts and streams.
 
-use super::scan::{Budget, Capacity, Collector, Count, Folder, KeyValues, Scan, StepEnd};
+use super::scan::{Capacity, Collector, Count, Folder, KeyValues, Scan, StepEnd};
 use super::{Local, LocalSnapshot};
 use crate::error::Error;
 use crate::runtime;
@@ -23,17 +23,15 @@ impl Local {
         let capacity = Capacity { items: read.limit, bytes: read.bytes_max };
         let (items, children) = (Vec::new(), Vec::new());
         if delimiter.is_empty() {
-            // The scan reads one key-value more than the limit.
-            let in_place = read.limit < Budget::IN_PLACE.rows;
             let collector = KeyValues { items, capacity, keys_only };
-            let (KeyValues { items, .. }, more) = started.collect(collector, in_place).await?;
+            let (KeyValues { items, .. }, more) = started.collect(collector).await?;
             let last = items.last().filter(|_| more);
             let next = last.map(|last| started.cursor(CursorPosition::Key(last.key.clone())));
             return Ok(Listing { items, children, next, revision });
         }
         let prefix = read.range.as_prefix().unwrap_or_default();
         let folder = Folder { prefix, delimiter, items, children, last: None, capacity, keys_only };
-        let (Folder { items, children, last, .. }, more) = started.collect(folder, false).await?;
+        let (Folder { items, children, last, .. }, more) = started.collect(folder).await?;
         let next = last.filter(|_| more).map(|last| started.cursor(last));
         Ok(Listing { items, children, next, revision })
     }
@@ -47,7 +45,7 @@ impl Local {
         let known = started.rest.as_ref().and_then(|rest| started.snapshot.known_count(rest));
         let count = match known {
             Some(count) => count,
-            None => started.collect(Count(0), false).await?.0.0,
+            None => started.collect(Count(0)).await?.0.0,
         };
         Ok(Counted { count, revision: started.snapshot.revision() })
     }
@@ -118,13 +116,9 @@ impl StartedQuery {
     }
 
     /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
-    async fn collect<C: Collector>(
-        &self,
-        collector: C,
-        in_place: bool,
-    ) -> Result<(C, bool), Error> {
+    async fn collect<C: Collector>(&self, collector: C) -> Result<(C, bool), Error> {
         match self.scan() {
-            Some(scan) => scan.collect(collector, in_place, self.deadline).await,
+            Some(scan) => scan.collect(collector, self.deadline).await,
             None => Ok((collector, false)),
         }
     }
@@ -144,7 +138,7 @@ fn read_chunk(mut scan: Scan, keys_only: bool) -> JoinHandle<Result<Chunk, Error
     runtime::spawn(runtime::blocking(move || {
         let capacity = Capacity { items: usize::MAX, bytes: usize::MAX };
         let mut collector = KeyValues { items: Vec::new(), capacity, keys_only };
-        let step = scan.step(&mut collector, Budget::STEP)?;
+        let step = scan.step(&mut collector)?;
         let rest = (step == StepEnd::More).then_some(scan);
         Ok((collector.items, rest))
     }))

@@ -14,20 +14,9 @@ use crate::store::{Child, Deadline};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
 
-/// The limits of a step.
-#[derive(Clone, Copy)]
-pub(super) struct Budget {
-    pub(super) rows: usize,
-    pub(super) bytes: usize,
-}
-
-impl Budget {
-    /// A few milliseconds of a thread.
-    pub(super) const STEP: Self = Self { rows: 1_000, bytes: 1 << 20 };
-    /// The limits of a read on the caller's thread: a few adjacent rows cost about as much as the one
-    /// row of a get, which is less than a switch to another thread and back.
-    pub(super) const IN_PLACE: Self = Self { rows: 16, bytes: 64 << 10 };
-}
+/// The limits of a step: a few milliseconds of a thread.
+const STEP_ROWS: usize = 1_000;
+const STEP_BYTES: usize = 1 << 20;
 
 /// Receives the key-values of a scan.
 pub(super) trait Collector: Send + 'static {
@@ -67,11 +56,7 @@ pub(super) struct Scan {
 
 impl Scan {
     /// Reads the next step. Blocks on the disk.
-    pub(super) fn step(
-        &mut self,
-        collector: &mut impl Collector,
-        budget: Budget,
-    ) -> storage::Result<StepEnd> {
+    pub(super) fn step(&mut self, collector: &mut impl Collector) -> storage::Result<StepEnd> {
         let (mut rows, mut bytes) = (0, 0);
         loop {
             let mut spent = false;
@@ -80,7 +65,7 @@ impl Scan {
                 let (key, version) = found?;
                 rows += 1;
                 bytes += key.len() + version.as_ref().map_or(0, |version| version.value.len());
-                spent = rows >= budget.rows || bytes >= budget.bytes;
+                spent = rows >= STEP_ROWS || bytes >= STEP_BYTES;
                 let last = spent.then(|| CursorPosition::Key(key.clone()));
                 left_at =
                     match version.map_or(Flow::Continue, |version| collector.take(key, version)) {
@@ -107,18 +92,14 @@ impl Scan {
     pub(super) async fn collect<C: Collector>(
         mut self,
         mut collector: C,
-        in_place: bool,
         deadline: Deadline,
     ) -> Result<(C, bool), Error> {
         let mut step = StepEnd::More;
-        if in_place {
-            step = self.step(&mut collector, Budget::IN_PLACE)?;
-        }
         while step == StepEnd::More {
             deadline.check()?;
             let mut scan = self;
             (self, collector, step) = runtime::blocking(move || {
-                let step = scan.step(&mut collector, Budget::STEP)?;
+                let step = scan.step(&mut collector)?;
                 Ok::<_, Error>((scan, collector, step))
             })
             .await?;

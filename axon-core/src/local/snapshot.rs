@@ -4,7 +4,7 @@
 //! one that is not compacted. A view never changes, so that neither writes nor compaction affect a
 //! snapshot.
 
-use super::scan::{Budget, Count, Scan, StepEnd};
+use super::scan::{Count, Scan, StepEnd};
 use crate::error::Error;
 use crate::machine::leases;
 use crate::machine::rows::Header;
@@ -18,8 +18,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// This replica's store at one revision. Created by [`Cluster::snapshot`](crate::Cluster::snapshot) and
 /// [`Cluster::snapshot_at`](crate::Cluster::snapshot_at).
 ///
-/// It holds memory and disk space until it is dropped. Its reads may block on the disk: read a few keys
-/// in async code, and longer ones in [`Cluster::scan`](crate::Cluster::scan).
+/// It holds memory and disk space until it is dropped. Its reads may block on the disk: run short ones in
+/// [`Cluster::lookup`](crate::Cluster::lookup), and longer ones in [`Cluster::scan`](crate::Cluster::scan).
 #[derive(Clone)]
 pub struct LocalSnapshot {
     view: View,
@@ -84,6 +84,14 @@ impl LocalSnapshot {
         self.view.get_at(key.as_ref(), self.at).map_err(Error::from)
     }
 
+    /// Like [`get`](Self::get), but returns `None` if the read could block on the disk.
+    ///
+    /// # Errors
+    /// If the row is corrupt.
+    pub fn cached(&self, key: impl AsRef<[u8]>) -> Option<Result<Option<KeyValue>, Error>> {
+        Some(self.view.cached_at(key.as_ref(), self.at)?.map_err(Error::from))
+    }
+
     /// Reads the key-values of `range` in key order, at most `items_max` of them and, after the first, none
     /// that would exceed `bytes_max`. May block on the disk. For the next page, start after the last
     /// key (`Bound::Excluded`); an empty page is the end.
@@ -122,7 +130,7 @@ impl LocalSnapshot {
             return Ok(count);
         }
         let (mut scan, mut count) = (self.scan(range.clone(), false), Count(0));
-        while scan.step(&mut count, Budget::STEP)? == StepEnd::More {}
+        while scan.step(&mut count)? == StepEnd::More {}
         Ok(count.0)
     }
 

@@ -4,6 +4,7 @@
 //! committed together with the rows that they describe, and read from the same view. Either all four
 //! exist, or nothing was ever applied and the engine is empty.
 
+use super::row_cache::RowCache;
 use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use super::verify::verify;
 use crate::access::{Access, Item};
@@ -141,7 +142,7 @@ impl Summary {
     /// Returns the users, roles and tokens of the state in `store`, which no replica has open. With `drop_tokens` it
     /// removes the tokens first; if that is interrupted, the state must be created again.
     pub(crate) fn restore_access(store: &dyn StateStore, drop_tokens: bool) -> Result<Access> {
-        let (base, machine) = load(store.view()?, false)?;
+        let (base, machine) = load(store.view()?, false, 0)?;
         let mut restored = Access::clone(&machine.access);
         let Some(mut summary) = Self::read(&*base.view)?.filter(|_| drop_tokens) else {
             return Ok(restored);
@@ -163,6 +164,7 @@ impl Summary {
 /// The base of the state: a view of the engine, which all readers share until the next checkpoint.
 pub(crate) struct Base {
     pub view: Arc<dyn StateView>,
+    pub cache: RowCache,
     pub position: Position,
     /// The totals of exactly its rows.
     pub totals: Totals,
@@ -171,13 +173,30 @@ pub(crate) struct Base {
 impl Base {
     /// Reads one row.
     pub(crate) fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
+        if space == Space::Kv
+            && let Some(row) = self.cached(key)
+        {
+            return row;
+        }
         let sealed = self.view.get(space, key)?;
+        if space == Space::Kv {
+            self.cache.insert(key, sealed.clone());
+        }
         sealed.map(|sealed| unseal(space, key, sealed)).transpose()
+    }
+
+    /// Reads one row of `kv` if it is cached.
+    pub(crate) fn cached(&self, key: &[u8]) -> Option<Result<Option<Bytes>>> {
+        Some(self.cache.get(key)?.map(|sealed| unseal(Space::Kv, key, sealed)).transpose())
     }
 }
 
 /// Reads a state from a view of the engine, and verifies every row if `scrub` is set.
-pub(crate) fn load(view: Arc<dyn StateView>, scrub: bool) -> Result<(Base, StateMachine)> {
+pub(crate) fn load(
+    view: Arc<dyn StateView>,
+    scrub: bool,
+    cache_bytes: usize,
+) -> Result<(Base, StateMachine)> {
     let Summary { position, metadata, joiners, totals } =
         Summary::read(&*view)?.unwrap_or_default();
     if scrub {
@@ -193,5 +212,5 @@ pub(crate) fn load(view: Arc<dyn StateView>, scrub: bool) -> Result<(Base, State
     if totals.rows[3] != machine.session_rows() {
         return Err(corrupt("sessions", "rows are missing"));
     }
-    Ok((Base { view, position, totals }, machine))
+    Ok((Base { view, cache: RowCache::new(cache_bytes), position, totals }, machine))
 }

@@ -34,6 +34,10 @@ const ROW_BYTES: u64 = 2 * 4096;
 const COMMIT_BYTES: u64 = 4 << 20;
 /// Rows with their checksums are allocated from blocks of this size.
 const ARENA_BYTES: usize = 8 << 10;
+/// Memory is returned to the operating system when checkpoints have freed so much, and the overlay is smaller than
+/// [`QUIET_BYTES`] after an interval.
+const TRIM_BYTES: usize = 8 << 20;
+const QUIET_BYTES: usize = 256 << 10;
 
 /// The phase of the running checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +121,7 @@ impl SharedState {
 
 /// Starts a checkpoint if the overlay is large enough, and paces the running one. Called after each batch.
 pub(crate) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
-    let due = inner.config.checkpoint_bytes;
+    let due = inner.config.memory().checkpoint_bytes;
     if core.moment.active.bytes() >= due {
         begin(inner, core);
     }
@@ -214,6 +218,7 @@ impl CheckpointJob {
             Ok(base) => {
                 obsolete = Some(std::mem::replace(&mut core.moment.base, Arc::new(base)));
                 core.moment.frozen = None;
+                core.freed_bytes += self.overlay.bytes();
                 inner.publish(&mut core);
                 lock(&inner.checkpoint_micros).record(micros);
             }
@@ -247,25 +252,42 @@ impl CheckpointJob {
         let Summary { position, totals, .. } = summary;
         // Before the new base is opened, which would keep the old file.
         inner.store.reclaim(totals.disk_bytes())?;
-        Ok(Base { view: inner.store.view()?, position: position.clone(), totals: *totals })
+        let cache = inner.moment().base.cache.successor(overlay.newest(Space::Kv));
+        Ok(Base { view: inner.store.view()?, cache, position: position.clone(), totals: *totals })
     }
 }
 
-/// Starts a checkpoint whenever the oldest change in memory is old enough.
+/// Starts a checkpoint whenever the oldest change in memory is old enough, and returns the memory of a load that has ended.
 pub(crate) async fn run_timer(inner: Weak<SharedState>) {
     loop {
-        let due = {
-            let Some(inner) = inner.upgrade() else { return };
-            let interval = inner.config.checkpoint_interval;
-            // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
-            let mut core = runtime::block_in_place(|| inner.core());
-            let is_old = |since: &Instant| since.elapsed() >= interval;
-            if core.dirty_since.as_ref().is_some_and(is_old) {
-                begin(&inner, &mut core);
-            }
-            // While nothing is dirty or another checkpoint is running, check again after the interval.
-            core.dirty_since.filter(|since| !is_old(since)).unwrap_or_else(runtime::now) + interval
-        };
-        tokio::time::sleep_until(due).await;
+        let Some(inner) = inner.upgrade() else { return };
+        let mut applied = inner.applied.subscribe();
+        // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
+        let (due, trims) = runtime::block_in_place(move || on_timer(&inner));
+        if trims {
+            runtime::blocking(runtime::memory::trim).await;
+        }
+        match due {
+            Some(due) => tokio::time::sleep_until(due).await,
+            None => drop(applied.changed().await),
+        }
     }
+}
+
+/// Returns when the timer is due again, unless everything is written, and whether to return memory.
+fn on_timer(inner: &Arc<SharedState>) -> (Option<Instant>, bool) {
+    let (mut core, interval) = (inner.core(), inner.config.checkpoint_interval);
+    let is_old = |since: &Instant| since.elapsed() >= interval;
+    if let Some(since) = core.dirty_since.filter(|since| !is_old(since)) {
+        return (Some(since + interval), false);
+    }
+    let is_quiet = core.running.is_none() && core.moment.active.bytes() < QUIET_BYTES;
+    let trims = is_quiet && core.freed_bytes >= TRIM_BYTES;
+    if trims {
+        core.freed_bytes = 0;
+        core.moment.active.shrink();
+    }
+    begin(inner, &mut core);
+    let is_written = core.running.is_none() && core.dirty_since.is_none();
+    ((!is_written).then(|| runtime::now() + interval), trims)
 }

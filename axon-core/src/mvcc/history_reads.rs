@@ -47,6 +47,16 @@ impl View {
         Ok(version.map(|version| version.with_key(key)))
     }
 
+    /// Like [`get_at`](Self::get_at), but returns `None` if the read could block on the disk.
+    pub(crate) fn cached_at(&self, key: &[u8], at: Revision) -> Option<Result<Option<KeyValue>>> {
+        if at < self.revision() {
+            return None;
+        }
+        let version = self.moment.layers().cached(key)?.and_then(decode_history);
+        let version = version.inspect_err(|error| self.faults.latch(error));
+        Some(version.map(|version| Some(version?.with_key(Bytes::copy_from_slice(key)))))
+    }
+
     /// Reads the last change of `key` up to revision `at`.
     fn last_change(&self, key: &Bytes, at: Revision) -> Result<Option<KeyEvent>> {
         let current = decode_history(self.row(Space::Kv, key)?)?;

@@ -25,12 +25,14 @@ pub(crate) struct Layers<'a> {
 impl<'a> Layers<'a> {
     /// Reads one row.
     pub(crate) fn get(self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        for (overlay, sequence) in self.overlays() {
-            if let Some(row) = overlay.get(space, key, sequence) {
-                return Ok(row);
-            }
-        }
-        self.base.get(space, key)
+        let changed = self.overlays().find_map(|(overlay, at)| overlay.get(space, key, at));
+        changed.map_or_else(|| self.base.get(space, key), Ok)
+    }
+
+    /// Reads one row of `kv` if it is in memory.
+    pub(crate) fn cached(self, key: &[u8]) -> Option<Result<Option<Bytes>>> {
+        let changed = self.overlays().find_map(|(overlay, at)| overlay.get(Space::Kv, key, at));
+        changed.map(Ok).or_else(|| self.base.cached(key))
     }
 
     /// Reads the rows between two bounds, in ascending or descending order of keys.

@@ -19,6 +19,7 @@ mod history_reads;
 mod merge;
 mod overlay;
 mod renumber;
+mod row_cache;
 mod row_checksums;
 mod scrub;
 pub mod transfer;
@@ -53,6 +54,7 @@ use checkpoint::{CheckpointJob, CheckpointPhase};
 use row_checksums::RowHasher;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use tokio::sync::Notify;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::time::Instant;
 use transfer::VerifiedSnapshot;
@@ -86,7 +88,7 @@ pub struct StateMetrics {
 const SCRUB_ROW_BYTES: u64 = 1 << 10;
 /// Notes of hashes that are stored. The leader requests them soon after the entry.
 const NOTES_MAX: usize = 16;
-/// Changes of leases that wait for the lessor. It takes them several times a second.
+/// Changes of leases that wait for the lessor.
 const LEASE_CHANGES_MAX: usize = 1_000_000;
 
 /// A lease whose row changed, with the new row; `None`: it has ended.
@@ -106,14 +108,16 @@ struct Core {
     /// When the first entry after the last freeze was applied.
     dirty_since: Option<Instant>,
     running: Option<CheckpointPhase>,
+    /// Bytes of the overlays that were written since memory was last returned to the operating system.
+    freed_bytes: usize,
     /// No checkpoint may begin: a snapshot is being installed, or the replica stops.
     installing: bool,
 }
 
 impl Core {
     /// Reads the state from a view of the engine, and verifies every row if `scrub` is set.
-    fn load(view: Arc<dyn StateView>, scrub: bool) -> Result<Self> {
-        let (base, machine) = base::load(view, scrub)?;
+    fn load(view: Arc<dyn StateView>, scrub: bool, config: &Config) -> Result<Self> {
+        let (base, machine) = base::load(view, scrub, config.memory().row_cache_bytes)?;
         Ok(Self {
             moment: Moment {
                 active: Arc::default(),
@@ -132,6 +136,7 @@ impl Core {
             lease_changes: Vec::new(),
             dirty_since: None,
             running: None,
+            freed_bytes: 0,
             installing: false,
         })
     }
@@ -250,6 +255,7 @@ pub(crate) struct SharedState {
     published: RwLock<Arc<Moment>>,
     /// The published changes of leases; `None` if nobody follows them. Not in `core`, which a long command holds.
     lease_changes: Mutex<Option<Vec<LeaseChange>>>,
+    leases_changed: Notify,
     faults: FaultLatch,
     applied: Sender<LogIndex>,
     access: Sender<Arc<Access>>,
@@ -288,8 +294,11 @@ impl SharedState {
         let moment = Arc::new(core.moment.clone());
         let mut followed = lock(&self.lease_changes);
         let changes = std::mem::take(&mut core.lease_changes);
-        if let Some(followed) = &mut *followed {
+        if let Some(followed) = &mut *followed
+            && !changes.is_empty()
+        {
             followed.extend(changes);
+            self.leases_changed.notify_one();
         }
         followed.take_if(|changes| changes.len() > LEASE_CHANGES_MAX);
         let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
@@ -338,13 +347,14 @@ impl State {
         let view = store.view()?;
         let rows: u64 = Summary::read(&*view)?.unwrap_or_default().totals.rows.iter().sum();
         let scrub = store.disk_bytes().max(rows * SCRUB_ROW_BYTES) < config.scrub_bytes_max;
-        let core = Core::load(view, scrub)?;
+        let core = Core::load(view, scrub, &config)?;
         let pacer = Pacer::default();
         let inner = Arc::new(SharedState {
             store,
             config,
             published: RwLock::new(Arc::new(core.moment.clone())),
             lease_changes: Mutex::default(),
+            leases_changed: Notify::new(),
             faults: FaultLatch::default(),
             applied: Sender::new(core.moment.position.index),
             access: Sender::new(core.machine.access.clone()),
@@ -398,7 +408,7 @@ impl State {
     pub async fn wait_for_capacity(&mut self) {
         let SharedState { config, faults, .. } = &*self.inner;
         let has_capacity = |core: &mut Core| {
-            let full = core.moment.active.bytes() >= config.overlay_bytes_max;
+            let full = core.moment.active.bytes() >= config.memory().overlay_bytes_max;
             (!full || core.running.is_none() || faults.check().is_err()).then_some(())
         };
         self.inner.wait_until(has_capacity).await;
@@ -426,10 +436,10 @@ impl State {
             core.cancel_checkpoint().then_some(())
         };
         inner.wait_until(hold_checkpoints).await;
-        let store = inner.store.clone();
+        let (store, config) = (inner.store.clone(), inner.config.clone());
         let loaded = runtime::paced(move || {
             snapshot.install()?;
-            Core::load(store.view()?, false)
+            Core::load(store.view()?, false, &config)
         })
         .await
         .inspect_err(|error| inner.faults.latch(error))?;

@@ -104,6 +104,15 @@ impl Overlay {
         Self { spaces, ..Self::default() }
     }
 
+    /// Frees the space for further rows.
+    pub(crate) fn shrink(&self) {
+        for rows in &self.spaces {
+            let Table { keys, superseded } = &mut *write_lock(&rows.table);
+            keys.shrink_to_fit();
+            superseded.shrink_to_fit();
+        }
+    }
+
     /// Adds the new row of `change` as a version, which must be younger than every other.
     pub(crate) fn insert(&self, change: Change, sequence: u64) {
         let Change { space, key, old, new } = change;

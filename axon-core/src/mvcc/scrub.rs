@@ -36,7 +36,7 @@ impl Scrub {
     /// # Errors
     /// The corruption that was found. It does not halt the replica: the caller decides.
     pub fn step(&mut self, bytes: u64) -> Result<bool> {
-        let Base { view, totals, position } = &*self.base;
+        let Base { view, totals, position, .. } = &*self.base;
         if !self.sum.read_more(&**view, bytes)? {
             return Ok(false);
         }

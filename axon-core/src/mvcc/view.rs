@@ -345,6 +345,11 @@ impl StateReader {
         *lock(&self.inner.lease_changes) = None;
     }
 
+    /// Waits until there may be changes of leases to take. Cancel safe.
+    pub(crate) async fn leases_changed(&self) {
+        self.inner.leases_changed.notified().await;
+    }
+
     /// Returns the changes of leases since the last call. `None`: some are lost, call
     /// [`follow_leases`](Self::follow_leases) again.
     pub(crate) fn take_lease_changes(&self) -> Option<Vec<LeaseChange>> {

@@ -58,10 +58,14 @@ pub(crate) async fn run(
         let is_voter = |stored: &StoredMembership| {
             stored.membership().voter_ids().any(|voter| voter == now.id)
         };
+        let is_leader = now.state == ServerState::Leader;
+        let is_alone = now.membership_config.voter_ids().eq([now.id]);
+        leader_client.peers.contact().set_leads_alone(is_leader && is_alone);
         let timer = async {
-            if now.state == ServerState::Leader {
-                let is_alone = now.membership_config.membership().voter_ids().eq([now.id]);
-                send_heartbeats(&leader_client, is_alone, heartbeat_interval).await;
+            if is_leader {
+                if now.membership_config.nodes().any(|(id, _)| *id != now.id) {
+                    send_heartbeats(&leader_client, heartbeat_interval).await;
+                }
             } else if is_voter(&now.membership_config) || is_voter(&now.committed_membership_config)
             {
                 // A voter whose removal is not committed may be the only one with the log to commit it.
@@ -72,22 +76,21 @@ pub(crate) async fn run(
         };
         tokio::select! {
             biased;
-            changed = server.changed() => if changed.is_err() { return },
+            changed = server.changed() => if changed.is_err() { break },
             () = timer => {}
         }
     }
+    leader_client.peers.contact().set_leads_alone(false);
 }
 
-async fn send_heartbeats(leader_client: &LeaderClient, is_alone: bool, interval: Duration) {
+async fn send_heartbeats(leader_client: &LeaderClient, interval: Duration) {
     let (raft, contact) = (&leader_client.raft, leader_client.peers.contact());
     // A quorum has just voted for it, or has acknowledged the last membership.
     contact.record(runtime::now());
     while without_log(raft.trigger().heartbeat()).await.is_ok() {
         tokio::time::sleep(interval).await;
         let acknowledged = raft.metrics().borrow_watched().last_quorum_acked;
-        if is_alone {
-            contact.record(runtime::now());
-        } else if let Some(sent) = acknowledged {
+        if let Some(sent) = acknowledged {
             let now = runtime::now();
             contact.record(now.checked_sub(sent.elapsed()).unwrap_or(now));
         }

@@ -11,7 +11,7 @@
 //!
 //! Lowest first: [`engine`] adapts openraft to Axon's storage, and [`peers`] to its transport. [`health`] knows whether
 //! this replica can serve. [`leader`], [`proposer`], [`read_index`] and [`lease`] are the paths of requests,
-//! and [`election`] has the timers. [`replica`] connects them all, and a [`session`] numbers the commands that are proposed through it.
+//! [`election`] has Raft's timers, and [`ticker`] that of all other periodic work. [`replica`] connects them all.
 
 mod election;
 pub(crate) mod engine;
@@ -22,5 +22,6 @@ pub(crate) mod peers;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
 pub(crate) mod replica;
+pub(crate) mod ticker;
 
 pub(crate) use replica::{Parts, start};

@@ -11,6 +11,7 @@
 pub mod codec;
 mod faults;
 pub(crate) mod histogram;
+pub(crate) mod memory;
 mod pacing;
 mod scan_pool;
 pub(crate) mod system;

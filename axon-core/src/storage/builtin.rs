@@ -25,22 +25,22 @@ pub(crate) const FILES: [&str; 3] = [LOG_NAME, STATE_NAME, NEW_STATE_NAME];
 /// The default: Axon's write-ahead log, and the state in redb.
 pub struct DiskEngine {
     disk: Arc<dyn Disk>,
-    state_cache_bytes: usize,
+    page_cache_bytes: usize,
 }
 
 opaque_debug!(DiskEngine);
 
 impl DiskEngine {
-    /// Creates an engine on the operating system's disk, which caches up to `state_cache_bytes` of the state
+    /// Creates an engine on the operating system's disk, which caches up to `page_cache_bytes` of the state
     /// in memory.
     #[must_use]
-    pub fn new(state_cache_bytes: usize) -> Self {
-        Self::on(Arc::new(RealDisk), state_cache_bytes)
+    pub fn new(page_cache_bytes: usize) -> Self {
+        Self::on(Arc::new(RealDisk), page_cache_bytes)
     }
 
     /// Creates an engine on another disk.
-    pub fn on(disk: Arc<dyn Disk>, state_cache_bytes: usize) -> Self {
-        Self { disk, state_cache_bytes }
+    pub fn on(disk: Arc<dyn Disk>, page_cache_bytes: usize) -> Self {
+        Self { disk, page_cache_bytes }
     }
 
     /// Returns the paths of the [`FILES`] that exist.
@@ -78,14 +78,14 @@ impl StorageEngine for DiskEngine {
     fn create(&self, directory: &Path, log_id: u128) -> Result<()> {
         self.clear(directory)?;
         Wal::create(&self.disk, &directory.join(LOG_NAME), log_id, WalConfig::default())?;
-        drop(RedbState::create(self.disk.clone(), directory, self.state_cache_bytes)?);
+        drop(RedbState::create(self.disk.clone(), directory, self.page_cache_bytes)?);
         Ok(())
     }
 
     fn open(&self, directory: &Path, log_id: u128) -> Result<Storage> {
         let log = directory.join(LOG_NAME);
         let log = Wal::open(self.disk.clone(), &log, log_id, WalConfig::default())?;
-        let state = RedbState::open(self.disk.clone(), directory, self.state_cache_bytes)?;
+        let state = RedbState::open(self.disk.clone(), directory, self.page_cache_bytes)?;
         Ok(Storage { log: Arc::new(log), state: Arc::new(state) })
     }
 

@@ -131,9 +131,11 @@ impl Deadline {
     }
 
     pub(crate) fn check(self) -> Result<()> {
-        if runtime::now() < self.at {
-            return Ok(());
-        }
-        Err(Error::Timeout { waited: self.timeout, outcome: ErrorOutcome::NotApplied })
+        if runtime::now() < self.at { Ok(()) } else { Err(self.error()) }
+    }
+
+    /// Returns the error of a read that has missed it.
+    pub(crate) fn error(self) -> Error {
+        Error::Timeout { waited: self.timeout, outcome: ErrorOutcome::NotApplied }
     }
 }

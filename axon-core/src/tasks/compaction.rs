@@ -22,14 +22,11 @@ use crate::machine::clock::ClusterTime;
 use crate::machine::commands::{Command, Compact, LoggedCommand, SWEEP_REVISIONS_MAX, Sweep};
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
+use crate::raft::ticker::TICK;
 use crate::types::Revision;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the history is compared with its limits.
-const INTERVAL: Duration = Duration::from_millis(250);
-/// The same when the store keeps only the latest versions.
-const LATEST_ONLY_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum of the exponential backoff after an error.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The longest time for a step.
@@ -44,16 +41,13 @@ const BACKLOG_MAX: u64 = 50_000;
 
 /// Keeps the history within `history` while this replica is the leader. Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>, history: History) {
-    let interval = match history {
-        History::Keep { .. } => INTERVAL,
-        History::LatestOnly => LATEST_ONLY_INTERVAL,
-    };
-    let mut pause = interval;
+    let mut pause = TICK;
     let mut draining = false;
+    let mut ticks = replica.ticks();
     loop {
-        tokio::time::sleep(pause).await;
+        ticks.after(pause).await;
         match round(&replica, history, &mut draining).await {
-            Ok(()) => pause = interval,
+            Ok(()) => pause = TICK,
             Err(error) => {
                 tracing::debug!("compaction postponed: {error}");
                 pause = (pause * 2).min(PAUSE_MAX);

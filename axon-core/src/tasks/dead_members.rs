@@ -18,8 +18,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let Some(limit) = config.remove_after else { return };
     let mut unreachable: BTreeMap<NodeId, Duration> = BTreeMap::new();
+    let mut ticks = replica.ticks();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        ticks.after(INTERVAL).await;
         let (members, peers) = (replica.members(), replica.peers());
         unreachable.retain(|id, _| !peers.is_alive(*id) && replica.member(*id).is_some());
         if !peers.has_leader() {

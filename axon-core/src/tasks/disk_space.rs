@@ -1,6 +1,6 @@
 //! Reactions of a replica to a full disk.
 //!
-//! One task checks the free space several times a second, and decides which writes are allowed
+//! One task checks the free space at each tick, and decides which writes are allowed
 //! (`raft/health/admission.rs` enforces it). `leadership.rs` transfers leadership away from a full disk.
 //!
 //! * Below the watermark, a replica takes no commands as long as a majority of voters has space without it.
@@ -23,10 +23,6 @@ use crate::storage::disk::DiskSpace;
 use crate::storage::space::Reserve;
 use crate::types::NodeId;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The interval between checks of the disk and the peers.
-const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The thresholds of free space for a disk of one size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +101,7 @@ fn check_disk(
 
 /// Checks the disk of `reserve`, if there is one, and the disks of the other voters, until the replica stops.
 pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, config: Arc<Config>) {
+    let mut ticks = replica.ticks();
     loop {
         let before = replica.admission().policy();
         let mut allowed = before;
@@ -128,7 +125,7 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
             }
         }
         replica.admission().set_policy(among_voters(&replica, allowed));
-        tokio::time::sleep(INTERVAL).await;
+        ticks.next().await;
     }
 }
 

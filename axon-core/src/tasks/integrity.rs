@@ -45,8 +45,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The interval between checks whether a comparison is due.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout for a member's hash, the timeout of one request for it, and the pause between two requests.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
@@ -86,9 +84,9 @@ pub(crate) fn start(
 
 /// Ends the quarantine in `directory` once this replica is a member: its own log then knows the others.
 async fn end_quarantine(replica: Arc<Replica>, directory: Arc<DataDir>) {
-    let id = replica.id();
+    let (id, mut ticks) = (replica.id(), replica.ticks());
     while replica.member(id).is_none() {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        ticks.next().await;
     }
     if let Err(error) = runtime::blocking(move || directory.end_quarantine()).await {
         tracing::warn!("cannot record the end of the quarantine: {error}");
@@ -144,8 +142,9 @@ fn evaluate(reports: &[HashReport]) -> ComparisonResult {
 async fn compare(replica: Arc<Replica>, revisions: u64) {
     let mut compared = LogIndex(0);
     let mut again = None;
+    let mut ticks = replica.ticks();
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        ticks.next().await;
         // During a membership change two majorities count, but it is soon over.
         if !replica.is_leader() || replica.configs().len() > 1 || replica.members().len() < 2 {
             continue;

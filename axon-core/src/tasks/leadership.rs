@@ -3,6 +3,7 @@
 use super::disk_space::has_space;
 use crate::config::Config;
 use crate::raft::replica::Replica;
+use crate::raft::ticker::TICK;
 use crate::runtime;
 use crate::status::events::EventKind;
 use crate::types::NodeId;
@@ -10,8 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The interval between checks.
-const INTERVAL: Duration = Duration::from_millis(250);
 /// The pause before a leader with a full or stalled disk tries again to transfer leadership.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long syncs must be slow before the replica reacts.
@@ -27,8 +26,9 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let sync_p99_max = config.sync_p99_max;
     let mut slow = SlowSyncs::default();
     let (mut unfit_retry_at, mut slow_retry_at) = (runtime::now(), runtime::now());
+    let mut ticks = replica.ticks();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        ticks.after(TICK).await;
         let log = replica.log_metrics();
         let is_stalled =
             check_stall(&replica, Duration::from_micros(log.pending_micros), sync_p99_max);

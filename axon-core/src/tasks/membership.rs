@@ -39,6 +39,7 @@ use crate::machine::commands::{AllocateNode, CLUSTER_VERSION, LoggedCommand, Out
 use crate::raft::peers::message::{Announcement, JoinRequest, Reply, Request};
 use crate::raft::replica::change::{ChangeMembers, change_membership};
 use crate::raft::replica::{MembershipChange, Replica};
+use crate::raft::ticker::TICK;
 use crate::runtime;
 use crate::types::{Member, NodeId};
 use futures_util::StreamExt;
@@ -51,13 +52,9 @@ use tokio::time::Instant;
 
 /// The timeout of a membership change.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(10);
-/// The interval at which a replica compares its entry in the membership with its own data.
-const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which a member asks whether it still is one. A leader stops sending to a removed replica,
 /// which would otherwise keep its last known leader and membership.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
-/// The interval at which a leader checks whether the membership needs a repair.
-const REPAIR_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout of a repair on a fast network, after which it starts again.
 const REPAIR_DEADLINE: Duration = Duration::from_secs(2);
 /// How long a name is reserved for a joining node with a new id, until it announces itself.
@@ -77,21 +74,22 @@ pub(crate) async fn serve(
 ) {
     let mut repair =
         MembershipRepair { member, repaired_term: None, recent_joins: BTreeMap::new() };
+    let mut ticks = replica.ticks();
     loop {
-        match tokio::time::timeout(REPAIR_INTERVAL, queue.recv()).await {
-            Ok(None) => return,
-            Err(_) => {
-                if let Err(error) = repair.run(&replica).await {
-                    tracing::debug!("this leader is not ready to change the membership: {error}");
-                }
-            }
-            Ok(Some(change)) => {
-                let MembershipChange { request, why, reply } = change;
+        tokio::select! {
+            biased;
+            change = queue.recv() => {
+                let Some(MembershipChange { request, why, reply }) = change else { return };
                 let decision = decide(&replica, &mut repair, request, why);
                 // A change that times out may be half done: the repair completes it.
                 let answer = tokio::time::timeout(CHANGE_DEADLINE, decision).await;
                 let late = || Reply::Unavailable("the membership change timed out".into());
                 let _ = reply.send(answer.unwrap_or_else(|_| late()));
+            }
+            () = ticks.next() => {
+                if let Err(error) = repair.run(&replica).await {
+                    tracing::debug!("this leader is not ready to change the membership: {error}");
+                }
             }
         }
     }
@@ -497,8 +495,9 @@ pub(crate) async fn announce(
     let id = replica.id();
     let announcement = Announcement { id, nonce, member };
     let mut confirmed_at = runtime::now();
+    let mut ticks = replica.ticks();
     loop {
-        tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+        ticks.after(TICK).await;
         let request = match replica.member(id) {
             Some((known, _)) if known != announcement.member => {
                 Request::Announce(announcement.clone())

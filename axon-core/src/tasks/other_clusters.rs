@@ -33,9 +33,10 @@ pub(crate) async fn start(
     if is_alone {
         search.check().await;
     }
+    let mut ticks = replica.ticks();
     replica.spawn(async move {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            ticks.after(INTERVAL).await;
             search.check().await;
         }
     });

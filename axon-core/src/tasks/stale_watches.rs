@@ -4,12 +4,11 @@
 use crate::error::{Error, ErrorOutcome};
 use crate::mvcc::watch::Hub;
 use crate::raft::replica::Replica;
+use crate::raft::ticker::TICK;
 use crate::runtime;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval between checks.
-const INTERVAL: Duration = Duration::from_millis(250);
 /// Election timeouts after which the watches end.
 const ELECTION_TIMEOUTS: u32 = 3;
 
@@ -17,10 +16,11 @@ const ELECTION_TIMEOUTS: u32 = 3;
 pub(crate) async fn run(replica: Arc<Replica>, hub: Arc<Hub>) {
     // Counted in checks: a process that was suspended has not missed its leader.
     let mut lasted = Duration::ZERO;
+    let mut ticks = replica.ticks();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        ticks.after(TICK).await;
         let cause = cause(&replica);
-        lasted = if cause.is_some() { lasted + INTERVAL } else { Duration::ZERO };
+        lasted = if cause.is_some() { lasted + TICK } else { Duration::ZERO };
         let limit = ELECTION_TIMEOUTS * replica.peers().timing().election_timeout().end;
         hub.set_stale(cause.filter(|_| lasted >= limit));
     }

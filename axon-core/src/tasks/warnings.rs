@@ -24,11 +24,11 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut lasted = WarningKind::ALL.map(|_| 0);
     // The longest recent time for which this task was late, and when.
     let mut stall = (Duration::ZERO, runtime::now());
+    let mut ticks = replica.ticks();
     loop {
-        let due = runtime::now() + INTERVAL;
-        tokio::time::sleep_until(due).await;
-        if due.elapsed() >= stall.0 || stall.1.elapsed() > ELECTIONS_WITHIN {
-            stall = (due.elapsed(), runtime::now());
+        let late = ticks.after(INTERVAL).await;
+        if late >= stall.0 || stall.1.elapsed() > ELECTIONS_WITHIN {
+            stall = (late, runtime::now());
         }
         let mut raised = Vec::new();
         for (kind, lasted) in WarningKind::ALL.into_iter().zip(&mut lasted) {

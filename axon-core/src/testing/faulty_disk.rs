@@ -17,11 +17,12 @@
 
 use super::rng::Rng;
 use crate::storage::disk::{Disk, DiskFile, DiskSpace};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 const SECTOR: usize = 512;
@@ -77,6 +78,8 @@ struct State {
     limits: Option<(u64, u64)>,
     /// How long a sync takes.
     sync_time: Duration,
+    /// The threads that have read from a file.
+    readers: HashSet<ThreadId>,
     /// Whether syncs block.
     hangs: bool,
 }
@@ -324,6 +327,11 @@ impl FaultyDisk {
         self.state().sync_time = time;
     }
 
+    /// Returns the threads that have read from a file since the last call.
+    pub fn take_readers(&self) -> HashSet<ThreadId> {
+        std::mem::take(&mut self.state().readers)
+    }
+
     /// Blocks file syncs until called with `false`. Not for simulations: they block the thread.
     pub fn hang(&self, hangs: bool) {
         self.state().hangs = hangs;
@@ -534,7 +542,8 @@ impl DiskFile for FaultyFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let state = self.disk.state();
+        let mut state = self.disk.state();
+        state.readers.insert(std::thread::current().id());
         state.powered()?;
         let begin = offset as usize;
         let bytes = state.files[self.file].now.get(begin..begin + buffer.len());

@@ -16,7 +16,7 @@ pub struct TrackingEngine {
 
 impl Default for TrackingEngine {
     fn default() -> Self {
-        let inner = DiskEngine::new(Config::default().state_cache_bytes);
+        let inner = DiskEngine::new(Config::default().memory().page_cache_bytes);
         Self { inner, states: Mutex::default() }
     }
 }

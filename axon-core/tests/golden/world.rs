@@ -165,6 +165,7 @@ impl World {
         let directory = self.settings[&number].data_dir.clone().expect("the replica has a disk");
         let store = self.engine.state_in(&directory).expect("its state is open");
         assert!(tamper(&*store, Space::Kv, key.as_bytes(), bit).unwrap(), "the base holds {key}");
+        self.replica(number).cluster.evict(key.as_bytes());
     }
 
     /// Kills a replica.

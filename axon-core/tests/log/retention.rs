@@ -14,8 +14,7 @@ fn a_log_over_its_retention_is_purged_at_checkpoints_but_triggers_none() {
         let describe = |number| {
             replicas::in_memory(&network, number).settings(|config| {
                 config.log_retention_bytes = 1 << 20;
-                config.checkpoint_bytes = 1 << 30;
-                config.overlay_bytes_max = 2 << 30;
+                config.memory_bytes = Some(4 << 30);
                 config.checkpoint_interval = Duration::from_hours(1);
             })
         };

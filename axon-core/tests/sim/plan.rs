@@ -119,7 +119,7 @@ impl Plan {
             1 | 2 => History::Keep { bytes: 1 << 20, age: millis(rng, 1_000, 3_000) },
             _ => History::default(),
         };
-        let checkpoint_bytes = one_of(rng, &[2 << 10, 8 << 10, 32 << 10, 128 << 10]);
+        let memory_bytes = Some(one_of(rng, &[8 << 10, 32 << 10, 128 << 10, 512 << 10]));
         let election_timeout_min = millis(rng, 600, 1_200);
         let config = fill!(Config {
             history,
@@ -128,10 +128,8 @@ impl Plan {
             election_timeout_max: election_timeout_min * 4 / 3,
             log_cache_bytes: one_of(rng, &[2 << 10, 32 << 10, 1 << 20]),
             log_retention_bytes: one_of(rng, &[0, 0, 0, 64 << 10, 1 << 30]),
-            checkpoint_bytes,
-            overlay_bytes_max: checkpoint_bytes * 2,
+            memory_bytes,
             checkpoint_interval: millis(rng, 50, 1_500),
-            state_cache_bytes: 1 << 20,
             disk_reserve_bytes: 0
         });
         let first_segment_bytes = one_of(rng, &[4 << 10, 16 << 10, 64 << 10]);

@@ -166,7 +166,7 @@ fn after_a_failed_checkpoint_there_is_no_other() {
 fn readers_on_other_threads_never_see_a_partial_checkpoint() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
     let _inside = runtime.enter();
-    let small = fill!(Config { checkpoint_bytes: 8 << 10, overlay_bytes_max: 1 << 20, ..config() });
+    let small = fill!(Config { memory_bytes: Some(32 << 10), ..config() });
     let mut replica = Replica::open_with(Arc::new(MemState::new()), small).unwrap();
     let reader = replica.reader();
     let done = Arc::new(std::sync::atomic::AtomicBool::new(false));

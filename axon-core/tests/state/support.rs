@@ -90,7 +90,7 @@ pub fn position(index: u64) -> Position {
 }
 
 pub fn config() -> Config {
-    fill!(Config { checkpoint_bytes: 64 << 10, overlay_bytes_max: 128 << 10 })
+    fill!(Config { memory_bytes: Some(256 << 10) })
 }
 
 impl Replica {

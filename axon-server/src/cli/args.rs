@@ -6,7 +6,6 @@
 //! the settings file, secrets, certificates and the memory limit.
 
 pub mod access;
-mod memory;
 mod offline;
 mod settings;
 mod sources;

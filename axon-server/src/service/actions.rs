@@ -61,7 +61,8 @@ impl Call {
     }
 
     async fn owns(&self, consistency: ReadConsistency, lease: LeaseId) -> Result<bool, Error> {
-        let owner = self.cluster.snapshot(consistency).await?.lease_owner(lease)?;
+        let snapshot = self.cluster.snapshot(consistency).await?;
+        let owner = self.cluster.lookup(move || snapshot.lease_owner(lease)).await?;
         Ok(owner.is_some_and(|owner| self.caller.is(&owner)))
     }
 

@@ -21,7 +21,8 @@ use tokio::time::Instant;
 const CURRENT_WITHIN: Duration = Duration::from_millis(250);
 /// How long a current replica may take to apply what is committed.
 const BEHIND_AFTER: Duration = Duration::from_secs(2);
-/// A replica that did not measure its lag for this long was suspended: what it knew is out of date.
+/// A replica that did not measure its lag for this long was suspended: what it knew is out of date, unless it
+/// leads alone.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
 /// How far this replica is behind its leader.
@@ -78,19 +79,22 @@ impl Lag {
     }
 
     /// Reports whether the replica was current when its lag was last measured, a moment ago.
-    pub(crate) fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self, leads_alone: bool) -> bool {
         let progress = lock(&self.progress);
-        progress.current && progress.measured.is_some_and(|at| at.elapsed() <= SUSPENDED_AFTER)
+        progress.current
+            && progress.measured.is_some_and(|at| leads_alone || at.elapsed() <= SUSPENDED_AFTER)
     }
 
     /// Returns why a replica that has applied `applied` is behind `committed`; `None` when it is current.
-    /// Must be called several times a second.
+    /// Must be called at each tick.
     pub(crate) fn reason_behind(
         &self,
         committed: Option<u64>,
         applied: LogIndex,
+        leads_alone: bool,
     ) -> Option<String> {
         let mut progress = lock(&self.progress);
+        progress.measured.take_if(|_| leads_alone);
         if progress.update(committed, applied.0) {
             return None;
         }

@@ -33,6 +33,8 @@ pub(crate) struct LeaseClock {
 impl LeaseClock {
     /// The longest time that passes between two calls.
     const STEP_MAX: Duration = Duration::from_secs(1);
+    /// How often the clock must be read to keep time.
+    pub(crate) const READ_INTERVAL: Duration = Duration::from_millis(900);
 
     pub(crate) fn start() -> Self {
         Self { passed: Duration::ZERO, read: runtime::now() }
@@ -141,9 +143,9 @@ impl LeaseDeadlines {
         }
     }
 
-    /// Reports whether [`take_expired`](Self::take_expired) has something to do.
-    pub(crate) fn has_expired(&self, now: u64) -> bool {
-        self.queue.peek().is_some_and(|Reverse((queued, _))| *queued <= now)
+    /// Returns when [`take_expired`](Self::take_expired) has something to do; `None` without leases.
+    pub(crate) fn next_due(&self) -> Option<u64> {
+        self.queue.peek().filter(|_| !self.leases.is_empty()).map(|Reverse((queued, _))| *queued)
     }
 
     /// Returns up to `count` expired leases in ascending order.

@@ -18,10 +18,10 @@ use crate::machine::leases::{self, LeaseRow};
 use crate::mvcc::{StateReader, View};
 use crate::raft::leader::LeaderClient;
 use crate::raft::peers::message::LeaseQuery;
+use crate::raft::ticker::Ticks;
 use crate::runtime;
 use crate::storage::{self, Space};
 use crate::types::LeaseId;
-use openraft::rt::WatchReceiver;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +30,10 @@ use tokio::time::Instant;
 
 /// Batches of queries that wait for the lessor.
 pub(crate) const CALLS_MAX: usize = 256;
-/// How often a leader checks for expired leases, and another replica drops the calls that it cannot answer.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// How often a leader that waits for a quorum checks whether it still leads.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long an expired lease waits for others, to end in the same command.
+const EXPIRY_DELAY: Duration = Duration::from_millis(50);
 /// The pause after a round of answers, for each query in it. A few queries are answered at once, and many share
 /// one confirmation by a quorum.
 const PAUSE_PER_QUERY: Duration = Duration::from_millis(1);
@@ -57,21 +59,22 @@ struct TermEnded;
 pub(crate) async fn run(
     leader_client: Arc<LeaderClient>,
     reader: StateReader,
+    mut ticks: Ticks,
     mut calls: mpsc::Receiver<LeaseCall>,
 ) {
-    let mut role = leader_client.raft.server_metrics();
     loop {
         if leader_client.is_leader()
             && let Ok(Some(mut lessor)) = Lessor::start(&leader_client, &reader).await
         {
-            while lessor.step(&mut calls).await.is_ok() {}
+            while lessor.step(&mut ticks, &mut calls).await.is_ok() {}
             reader.unfollow_leases();
         }
         // Dropping a call tells its sender to ask again.
         while calls.try_recv().is_ok() {}
-        // A short term must count, too.
-        if matches!(tokio::time::timeout(INTERVAL, role.changed()).await, Ok(Err(_))) {
-            return;
+        tokio::select! {
+            () = ticks.next() => {}
+            Some(_) = calls.recv() => {}
+            () = tokio::time::sleep(RETRY_INTERVAL), if leader_client.is_leader() => {}
         }
     }
 }
@@ -124,19 +127,25 @@ impl<'a> Lessor<'a> {
     }
 
     /// Answers the calls that wait, and ends leases that have expired.
-    async fn step(&mut self, calls: &mut mpsc::Receiver<LeaseCall>) -> Result<(), TermEnded> {
-        let rejects_writes = self.leader_client.admission.policy().rejects_writes;
+    async fn step(
+        &mut self,
+        ticks: &mut Ticks,
+        calls: &mut mpsc::Receiver<LeaseCall>,
+    ) -> Result<(), TermEnded> {
+        let idle = self.idle_time();
         // With more to do, the next calls are only answered in between.
-        let has_expired = !rejects_writes && self.deadlines.has_expired(self.clock.now());
-        let until_checkpoint =
-            Duration::from_millis(self.checkpoint_at.saturating_sub(self.clock.now()));
-        let idle = match () {
-            () if has_expired => Duration::ZERO,
-            () if rejects_writes => INTERVAL,
-            () => INTERVAL.min(until_checkpoint),
+        let call = if idle == Some(Duration::ZERO) {
+            (runtime::now() >= self.answer_at).then(|| calls.try_recv().ok()).flatten()
+        } else {
+            tokio::select! {
+                biased;
+                Some(call) = calls.recv() => Some(call),
+                () = self.reader.leases_changed() => None,
+                () = ticks.next() => None,
+                () = tokio::time::sleep(idle.unwrap_or_default()), if idle.is_some() => None,
+            }
         };
-        let pauses = has_expired && runtime::now() < self.answer_at;
-        if !pauses && let Ok(Some(first)) = tokio::time::timeout(idle, calls.recv()).await {
+        if let Some(first) = call {
             tokio::time::sleep_until(self.answer_at).await;
             let mut batch = vec![first];
             while let Ok(call) = calls.try_recv() {
@@ -151,7 +160,7 @@ impl<'a> Lessor<'a> {
         }
         self.update()?;
         let now = self.clock.now();
-        if rejects_writes {
+        if self.leader_client.admission.policy().rejects_writes {
             return Ok(());
         }
         let leases = self.deadlines.take_expired(now, EXPIRED_PER_COMMAND);
@@ -165,6 +174,18 @@ impl<'a> Lessor<'a> {
             self.checkpoint_at = now + now.min(CHECKPOINT_INTERVAL_MILLIS);
         }
         Ok(())
+    }
+
+    /// Returns the time until the next step is due; `None` without leases.
+    fn idle_time(&mut self) -> Option<Duration> {
+        let (next, now) = (self.deadlines.next_due()?, self.clock.now());
+        let until = |due: u64| Duration::from_millis(due.saturating_sub(now));
+        let idle = match () {
+            () if self.leader_client.admission.policy().rejects_writes => Duration::MAX,
+            () if next <= now => Duration::ZERO,
+            () => until(self.checkpoint_at).min(until(next) + EXPIRY_DELAY),
+        };
+        Some(idle.min(LeaseClock::READ_INTERVAL))
     }
 
     async fn answer(&mut self, calls: Vec<LeaseCall>) -> Result<(), TermEnded> {
@@ -224,7 +245,7 @@ impl<'a> Lessor<'a> {
         let leader_client = self.leader_client;
         let mut writing = std::pin::pin!(leader_client.write_in_term(self.term, &command));
         loop {
-            match tokio::time::timeout(INTERVAL, &mut writing).await {
+            match tokio::time::timeout(RETRY_INTERVAL, &mut writing).await {
                 Ok(Ok(Some(_))) => return Ok(()),
                 Ok(_) => return Err(TermEnded),
                 Err(_) if leader_client.term() > self.term => return Err(TermEnded),

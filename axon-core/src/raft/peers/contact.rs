@@ -4,6 +4,7 @@ use crate::runtime::{self, lock};
 use crate::types::NodeId;
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -14,6 +15,7 @@ const ELECTIONS_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct LeaderContact {
     last: Mutex<Option<Instant>>,
+    leads_alone: AtomicBool,
     /// The candidate that was last granted a pre-vote, and when.
     pre_vote: Mutex<Option<(NodeId, Instant)>>,
     /// Their terms, and when they began.
@@ -29,7 +31,19 @@ impl LeaderContact {
 
     /// Returns the last contact; `None` if there was none since the start.
     pub(crate) fn last(&self) -> Option<Instant> {
-        *lock(&self.last)
+        if self.leads_alone() { Some(runtime::now()) } else { *lock(&self.last) }
+    }
+
+    /// Reports whether this replica is the leader and the only voter, and so its own quorum.
+    pub(crate) fn leads_alone(&self) -> bool {
+        self.leads_alone.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_leads_alone(&self, leads_alone: bool) {
+        if self.leads_alone() {
+            self.record(runtime::now());
+        }
+        self.leads_alone.store(leads_alone, Ordering::Release);
     }
 
     pub(super) fn is_within(&self, time: Duration) -> bool {

@@ -17,6 +17,7 @@ pub(crate) mod timing;
 use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};
 use crate::raft::peers::message::{Pong, Reply, Request};
+use crate::raft::ticker::{TICK, Ticks};
 use crate::runtime::{self, lock};
 use crate::status::Quorum;
 use crate::transport::rpc::{self, Client, Hello};
@@ -31,8 +32,6 @@ use timing::{REQUEST_ROUND_TRIPS, RoundTrips, Timing};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The pause between two pings of a peer.
-const PING_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a peer counts as alive after its last reply, at least; or the election timeout, if that is longer.
 const ALIVE_WITHIN: Duration = Duration::from_secs(1);
 /// How long too few voters must be alive before the quorum counts as lost.
@@ -318,10 +317,11 @@ impl Peers {
         id == self.myself.id || self.report(id).is_some_and(|report| report.is_alive())
     }
 
-    /// Pings the current members forever, and keeps the state of the quorum up to date. `members` returns the
+    /// Pings the current members at each tick, and keeps the state of the quorum up to date. `members` returns the
     /// members and the sets of voters.
     pub(crate) async fn monitor(
         self: Arc<Self>,
+        mut ticks: Ticks,
         mut members: impl FnMut() -> (Vec<(NodeId, Member, bool)>, Vec<BTreeSet<u64>>),
     ) {
         let mut missing_since: Option<Instant> = None;
@@ -340,7 +340,7 @@ impl Peers {
                     });
                 }
             }
-            tokio::time::sleep(PING_INTERVAL).await;
+            ticks.after(TICK).await;
             let voters = listed.iter().filter(|(id, _, voter)| *voter && self.is_alive(*id));
             // While no voter answers, the last estimate is the best.
             if let Some(longest) = voters.filter_map(|(id, ..)| self.round_trip(*id)).max() {
@@ -400,7 +400,7 @@ impl Peers {
                 let nearest = pong.clock_millis.max(sent).min(runtime::wall_clock_millis());
                 let clock_offset_millis = pong.clock_millis.wrapping_sub(nearest).cast_signed();
                 let received = runtime::now();
-                let alive_until = Some(received + within + PING_INTERVAL);
+                let alive_until = Some(received + within + TICK);
                 peer.report = Some(PeerReport { received, alive_until, clock_offset_millis, pong });
                 if is_connected {
                     peer.round_trips.record(received - begun);

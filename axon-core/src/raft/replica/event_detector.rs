@@ -1,6 +1,6 @@
 //! Turns changes of the Raft status and of the peers into events.
 //!
-//! A task observes the replica 20 times a second, compares the result with the previous one, and records
+//! A task observes the replica at each tick, compares the result with the previous one, and records
 //! the differences in [`Events`](crate::status::events::Events). Events that need an explanation (a leadership
 //! transfer, a snapshot) are recorded where they are caused. Guarantees:
 //!
@@ -23,7 +23,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const OBSERVE_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a replica that is behind is observed: a tick is too long to tell that it has caught up.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member may take to answer for the first time before it counts as unreachable.
 const FIRST_REPLY_WITHIN: Duration = Duration::from_secs(3);
 /// Purges of the log are recorded at most this often.
@@ -78,10 +79,15 @@ pub(crate) fn run(replica: Arc<Replica>) -> impl Future<Output = ()> {
 }
 
 async fn detect(replica: Arc<Replica>, mut event_detector: EventDetector) {
+    let mut ticks = replica.ticks();
     loop {
-        tokio::time::sleep(OBSERVE_INTERVAL).await;
+        if replica.is_current() {
+            ticks.next().await;
+        } else {
+            tokio::time::sleep(CATCH_UP_INTERVAL).await;
+        }
         let now = observe(&replica);
-        // Updates the lag, which must be measured several times a second.
+        // Measures the lag.
         replica.lag();
         let leader = |observation: &Observation| observation.leader.map(|(id, _)| id);
         if now.leader.is_some() && leader(&now) != leader(&event_detector.last) {

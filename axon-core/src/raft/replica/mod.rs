@@ -33,6 +33,7 @@ use super::peers::join_requests::JoinRequests;
 use super::peers::message::{Reply, Request};
 use super::proposer::Proposer;
 use super::read_index::ReadIndex;
+use super::ticker::Ticks;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{Bootstrap, LoggedCommand, Outcome};
@@ -70,8 +71,6 @@ const PAUSED_READ_DEADLINE: Duration = Duration::from_secs(1);
 const STEP_DOWN_DEADLINE: Duration = Duration::from_secs(3);
 /// How long the commands in flight may take before a replica stops.
 const COMMANDS_DEADLINE: Duration = Duration::from_millis(250);
-/// How often the Raft core is checked for a fault.
-const FAULT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A queued change of membership or leadership.
 pub(crate) struct MembershipChange {
@@ -84,6 +83,7 @@ pub(crate) struct MembershipChange {
 /// A running replica.
 pub(crate) struct Replica {
     raft: Raft,
+    ticks: Ticks,
     transport: Arc<dyn Transport>,
     peers: Arc<Peers>,
     leader_client: Arc<LeaderClient>,
@@ -117,6 +117,10 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn reader(&self) -> &StateReader {
         &self.reader
+    }
+
+    pub(crate) fn ticks(&self) -> Ticks {
+        self.ticks.clone()
     }
 
     pub(crate) fn checkpointer(&self) -> &Checkpointer {
@@ -161,7 +165,7 @@ impl Replica {
 
     /// Reports whether this replica follows a leader closely, or leads.
     pub(crate) fn is_current(&self) -> bool {
-        self.leader_client.lag.is_current()
+        self.leader_client.lag.is_current(self.peers.contact().leads_alone())
     }
 
     /// Returns how long a request to the voters may take, if it may take `base` on a fast network.
@@ -453,13 +457,16 @@ impl Replica {
 
     /// Waits until the replica halts; returns the first cause.
     pub(crate) async fn faulted(&self) -> Error {
-        let mut faults = self.reader.faults();
+        let (mut faults, mut ticks) = (self.reader.faults(), self.ticks());
         loop {
             if let Some(fault) = self.fault() {
                 return fault;
             }
             // Polling is cheaper than waiting for the metrics, which change with every entry.
-            let _ = tokio::time::timeout(FAULT_INTERVAL, faults.changed()).await;
+            tokio::select! {
+                _ = faults.changed() => {}
+                () = ticks.next() => {}
+            }
         }
     }
 

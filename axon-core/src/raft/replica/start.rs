@@ -25,6 +25,7 @@ use crate::raft::peers::network::NetworkFactory;
 use crate::raft::peers::{Myself, Peers};
 use crate::raft::proposer::Proposer;
 use crate::raft::read_index::ReadIndex;
+use crate::raft::ticker::ticker;
 use crate::runtime;
 use crate::status::Counters;
 use crate::status::events::Events;
@@ -105,8 +106,10 @@ async fn start_tasks(
     let (lease_calls, waiting_lease_calls) = mpsc::channel(lessor::CALLS_MAX);
     let lease_client = LeaseClient::start(leader_client.clone(), lease_calls);
     let (changes, queue) = mpsc::channel(CHANGES_MAX);
+    let (ticks, ticking) = ticker(&raft, storage.log.clone());
     let replica = Arc::new(Replica {
         raft,
+        ticks,
         transport,
         peers,
         leader_client,
@@ -132,6 +135,7 @@ async fn start_tasks(
         tasks: Mutex::default(),
         joined: AtomicBool::new(false),
     });
+    replica.spawn(ticking);
     spawn_tasks(&replica, waiting_lease_calls, is_alone);
     Ok((replica, queue))
 }
@@ -139,9 +143,11 @@ async fn start_tasks(
 fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>, is_alone: bool) {
     replica.spawn(inbound::accept(replica.clone()));
     let members = replica.clone();
-    replica.spawn(replica.peers.clone().monitor(move || (members.members(), members.configs())));
+    let members = move || (members.members(), members.configs());
+    replica.spawn(replica.peers.clone().monitor(replica.ticks(), members));
     replica.spawn(purge_log(replica.clone()));
-    replica.spawn(lessor::run(replica.leader_client.clone(), replica.reader.clone(), lease_calls));
+    let (leader_client, reader) = (replica.leader_client.clone(), replica.reader.clone());
+    replica.spawn(lessor::run(leader_client, reader, replica.ticks(), lease_calls));
     replica.spawn(event_detector::run(replica.clone()));
     let heartbeat_interval = replica.config.heartbeat_interval;
     replica.spawn(election::run(replica.leader_client.clone(), heartbeat_interval, is_alone));
@@ -193,11 +199,12 @@ fn check_state_reaches_log(log: &Log, reader: &StateReader) -> Result<(), Storag
 
 /// Purges the log down to its retention, but never beyond the last checkpoint.
 async fn purge_log(replica: Arc<Replica>) {
+    let mut ticks = replica.ticks();
     loop {
-        tokio::time::sleep(PURGE_INTERVAL).await;
+        ticks.after(PURGE_INTERVAL).await;
         let retention = replica.config.log_retention_bytes;
         let upto = if replica.leader_client.admission.policy().level >= SpaceLevel::Scarce {
-            replica.log.purgeable(retention.min(replica.config.checkpoint_bytes as u64))
+            replica.log.purgeable(retention.min(replica.config.memory().checkpoint_bytes as u64))
         } else {
             spare_snapshot_receivers(&replica, replica.log.purgeable(retention))
         };
@@ -211,7 +218,9 @@ async fn purge_log(replica: Arc<Replica>) {
         if upto > known && without_log(raft.snapshot()).await.is_err() {
             return;
         }
-        if upto > 0 && without_log(raft.purge_log(upto)).await.is_err() {
+        if upto > replica.log.purged_index().unwrap_or(0)
+            && without_log(raft.purge_log(upto)).await.is_err()
+        {
             return;
         }
     }

@@ -151,7 +151,7 @@ impl Replica {
     }
 
     /// Returns why this replica could not serve a linearizable read immediately; `None` when it could. Must
-    /// be called several times a second.
+    /// be called at each tick.
     pub(crate) fn lag(&self) -> Option<String> {
         let lag = &self.leader_client.lag;
         let (term, own) = {
@@ -166,7 +166,8 @@ impl Replica {
         } else {
             lag.committed(term, self.peers.timing().election_timeout().end)
         };
-        lag.reason_behind(committed, *self.reader.applied().borrow())
+        let applied = *self.reader.applied().borrow();
+        lag.reason_behind(committed, applied, self.peers.contact().leads_alone())
     }
 }
 

@@ -20,7 +20,7 @@ use std::{fmt, io};
 const FULL_RETRIES: u32 = 30;
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
-/// The size of the buffer: what redb writes at once at the end of a commit, with the default cache.
+/// The size of the buffer.
 const BUFFER_BYTES: usize = 4 << 20;
 /// The size of a combined write. Larger writes are not buffered.
 const RUN_BYTES: usize = 64 << 10;

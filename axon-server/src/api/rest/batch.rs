@@ -44,7 +44,7 @@ const CALL_BYTES: usize = 8 << 10;
 const SHORT_LINE_BYTES: usize = 1 << 10;
 /// What each JSON value of a longer line takes once it is parsed.
 const VALUE_BYTES: usize = 100;
-/// The largest value that is encoded on the runtime's thread, and the most that a request reads there.
+/// The largest value that is read without a reservation of memory, and the most that a request reads in that way.
 const IN_PLACE_VALUE_BYTES: usize = 64 << 10;
 const IN_PLACE_BYTES: usize = 1 << 20;
 
@@ -205,7 +205,7 @@ struct Batch {
     begun: Instant,
     /// Taken when the first linearizable read needs it.
     latest: Shared<BoxFuture<'static, Result<LocalSnapshot, Error>>>,
-    /// Bytes of values that were read on the runtime's thread.
+    /// Bytes of values that were read without a reservation.
     in_place: AtomicUsize,
     _memory: Permit,
 }
@@ -238,7 +238,7 @@ impl Batch {
     }
 
     async fn run(
-        &self,
+        self: &Arc<Self>,
         index: usize,
         parsed: batch::Call,
         class: Class,
@@ -266,7 +266,7 @@ impl Batch {
             Action::Lease(id, renew) => Box::pin(self.lease(index, id, renew, timeout)).await?,
             Action::Get(key) => {
                 let snapshot = self.snapshot(consistency, at, timeout).await?;
-                self.get(index, snapshot, key, at.is_none()).await?
+                self.get(index, snapshot, key).await?
             }
             Action::Snapshot => {
                 let revision = self.snapshot(consistency, at, timeout).await?.revision().0;
@@ -275,8 +275,10 @@ impl Batch {
             Action::Committed => {
                 let missing = || Problem::bad_request("`committed` needs `idempotency`");
                 let (key, _) = idempotency_key.ok_or_else(missing)?;
-                let user = call.caller.name().map(|name| &**name);
-                let found = self.snapshot(consistency, at, timeout).await?.committed(user, &key)?;
+                let user = call.caller.name().cloned();
+                let snapshot = self.snapshot(consistency, at, timeout).await?;
+                let read = move || snapshot.committed(user.as_deref(), &key);
+                let found = call.cluster.lookup(read).await?;
                 let memo = Text::new(found.as_ref().map_or(&[], |(_, memo)| memo));
                 let revision = found.as_ref().map(|(revision, _)| revision.0);
                 Line::new(index, Reply::Committed { revision, encoding: memo.encoding(), memo })
@@ -304,13 +306,12 @@ impl Batch {
         tokio::time::timeout(waited, taking).await.unwrap_or(Err(late))
     }
 
-    /// A small, current value is read at once. Anything else is treated like a page.
+    /// Small values need no reservation, up to a sum. Anything else is treated like a page.
     async fn get(
-        &self,
+        self: &Arc<Self>,
         index: usize,
         snapshot: LocalSnapshot,
         key: Bytes,
-        is_current: bool,
     ) -> Result<Line, Problem> {
         let (limit, got) = (self.call.options.limits.key_bytes_max, key.len());
         if got == 0 {
@@ -320,13 +321,25 @@ impl Batch {
             return Err(Error::TooLarge { what: "key".into(), limit, got }.into());
         }
         let revision = snapshot.revision();
-        if is_current && self.in_place.load(Ordering::Relaxed) < IN_PLACE_BYTES {
-            let found = snapshot.get(&key)?;
+        let batch = self.clone();
+        let if_small = move |found: Option<KeyValue>| {
             let bytes = found.as_ref().map_or(0, |found| found.value.len());
-            self.in_place.fetch_add(bytes, Ordering::Relaxed);
-            if bytes <= IN_PLACE_VALUE_BYTES {
-                return Ok(Line::of_get(index, found.as_ref(), revision));
-            }
+            let fits = batch.in_place.fetch_add(bytes, Ordering::Relaxed) < IN_PLACE_BYTES;
+            (fits && bytes <= IN_PLACE_VALUE_BYTES)
+                .then(|| Line::of_get(index, found.as_ref(), revision))
+        };
+        let line = if let Some(found) = snapshot.cached(&key) {
+            if_small(found?)
+        } else {
+            let (batch, snapshot, key) = (self.clone(), snapshot.clone(), key.clone());
+            let read = move || {
+                let has_room = batch.in_place.load(Ordering::Relaxed) < IN_PLACE_BYTES;
+                if has_room { snapshot.get(key).map(if_small) } else { Ok(None) }
+            };
+            Box::pin(self.call.cluster.lookup(read)).await?
+        };
+        if let Some(line) = line {
+            return Ok(line);
         }
         let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
         let read = move || snapshot.get(&key).map(|it| Line::of_get(index, it.as_ref(), revision));

@@ -65,14 +65,7 @@ pub(crate) async fn get(call: Arc<Call>, request: Request) -> Answer {
     call.authorize_read(KeyRange::key(key)).await?;
     let snapshot = freshness.snapshot(&call).await?;
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
-    // The current value is in memory or in one page on disk. Reading history may take longer and must not
-    // block.
-    let (found, snapshot) = if freshness.revision.is_none() {
-        (snapshot.get(key)?, snapshot)
-    } else {
-        let key = Bytes::copy_from_slice(key);
-        call.cluster.scan(move || snapshot.get(&key).map(|found| (found, snapshot))).await?
-    };
+    let found = call.cluster.read_key(&snapshot, key).await?;
     let current = found.as_ref().map(|key_value| key_value.mod_revision);
     let mut response = match (conditions::evaluate(request.headers(), current)?, found) {
         (Precondition::Failed, _) => precondition_failed(current).into_response(),

@@ -2,7 +2,7 @@
 
 use super::syntax::{format_duration, format_size};
 use super::values::{LogFormat, Values};
-use super::{ArgsError, access, memory, missing};
+use super::{ArgsError, access, missing};
 use crate::auth::credentials::{Credentials, canonical_host};
 use crate::auth::invitation::{Invitation, VALID_FOR_MAX};
 use crate::cli::watched_file::WatchedFile;
@@ -176,7 +176,7 @@ fn server_options(values: &Values, config: &Config) -> Options {
         ..values.options.clone()
     };
     if !values.given.contains("client-memory-bytes") {
-        let half = memory::limit().map_or(usize::MAX, |bytes| bytes / 2);
+        let half = axon_core::config::memory_limit().map_or(usize::MAX, |bytes| bytes / 2);
         options.client_memory_bytes =
             half.clamp(CLIENT_MEMORY_BYTES_MIN, options.client_memory_bytes);
     }

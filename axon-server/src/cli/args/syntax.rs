@@ -85,6 +85,10 @@ pub(super) fn size<T: Copy + TryFrom<u64> + TryInto<u64>>() -> Syntax<T> {
     Syntax { arg: takes("SIZE"), parse, show: |&bytes| bytes.try_into().ok().map(format_size) }
 }
 
+pub(super) fn optional_size() -> Syntax<Option<usize>> {
+    Syntax { arg: takes("SIZE"), parse: |text| (size().parse)(text).map(Some), show: |_| None }
+}
+
 pub(super) fn format_size(bytes: u64) -> String {
     with_unit(bytes, &SIZE_UNITS)
 }

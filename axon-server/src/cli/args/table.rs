@@ -9,7 +9,8 @@
 
 use super::sources::Setting;
 use super::syntax::{
-    addresses, choice, duration, hosts, optional, optional_duration, path, size, switch, text,
+    addresses, choice, duration, hosts, optional, optional_duration, optional_size, path, size,
+    switch, text,
 };
 use std::sync::LazyLock;
 
@@ -179,15 +180,11 @@ settings! {
         "log-retention-bytes": size() => config.log_retention_bytes;
         /// Size of the in-memory cache of recent log entries.
         "log-cache-bytes": size() => config.log_cache_bytes;
-        /// Size of the in-memory cache of the state on disk.
-        "state-cache-bytes": size() => config.state_cache_bytes;
-        /// Size of the overlay (the changes since the last checkpoint) that triggers a checkpoint.
-        "checkpoint-bytes": size() => config.checkpoint_bytes;
-        /// Age of the oldest change in the overlay that triggers a checkpoint.
+        /// Memory budget for recent changes and for caches of the state.
+        /// The default is a sixteenth of the machine's or the container's memory, between 32MiB and 256MiB.
+        "memory-bytes": optional_size() => config.memory_bytes;
+        /// Age of the oldest change in memory that triggers a checkpoint.
         "checkpoint-interval": duration() => config.checkpoint_interval;
-        /// Size of the overlay at which writes stall until the checkpoint completes.
-        /// Must be greater than --checkpoint-bytes.
-        "overlay-bytes-max": size() => config.overlay_bytes_max;
         /// Disk space reserved in advance and released when the disk is full; at most 10% of the disk.
         "disk-reserve-bytes": size() => config.disk_reserve_bytes;
         /// Free disk space below which the replica rejects writes; at most 5% of the disk.

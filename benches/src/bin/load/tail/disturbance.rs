@@ -79,7 +79,7 @@ impl TestCluster {
             if at != FOLLOWER {
                 return builder;
             }
-            let cache_bytes = Config::default().state_cache_bytes;
+            let cache_bytes = Config::default().memory().page_cache_bytes;
             let engine = DiskEngine::on(Arc::new(disk.clone()), cache_bytes);
             builder.storage(Arc::new(engine))
         })
@@ -126,7 +126,7 @@ impl TestCluster {
             builder.settings(|config| {
                 let defaults = Config::default();
                 config.checkpoint_interval = defaults.checkpoint_interval;
-                config.checkpoint_bytes = defaults.checkpoint_bytes;
+                config.memory_bytes = defaults.memory_bytes;
             })
         };
         for at in [LEADER, COMPACTING, FOLLOWER] {
@@ -201,8 +201,7 @@ fn quiet(builder: Builder) -> Builder {
     builder.settings(|config| {
         config.log_retention_bytes = Config::default().log_retention_bytes;
         config.checkpoint_interval = NEVER;
-        config.checkpoint_bytes = ENOUGH_BYTES;
-        config.overlay_bytes_max = 2 * ENOUGH_BYTES;
+        config.memory_bytes = Some(4 * ENOUGH_BYTES);
         if config.history != History::LatestOnly {
             config.history = History::Keep { bytes: u64::MAX, age: NEVER };
         }

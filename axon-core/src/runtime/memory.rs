@@ -1,12 +1,26 @@
-//! Finds out how much memory the process may use.
+//! How much memory the process may use, and returning what it no longer needs.
 
 use std::fs::read_to_string;
 use std::path::Path;
+use std::sync::LazyLock;
 
 /// Returns the memory of the machine or the limit of a control group, whichever is less, in bytes. `None` where Linux's
-/// files do not exist.
-pub(super) fn limit() -> Option<usize> {
-    limit_below(Path::new("/"))
+/// files do not exist. It is read once.
+pub fn memory_limit() -> Option<usize> {
+    static LIMIT: LazyLock<Option<usize>> = LazyLock::new(|| limit_below(Path::new("/")));
+    *LIMIT
+}
+
+/// Returns free memory to the operating system. glibc's allocator keeps it otherwise. Takes some milliseconds.
+pub(crate) fn trim() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        #[allow(unsafe_code, reason = "malloc_trim(3) is thread safe, and has no preconditions")]
+        unsafe extern "C" {
+            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+        }
+        malloc_trim(0);
+    }
 }
 
 fn limit_below(root: &Path) -> Option<usize> {

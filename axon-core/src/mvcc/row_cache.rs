@@ -1,0 +1,133 @@
+//! A cache of the base's rows of `kv`. Unlike an engine, it can answer without the risk of waiting for the disk.
+//!
+//! Successive bases share it, and each has a generation. Older ones may still be read.
+//!
+//! * An entry holds for its own generation and all later ones: a checkpoint replaces the entries of the keys that it has
+//!   changed before its base is published.
+//! * Only the newest generation adds entries.
+//! * Rows keep their checksums.
+
+use super::overlay::KeyRow;
+use super::row_checksums::seal;
+use crate::runtime::{self, read_lock, write_lock};
+use crate::storage::Space;
+use bytes::{Bytes, BytesMut};
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use std::sync::{Arc, RwLock};
+
+/// A larger row is not cached: it takes longer to verify than to switch threads.
+const ROW_BYTES_MAX: usize = 64 << 10;
+/// Memory of an entry besides its key and its row, roughly.
+const ENTRY_OVERHEAD: usize = 192;
+
+/// The cache, as one base sees it.
+pub(crate) struct RowCache {
+    generation: u64,
+    shared: Arc<RwLock<CachedRows>>,
+}
+
+struct CachedRows {
+    newest_generation: u64,
+    rows: Cache<Box<[u8]>, CachedRow, BySize>,
+}
+
+struct CachedRow {
+    generation: u64,
+    /// `None`: the key is absent.
+    sealed: Option<Bytes>,
+}
+
+#[derive(Clone)]
+struct BySize;
+
+impl Weighter<Box<[u8]>, CachedRow> for BySize {
+    fn weight(&self, key: &Box<[u8]>, row: &CachedRow) -> u64 {
+        (ENTRY_OVERHEAD + key.len() + row.sealed.as_ref().map_or(0, Bytes::len)) as u64
+    }
+}
+
+impl RowCache {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        let rows = Cache::with_weighter(bytes_max as u64, BySize);
+        Self {
+            generation: 0,
+            shared: Arc::new(RwLock::new(CachedRows { newest_generation: 0, rows })),
+        }
+    }
+
+    /// Returns the sealed row of `key`; `None` if only the engine knows.
+    #[allow(clippy::option_option, reason = "the inner one is a row or its absence")]
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let shared = read_lock(&self.shared);
+        let row = shared.rows.get(key).filter(|row| row.generation <= self.generation)?;
+        Some(row.sealed.clone())
+    }
+
+    /// Records the sealed row that this base has for `key`.
+    pub(crate) fn insert(&self, key: &[u8], sealed: Option<Bytes>) {
+        let mut shared = write_lock(&self.shared);
+        if shared.newest_generation != self.generation {
+            return;
+        }
+        if sealed.as_ref().is_some_and(|sealed| sealed.len() > ROW_BYTES_MAX) {
+            shared.rows.remove(key);
+        } else {
+            shared.rows.insert(key.into(), CachedRow { generation: self.generation, sealed });
+        }
+    }
+
+    pub(crate) fn remove(&self, key: &[u8]) {
+        write_lock(&self.shared).rows.remove(key);
+    }
+
+    /// Returns the cache of the next base, which differs from this one in the rows `changed`.
+    pub(crate) fn successor(&self, changed: impl Iterator<Item = KeyRow>) -> Self {
+        let next = Self { generation: self.generation + 1, shared: self.shared.clone() };
+        let newest =
+            std::mem::replace(&mut write_lock(&self.shared).newest_generation, next.generation);
+        assert_eq!(newest, self.generation, "a base has two successors");
+        for (key, row) in changed {
+            runtime::throttle();
+            match row.filter(|row| row.len() <= ROW_BYTES_MAX) {
+                Some(row) => {
+                    next.insert(&key, Some(seal(Space::Kv, &key, &row, &mut BytesMut::new())));
+                }
+                None => self.remove(&key),
+            }
+        }
+        next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::{Index, select};
+
+    proptest! {
+        #[test]
+        fn any_base_gets_only_its_own_rows(
+            bytes_max in select(&[0, 700, 1 << 20]),
+            steps in vec((0..4_u8, any::<Option<Index>>(), select(&[0, 1, 900, ROW_BYTES_MAX, ROW_BYTES_MAX + 1])), 1..60),
+        ) {
+            let mut bases = vec![(RowCache::new(bytes_max), [const { None }; 4])];
+            for (number, (key, reader, len)) in (0..).zip(steps) {
+                if let Some(reader) = reader {
+                    let (cache, rows) = reader.get(&bases);
+                    let stored = rows[usize::from(key)].clone();
+                    match cache.get(&[key]) {
+                        Some(cached) => prop_assert!(cached == stored),
+                        None => cache.insert(&[key], stored),
+                    }
+                } else if let Some((cache, rows)) = bases.last() {
+                    let (row, mut rows) = ((len > 0).then(|| Bytes::from(vec![number; len])), rows.clone());
+                    rows[usize::from(key)] = row.as_ref().map(|row| seal(Space::Kv, &[key], row, &mut BytesMut::new()));
+                    bases.push((cache.successor([(vec![key].into(), row)].into_iter()), rows));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The one timer of a replica's periodic work, so that all of it takes one wake-up.
+//!
+//! * It ticks every [`TICK`], and whenever the vote, the role or the membership changes.
+//! * A replica without peers has nobody to watch. While its log does not change, it ticks every [`TICK_AT_REST`].
+
+use super::engine::apply::Raft;
+use crate::runtime;
+use crate::storage::LogStore;
+use openraft::rt::WatchReceiver;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+pub(crate) const TICK: Duration = Duration::from_millis(250);
+const TICK_AT_REST: Duration = Duration::from_secs(2);
+
+/// The ticks for one task. Those that it misses while it works count as one.
+#[derive(Clone)]
+pub(crate) struct Ticks {
+    /// When the last periodic tick was due.
+    due: watch::Receiver<Instant>,
+}
+
+impl Ticks {
+    /// Waits for the next tick. Cancel safe.
+    pub(crate) async fn next(&mut self) {
+        if self.due.changed().await.is_err() {
+            // The replica stops, and ends the caller.
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Waits for the first tick that is due `interval` after the last one, and returns how late it is.
+    pub(crate) async fn after(&mut self, interval: Duration) -> Duration {
+        let earliest = *self.due.borrow() + interval;
+        while *self.due.borrow() < earliest {
+            self.next().await;
+        }
+        self.due.borrow().elapsed()
+    }
+}
+
+/// Returns the ticks, and the task that makes them.
+pub(crate) fn ticker(
+    raft: &Raft,
+    log: Arc<dyn LogStore>,
+) -> (Ticks, impl Future<Output = ()> + use<>) {
+    let (sender, due) = watch::channel(runtime::now());
+    let (mut role, mut data) = (raft.server_metrics(), raft.data_metrics());
+    let ticking = async move {
+        let mut due = runtime::now() + TICK;
+        loop {
+            let is_alone = {
+                let role = role.borrow_watched();
+                role.membership_config.nodes().map(|(id, _)| *id).eq([role.id])
+            };
+            let periodic = async {
+                if is_alone && log.metrics().pending_micros == 0 {
+                    let _ = timeout(TICK_AT_REST, data.changed()).await;
+                    due = due.max(runtime::now());
+                }
+                if due > runtime::now() {
+                    sleep_until(due).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = periodic => {
+                    sender.send_replace(due);
+                    due = runtime::now() + TICK;
+                }
+                Ok(()) = role.changed() => sender.send_modify(|_| {}),
+            }
+        }
+    };
+    (Ticks { due }, ticking)
+}
