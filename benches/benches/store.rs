@@ -20,14 +20,25 @@ const VALUE: [u8; 256] = [b'v'; 256];
 const KEYS: u64 = 1_000_000;
 /// Keys that are read, and puts in flight before that.
 const READ_KEYS: u64 = 10_000;
+/// Several times as many keys as the default memory budget caches.
+const UNCACHED_KEYS: u64 = 500_000;
 const FILLERS: usize = 256;
 
 fn store(criterion: &mut Criterion) {
     measure(criterion, "put", 0, &[1, 16, 64, 256], |store, number| put(store, number, KEYS));
     // Measures read index rounds with the leader, and how many reads share one.
-    measure(criterion, "get", READ_KEYS, &[1, 64, 256], get);
+    measure(criterion, "get", READ_KEYS, &[1, 64, 256], |store, number| {
+        get(store, number, READ_KEYS)
+    });
     measure(criterion, "local-get", READ_KEYS, &[64], |store, number| {
-        get(store.with_consistency(ReadConsistency::Local), number)
+        get(store.with_consistency(ReadConsistency::Local), number, READ_KEYS)
+    });
+    measure(criterion, "uncached-get", UNCACHED_KEYS, &[256], |store, number| {
+        get(store, number, UNCACHED_KEYS)
+    });
+    // Each put finds its previous version in memory.
+    measure(criterion, "overwrite", READ_KEYS, &[256], |store, number| {
+        put(store, number, READ_KEYS)
     });
     measure(criterion, "txn", 0, &[1, 64, 256], txn);
     measure(criterion, "add", 0, &[256], |store, _| async move {
@@ -82,7 +93,7 @@ fn measure<Asked>(
 async fn start(replicas: usize, filled: u64) -> Replicas {
     let cluster = Replicas::start(replicas, &bench::directory(env!("CARGO_TARGET_TMPDIR"))).await;
     let stores = cluster.stores();
-    let fill = |store, number| put(store, number, READ_KEYS);
+    let fill = move |store, number| put(store, number, filled);
     axon_benches::drive(&stores, FILLERS, filled, fill).await;
     let all = stores[0].snapshot().await.expect("it is ready").revision();
     for at in 0..replicas {
@@ -97,8 +108,8 @@ async fn put(store: Store, number: u64, keys: u64) {
     put.await.expect("a healthy cluster acknowledges every put");
 }
 
-async fn get(store: Store, number: u64) {
-    let got = store.get(key("", number, READ_KEYS)).await;
+async fn get(store: Store, number: u64, keys: u64) {
+    let got = store.get(key("", number, keys)).await;
     got.expect("a healthy cluster reads").expect("no key was removed");
 }
 

@@ -42,7 +42,7 @@ pub enum Target {
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
     /// What to measure; the ratios are those of the first to each other one
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["axon", "etcd"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["axon", "etcd", "embedded"])]
     targets: Vec<Target>,
     /// The requests of the clients
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["put", "get"])]
@@ -156,6 +156,14 @@ async fn series(
         }
         Target::Embedded => System::new(Api::Embedded(Replicas::start(NODES, directory).await)),
     };
+    if op == args.op[0] {
+        results.add(
+            "idle",
+            &0,
+            &name(&target),
+            drive::idle(&system, args.warmup, args.seconds).await?,
+        );
+    }
     let work = Work::new(args.keys, args.value_bytes, args.put_percent);
     if !matches!(op, Op::Put | Op::Watch) {
         for _ in 0..args.versions {

@@ -119,6 +119,15 @@ pub async fn measure(
     Ok(figures)
 }
 
+/// Measures `system` without clients for `length`, after a warm-up.
+pub async fn idle(system: &System, warmup: Duration, length: Duration) -> Check<Figures> {
+    tokio::time::sleep(warmup).await;
+    let [before, _] = system.cpu_us()?;
+    tokio::time::sleep(length).await;
+    let share = (system.cpu_us()?[0] - before) / length.as_micros() as f64 / system.nodes() as f64;
+    Ok(vec![("CPU %/node".into(), 100.0 * share), ("MiB/node".into(), system.memory_mib()?)])
+}
+
 /// What the clients of a load share.
 struct Shared {
     /// How often the measured window was opened or closed: odd while it is open.
