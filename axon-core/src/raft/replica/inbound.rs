@@ -141,7 +141,7 @@ async fn append_entries(
         }
     });
     let mut results = std::pin::pin!(replica.raft.stream_append(appends));
-    while let Some(result) = results.next().await {
+    while let Some(result) = without_log(results.next()).await {
         let Ok(result) = result else { break };
         tracing::trace!(target: "axon_steps", "append acknowledged");
         let failed = result.is_err();
