@@ -102,6 +102,8 @@ mod watch;
 #[cfg(feature = "replica")]
 pub mod access;
 #[cfg(feature = "replica")]
+pub mod backup;
+#[cfg(feature = "replica")]
 mod cluster;
 #[cfg(feature = "replica")]
 pub mod config;
@@ -130,7 +132,7 @@ pub mod transport;
 pub use {
     cluster::{Builder, Cluster},
     config::Config,
-    lifecycle::{backup, recovery},
+    lifecycle::recovery,
     local::LocalSnapshot,
     machine::commands::CLUSTER_VERSION,
 };

@@ -73,7 +73,7 @@ async fn a_restore_returns_everything_except_the_cluster_and_its_members() {
     assert_ne!(cluster_id, old.cluster_id);
     assert_eq!(node_id, NodeId(2), "ids are not reused");
     assert!(restored.revision > revision);
-    assert_eq!(restored.keys, 6);
+    assert_eq!(restored.contents.keys, 6);
 
     let new = open(&path).await;
     let status = new.status().unwrap();
@@ -260,6 +260,24 @@ async fn a_restore_needs_an_empty_directory_and_a_new_cluster_id() {
 }
 
 #[tokio::test]
+async fn a_backup_has_no_history_and_can_be_inspected() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::open(dir.path().join("old")).await.unwrap();
+    let mut rng = axon_core::internals::Rng::new(1);
+    let noise: Vec<u8> = (0..100_000).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+    for _ in 0..12 {
+        cluster.store().put("k", noise.clone()).await.unwrap();
+    }
+    cluster.store().put("k", "small").await.unwrap();
+    let (revision, file) = take_backup(&cluster).await;
+    assert!(file.len() < 4096, "{} bytes", file.len());
+    let contents = backup::inspect(&file[..]).unwrap();
+    assert_eq!((contents.revision, contents.keys), (revision, 1));
+    let restored = backup::restore(&file[..], &options(&dir.path().join("new"))).unwrap();
+    assert_eq!(restored.contents, contents);
+}
+
+#[tokio::test]
 async fn the_first_backup_of_a_new_cluster_has_its_id() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::open(dir.path().join("old")).await.unwrap();
@@ -275,7 +293,7 @@ async fn a_file_of_format_1_can_be_restored() {
     let dir = tempfile::tempdir().unwrap();
     let file = include_bytes!("fixtures/backup-1.axon");
     let restored = backup::restore(&file[..], &options(dir.path())).unwrap();
-    assert_eq!(restored.keys, 2);
+    assert_eq!(restored.contents.keys, 2);
     let cluster = open(dir.path()).await;
     let found = cluster.store().get("a").await.unwrap().unwrap();
     assert_eq!((found.value.as_ref(), found.mod_revision), (&b"2"[..], Revision(3)));

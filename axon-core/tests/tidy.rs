@@ -12,7 +12,7 @@ const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
         "types error runtime txn watch session store wire client access transport storage config status machine \
-         mvcc raft discovery tasks lifecycle local cluster testing",
+         mvcc raft backup discovery tasks lifecycle local cluster testing",
     ),
     (
         "axon-dashboard",
@@ -32,7 +32,7 @@ const PUBLIC: [&str; 12] = [
     "client/",
     "cluster/",
     "config.rs",
-    "lifecycle/backup.rs",
+    "backup.rs",
     "lifecycle/recovery.rs",
     "local/snapshot.rs",
     "storage/mod.rs",

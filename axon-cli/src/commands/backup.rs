@@ -5,7 +5,6 @@ use crate::failure::{Exit, Result};
 use crate::interrupt;
 use crate::terminal::{self, NewFile, cell};
 use crate::values::{escaped, size};
-use axon_core::backup::{RestoreOptions, restore};
 use clap::Subcommand;
 use futures_util::TryStreamExt;
 use std::io::BufReader;
@@ -16,14 +15,14 @@ use std::path::{Path, PathBuf};
 /// `axon-server restore` creates a cluster from one.
 #[derive(Subcommand)]
 pub enum Backup {
-    /// Save the whole store at one revision, with its history and users
+    /// Save the whole store at one revision, with its users and without its history
     Save {
         /// The file, which is replaced only by a complete backup; - for standard output
         file: PathBuf,
     },
     /// Verify a backup, and show what it contains
     ///
-    /// It is restored into a temporary directory below TMPDIR, which needs the space. No cluster is contacted.
+    /// Nothing is written, and no cluster is contacted.
     Inspect {
         /// The file; - for standard input
         file: PathBuf,
@@ -34,7 +33,7 @@ impl Backup {
     pub async fn run(self, options: &Options) -> Result {
         match self {
             Self::Save { file } => save(&options.connect().await?, &file).await,
-            Self::Inspect { file } => inspect(&file, options.json).await,
+            Self::Inspect { file } => inspect(&file, options.json),
         }
     }
 }
@@ -62,19 +61,9 @@ async fn save(axon: &Axon, path: &Path) -> Result {
     Ok(())
 }
 
-async fn inspect(path: &Path, json: bool) -> Result {
-    let (source, scratch) = (terminal::open(path)?, tempfile::tempdir()?);
-    let data_dir = scratch.path().join("data");
-    let options =
-        RestoreOptions { data_dir, name: "inspect".into(), cluster_id: None, drop_tokens: false };
-    // On another thread, so that Ctrl-C removes the directory.
-    let restoring = tokio::task::spawn_blocking(move || restore(BufReader::new(source), &options));
-    let found = restoring
-        .await
-        .map_err(std::io::Error::from)?
-        .map_err(|error| Exit::Failed.because(error.to_string()))?;
-    let (cluster, revision) =
-        (found.backup_cluster_id.map(|id| id.to_string()), found.backup_revision);
+fn inspect(path: &Path, json: bool) -> Result {
+    let found = axon_core::backup::inspect(BufReader::new(terminal::open(path)?))?;
+    let (cluster, revision) = (found.cluster_id.map(|id| id.to_string()), found.revision);
     if json {
         let (keys, users) = (found.keys, found.users);
         return terminal::json(

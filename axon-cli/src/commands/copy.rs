@@ -248,7 +248,7 @@ fn report_leased(keys: u64) {
 
 /// Write keys and values to a file
 ///
-/// The file has a JSON object for each key on a line, all of one revision. Unlike a backup, it has no history or users.
+/// The file has a JSON object for each key on a line, all of one revision. Unlike a backup, it has no leases or users.
 #[derive(Args)]
 pub struct Export {
     /// Export only the keys that begin with this

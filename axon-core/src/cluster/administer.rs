@@ -2,8 +2,8 @@
 //! that only the leader can decide are forwarded to it.
 
 use super::{Cluster, RETRY_INTERVAL};
+use crate::backup::Backup;
 use crate::error::{Error, ErrorOutcome};
-use crate::lifecycle::backup::Backup;
 use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::runtime;

@@ -1,10 +1,9 @@
 //! The lifecycle of a replica: startup and shutdown.
 //!
 //! [`startup`] and [`bootstrap`] find its identity: it resumes, joins or creates a cluster. [`life`] is the task that
-//! starts and stops it, and [`handle`] what callers hold meanwhile. [`backup`] and [`recovery`] make a new cluster from
-//! a backup or from a survivor.
+//! starts and stops it, and [`handle`] what callers hold meanwhile. [`recovery`] makes a new cluster from a
+//! survivor.
 
-pub mod backup;
 mod bootstrap;
 #[cfg_attr(not(feature = "discovery"), path = "no_gossip.rs")]
 pub(crate) mod gossip;

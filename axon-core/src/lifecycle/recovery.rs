@@ -21,11 +21,11 @@
 //!
 //! It cannot know about entries that only the lost members had, nor whether one of them still runs.
 
-use super::backup::{load_state, start_new_cluster};
+use crate::backup::{load, start_new_cluster};
 use crate::error::{Error, StorageError};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::Summary;
-use crate::mvcc::transfer::SnapshotSource;
+use crate::mvcc::transfer::{SnapshotSink, SnapshotSource};
 pub use crate::raft::engine::offline::OfflineStatus;
 use crate::raft::engine::offline::{self, NewCluster};
 use crate::runtime::{self, TaskRuntime};
@@ -313,7 +313,7 @@ async fn build(
     let storage = engine.open(&place, log_id)?;
     if Summary::read(&*from.state.view()?)?.is_some() {
         let mut source = SnapshotSource::open(&*from.state)?;
-        load_state(&*storage.state, || Ok(source.next_chunk()?))?;
+        load(SnapshotSink::begin(&*storage.state, None)?, || Ok(source.next_chunk()?))?;
     }
     let certain = offline::replay(&*from.log, storage.state.clone()).await?;
     let known = members.iter().find(|(id, ..)| *id == old.node_id);

@@ -40,6 +40,15 @@ pub(crate) fn row(access: &Access, item: &Item) -> Option<Bytes> {
     }
 }
 
+/// Returns the keys and rows of all items.
+pub(crate) fn all_rows(access: &Access) -> impl Iterator<Item = (Bytes, Bytes)> {
+    let users = access.users.keys().cloned().map(Item::User);
+    let roles = access.roles.keys().cloned().map(Item::Role);
+    let tokens = access.tokens.keys().copied().map(Item::Token);
+    let items = users.chain(roles).chain(tokens).chain([Item::Disabled]);
+    items.filter_map(|item| Some((key(&item), row(access, &item)?)))
+}
+
 /// Adds the item of a row to `access`.
 pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
     let broken = |reason: &str| corrupt("users and roles", reason);

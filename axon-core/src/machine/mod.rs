@@ -26,7 +26,7 @@ pub mod session;
 
 use crate::access::Access;
 use crate::error::StorageError;
-use crate::machine::commands::{Comparison, LoggedCommand, Outcome};
+use crate::machine::commands::{Compact, Comparison, LoggedCommand, Outcome};
 use crate::runtime::codec;
 use crate::storage::{Result, Row, Space};
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
@@ -179,6 +179,12 @@ impl Metadata {
     /// Counts the stored idempotency keys.
     pub fn idempotency_keys(&self) -> u64 {
         self.idempotency_next.saturating_sub(self.idempotency_first)
+    }
+
+    /// Marks everything before the current revision as compacted and swept. The caller removes the rows.
+    pub(crate) fn forget_history(&mut self) {
+        Compact { upto: self.revision, is_requested: true }.raise(self);
+        (self.swept_revision, self.swept_millis) = (self.revision, self.wall_millis);
     }
 
     /// Encodes the counters as a row.

@@ -7,12 +7,13 @@
 use super::row_cache::RowCache;
 use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use super::verify::verify;
-use crate::access::{Access, Item};
+use crate::access::Access;
 use crate::machine::rows::{Reader, put_varint};
 use crate::machine::{Metadata, StateMachine, access, corrupt, leases, nodes::Joiners};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
 use crate::types::{LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -139,25 +140,35 @@ impl Summary {
         Ok(result)
     }
 
-    /// Returns the users, roles and tokens of the state in `store`, which no replica has open. With `drop_tokens` it
-    /// removes the tokens first; if that is interrupted, the state must be created again.
-    pub(crate) fn restore_access(store: &dyn StateStore, drop_tokens: bool) -> Result<Access> {
-        let (base, machine) = load(store.view()?, false, 0)?;
-        let mut restored = Access::clone(&machine.access);
-        let Some(mut summary) = Self::read(&*base.view)?.filter(|_| drop_tokens) else {
-            return Ok(restored);
-        };
-        let (space, mut hasher, mut changes) = (Space::Sessions, RowHasher::default(), Vec::new());
-        for digest in std::mem::take(&mut restored.tokens).into_keys() {
-            let key = access::key(&Item::Token(digest));
-            let row =
-                base.get(space, &key)?.ok_or_else(|| corrupt("a token", "its row is missing"))?;
-            summary.totals.remove(&mut hasher, space, &key, &row);
-            changes.push(RowChange { space, key, value: None });
+    /// Reads the users, roles and tokens of a state.
+    pub(crate) fn access(view: &dyn StateView) -> Result<Access> {
+        let mut found = Access::default();
+        let (start, end) =
+            (Bound::Included(&[access::PREFIX][..]), Bound::Excluded(leases::ROWS_FROM));
+        for row in view.scan(Space::Sessions, start, end, false)? {
+            let (key, sealed) = row?;
+            access::load(&mut found, &key, &unseal(Space::Sessions, &key, sealed)?)?;
         }
-        store.commit(&mut changes.into_iter())?;
-        store.commit(&mut summary.rows().into_iter())?;
-        Ok(restored)
+        Ok(found)
+    }
+
+    /// Replaces the users, roles and tokens of the state in `store`, which no replica has open.
+    pub(crate) fn replace_access(store: &dyn StateStore, new: &Access) -> Result<()> {
+        let view = store.view()?;
+        let (old, mut summary) = (Self::access(&*view)?, Self::read(&*view)?.unwrap_or_default());
+        let (space, mut hasher, mut rows) =
+            (Space::Sessions, RowHasher::default(), BTreeMap::new());
+        for (key, row) in access::all_rows(&old) {
+            summary.totals.remove(&mut hasher, space, &key, &row);
+            rows.insert(key, None);
+        }
+        for (key, row) in access::all_rows(new) {
+            summary.totals.add(&mut hasher, space, &key, &row);
+            let sealed = seal(space, &key, &row, &mut BytesMut::new());
+            rows.insert(key, Some(sealed));
+        }
+        let changes = rows.into_iter().map(|(key, value)| RowChange { space, key, value });
+        store.commit(&mut changes.chain(summary.rows()))
     }
 }
 

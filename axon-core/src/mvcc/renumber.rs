@@ -11,7 +11,6 @@
 
 use super::base::Summary;
 use super::row_checksums::{RowHasher, seal, unseal};
-use crate::machine::commands::Compact;
 use crate::machine::rows::{self, Version};
 use crate::runtime;
 use crate::storage::{Result, Row, RowChange, Space, StateStore};
@@ -42,10 +41,8 @@ impl Summary {
         let all_certain = metadata.revision <= certain;
         let first = first_revision(metadata.revision);
         metadata.revision = first;
-        Compact { upto: first, is_requested: true }.raise(metadata);
-        metadata.swept_revision = first;
         metadata.wall_millis = runtime::wall_clock_millis();
-        metadata.swept_millis = metadata.wall_millis;
+        metadata.forget_history();
 
         let view = store.view()?;
         let mut hasher = RowHasher::default();

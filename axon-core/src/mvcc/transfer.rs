@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! crc32c u32 | number u32 | kind u8 | bytes u32 | content, compressed (lz4 block)    little endian
-//! 0  header   "AXSN", format u16, rows' hash u128, cluster id (0 or 1 and u128), index u64,
+//! 0  header   "AXSN", format u16, cluster id (0 or 1 and u128), index u64,
 //!             length u32 and log id, membership
 //! 1  rows     space u8, key length u32, row length u32, key, sealed row; sorted, no duplicates
 //! 2  trailer  rows in the stream u64
@@ -43,6 +43,8 @@ const HEADER: u8 = 0;
 const ROWS: u8 = 1;
 const TRAILER: u8 = 2;
 const FRAME_BYTES: usize = 13;
+/// A chunk also ends once so much history was left out, so that the receiver does not wait long.
+const SKIPPED_BYTES_MAX: usize = 4 << 20;
 
 fn broken(reason: impl std::fmt::Display) -> StorageError {
     StorageError::corrupt("the snapshot", reason.to_string())
@@ -55,8 +57,9 @@ pub struct SnapshotSource {
     seed: u32,
     number: u32,
     rows: u64,
-    /// The last row that was sent.
+    /// The last row that was read.
     last: Option<(Space, Bytes)>,
+    has_history: bool,
     ended: bool,
 }
 
@@ -65,7 +68,27 @@ impl SnapshotSource {
     pub fn open(store: &dyn StateStore) -> Result<Self> {
         let view = store.view()?;
         let summary = Summary::read(&*view)?.ok_or_else(|| broken("there is no checkpoint yet"))?;
-        Ok(Self { view, summary, seed: 0, number: 0, rows: 0, last: None, ended: false })
+        Ok(Self {
+            view,
+            summary,
+            seed: 0,
+            number: 0,
+            rows: 0,
+            last: None,
+            has_history: true,
+            ended: false,
+        })
+    }
+
+    /// Leaves the history out, as if it had been compacted. The log of its cluster cannot continue such a state.
+    pub(crate) fn without_history(mut self) -> Self {
+        self.summary.metadata.forget_history();
+        Self { has_history: false, ..self }
+    }
+
+    /// Returns the counters of the snapshot.
+    pub(crate) fn summary(&self) -> &Summary {
+        &self.summary
     }
 
     /// Returns the position of the snapshot.
@@ -78,11 +101,6 @@ impl SnapshotSource {
         self.summary.metadata.revision
     }
 
-    /// Returns the id of its cluster, if known.
-    pub fn cluster_id(&self) -> Option<ClusterId> {
-        self.summary.metadata.cluster_id
-    }
-
     /// Returns the next chunk; `None` after the last.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>> {
         if self.ended {
@@ -92,15 +110,12 @@ impl SnapshotSource {
         let kind = if self.number == 0 {
             self.put_header(&mut content);
             HEADER
+        } else if self.put_rows(&mut content)? {
+            ROWS
         } else {
-            self.put_rows(&mut content)?;
-            self.ended = content.is_empty();
-            if self.ended {
-                content.put_u64_le(self.rows);
-                TRAILER
-            } else {
-                ROWS
-            }
+            self.ended = true;
+            content.put_u64_le(self.rows);
+            TRAILER
         };
         let chunk = frame(self.seed, self.number, kind, &content);
         if kind == HEADER {
@@ -114,7 +129,6 @@ impl SnapshotSource {
         let Position { index, log_id, membership } = &self.summary.position;
         out.extend_from_slice(MAGIC);
         out.put_u16_le(SNAPSHOT_FORMAT);
-        out.put_u128_le(self.summary.totals.hash);
         out.put_u8(u8::from(self.summary.metadata.cluster_id.is_some()));
         out.put_u128_le(self.summary.metadata.cluster_id.unwrap_or_default().0);
         out.put_u64_le(index.0);
@@ -123,24 +137,35 @@ impl SnapshotSource {
         out.extend_from_slice(membership);
     }
 
-    /// Fills a chunk with the next rows. It stays empty when there are no more.
-    fn put_rows(&mut self, out: &mut BytesMut) -> Result<()> {
+    /// Fills a chunk with the next rows. Returns `false` when there were no more.
+    fn put_rows(&mut self, out: &mut BytesMut) -> Result<bool> {
+        let (mut hasher, mut skipped) = (RowHasher::default(), 0);
         for row in all_rows(&*self.view, self.last.take()) {
-            let (space, (key, sealed)) = row?;
+            let (space, (key, mut sealed)) = row?;
             runtime::throttle();
-            unseal(space, &key, sealed.clone())?;
-            out.put_u8(space as u8);
-            out.put_u32_le(key.len() as u32);
-            out.put_u32_le(sealed.len() as u32);
-            out.extend_from_slice(&key);
-            out.extend_from_slice(&sealed);
-            self.rows += 1;
+            let row = unseal(space, &key, sealed.clone())?;
+            if space == Space::Meta {
+                // These rows come last, so the totals already lack what was left out.
+                let current = self.summary.rows().into_iter().find(|row| row.key == key);
+                sealed = current.and_then(|row| row.value).unwrap_or(sealed);
+            }
+            if self.has_history || !matches!(space, Space::History | Space::Changes) {
+                out.put_u8(space as u8);
+                out.put_u32_le(key.len() as u32);
+                out.put_u32_le(sealed.len() as u32);
+                out.extend_from_slice(&key);
+                out.extend_from_slice(&sealed);
+                self.rows += 1;
+            } else {
+                self.summary.totals.remove(&mut hasher, space, &key, &row);
+                skipped += key.len() + row.len();
+            }
             self.last = Some((space, key));
-            if out.len() >= CHUNK_BYTES {
+            if out.len() >= CHUNK_BYTES || skipped >= SKIPPED_BYTES_MAX {
                 break;
             }
         }
-        Ok(())
+        Ok(self.last.is_some())
     }
 }
 
@@ -189,6 +214,8 @@ fn unframe(seed: u32, number: u32, chunk: &[u8]) -> Result<(u8, Bytes)> {
 /// If dropped before the end, it removes what it has written.
 pub struct SnapshotSink {
     replacement: Box<dyn Replacement>,
+    /// Whether a row is stored.
+    keeps: fn(Space, &[u8]) -> bool,
     cluster_id: Option<ClusterId>,
     seed: u32,
     number: u32,
@@ -205,7 +232,6 @@ pub struct SnapshotSink {
 struct Header {
     position: Position,
     cluster_id: Option<ClusterId>,
-    hash: u128,
 }
 
 impl SnapshotSink {
@@ -213,6 +239,7 @@ impl SnapshotSink {
     pub fn begin(store: &dyn StateStore, cluster_id: Option<ClusterId>) -> Result<Self> {
         Ok(Self {
             replacement: store.replace()?,
+            keeps: |_, _| true,
             cluster_id,
             seed: 0,
             number: 0,
@@ -224,6 +251,11 @@ impl SnapshotSink {
             meta: Vec::new(),
             ended: false,
         })
+    }
+
+    /// Verifies all rows, but stores only those whose space and key `keeps` accepts.
+    pub(crate) fn keeping(self, keeps: fn(Space, &[u8]) -> bool) -> Self {
+        Self { keeps, ..self }
     }
 
     /// Returns the position of the snapshot; `None` before the first chunk.
@@ -267,7 +299,6 @@ impl SnapshotSink {
                 supported: SNAPSHOT_FORMAT.into(),
             });
         }
-        let hash = rest.try_get_u128_le().map_err(short)?;
         let has_cluster_id = rest.try_get_u8().map_err(short)? == 1;
         let id = ClusterId(rest.try_get_u128_le().map_err(short)?);
         let index = LogIndex(rest.try_get_u64_le().map_err(short)?);
@@ -283,7 +314,7 @@ impl SnapshotSink {
             let reason = format!("cluster id mismatch: got {theirs}, expected {ours}");
             return Err(StorageError::mismatch("the snapshot", reason));
         }
-        Ok(Header { position: Position { index, log_id, membership: rest }, cluster_id, hash })
+        Ok(Header { position: Position { index, log_id, membership: rest }, cluster_id })
     }
 
     fn take_rows(&mut self, mut rest: Bytes) -> Result<()> {
@@ -316,7 +347,9 @@ impl SnapshotSink {
         if space == Space::Meta {
             self.meta.push((key.clone(), sealed.clone()));
         }
-        self.replacement.put(space, key, sealed)?;
+        if (self.keeps)(space, key) {
+            self.replacement.put(space, key, sealed)?;
+        }
         self.rows += 1;
         self.last = Some(place);
         Ok(())
@@ -330,12 +363,9 @@ impl SnapshotSink {
         let summary = summary.ok_or_else(|| broken("the rows of `meta` are missing"))?;
         let consistent = summary.position == header.position
             && summary.metadata.cluster_id == header.cluster_id
-            && summary.totals == self.totals
-            && header.hash == self.totals.hash;
+            && summary.totals == self.totals;
         if !consistent {
-            return Err(broken(
-                "the hash, position or cluster id in the header does not match the rows",
-            ));
+            return Err(broken("the hash, position or cluster id does not match the rows"));
         }
         Ok(VerifiedSnapshot { replacement: self.replacement, position: header.position })
     }

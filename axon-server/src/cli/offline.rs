@@ -24,10 +24,11 @@ pub fn restore(restore: &Restore) -> Result<(), Error> {
         }
         None => backup::restore(io::stdin().lock(), options)?,
     };
-    let backup::Restored { cluster_id, node_id, revision, keys, .. } = restored;
+    let backup::Restored { cluster_id, node_id, revision, .. } = restored;
+    let keys = restored.contents.keys;
     let access = restored_access(&restored, options.drop_tokens);
     let (name, path) = (&options.name, options.data_dir.display());
-    let secret = if restored.users.is_empty() { "" } else { " --secret-file FILE" };
+    let secret = if restored.contents.users.is_empty() { "" } else { " --secret-file FILE" };
     print(&format!(
         "cluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n{access}\
          Start it with: axon-server run --name {name} --data-dir {path}{secret}\n"
@@ -36,7 +37,7 @@ pub fn restore(restore: &Restore) -> Result<(), Error> {
 
 /// Describes the users and tokens that a restore has brought back; empty if there are none.
 fn restored_access(restored: &backup::Restored, dropped_tokens: bool) -> String {
-    if restored.users.is_empty() {
+    if restored.contents.users.is_empty() {
         return String::new();
     }
     let (tokens, sessions): (Vec<_>, Vec<_>) =
@@ -51,7 +52,7 @@ fn restored_access(restored: &backup::Restored, dropped_tokens: bool) -> String 
     format!(
         "users: {}\ntokens: {}\nsessions: {}\n\
          Users, passwords and roles are those of the backup.\n{notice}\n",
-        restored.users.join(", "),
+        restored.contents.users.join(", "),
         if names.is_empty() { "none".into() } else { names.join(", ") },
         sessions.len()
     )

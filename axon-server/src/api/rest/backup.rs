@@ -23,8 +23,8 @@ problems! {
 
 /// Returns a backup of the whole store, for `axon-server restore`.
 ///
-/// It shows one revision and contains all writes acknowledged before the request, the history and the
-/// idempotency keys. It is streamed: a body that ends early is not a valid backup.
+/// It shows one revision and contains all writes acknowledged before the request, with leases, users and
+/// idempotency keys, but no history. It is streamed: a body that ends early is not a valid backup.
 #[utoipa::path(
     get, path = "/v1/backup", tag = "cluster",
     responses(

@@ -9,7 +9,7 @@
 //!
 //! The final zero distinguishes a complete file from a truncated one. After it, a file that `etcdctl` has saved
 //! has zeros up to a multiple of 512 bytes, and a SHA-256, which etcd's tools expect. A backup contains everything except the
-//! log: the keys and values, their history, sessions, idempotency keys, the revision and the cluster time.
+//! log and the history: the keys and values, leases, users, sessions, idempotency keys, the revision and the cluster time.
 //!
 //! * A backup is of one revision, and contains every write that was acknowledged before it began.
 //! * It needs a view of the last checkpoint and memory for one chunk, and blocks nobody.
@@ -17,9 +17,10 @@
 //! * A restored store is a new cluster with one member. The replicas of the old cluster are rejected by its
 //!   id, and neither its node ids nor its revisions are reused.
 
-use crate::access::{Access, Token};
+use crate::access::Token;
 use crate::config;
 use crate::error::{Error, StorageError};
+use crate::machine::access;
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::Summary;
 use crate::mvcc::transfer::{CHUNK_FRAME_BYTES_MAX, SnapshotSink, SnapshotSource};
@@ -28,14 +29,15 @@ use crate::raft::replica::Replica;
 use crate::runtime::{self, TaskRuntime};
 use crate::storage::builtin::{DiskEngine, FILES};
 use crate::storage::identity::{self, DataDir, Identity};
-use crate::storage::{StateStore, Storage, StorageEngine};
+use crate::storage::memory::MemState;
+use crate::storage::{Space, StateStore, StateView, Storage, StorageEngine};
 use crate::types::{ClusterId, Member, NodeId, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::fmt;
 use std::fs;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The magic bytes at the start of a backup.
 const MAGIC: &[u8; 8] = b"AXONBKUP";
@@ -43,6 +45,8 @@ const MAGIC: &[u8; 8] = b"AXONBKUP";
 const EARLIER_BUILD: &[u8; 8] = b"AXONBACK";
 /// The newest supported format.
 const FORMAT: u16 = 1;
+/// The magic bytes at the start of an encrypted backup.
+pub(crate) const ENCRYPTED: &[u8; 8] = b"AXONBENC";
 /// A backup that `etcdctl` has saved is padded to a multiple of this, before its digest.
 pub const PADDING_ALIGNMENT: usize = 512;
 /// The length of that digest.
@@ -84,6 +88,7 @@ impl Backup {
         replica.checkpointer().checkpoint_now().await?;
         let store = replica.state_store().clone();
         let source = runtime::blocking(move || SnapshotSource::open(&*store)).await?;
+        let source = source.without_history();
         let cluster_id = replica.peers().myself().cluster_id;
         let revision = source.revision();
         let head = MAGIC.iter().chain(&FORMAT.to_le_bytes()).collect();
@@ -142,6 +147,49 @@ pub struct RestoreOptions {
     pub drop_tokens: bool,
 }
 
+/// What a backup contains. Returned by [`inspect`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Contents {
+    /// Its cluster; `None` if that had no id yet.
+    pub cluster_id: Option<ClusterId>,
+    /// Its revision.
+    pub revision: Revision,
+    /// When the leader accepted the last command in it.
+    pub time: SystemTime,
+    /// The number of keys.
+    pub keys: u64,
+    /// The names of the users.
+    pub users: Vec<String>,
+}
+
+impl Contents {
+    fn read(view: &dyn StateView) -> Result<Self, StorageError> {
+        let Summary { metadata, totals, .. } = Summary::read(view)?.unwrap_or_default();
+        Ok(Self {
+            cluster_id: metadata.cluster_id,
+            revision: metadata.revision,
+            time: UNIX_EPOCH + Duration::from_millis(metadata.wall_millis),
+            keys: totals.rows[Space::Kv.place()],
+            users: Summary::access(view)?.users.into_keys().collect(),
+        })
+    }
+}
+
+/// Verifies a backup as [`restore`] does, without writing anything. Blocks on `source`.
+///
+/// # Errors
+/// The backup is truncated, damaged or not a backup.
+pub fn inspect(mut source: impl Read) -> Result<Contents, Error> {
+    check_head(&mut source)?;
+    let state = MemState::new();
+    let sink = SnapshotSink::begin(&state, None)?.keeping(|space, key| {
+        space == Space::Meta || (space == Space::Sessions && key.starts_with(&[access::PREFIX]))
+    });
+    load(sink, || next_chunk(&mut source))?;
+    Ok(Contents::read(&*state.view()?)?)
+}
+
 /// The result of [`restore`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -152,14 +200,8 @@ pub struct Restored {
     pub node_id: NodeId,
     /// The store's revision: greater than all revisions of the old cluster.
     pub revision: Revision,
-    /// The cluster of the backup; `None` if it had no id yet.
-    pub backup_cluster_id: Option<ClusterId>,
-    /// The revision of the backup.
-    pub backup_revision: Revision,
-    /// Keys in the store.
-    pub keys: u64,
-    /// The names of the users, who have the passwords and roles of the time of the backup.
-    pub users: Vec<String>,
+    /// What was restored.
+    pub contents: Contents,
     /// The tokens and sessions that are valid in the new cluster.
     pub tokens: Vec<Token>,
 }
@@ -198,26 +240,15 @@ pub struct Restored {
 /// # Ok(()) }
 /// ```
 pub fn restore(mut source: impl Read, options: &RestoreOptions) -> Result<Restored, Error> {
-    let RestoreOptions { data_dir, name, .. } = options;
-    config::validate_name(name)?;
-    let engine = DiskEngine::new(CACHE_BYTES);
-    DataDir::check_build(data_dir)?;
-    if DataDir::holds_replica(data_dir) {
-        let reason = "the directory already contains a replica; nothing was changed: choose an empty \
-             directory";
-        return Err(Error::mismatch(data_dir, reason));
-    }
-    DataDir::check_vacant(data_dir, &engine)?;
     check_head(&mut source)?;
-    let mut restore = PendingRestore::begin(data_dir)?;
-    let restored = restore.load(&mut source, &engine, options)?;
-    restore.done = true;
-    Ok(restored)
+    let restore = PendingRestore::begin(options)?;
+    load(SnapshotSink::begin(&*restore.storage.state, None)?, || next_chunk(&mut source))?;
+    restore.finish()
 }
 
 /// Returns the error for an unusable backup. Storage's own errors talk about replicas.
 fn unusable(reason: impl std::fmt::Display) -> Error {
-    Error::mismatch("the backup", format!("{reason}; nothing was restored: use another copy"))
+    Error::mismatch("the backup", format!("{reason}: use another copy"))
 }
 
 fn backup_error(error: StorageError) -> Error {
@@ -243,6 +274,10 @@ fn check_head(source: &mut impl Read) -> Result<(), Error> {
             "the backup",
             "an earlier build of Axon wrote this backup in a format that is not supported; nothing was \
              restored: use that build",
+        )),
+        _ if magic == *ENCRYPTED => Err(Error::mismatch(
+            "the backup",
+            "the file is encrypted: pass its key (--archive-key-file)",
         )),
         _ if magic != *MAGIC => Err(unusable("this is not a backup")),
         FORMAT => Ok(()),
@@ -286,70 +321,84 @@ fn next_chunk(source: &mut impl Read) -> Result<Option<Vec<u8>>, Error> {
     if found < bytes { Err(unusable("backup is truncated")) } else { Ok(Some(chunk)) }
 }
 
-/// A restore in progress. If it is dropped before it is done, it removes everything it created.
-struct PendingRestore {
-    path: PathBuf,
-    /// `None` while dropping.
-    directory: Option<DataDir>,
-    /// Whether the directory, and a lock file in it, existed before.
-    existed: (bool, bool),
-    done: bool,
+/// A restore in progress: an empty replica, whose state the caller loads. If it is dropped, it removes everything that it
+/// created. Its calls block on the disk.
+pub(crate) struct PendingRestore {
+    pub(crate) storage: Storage,
+    options: RestoreOptions,
+    log_id: u128,
+    // In this order: the files are closed, then removed, then unlocked.
+    cleanup: Cleanup,
+    directory: DataDir,
 }
 
 impl PendingRestore {
-    fn begin(path: &Path) -> Result<Self, Error> {
+    pub(crate) fn begin(options: &RestoreOptions) -> Result<Self, Error> {
+        let (path, engine) = (&options.data_dir, DiskEngine::new(CACHE_BYTES));
+        config::validate_name(&options.name)?;
+        DataDir::check_build(path)?;
+        if DataDir::holds_replica(path) {
+            let reason = "the directory already contains a replica; nothing was changed: choose an empty \
+                 directory";
+            return Err(Error::mismatch(path, reason));
+        }
+        DataDir::check_vacant(path, &engine)?;
         let existed = (path.exists(), path.join("lock").exists());
-        let directory = Some(DataDir::lock(path)?);
-        Ok(Self { path: path.to_owned(), directory, existed, done: false })
-    }
-
-    fn load(
-        &mut self,
-        source: &mut impl Read,
-        engine: &DiskEngine,
-        options: &RestoreOptions,
-    ) -> Result<Restored, Error> {
-        let RestoreOptions { name, cluster_id, drop_tokens, .. } = options;
-        let directory =
-            self.directory.as_ref().expect("the directory is locked until the restore is dropped");
+        let directory = DataDir::lock(path)?;
+        let cleanup = Cleanup { path: path.clone(), existed, done: false };
         let log_id = runtime::random_u128();
         directory.begin_creation()?;
-        engine.create(&self.path, log_id)?;
-        let storage = engine.open(&self.path, log_id)?;
-        let (backup_cluster_id, backup_revision) =
-            load_state(&*storage.state, || next_chunk(source))?;
+        engine.create(path, log_id)?;
+        let storage = engine.open(path, log_id)?;
+        Ok(Self { storage, options: options.clone(), log_id, cleanup, directory })
+    }
+
+    /// Creates the new cluster from the loaded state.
+    pub(crate) fn finish(mut self) -> Result<Restored, Error> {
+        let RestoreOptions { data_dir, name, cluster_id, drop_tokens } = self.options;
+        let state = &*self.storage.state;
+        let contents = Contents::read(&*state.view()?)?;
         let cluster_id = cluster_id.unwrap_or_else(|| ClusterId(runtime::random_u128()));
-        if backup_cluster_id == Some(cluster_id) {
+        if contents.cluster_id == Some(cluster_id) {
             return Err(Error::mismatch(
-                &self.path,
+                data_dir,
                 format!(
                     "{cluster_id} is the cluster id of the backup: a restore creates a new \
                      cluster, which needs a new id"
                 ),
             ));
         }
-        let member =
-            Member { name: name.into(), cluster_version: CLUSTER_VERSION, ..Member::default() };
-        let Access { users, tokens, .. } = Summary::restore_access(&*storage.state, *drop_tokens)?;
+        let mut access = Summary::access(&*state.view()?)?;
+        if drop_tokens {
+            access.tokens.clear();
+            Summary::replace_access(state, &access)?;
+        }
         let now = runtime::wall_clock_millis() / 1_000;
-        let tokens = tokens.into_values().filter(|token| now < token.expires).collect();
-        let used = (NodeId(0), backup_revision);
-        let begun = start_new_cluster(directory, storage, cluster_id, member, used, log_id)?;
-        let NewCluster { node_id, revision, keys } = begun;
-        Ok(Restored {
+        let tokens = access.tokens.into_values().filter(|token| now < token.expires).collect();
+        let member = Member { name, cluster_version: CLUSTER_VERSION, ..Member::default() };
+        let used = (NodeId(0), contents.revision);
+        let NewCluster { node_id, revision, .. } = start_new_cluster(
+            &self.directory,
+            self.storage,
             cluster_id,
-            node_id,
-            revision,
-            backup_cluster_id,
-            backup_revision,
-            keys,
-            users: users.into_keys().collect(),
-            tokens,
-        })
+            member,
+            used,
+            self.log_id,
+        )?;
+        self.cleanup.done = true;
+        Ok(Restored { cluster_id, node_id, revision, contents, tokens })
     }
 }
 
-impl Drop for PendingRestore {
+/// Removes the files of a restore that is not done.
+struct Cleanup {
+    path: PathBuf,
+    /// Whether the directory, and a lock file in it, existed before.
+    existed: (bool, bool),
+    done: bool,
+}
+
+impl Drop for Cleanup {
     fn drop(&mut self) {
         if self.done {
             return;
@@ -362,25 +411,21 @@ impl Drop for PendingRestore {
         if !lock {
             let _ = fs::remove_file(self.path.join("lock"));
         }
-        self.directory = None;
         if !directory {
             let _ = fs::remove_dir(&self.path);
         }
     }
 }
 
-/// Loads the chunks of a backup into an empty state. Returns its cluster and revision.
-pub(crate) fn load_state<B: AsRef<[u8]>>(
-    state: &dyn StateStore,
+/// Loads the chunks of a backup, and replaces the state of `sink` by them.
+pub(crate) fn load<B: AsRef<[u8]>>(
+    mut sink: SnapshotSink,
     mut next: impl FnMut() -> Result<Option<B>, Error>,
-) -> Result<(Option<ClusterId>, Revision), Error> {
-    let mut sink = SnapshotSink::begin(state, None).map_err(backup_error)?;
+) -> Result<(), Error> {
     while let Some(chunk) = next()? {
         sink.take_chunk(chunk.as_ref()).map_err(backup_error)?;
     }
-    sink.verify().map_err(backup_error)?.install()?;
-    let loaded = SnapshotSource::open(state)?;
-    Ok((loaded.cluster_id(), loaded.revision()))
+    Ok(sink.verify().map_err(backup_error)?.install()?)
 }
 
 /// Turns `storage`, in `directory`, into the first replica of a new cluster. The identity is written last.
@@ -409,15 +454,13 @@ pub(crate) fn start_new_cluster(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::storage::memory::MemState;
     use proptest::prelude::*;
 
     /// A backup of format 1.
-    const VALID: &[u8] = include_bytes!("../../tests/fixtures/backup-1.axon");
+    const VALID: &[u8] = include_bytes!("../tests/fixtures/backup-1.axon");
 
-    fn loaded(mut bytes: &[u8]) -> Result<Option<ClusterId>, Error> {
-        check_head(&mut bytes)?;
-        Ok(load_state(&MemState::default(), || next_chunk(&mut bytes))?.0)
+    fn loaded(bytes: &[u8]) -> Result<Option<ClusterId>, Error> {
+        Ok(inspect(bytes)?.cluster_id)
     }
 
     proptest! {
