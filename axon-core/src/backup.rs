@@ -84,11 +84,7 @@ impl Backup {
         timeout: Duration,
         runtime: TaskRuntime,
     ) -> Result<Self, Error> {
-        replica.bootstrap(timeout).await?;
-        replica.checkpointer().checkpoint_now().await?;
-        let store = replica.state_store().clone();
-        let source = runtime::blocking(move || SnapshotSource::open(&*store)).await?;
-        let source = source.without_history();
+        let source = replica.snapshot(timeout).await?.without_history();
         let cluster_id = replica.peers().myself().cluster_id;
         let revision = source.revision();
         let head = MAGIC.iter().chain(&FORMAT.to_le_bytes()).collect();
@@ -164,7 +160,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    fn read(view: &dyn StateView) -> Result<Self, StorageError> {
+    pub(crate) fn read(view: &dyn StateView) -> Result<Self, StorageError> {
         let Summary { metadata, totals, .. } = Summary::read(view)?.unwrap_or_default();
         Ok(Self {
             cluster_id: metadata.cluster_id,

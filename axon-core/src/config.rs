@@ -203,6 +203,14 @@ pub struct Config {
     /// A leader hands over leadership if the 99th percentile of its log syncs stays above this, and another
     /// voter's is at most half as long. Default 500 ms.
     pub sync_p99_max: Duration,
+    /// The interval between uploads of the log to the archive, if there is one. Default 5 s.
+    pub archive_interval: Duration,
+    /// The interval between the bases of the archive, and between its verifications. Default 24 h.
+    pub archive_base_interval: Duration,
+    /// How far the archive reaches back at least, from its newest entry. Default 7 days.
+    pub archive_retention: Duration,
+    /// Bytes of log retained on disk until they are archived, unless disk space is short. Default 4 GiB.
+    pub archive_backlog_bytes: u64,
     /// The runtime of its own tasks.
     pub runtime: RuntimeChoice,
 }
@@ -243,6 +251,10 @@ impl Default for Config {
             disk_reserve_bytes: 32 << 20,
             disk_low_bytes: 512 << 20,
             sync_p99_max: Duration::from_millis(500),
+            archive_interval: Duration::from_secs(5),
+            archive_base_interval: Duration::from_hours(24),
+            archive_retention: Duration::from_hours(7 * 24),
+            archive_backlog_bytes: 4 << 30,
             runtime: RuntimeChoice::default(),
         }
     }
@@ -342,6 +354,9 @@ impl Config {
             ("sync_p99_max", self.sync_p99_max, millis(1), None),
             ("checkpoint_interval", self.checkpoint_interval, millis(10), None),
             ("scrub_interval", self.scrub_interval, seconds(1), None),
+            ("archive_interval", self.archive_interval, millis(100), Some(seconds(60))),
+            ("archive_base_interval", self.archive_base_interval, seconds(1), None),
+            ("archive_retention", self.archive_retention, seconds(1), None),
             // The ages of revisions have a resolution of about a second.
             ("history_age", age, seconds(1), None),
         ];

@@ -49,6 +49,7 @@
 //! * `client`: `Store::connect`. Needs a C compiler. Without `replica`, neither openraft nor redb is built.
 //! * `tcp`: the built-in transport between replicas, always encrypted. Needs a C compiler.
 //! * `discovery`: finds members that have moved to new addresses, by gossip.
+//! * `archive`: continuous backup to a directory or an S3 bucket, and encrypted backups. Needs a C compiler.
 //! * `testing`: a cluster in memory, for the tests of a service.
 //!
 //! # Modules
@@ -68,6 +69,7 @@
         reason = "the lower modules also have what only a replica uses"
     )
 )]
+#![cfg_attr(not(feature = "archive"), allow(dead_code, reason = "and what only the archive uses"))]
 
 /// Implements `Debug` for types that have nothing to show but their name.
 macro_rules! opaque_debug {
@@ -80,6 +82,8 @@ macro_rules! opaque_debug {
     };
 }
 
+#[cfg(feature = "archive")]
+pub mod archive;
 #[cfg(feature = "client")]
 pub mod client;
 #[cfg(feature = "testing")]

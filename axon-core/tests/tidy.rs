@@ -12,7 +12,7 @@ const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
         "types error runtime txn watch session store wire client access transport storage config status machine \
-         mvcc raft backup discovery tasks lifecycle local cluster testing",
+         mvcc raft backup archive discovery tasks lifecycle local cluster testing",
     ),
     (
         "axon-dashboard",
@@ -27,8 +27,9 @@ const LAYERS: [(&str, &str); 5] = [
 ];
 
 /// The files of `axon-core/src` that declare its public calls.
-const PUBLIC: [&str; 12] = [
+const PUBLIC: [&str; 13] = [
     "access/",
+    "archive/",
     "client/",
     "cluster/",
     "config.rs",
@@ -43,15 +44,16 @@ const PUBLIC: [&str; 12] = [
 ];
 
 /// Dependencies, and the only paths under `axon-core/src` that use them.
-const ONLY_IN: [(&str, &str); 9] = [
+const ONLY_IN: [(&str, &str); 10] = [
+    ("object_store", "archive/object_bucket.rs"),
     ("openraft", "raft/"),
     ("chitchat", "discovery/"),
     ("anyhow", "discovery/"),
     ("bincode", "runtime/codec.rs"),
     ("redb", "storage/redb"),
     ("rustix", "runtime/system.rs"),
-    ("ring", "transport/secret.rs"),
-    ("rustls", "transport/tls.rs client/"),
+    ("ring", "transport/secret.rs archive/seal.rs"),
+    ("rustls", "transport/tls.rs client/ archive/object_bucket.rs"),
     ("tokio_rustls", "transport/tls.rs"),
 ];
 

@@ -1,7 +1,7 @@
 //! The builder of a replica: settings by name, and plug-ins.
 //!
 //! It wraps [`Config`]: common settings have a method, and [`Builder::settings`] changes all others.
-//! Plug-ins, which cannot be compared or printed, are stored here: a transport and a storage engine.
+//! Plug-ins, which cannot be compared or printed, are stored here: a transport, a storage engine and an archive.
 
 use super::Cluster;
 use crate::config::{Config, Origin};
@@ -196,6 +196,15 @@ impl Builder {
     /// stores the replica's identity.
     pub fn storage(mut self, engine: Arc<dyn StorageEngine>) -> Self {
         self.plugins.storage = Some(engine);
+        self
+    }
+
+    /// Backs the cluster up to `archive`, continuously. Give every replica the same one.
+    ///
+    /// A replica also starts if the archive cannot be used. Its [warnings](crate::status::Status::warnings) then say why.
+    #[cfg(feature = "archive")]
+    pub fn archive(mut self, archive: crate::archive::Archive) -> Self {
+        self.plugins.archive = Some(archive);
         self
     }
 

@@ -128,7 +128,8 @@ impl Life {
             _ = released => {}
             _ = requested(&mut self.stop) => return,
         }
-        let Opening { storage, transport, member, replica } = match self.open(plugins).await {
+        let Opening { storage, transport, member, replica } = match self.open(plugins.clone()).await
+        {
             Ok(opening) => opening,
             Err(error) => {
                 let _ = started.send(Err(error));
@@ -144,7 +145,7 @@ impl Life {
             self.join(&storage, &transport, &member).await
         };
         let replica = match opened {
-            Ok(opened) => self.start_replica(opened, transport.clone(), member).await,
+            Ok(opened) => self.start_replica(opened, transport.clone(), member, plugins).await,
             Err(error) => Err(error),
         };
         let (cause, result) = match replica {
@@ -191,6 +192,7 @@ impl Life {
         if orderly {
             running.replica.step_down("shutting down").await;
             running.replica.finish_commands().await;
+            running.replica.archiving().finish().await;
         }
         let result = running.replica.stop(orderly).await;
         (cause, result)
@@ -243,6 +245,8 @@ impl Life {
         opened: OpenedReplica,
         transport: Arc<dyn Transport>,
         member: Member,
+        #[cfg_attr(not(feature = "archive"), allow(unused_variables, reason = "has the archive"))]
+        plugins: Plugins,
     ) -> Result<StartedReplica, Error> {
         let config = self.config.clone();
         let OpenedReplica { identity, storage, directory, reserve, addresses, quarantine } = opened;
@@ -255,6 +259,11 @@ impl Life {
         let responder = self.responder.clone();
         let parts = Parts { myself, storage, transport, config: config.clone(), responder };
         let (replica, changes) = raft::start(parts).await?;
+        #[cfg(feature = "archive")]
+        if let Some(archive) = plugins.archive {
+            let engine = |config: &Config| startup::storage_engine(config, plugins.storage);
+            crate::archive::archiver::start(&replica, archive, config.clone(), engine);
+        }
         let created_cluster = identity.created_cluster();
         let initializes = created_cluster && replica.is_pristine();
         let directory = directory.map(Arc::new);

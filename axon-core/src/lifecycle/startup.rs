@@ -45,6 +45,8 @@ const JOIN_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) struct Plugins {
     pub(crate) transport: Option<Arc<dyn Transport>>,
     pub(crate) storage: Option<Arc<dyn StorageEngine>>,
+    #[cfg(feature = "archive")]
+    pub(crate) archive: Option<crate::archive::Archive>,
 }
 
 /// A replica with an identity, its storage open.

@@ -81,6 +81,8 @@ pub struct Batch {
     pub author: Option<Bytes>,
     /// The position of this command in its log entry.
     pub position: usize,
+    /// The revision at which a restore stops. A command that makes several revisions must stop there, too.
+    pub(crate) last_revision: Option<Revision>,
     chunk: BytesMut,
 }
 
@@ -330,6 +332,9 @@ impl StateMachine {
         stamp: Stamp,
         command: Option<LoggedCommand>,
     ) -> Result<Outcome> {
+        if batch.last_revision == Some(self.metadata.revision) {
+            return Ok(Outcome::Done);
+        }
         self.metadata.clock.advance(stamp.cluster_millis);
         self.metadata.wall_millis = self.metadata.wall_millis.max(stamp.wall_millis);
         let Some(LoggedCommand { request, command }) = command else { return Ok(Outcome::Done) };

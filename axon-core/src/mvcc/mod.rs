@@ -48,7 +48,7 @@ use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, decode, 
 use crate::runtime::histogram::Histogram;
 use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue, lock};
 use crate::storage::{Result, Space, StateStore, StateView};
-use crate::types::{LeaseId, LogIndex};
+use crate::types::{LeaseId, LogIndex, Revision};
 use bytes::Bytes;
 use checkpoint::{CheckpointJob, CheckpointPhase};
 use row_checksums::RowHasher;
@@ -401,6 +401,11 @@ impl State {
         inner.applied.send_replace(core.moment.position.index);
         checkpoint::schedule(inner, &mut core);
         Ok(outcomes)
+    }
+
+    /// Makes `revision` the last one: later commands have no effect. Only for a restore.
+    pub(crate) fn stop_at(&mut self, revision: Revision) {
+        self.inner.core().batch.last_revision = Some(revision);
     }
 
     /// Waits until the overlay can take another batch: it is full while the previous one is still being

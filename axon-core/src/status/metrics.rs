@@ -1,8 +1,9 @@
 //! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to `/metrics`.
 
-use super::{Histogram, PeerStatus, Status, Transfers, WarningKind};
+use super::{ArchiveStatus, Histogram, PeerStatus, Status, Transfers, WarningKind};
 use crate::types::Revision;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 macro_rules! counters {
     ($($field:ident: $name:literal, $help:literal;)*) => {
@@ -148,6 +149,7 @@ impl Metrics {
             list.replica(status);
             list.warnings(status);
             list.peers(&status.peers);
+            status.archive.iter().for_each(|archive| list.archive(archive));
         }
         list.log_and_state(self);
         list.0.extend(self.counters.iter().cloned());
@@ -176,6 +178,7 @@ numbers! {
     u64 => |value| value as f64;
     usize => |value| value as f64;
     f64 => |value| value;
+    Option<SystemTime> => |value| value.and_then(|it| it.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_secs_f64();
     Revision => |value| value.0 as f64;
     crate::types::LogIndex => |value| value.0 as f64;
 }
@@ -254,6 +257,17 @@ impl List {
             let name = "axon_raft_quorum_ack_age_seconds";
             let help = "Time since a quorum last acknowledged this leader.";
             self.gauge(name, help, age.as_secs_f64());
+        }
+    }
+
+    fn archive(&mut self, archive: &ArchiveStatus) {
+        let window = archive.windows.last();
+        measure! { self:
+            gauge "axon_archive_lag_seconds", archive.lag.as_secs_f64(), "Age of the oldest entry that this replica has not seen in the archive.";
+            gauge "axon_archive_windows", archive.windows.len(), "Restorable windows: 1 unless there are gaps or damage.";
+            gauge "axon_archive_window_start_timestamp_seconds", window.map(|it| it.from.time), "Start of the newest restorable window; 0 if there is none.";
+            gauge "axon_archive_window_end_timestamp_seconds", window.map(|it| it.to.time), "End of the newest restorable window; 0 if there is none.";
+            gauge "axon_archive_verified_timestamp_seconds", archive.verified, "When a test restore last succeeded; 0 if none has.";
         }
     }
 

@@ -10,7 +10,7 @@ pub(crate) use metrics::Counters;
 pub use metrics::{MeasuredValue, Measurement, Metrics};
 
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// A replica's role in the Raft protocol.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -123,6 +123,8 @@ pub struct Status {
     pub sync_p99: Duration,
     /// The space on its disk; `None` if it is not monitored, as in memory.
     pub disk: Option<DiskStatus>,
+    /// Its archive, if it has one.
+    pub archive: Option<ArchiveStatus>,
     /// What an operator should attend to, at most one of each kind.
     pub warnings: Vec<Warning>,
     /// Why it has halted, if it has.
@@ -151,14 +153,26 @@ pub enum WarningKind {
     MembershipDiffers,
     /// A listed member belongs to another cluster.
     OtherCluster,
+    /// This replica cannot use its archive.
+    ArchiveError,
+    /// The archive is far behind.
+    ArchiveLag,
+    /// Entries were purged before they were archived.
+    ArchiveGap,
+    /// A verification of the archive has failed, or is overdue.
+    ArchiveUnverified,
 }
 
 impl WarningKind {
-    pub(crate) const ALL: [Self; 4] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::RepeatedElections,
         Self::NoFaultTolerance,
         Self::MembershipDiffers,
         Self::OtherCluster,
+        Self::ArchiveError,
+        Self::ArchiveLag,
+        Self::ArchiveGap,
+        Self::ArchiveUnverified,
     ];
 
     /// Returns the name shown to people and programs.
@@ -169,8 +183,46 @@ impl WarningKind {
             Self::NoFaultTolerance => "no_fault_tolerance",
             Self::MembershipDiffers => "membership_differs",
             Self::OtherCluster => "other_cluster",
+            Self::ArchiveError => "archive_error",
+            Self::ArchiveLag => "archive_lag",
+            Self::ArchiveGap => "archive_gap",
+            Self::ArchiveUnverified => "archive_unverified",
         }
     }
+}
+
+/// The archive of a replica, as that replica has last read it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ArchiveStatus {
+    /// Its location.
+    pub url: String,
+    /// Whether it is encrypted.
+    pub encrypted: bool,
+    /// What can be restored, oldest first: one window, unless there are gaps or damage.
+    pub windows: Vec<ArchiveWindow>,
+    /// How long ago this replica applied the oldest entry that it has not seen in the archive; zero if there is none.
+    pub lag: Duration,
+    /// When a replica last restored the archive and got the cluster's state hash.
+    pub verified: Option<SystemTime>,
+}
+
+/// A span in which every moment can be restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ArchiveWindow {
+    /// The first moment.
+    pub from: ArchivePoint,
+    /// The last one.
+    pub to: ArchivePoint,
+}
+
+/// A moment in an archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ArchivePoint {
+    /// The store's revision.
+    pub revision: Revision,
+    /// The time.
+    pub time: SystemTime,
 }
 
 /// The space on the disk of a replica's data directory.

@@ -37,7 +37,8 @@ pub type Result<T> = std::result::Result<T, StorageError>;
 /// stores are created. So an identity proves that a log and a state once existed there. Contract:
 ///
 /// * An engine chooses the names of its files in the data directory. `lock`, `joining`, `making`,
-///   `identity` and `reserve`, also with the suffix `.new`, belong to core.
+///   `identity`, `reserve` and `scratch`, also with the suffix `.new`, belong to core.
+/// * To verify an archive, core creates temporary stores in the subdirectory `scratch`, and deletes it afterwards.
 /// * A log has the id that it was created with, and cannot be opened with another: this detects a log
 ///   that was put in place of another one.
 /// * Opening never creates a store. A missing store was lost, and with it votes and acknowledged writes:

@@ -37,6 +37,13 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
                 WarningKind::NoFaultTolerance => no_fault_tolerance(&replica),
                 WarningKind::MembershipDiffers => membership_differs(&replica, &config),
                 WarningKind::OtherCluster => replica.other_clusters(),
+                WarningKind::ArchiveError
+                | WarningKind::ArchiveLag
+                | WarningKind::ArchiveGap
+                | WarningKind::ArchiveUnverified => {
+                    let reported = &replica.archiving().state().warnings;
+                    reported.iter().find(|it| it.kind == kind).map(|it| it.text.clone())
+                }
             };
             *lasted = if text.is_some() { RAISED_AFTER.min(*lasted + 1) } else { 0 };
             let text = text.filter(|_| *lasted == RAISED_AFTER);

@@ -37,6 +37,9 @@ impl ReplicatedCommand for ExpireLeases {
             let ended = revoke_lease::end(context, lease);
             context.batch.author = None;
             deleted += ended?.map_or(0, |end| end.deleted);
+            if context.batch.last_revision == Some(context.metadata.revision) {
+                break;
+            }
         }
         Ok(Outcome::Done.into())
     }

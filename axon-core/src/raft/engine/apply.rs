@@ -30,7 +30,7 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 
 /// The state machine of one replica.
 pub(crate) struct Applier {
-    state: State,
+    pub(super) state: State,
     store: Arc<dyn StateStore>,
     clock: Arc<ClusterClock>,
     snapshots: Arc<SnapshotCounters>,
@@ -57,6 +57,14 @@ impl Applier {
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         self.state.wait_for_capacity().await;
+        Ok(self.apply_now(batch)?)
+    }
+
+    /// Applies a batch for which the state has capacity. May block on the disk.
+    pub(super) fn apply_now(
+        &mut self,
+        batch: Vec<EntryResponder<TypeConfig>>,
+    ) -> Result<(), StorageError> {
         let mut entries = Vec::with_capacity(batch.len());
         let mut responders = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {

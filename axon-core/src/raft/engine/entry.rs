@@ -7,6 +7,7 @@
 use super::types::{Entry, LogId, Proposal};
 use crate::machine::clock::Stamp;
 use crate::runtime::codec;
+use crate::storage::LogRecord;
 use bytes::{Buf, Bytes};
 use openraft::EntryPayload;
 use openraft::alias::CommittedLeaderIdOf;
@@ -52,6 +53,14 @@ pub(crate) fn encode_into(entry: &Entry, out: &mut Vec<u8>) {
             out.extend_from_slice(&proposal.command);
         }
         EntryPayload::Membership(membership) => codec::encode_into(membership, out),
+    }
+}
+
+/// Returns when the leader proposed an encoded entry, if it has commands.
+pub(crate) fn stamp(record: &LogRecord) -> Option<Stamp> {
+    match decode(record.index.0, record.payload.clone()).ok()?.payload {
+        EntryPayload::Normal(proposal) => Some(proposal.stamp),
+        _ => None,
     }
 }
 

@@ -133,6 +133,23 @@ impl Log {
         upto
     }
 
+    /// Reads the first entries of `range`, which must be applied; none if the first one is purged.
+    pub(crate) fn read_applied(
+        &self,
+        range: Range<u64>,
+        bytes_max: usize,
+    ) -> io::Result<Vec<LogRecord>> {
+        // Between the installation of a snapshot and the purge, the log may have entries that were never committed. If it has
+        // the last applied one, all before are committed (log matching: Raft paper, section 5.3).
+        let applied = self.shared.state.view().position().clone();
+        let last = self.read(applied.index.0..applied.index.0 + 1, 0)?.pop();
+        let matches = last.is_some_and(|last| encode_log_id(&last.log_id) == applied.log_id);
+        let entries = if matches { self.read(range.clone(), bytes_max)? } else { Vec::new() };
+        let consecutive =
+            entries.iter().zip(range).take_while(|(it, index)| it.log_id.index == *index);
+        Ok(consecutive.map(|(entry, _)| encode_record(entry)).collect())
+    }
+
     fn tail(&self) -> MutexGuard<'_, LogTail> {
         lock(&self.shared.tail)
     }
@@ -331,10 +348,9 @@ impl RaftLogStorage<TypeConfig> for Log {
         let mut tail = self.tail();
         let mut size = 0;
         for entry in entries {
-            let mut bytes = Vec::with_capacity(entry::encoded_len(&entry));
-            entry::encode_into(&entry, &mut bytes);
-            size += bytes.len();
-            records.push(LogRecord { index: LogIndex(entry.log_id.index), payload: bytes.into() });
+            let record = encode_record(&entry);
+            size += record.payload.len();
+            records.push(record);
             tail.last = Some(entry.log_id);
             let bytes = entry::encoded_len(&entry) + size_of::<CachedEntry>();
             tail.cache_bytes += bytes;
@@ -437,6 +453,12 @@ fn read_entry(store: &dyn LogStore, index: LogIndex) -> Result<Entry, StorageErr
         .pop()
         .ok_or_else(|| corrupt(format!("cannot read the last record, {index}")))?;
     decode_record(record)
+}
+
+fn encode_record(entry: &Entry) -> LogRecord {
+    let mut bytes = Vec::with_capacity(entry::encoded_len(entry));
+    entry::encode_into(entry, &mut bytes);
+    LogRecord { index: LogIndex(entry.log_id.index), payload: bytes.into() }
 }
 
 pub(crate) fn decode_record(record: LogRecord) -> Result<Entry, StorageError> {

@@ -17,18 +17,15 @@ use super::apply::Applier;
 use super::clock::ClusterClock;
 use super::log::{decode_opaque, decode_record, encode_log_id};
 use super::position::{decode_position, encode_position};
-use super::types::{Entry, LogId, StoredMembership, Vote};
+use super::types::{LogId, StoredMembership, Vote};
 use crate::config::Config;
 use crate::error::StorageError;
-use crate::mvcc::{State, Summary};
-use crate::runtime::codec;
-use crate::storage::{LogStore, PurgeMark, StateStore, Storage};
+use crate::mvcc::{State, StateReader, Summary, View};
+use crate::runtime::{self, codec};
+use crate::storage::{LogRecord, LogStore, PurgeMark, StateStore, Storage};
 use crate::types::{ClusterId, LogIndex, Member, NodeId, Revision};
-use futures_util::stream;
-use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::ops::Range;
 use std::sync::{Arc, mpsc};
 use tokio::sync::watch;
@@ -63,12 +60,10 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
     let opened = storage.log.opened();
     let mut last = applied;
     let mut run = unapplied(&*storage.log, applied)?;
-    loop {
-        let entries = read(&*storage.log, &run)?;
-        let Some(newest) = entries.last() else { break };
-        run.start = newest.log_id.index + 1;
-        last = Some(newest.log_id);
-        for entry in entries {
+    while !run.is_empty() {
+        for record in read(&*storage.log, &mut run)? {
+            let entry = decode_record(record)?;
+            last = Some(entry.log_id);
             if let EntryPayload::Membership(changed) = entry.payload {
                 membership = StoredMembership::new(Some(entry.log_id), changed);
             }
@@ -107,15 +102,14 @@ fn unapplied(log: &dyn LogStore, applied: Option<LogId>) -> Result<Range<u64>, S
     Ok(next..opened.last.map_or(next, |last| last.0 + 1).max(next))
 }
 
-fn read(log: &dyn LogStore, range: &Range<u64>) -> Result<Vec<Entry>, StorageError> {
-    if range.is_empty() {
-        return Ok(Vec::new());
-    }
+/// Reads the first entries of `range`, and removes them from it.
+fn read(log: &dyn LogStore, range: &mut Range<u64>) -> Result<Vec<LogRecord>, StorageError> {
     let records = log.read(LogIndex(range.start)..LogIndex(range.end), READ_BYTES_MAX)?;
     if records.first().map(|record| record.index.0) != Some(range.start) {
         return Err(mismatch(format!("entry {} is missing from the log", range.start)));
     }
-    records.into_iter().map(decode_record).collect()
+    range.start += records.len() as u64;
+    Ok(records)
 }
 
 fn mismatch(reason: impl Into<String>) -> StorageError {
@@ -128,38 +122,76 @@ pub(crate) async fn replay(
     log: &dyn LogStore,
     store: Arc<dyn StateStore>,
 ) -> Result<Revision, StorageError> {
-    // The entries are durable in their source, and an incomplete state is not used.
-    let (_log, durable) = watch::channel(LogIndex(u64::MAX));
-    let state = State::open(store.clone(), durable, Config::default())?;
-    let (checkpointer, reader) = (state.checkpointer(), state.reader());
-    let (applied, _) = decode_position(&state.position())?;
+    let mut replayer = Replayer::open(store, Config::default()).await?;
+    let (applied, _) = decode_position(replayer.view().position())?;
     let committed: Option<LogId> =
         log.opened().committed.as_deref().map(decode_opaque).transpose()?;
     let committed = committed.map_or(0, |committed| committed.index);
-    let clock = Arc::new(ClusterClock::new(0));
-    let mut machine = Applier::new(state, store, clock, Arc::default())?;
     let all = unapplied(log, applied)?;
     let split = (committed + 1).clamp(all.start, all.end);
     let mut committed_revision = Revision(0);
     for (mut run, is_committed) in [(all.start..split, true), (split..all.end, false)] {
-        loop {
-            let entries = read(log, &run)?;
-            let Some(newest) = entries.last() else { break };
-            run.start = newest.log_id.index + 1;
-            let entries = stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
-            machine.apply(entries).await.map_err(cause)?;
+        while !run.is_empty() {
+            replayer = replayer.apply(read(log, &mut run)?).await?;
         }
         if is_committed {
-            committed_revision = reader.view().revision();
+            committed_revision = replayer.view().revision();
         }
     }
-    checkpointer.checkpoint_now().await?;
+    replayer.finish().await?;
     Ok(committed_revision)
 }
 
-/// Returns the storage error inside an error of the Raft core.
-fn cause(error: io::Error) -> StorageError {
-    error.downcast().unwrap_or_else(|error| mismatch(error.to_string()))
+/// Applies entries to a state that belongs to no running replica. It does not block the caller's thread.
+pub(crate) struct Replayer {
+    applier: Applier,
+    _durable: watch::Sender<LogIndex>,
+}
+
+impl Replayer {
+    /// Opens a state that was just loaded, and so needs no scrub.
+    pub(crate) async fn open(
+        store: Arc<dyn StateStore>,
+        config: Config,
+    ) -> Result<Self, StorageError> {
+        runtime::blocking(move || {
+            // The entries are durable in their source, and an incomplete state is not used.
+            let (sender, durable) = watch::channel(LogIndex(u64::MAX));
+            let state =
+                State::open(store.clone(), durable, Config { scrub_bytes_max: 0, ..config })?;
+            let applier =
+                Applier::new(state, store, Arc::new(ClusterClock::new(0)), Arc::default())?;
+            Ok(Self { applier, _durable: sender })
+        })
+        .await
+    }
+
+    pub(crate) fn view(&self) -> View {
+        self.applier.state.reader().view()
+    }
+
+    /// Ignores everything after `revision`, also in the entry that makes it.
+    pub(crate) fn stop_at(&mut self, revision: Revision) {
+        self.applier.state.stop_at(revision);
+    }
+
+    /// Applies the next entries as one batch.
+    pub(crate) async fn apply(mut self, records: Vec<LogRecord>) -> Result<Self, StorageError> {
+        self.applier.state.wait_for_capacity().await;
+        runtime::blocking(move || {
+            let entries = records.into_iter().map(|record| Ok((decode_record(record)?, None)));
+            self.applier.apply_now(entries.collect::<Result<_, StorageError>>()?)?;
+            Ok(self)
+        })
+        .await
+    }
+
+    /// Makes a checkpoint. Then nothing writes to the state.
+    pub(crate) async fn finish(self) -> Result<StateReader, StorageError> {
+        self.applier.state.checkpointer().checkpoint_now().await?;
+        self.applier.state.checkpointer().close().await;
+        Ok(self.applier.state.reader())
+    }
 }
 
 /// The first replica of a new cluster.

@@ -189,6 +189,8 @@ pub(crate) struct Pong {
     pub(crate) sync_p99_micros: u64,
     /// Its wall clock, in milliseconds since 1970.
     pub(crate) clock_millis: u64,
+    /// The id of the archive that it can write.
+    pub(crate) archive: Option<u128>,
 }
 
 /// The result of one proposed command.

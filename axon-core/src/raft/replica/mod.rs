@@ -4,6 +4,7 @@
 //! Changes of membership from peers and from local callers wait in one queue; `tasks/membership.rs` makes them
 //! one at a time.
 
+mod archiving;
 pub(crate) mod change;
 mod duplicate;
 pub(crate) mod event_detector;
@@ -100,6 +101,7 @@ pub(crate) struct Replica {
     responder: Responder,
     events: Arc<Events>,
     state_health: StateHealth,
+    archiving: archiving::Archiving,
     warnings: Mutex<Vec<Warning>>,
     /// Describes the other clusters at listed addresses, if there are any.
     other_clusters: Mutex<Option<String>>,
@@ -157,10 +159,6 @@ impl Replica {
 
     pub(crate) fn lease_client(&self) -> &LeaseClient {
         &self.lease_client
-    }
-
-    pub(crate) fn state_store(&self) -> &Arc<dyn StateStore> {
-        &self.state_store
     }
 
     /// Reports whether this replica follows a leader closely, or leads.

@@ -1,5 +1,6 @@
 //! Starts a replica: opens its log and state, connects its parts, and spawns its tasks.
 
+use super::archiving::Archiving;
 use super::{MembershipChange, Replica};
 use super::{duplicate, event_detector, inbound};
 use crate::config::Config;
@@ -125,6 +126,7 @@ async fn start_tasks(
         claims: Claims::default(),
         responder,
         state_health: StateHealth::default(),
+        archiving: Archiving::default(),
         warnings: Mutex::default(),
         other_clusters: Mutex::default(),
         proposer,
@@ -206,7 +208,8 @@ async fn purge_log(replica: Arc<Replica>) {
         let upto = if replica.leader_client.admission.policy().level >= SpaceLevel::Scarce {
             replica.log.purgeable(retention.min(replica.config.memory().checkpoint_bytes as u64))
         } else {
-            spare_snapshot_receivers(&replica, replica.log.purgeable(retention))
+            let upto = spare_snapshot_receivers(&replica, replica.log.purgeable(retention));
+            spare_archive(&replica, upto)
         };
         // Does not make a checkpoint for this: the next one is soon enough, and each costs as much as many
         // writes.
@@ -224,6 +227,13 @@ async fn purge_log(replica: Arc<Replica>) {
             return;
         }
     }
+}
+
+/// Lowers the index `upto` of a purge so that the entries that are not archived yet stay, within their limit.
+fn spare_archive(replica: &Replica, upto: u64) -> u64 {
+    let Some(needed) = replica.archiving.state().needed else { return upto };
+    let beyond_limit = replica.log.purgeable(replica.config.archive_backlog_bytes);
+    upto.min(needed.0.saturating_sub(1).max(beyond_limit))
 }
 
 /// Lowers the index `upto` of a purge so that members can continue with the log after their snapshots. Otherwise a

@@ -26,6 +26,7 @@ impl Replica {
         let lost = self.peers.quorum().lost;
         let acked = metrics.last_quorum_acked.as_ref();
         let others = members.nodes().map(|(other, _)| NodeId(*other)).filter(|other| *other != id);
+        let archive = self.archiving.state().status.clone();
         Status {
             cluster_id: self.peers.myself().cluster_id,
             node_id: id,
@@ -58,6 +59,7 @@ impl Replica {
             integrity: self.integrity(),
             sync_p99: Duration::from_micros(self.log_metrics().sync_p99_micros),
             disk: self.disk_status(),
+            archive,
             warnings: runtime::lock(&self.warnings).clone(),
             halted: self.fault().map(|fault| fault.to_string()),
         }
@@ -116,6 +118,7 @@ impl Replica {
 
     /// Returns the reply to a ping.
     pub(super) fn pong(&self) -> Pong {
+        let archive = self.archiving.state().writable;
         Pong {
             id: self.id(),
             version: env!("CARGO_PKG_VERSION").into(),
@@ -125,6 +128,7 @@ impl Replica {
             disk_low: self.leader_client.admission.policy().is_low(),
             sync_p99_micros: self.log_metrics().sync_p99_micros,
             clock_millis: runtime::wall_clock_millis(),
+            archive,
         }
     }
 

@@ -52,7 +52,7 @@ const EARLIER_BUILD: [(&str, &[u8; 8]); 4] = [
 /// The file in which the transport keeps the addresses of names.
 pub(crate) const ADDRESSES: &str = "addresses";
 /// The files that a directory without a replica may contain.
-const VACANT_FILES: [&str; 11] = [
+const VACANT_FILES: [&str; 12] = [
     "lock",
     ADDRESSES,
     "addresses.new",
@@ -60,12 +60,15 @@ const VACANT_FILES: [&str; 11] = [
     "joining.new",
     "identity.new",
     RESERVE_NAME,
+    SCRATCH,
     "lost+found",
     // `axon-server` writes these before there is a replica.
     "dashboard",
     "credentials",
     "credentials.new",
 ];
+/// The directory of a temporary state, into which the archive is restored.
+pub(crate) const SCRATCH: &str = "scratch";
 /// The newest format of these files.
 const FORMAT: u32 = 1;
 

@@ -1,0 +1,96 @@
+//! What an archive holds, and what follows from that: the restorable windows, and the work that is due. Pure.
+
+use super::objects::{Base, Head, Point};
+use crate::status::ArchiveWindow;
+use std::time::Duration;
+
+/// A base is also due when the log after the last one is larger than this and than that base, so a restore stays short.
+const LOG_BYTES_MIN: u64 = 1 << 30;
+/// After so many bases in a row have failed their verification, another one is unlikely to help.
+const FAILURES_MAX: usize = 3;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Catalog {
+    pub(super) head: Head,
+    /// Oldest first.
+    pub(super) bases: Vec<Base>,
+}
+
+impl Catalog {
+    /// Returns the last state that the log after `base` leads to: that before the next gap, or the newest.
+    pub(super) fn end_of(&self, base: &Base) -> Point {
+        let gap = self.head.gaps.iter().find(|gap| gap.to.index > base.point.index);
+        let end = gap.map_or(self.head.point, |gap| gap.from);
+        if end.index < base.point.index { base.point } else { end }
+    }
+
+    /// Returns what can be restored, as far as verifications have not found otherwise. Oldest first.
+    pub(super) fn windows(&self) -> Vec<ArchiveWindow> {
+        let mut windows: Vec<(Point, Point)> = Vec::new();
+        for base in self.bases.iter().rev().filter(|base| !base.is_damaged()) {
+            let end = base.failure().and_then(|it| it.reached).unwrap_or_else(|| self.end_of(base));
+            match windows.last_mut() {
+                Some((from, _)) if end.index >= from.index => *from = base.point,
+                _ => windows.push((base.point, end)),
+            }
+        }
+        let window =
+            |(from, to): (Point, Point)| ArchiveWindow { from: from.into(), to: to.into() };
+        windows.into_iter().rev().map(window).collect()
+    }
+
+    /// Returns the base from which the newest state is restored; `None` if a gap or damage calls for a new one.
+    pub(super) fn current_base(&self) -> Option<&Base> {
+        let newest = self.bases.last()?.point.index;
+        let start = self.head.gaps.last().map_or(newest, |gap| gap.to.index.max(newest));
+        self.bases.iter().rfind(|base| base.point.index >= start && base.failure().is_none())
+    }
+
+    pub(super) fn is_base_due(&self, interval: Duration) -> bool {
+        let is_old = |base: &Base| self.head.point.since(&base.point) >= interval;
+        let Some(base) = self.current_base() else {
+            let failures = self.bases.iter().rev().take_while(|base| base.failure().is_some());
+            return failures.count() < FAILURES_MAX || self.bases.last().is_some_and(is_old);
+        };
+        let log_bytes = self.head.log_bytes.saturating_sub(base.log_bytes);
+        is_old(base) || log_bytes > base.disk_bytes.max(LOG_BYTES_MIN)
+    }
+
+    /// Returns the newest base whose verification is due, and the state that it must lead to.
+    ///
+    /// A base is verified when it is new, and again when the log after it has ended at the next base or at a gap. The newest
+    /// base, and one that has failed, are also verified after each `interval`.
+    pub(super) fn due_verification(
+        &self,
+        interval: Duration,
+        now_millis: u64,
+    ) -> Option<(Base, Point)> {
+        let mut next: Option<Point> = None;
+        for base in self.bases.iter().rev() {
+            let end = self.end_of(base);
+            let end = next.filter(|next| next.index < end.index).unwrap_or(end);
+            let is_due = base.verification.as_ref().is_none_or(|last| match last.reached {
+                Some(reached) if next.is_some() && last.error.is_none() => {
+                    reached.index < end.index
+                }
+                _ => Duration::from_millis(now_millis.abs_diff(last.wall_millis)) >= interval,
+            });
+            if is_due {
+                return Some((base.clone(), end));
+            }
+            next = if base.is_damaged() { next } else { Some(base.point) };
+        }
+        None
+    }
+
+    /// Returns the newest verified base that is older than `retention`. Nothing before it is needed.
+    pub(super) fn oldest_needed(&self, retention: Duration) -> Option<&Base> {
+        let is_old = |base: &Base| self.head.point.since(&base.point) >= retention;
+        self.bases.iter().rfind(|base| is_old(base) && base.success().is_some())
+    }
+
+    /// Returns when a verification last succeeded.
+    pub(super) fn verified_millis(&self) -> Option<u64> {
+        self.bases.iter().filter_map(|base| Some(base.success()?.wall_millis)).max()
+    }
+}

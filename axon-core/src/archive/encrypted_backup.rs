@@ -1,0 +1,110 @@
+//! Encrypts a single [backup](crate::backup) with the key of an archive.
+//!
+//! ```text
+//! "AXONBENC" | file id u128 | (bytes u32 | sealed block)*            little endian
+//! ```
+//!
+//! Each block is [sealed](super::seal) with the file id and its number, so blocks cannot be reordered or taken from another
+//! file. The backup inside marks its own end, which detects a truncation.
+
+use super::error::ArchiveError;
+use super::seal::{Encryption, Key};
+use crate::backup::ENCRYPTED;
+use crate::runtime;
+use bytes::{BufMut, Bytes};
+use std::io::{self, BufRead, Read};
+
+const BLOCK_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Debug)]
+struct Blocks {
+    encryption: Encryption,
+    file: [u8; 16],
+    count: u64,
+}
+
+impl Blocks {
+    fn next_name(&mut self) -> String {
+        self.count += 1;
+        format!("block {} of {:032x}", self.count, u128::from_le_bytes(self.file))
+    }
+}
+
+/// Encrypts one backup.
+#[derive(Debug)]
+pub struct Encryptor(Blocks);
+
+impl Encryptor {
+    /// Starts a file.
+    pub fn new(key: Key) -> Self {
+        Self(Blocks {
+            encryption: key.into(),
+            file: runtime::random_u128().to_le_bytes(),
+            count: 0,
+        })
+    }
+
+    /// Takes the next bytes of the backup, and returns the next bytes of the file.
+    pub fn encrypt(&mut self, part: &[u8]) -> Bytes {
+        let (blocks, mut out) = (&mut self.0, Vec::new());
+        for block in part.chunks(BLOCK_BYTES_MAX) {
+            if blocks.count == 0 {
+                out.extend(ENCRYPTED.iter().chain(&blocks.file));
+            }
+            let name = blocks.next_name();
+            let sealed = blocks.encryption.seal(&name, block);
+            out.put_u32_le(sealed.len() as u32);
+            out.put(sealed);
+        }
+        out.into()
+    }
+}
+
+/// Reads an encrypted backup, for [`restore`](crate::backup::restore) and [`inspect`](crate::backup::inspect). It returns
+/// only authenticated bytes.
+#[derive(Debug)]
+pub struct Decryptor<R> {
+    source: R,
+    blocks: Blocks,
+    unread: Bytes,
+}
+
+impl<R: BufRead> Decryptor<R> {
+    /// Wraps the file `source`.
+    pub fn new(key: Key, source: R) -> Self {
+        let blocks = Blocks { encryption: key.into(), file: [0; 16], count: 0 };
+        Self { source, blocks, unread: Bytes::new() }
+    }
+
+    fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.source.read_exact(&mut bytes).map(|()| bytes)
+    }
+
+    fn next_block(&mut self) -> io::Result<Bytes> {
+        if self.blocks.count == 0 {
+            if self.array()? != *ENCRYPTED {
+                return Err(io::Error::other(ArchiveError::NotEncrypted));
+            }
+            self.blocks.file = self.array()?;
+        }
+        let (name, bytes) = (self.blocks.next_name(), u32::from_le_bytes(self.array()?) as usize);
+        if bytes > 2 * BLOCK_BYTES_MAX {
+            return Err(io::Error::other(ArchiveError::damaged(&name, "invalid length")));
+        }
+        let mut sealed = vec![0; bytes];
+        self.source.read_exact(&mut sealed)?;
+        self.blocks.encryption.unseal(&name, sealed.into()).map_err(io::Error::other)
+    }
+}
+
+impl<R: BufRead> Read for Decryptor<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.unread.is_empty() && !self.source.fill_buf()?.is_empty() {
+            self.unread = self.next_block()?;
+        }
+        let bytes = out.len().min(self.unread.len());
+        out[..bytes].copy_from_slice(&self.unread.split_to(bytes));
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,125 @@
+//! The errors of the archive.
+
+use crate::error::{Error, StorageError};
+use crate::status::{ArchivePoint, ArchiveWindow};
+use crate::types::{ClusterId, LogIndex, Revision};
+use std::fmt::{self, Display};
+
+pub(super) type Result<T, E = ArchiveError> = std::result::Result<T, E>;
+
+/// Why an archive cannot be read or written.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ArchiveError {
+    /// A request to the bucket has failed. It may succeed later.
+    #[error("the archive is unavailable: {0}")]
+    Unavailable(String),
+    /// Credentials for the bucket are missing or wrong, or lack a permission.
+    #[error("no access to the archive: {0}")]
+    Denied(String),
+    /// The bucket has overwritten an object that it should have kept.
+    #[error(
+        "the bucket ignores conditional writes (If-None-Match), so replicas would overwrite each other: use another store"
+    )]
+    UnconditionalWrites,
+    /// The data is encrypted with another key.
+    #[error("wrong key: the data is encrypted with another one")]
+    WrongKey,
+    /// The data is encrypted, and no key was given.
+    #[error("the data is encrypted: pass its key")]
+    KeyRequired,
+    /// A key was given, and the data is not encrypted. Anybody may have written it.
+    #[error("a key was given, but the data is not encrypted")]
+    NotEncrypted,
+    /// The object at this path does not exist.
+    #[error("{0} is missing")]
+    Missing(String),
+    /// An object is not what was written.
+    #[error("{path} is damaged: {reason}")]
+    Damaged {
+        /// The object.
+        path: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// An object is in the place of another one.
+    #[error("{path} was swapped: the object there was written as {found}")]
+    Swapped {
+        /// Where it is.
+        path: String,
+        /// Where it belongs.
+        found: String,
+    },
+    /// A replay does not reproduce the state that the cluster had at this revision.
+    #[error("the replayed state hash differs from the cluster's at revision {0}")]
+    HashMismatch(Revision),
+    /// The log cannot be replayed up to the requested moment.
+    #[error("{cause}; the last revision that can be restored before that is {reached}")]
+    Incomplete {
+        /// A revision that can be restored instead.
+        reached: Revision,
+        /// What has stopped the replay.
+        cause: Box<Self>,
+    },
+    /// The requested moment is in none of these windows.
+    #[error("the archive does not cover that moment: it has {}", windows(.0))]
+    OutsideWindow(Vec<ArchiveWindow>),
+    /// The time cannot be mapped to a revision, because the next command has a time in the future.
+    #[error(
+        "the command after revision {0} has a time in the future: check the clocks, or restore to a revision"
+    )]
+    WrongClock(Revision),
+    /// There is no archive at this location.
+    #[error("there is no archive at {0}")]
+    NotFound(String),
+    /// The archive has several clusters. Each comes with a description of what it covers.
+    #[error("the archive has several clusters: {}", joined(.0.iter().map(|(id, text)| format!("{id} ({text})"))))]
+    SeveralClusters(Vec<(ClusterId, String)>),
+    /// Users, roles or tokens changed after the requested moment, and no choice was made. Describes each change.
+    #[error("access changed after that moment: {}", .0.join(", "))]
+    UsersChanged(Vec<String>),
+    /// The archive has another log than this replica, at or before this index.
+    #[error(
+        "the archive differs from this replica's log at entry {0}: a copy of this cluster has written to it, or this replica \
+         runs on an old copy of its disk; this replica has stopped archiving: give its cluster another archive"
+    )]
+    Diverged(LogIndex),
+    /// An error of the replica, or of a local disk.
+    #[error(transparent)]
+    Local(#[from] Error),
+}
+
+impl ArchiveError {
+    pub(super) fn damaged(path: &str, reason: impl Display) -> Self {
+        Self::Damaged { path: path.into(), reason: reason.to_string() }
+    }
+
+    /// Reports whether the contents of the archive are at fault, so that another attempt would fail, too.
+    pub(super) fn is_damage(&self) -> bool {
+        !matches!(self, Self::Unavailable(_) | Self::Denied(_) | Self::Local(_))
+    }
+}
+
+impl From<StorageError> for ArchiveError {
+    fn from(error: StorageError) -> Self {
+        Self::Local(error.into())
+    }
+}
+
+fn joined(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", and ")
+}
+
+/// Describes what can be restored.
+pub(super) fn windows(windows: &[ArchiveWindow]) -> String {
+    if windows.is_empty() {
+        return "no base yet".into();
+    }
+    joined(windows.iter().map(|it| format!("{} to {}", it.from, it.to)))
+}
+
+impl Display for ArchivePoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "revision {} at {}", self.revision, humantime::format_rfc3339_millis(self.time))
+    }
+}

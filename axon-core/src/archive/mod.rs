@@ -1,0 +1,88 @@
+//! Continuous backup to a directory or an S3 bucket, from which any moment can be restored. Feature `archive`.
+//!
+//! Replicas upload their applied log entries as *segments*, and now and then a snapshot of the state as a *base*. A
+//! restore loads a base and replays the log after it.
+//!
+//! * No call on the store waits for the archive. If all replicas are lost, so are the writes of the last
+//!   [`archive_interval`](crate::Config::archive_interval) and of one upload.
+//! * A follower restores each base, replays the log after it, and compares the state hash with the cluster's.
+//!   [`Status::archive`](crate::status::Status::archive) and the warnings report the result.
+//! * Retention deletes only what precedes a verified base.
+//! * A restore reaches exactly the requested moment, or fails.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let (dir, bucket) = (tempfile::tempdir()?, tempfile::tempdir()?);
+//! # let (url, digits) = (bucket.path().to_str().expect("UTF-8"), "5e1b09c4d7a2f386".repeat(4));
+//! use axon_core::Cluster;
+//! use axon_core::archive::{Archive, Key};
+//!
+//! // `url` is "s3://bucket/path" or a directory, and `digits` is what `openssl rand -hex 32` has printed.
+//! let archive = Archive::open(url, Key::new(digits)?)?;
+//! let cluster = Cluster::builder().data_dir(dir.path()).init().archive(archive).start().await?;
+//! # Ok(cluster.shutdown().await?) }
+//! ```
+//!
+//! From the bottom up: [`bucket`] and [`object_bucket`] store bytes, [`seal`] encrypts them, [`objects`] and [`folder`]
+//! give them their layout, [`catalog`] decides what is restorable and what is due, [`replay`] and [`restore`] read the
+//! archive, and [`archiver`] writes it.
+
+pub(crate) mod archiver;
+mod bucket;
+mod catalog;
+mod encrypted_backup;
+mod error;
+mod folder;
+mod object_bucket;
+mod objects;
+mod replay;
+mod restore;
+mod seal;
+mod users;
+
+pub use bucket::Bucket;
+pub use encrypted_backup::{Decryptor, Encryptor};
+pub use error::ArchiveError;
+pub use replay::{Progress, RestorePoint};
+pub use restore::{ArchivedStore, Selection};
+pub use seal::{Encryption, Key};
+pub use users::Users;
+
+use crate::error::ConfigError;
+use std::fmt;
+use std::sync::Arc;
+
+/// The location and the key of an archive. Cheap to clone.
+///
+/// Each cluster has a folder of its own, so several clusters can share a location.
+#[derive(Clone)]
+pub struct Archive {
+    bucket: Arc<dyn Bucket>,
+    encryption: Encryption,
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Archive").field("url", &self.bucket.url()).finish_non_exhaustive()
+    }
+}
+
+impl Archive {
+    /// Describes the archive at `url`: `s3://BUCKET/PATH`, or the path of a directory. Sends no request.
+    ///
+    /// Credentials, region and endpoint of S3 come from the `AWS_` variables, the profile in `~/.aws`, or the role of the
+    /// pod, task or instance. If the process has no default provider of cryptography for rustls, `ring` becomes it.
+    ///
+    /// # Errors
+    /// If the URL or an `AWS_` variable is invalid.
+    pub fn open(url: &str, encryption: impl Into<Encryption>) -> Result<Self, ConfigError> {
+        let bucket = object_bucket::ObjectBucket::open(url);
+        let bucket = bucket.map_err(|reason| ConfigError { setting: "archive", reason })?;
+        Ok(Self::new(Arc::new(bucket), encryption))
+    }
+
+    /// Describes an archive in another kind of object store.
+    pub fn new(bucket: Arc<dyn Bucket>, encryption: impl Into<Encryption>) -> Self {
+        Self { bucket, encryption: encryption.into() }
+    }
+}

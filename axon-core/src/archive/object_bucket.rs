@@ -1,0 +1,214 @@
+//! The built-in buckets: S3 and directories. The only file that uses `object_store`.
+//!
+//! Requests run on a runtime of their own. So signatures and TLS take no time from the threads of a replica, and a network
+//! file system that hangs cannot use up those that may block.
+
+use super::bucket::Bucket;
+use super::error::{ArchiveError, Result};
+use crate::runtime::{AbortOnDrop, TaskRuntime};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use std::collections::BTreeMap;
+use std::env;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// More than any object of an archive has.
+const OBJECT_BYTES_MAX: u64 = 32 << 20;
+const RETRIES_MAX: usize = 4;
+/// No request is retried after this long.
+const RETRY_WITHIN: Duration = Duration::from_secs(40);
+
+type Store = Arc<dyn ObjectStore>;
+
+pub(super) struct ObjectBucket {
+    url: String,
+    store: Store,
+    credentials: Option<AwsCredentialProvider>,
+    runtime: TaskRuntime,
+}
+
+impl ObjectBucket {
+    pub(super) fn open(url: &str) -> Result<Self, String> {
+        let (url, store, credentials): (_, Store, _) = match url.split_once("://") {
+            Some(("s3", rest)) => {
+                let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                let (s3, prefix) = (s3(bucket)?, Path::parse(prefix).map_err(|it| it.to_string())?);
+                let credentials = s3.credentials().clone();
+                (url.to_owned(), Arc::new(PrefixStore::new(s3, prefix)), Some(credentials))
+            }
+            None if !url.is_empty() && !url.starts_with("s3:") => {
+                let path = resolve(url).map_err(|error| format!("{url}: {error}"))?;
+                let prefix = Path::from_absolute_path(&path).map_err(|it| it.to_string())?;
+                let files = LocalFileSystem::new().with_fsync(true);
+                (path.display().to_string(), Arc::new(PrefixStore::new(files, prefix)), None)
+            }
+            _ => return Err("expected s3://BUCKET/PATH, or the path of a directory".into()),
+        };
+        let runtime = TaskRuntime::start(1).map_err(|it| format!("cannot start a thread: {it}"))?;
+        Ok(Self { url, store, credentials, runtime })
+    }
+
+    async fn send<T, F>(&self, path: &str, request: impl FnOnce(Store, Path) -> F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let request = request(self.store.clone(), path.into());
+        let credentials = self.credentials.clone();
+        let mut task = AbortOnDrop(self.runtime.spawn(async move {
+            // They are cached. In a request, their absence would look like a failure of the network.
+            if let Some(credentials) = credentials {
+                credentials.get_credential().await.map_err(|error| no_credentials(&error))?;
+            }
+            request.await.map_err(|error| match error {
+                Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
+                    ArchiveError::Denied(describe(&error))
+                }
+                _ => ArchiveError::Unavailable(describe(&error)),
+            })
+        }));
+        (&mut task.0).await.map_err(|error| ArchiveError::Unavailable(error.to_string()))?
+    }
+}
+
+#[async_trait]
+impl Bucket for ObjectBucket {
+    fn url(&self) -> String {
+        self.url.clone()
+    }
+
+    async fn get(&self, path: &str) -> Result<Option<Bytes>> {
+        let too_large = ArchiveError::damaged(path, "the object is too large");
+        let get = |store: Store, path| async move {
+            match store.get(&path).await {
+                Err(Error::NotFound { .. }) => Ok(Ok(None)),
+                Ok(found) if found.meta.size > OBJECT_BYTES_MAX => Ok(Err(too_large)),
+                found => Ok(Ok(Some(found?.bytes().await?))),
+            }
+        };
+        self.send(path, get).await?
+    }
+
+    async fn put(&self, path: &str, object: Bytes) -> Result<()> {
+        let put = |store: Store, path| async move { store.put(&path, object.into()).await };
+        self.send(path, put).await.map(drop)
+    }
+
+    async fn put_new(&self, path: &str, object: Bytes) -> Result<bool> {
+        let put = |store: Store, path| async move {
+            match store.put_opts(&path, object.into(), PutMode::Create.into()).await {
+                Err(Error::AlreadyExists { .. }) => Ok(false),
+                result => result.map(|_| true),
+            }
+        };
+        self.send(path, put).await
+    }
+
+    async fn delete(&self, path: &str) -> Result<()> {
+        let delete = |store: Store, path| async move {
+            match store.delete(&path).await {
+                Err(Error::NotFound { .. }) => Ok(()),
+                result => result,
+            }
+        };
+        self.send(path, delete).await
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>> {
+        let list = |store: Store, folder| async move {
+            store.list(Some(&folder)).map_ok(|object| name(&object.location)).try_collect().await
+        };
+        self.send(folder, list).await
+    }
+
+    async fn folders(&self) -> Result<Vec<String>> {
+        let list = |store: Store, _| async move { store.list_with_delimiter(None).await };
+        Ok(self.send("", list).await?.common_prefixes.iter().map(name).collect())
+    }
+}
+
+fn name(path: &Path) -> String {
+    path.filename().unwrap_or_default().to_owned()
+}
+
+/// Returns one line with `error` and its root cause, such as a refused connection.
+fn describe(error: &Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
+    let (text, cause) = (error.to_string(), causes.last().unwrap_or(error).to_string());
+    let text = if text.contains(&cause) { text } else { format!("{text}: {cause}") };
+    text.chars().filter(|it| !it.is_control()).take(600).collect()
+}
+
+fn no_credentials(error: &Error) -> ArchiveError {
+    ArchiveError::Denied(format!(
+        "no credentials found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, put them into ~/.aws/credentials, or give \
+         the machine a role ({})",
+        describe(error)
+    ))
+}
+
+/// Returns an absolute path without `..`. Its last parts need not exist.
+fn resolve(path: &str) -> std::io::Result<std::path::PathBuf> {
+    let path = std::path::absolute(path)?;
+    let Some(up) = path.ancestors().find(|it| it.ends_with("..")) else { return Ok(path) };
+    Ok(up.canonicalize()?.join(path.strip_prefix(up).expect("an ancestor is a prefix")))
+}
+
+fn s3(bucket: &str) -> Result<AmazonS3, String> {
+    let is_valid = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+    if bucket.is_empty() || !bucket.chars().all(is_valid) {
+        return Err("invalid bucket name: expected s3://BUCKET/PATH, with any other endpoint in AWS_ENDPOINT_URL".into());
+    }
+    // The HTTP client takes no other. An error means that the host has chosen one.
+    #[allow(deprecated, reason = "the other provider needs cmake")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = AmazonS3Builder::from_env();
+    let is_set = |key| builder.get_config_value(&key).is_some();
+    let has_credentials =
+        is_set(AmazonS3ConfigKey::AccessKeyId) || is_set(AmazonS3ConfigKey::WebIdentityTokenFile);
+    let settings = [
+        ("aws_access_key_id", AmazonS3ConfigKey::AccessKeyId, has_credentials),
+        ("aws_secret_access_key", AmazonS3ConfigKey::SecretAccessKey, has_credentials),
+        ("aws_session_token", AmazonS3ConfigKey::Token, has_credentials),
+        ("region", AmazonS3ConfigKey::Region, is_set(AmazonS3ConfigKey::Region)),
+        ("endpoint_url", AmazonS3ConfigKey::Endpoint, is_set(AmazonS3ConfigKey::Endpoint)),
+    ];
+    let profile = profile();
+    for (name, key, is_overridden) in settings {
+        if let Some(value) = profile.get(name).filter(|_| !is_overridden) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    let retry =
+        RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_WITHIN, ..<_>::default() };
+    // As in the AWS tools, the scheme of the endpoint decides.
+    let builder =
+        builder.with_config(AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp), "true");
+    builder.with_bucket_name(bucket).with_retry(retry).build().map_err(|error| describe(&error))
+}
+
+/// Returns the settings of the current profile in the files of the AWS tools, which `object_store` does not read.
+fn profile() -> BTreeMap<String, String> {
+    let name = env::var("AWS_PROFILE").unwrap_or_else(|_| "default".into());
+    let headings = [format!("[{name}]"), format!("[profile {name}]")];
+    let mut settings = BTreeMap::new();
+    for (variable, file) in
+        [("AWS_CONFIG_FILE", ".aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")]
+    {
+        let path = env::var_os(variable).or_else(|| Some(env::home_dir()?.join(file).into()));
+        let text = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+        let lines = text.lines().map(str::trim);
+        let section = lines.skip_while(|line| headings.iter().all(|it| it != line)).skip(1);
+        let pairs =
+            section.take_while(|it| !it.starts_with('[')).filter_map(|it| it.split_once('='));
+        settings.extend(pairs.map(|(key, value)| (key.trim().into(), value.trim().into())));
+    }
+    settings
+}

@@ -1,0 +1,231 @@
+//! The objects in the folder of a cluster, and their names. Indexes have 20 digits.
+//!
+//! | name | content | |
+//! |---|---|---|
+//! | `origin` | a random id | tells whether two replicas use the same archive |
+//! | `log/FIRST_INDEX` | [`Segment`] | one chain: each begins after the previous one |
+//! | `head` | [`Head`] | how far the chain reaches at least; replaced after each segment |
+//! | `part/INDEX-RANDOM.NUMBER` | chunks of a snapshot | |
+//! | `base/INDEX-RANDOM.VERSION` | [`Base`] | written after its parts; each verification adds a version |
+
+use crate::machine::Metadata;
+use crate::mvcc::{Summary, View};
+use crate::raft::engine::entry;
+use crate::runtime::codec;
+use crate::status::ArchivePoint;
+use crate::storage::LogRecord;
+use crate::types::{LogIndex, Revision};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub(super) const ORIGIN: &str = "origin";
+pub(super) const HEAD: &str = "head";
+pub(super) const SEGMENTS: &str = "log";
+pub(super) const PARTS: &str = "part";
+pub(super) const BASES: &str = "base";
+
+/// A segment or a part ends once it has this size.
+pub(super) const OBJECT_BYTES: usize = 4 << 20;
+/// The entries of a block, before compression, unless a single one is larger.
+pub(super) const BLOCK_BYTES: usize = 256 << 10;
+const BLOCK_BYTES_MAX: usize = 32 << 20;
+/// Beyond this, the oldest gaps count as one.
+const GAPS_MAX: usize = 100;
+
+/// Returns the log index at the start of the name of a segment, a part or a base.
+pub(super) fn index_in(name: &str) -> Option<LogIndex> {
+    name.get(..20)?.parse().ok().map(LogIndex)
+}
+
+/// Returns the time `millis` after 1970, within the years that can be printed.
+pub(super) fn time(millis: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(millis.min(250_000_000_000_000))
+}
+
+/// The state of a replica after one entry.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Point {
+    pub(super) index: LogIndex,
+    pub(super) revision: Revision,
+    pub(super) hash: u128,
+    /// Cluster time, which decides what is old.
+    pub(super) cluster_millis: u64,
+    /// A time at which this was the current state: that of the last command, or a later one.
+    pub(super) wall_millis: u64,
+}
+
+impl Point {
+    fn new(index: LogIndex, metadata: &Metadata, hash: u128) -> Self {
+        let Metadata { revision, clock, wall_millis, .. } = *metadata;
+        Self { index, revision, hash, cluster_millis: clock.millis(), wall_millis }
+    }
+
+    pub(super) fn of_view(view: &View) -> Self {
+        Self::new(view.position().index, &view.moment.metadata, view.totals().hash)
+    }
+
+    pub(super) fn of_checkpoint(summary: &Summary) -> Self {
+        Self::new(summary.position.index, &summary.metadata, summary.totals.hash)
+    }
+
+    pub(super) fn since(&self, earlier: &Self) -> Duration {
+        Duration::from_millis(self.cluster_millis.saturating_sub(earlier.cluster_millis))
+    }
+}
+
+impl From<Point> for ArchivePoint {
+    fn from(point: Point) -> Self {
+        Self { revision: point.revision, time: time(point.wall_millis) }
+    }
+}
+
+/// The end of the archived log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Head {
+    /// The last entry.
+    pub(super) index: LogIndex,
+    /// The last known state. It is before `index` while a backlog is uploaded.
+    pub(super) point: Point,
+    /// The [digest](super::users::digest) of the users at `point`.
+    pub(super) users: u64,
+    /// `None` until there is a command after the last gap.
+    pub(super) fingerprint: Option<Fingerprint>,
+    /// The bytes of all entries so far.
+    pub(super) log_bytes: u64,
+    /// Oldest first. The first one is the time before the archive.
+    pub(super) gaps: Vec<Gap>,
+}
+
+impl Head {
+    /// Orders heads, the newest last.
+    pub(super) fn order(&self) -> (LogIndex, u64) {
+        (self.index, self.point.wall_millis)
+    }
+
+    pub(super) fn append(&mut self, record: &LogRecord) {
+        self.index = record.index;
+        self.log_bytes += record.payload.len() as u64;
+        self.fingerprint = Fingerprint::after(self.fingerprint, record);
+    }
+
+    /// Continues after `to`, without the entries in between.
+    pub(super) fn skip(&mut self, to: Point) {
+        self.gaps.push(Gap { from: self.point, to });
+        if self.gaps.len() > GAPS_MAX {
+            self.gaps[0].to = self.gaps.remove(1).to;
+        }
+        (self.index, self.fingerprint) = (to.index, None);
+    }
+}
+
+/// A digest of the last command and the entries after it. Terms and indexes do not tell the logs of two copies of a
+/// cluster apart, but the clocks in a command do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    pub(super) first: LogIndex,
+    digest: u64,
+}
+
+impl Fingerprint {
+    pub(super) fn after(before: Option<Self>, record: &LogRecord) -> Option<Self> {
+        let restart = entry::stamp(record).map(|_| Self { first: record.index, digest: 0 });
+        let Self { first, digest } = restart.or(before)?;
+        Some(Self { first, digest: xxh3_64_with_seed(&record.payload, digest) })
+    }
+}
+
+/// Entries that were purged before they were archived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Gap {
+    pub(super) from: Point,
+    pub(super) to: Point,
+}
+
+/// Consecutive entries, from the index in its name to that of its head.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Segment {
+    pub(super) head: Head,
+    /// Empty for a gap, which is a link of the chain like any other.
+    pub(super) blocks: Vec<Block>,
+}
+
+impl Segment {
+    pub(super) fn name(first: LogIndex) -> String {
+        format!("{SEGMENTS}/{first:020}")
+    }
+}
+
+/// Entries with their indexes, compressed (lz4 block).
+#[derive(Serialize, Deserialize)]
+pub(super) struct Block(pub(super) Bytes);
+
+impl Block {
+    pub(super) fn new(records: &[LogRecord]) -> Self {
+        let entries: Vec<_> = records.iter().map(|it| (it.index, &it.payload)).collect();
+        let compressed = lz4_flex::compress_prepend_size(&codec::encode(&entries));
+        Self(compressed.into_boxed_slice().into())
+    }
+
+    /// Returns `None` if the block is invalid.
+    pub(super) fn records(&self) -> Option<Vec<LogRecord>> {
+        let (bytes, compressed) = lz4_flex::block::uncompressed_size(&self.0).ok()?;
+        let encoded = lz4_flex::decompress(compressed, bytes.min(BLOCK_BYTES_MAX)).ok()?;
+        let entries: Vec<_> = codec::decode(&encoded).ok()?;
+        Some(entries.into_iter().map(|(index, payload)| LogRecord { index, payload }).collect())
+    }
+}
+
+/// The manifest of a snapshot. Unlike a backup, the snapshot has the history, which later commands read and the hash covers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Base {
+    pub(super) point: Point,
+    /// Tells uploads at the same index apart.
+    pub(super) nonce: u64,
+    pub(super) version: u32,
+    pub(super) parts: u64,
+    /// The estimated size of its state on a disk.
+    pub(super) disk_bytes: u64,
+    /// [`Head::log_bytes`] at about its index.
+    pub(super) log_bytes: u64,
+    pub(super) verification: Option<Verification>,
+}
+
+/// The result of loading a base and replaying the log after it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Verification {
+    /// When it ended.
+    pub(super) wall_millis: u64,
+    /// The last state that was restored; `None` if the base itself is damaged.
+    pub(super) reached: Option<Point>,
+    pub(super) error: Option<String>,
+}
+
+impl Base {
+    fn id(&self) -> String {
+        format!("{:020}-{:016x}", self.point.index, self.nonce)
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{BASES}/{}.{:010}", self.id(), self.version)
+    }
+
+    pub(super) fn part_name(&self, number: u64) -> String {
+        format!("{PARTS}/{}.{number}", self.id())
+    }
+
+    /// Returns its last verification, if that has succeeded.
+    pub(super) fn success(&self) -> Option<&Verification> {
+        self.verification.as_ref().filter(|it| it.error.is_none())
+    }
+
+    /// Returns its last verification, if that has failed.
+    pub(super) fn failure(&self) -> Option<&Verification> {
+        self.verification.as_ref().filter(|it| it.error.is_some())
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        self.failure().is_some_and(|it| it.reached.is_none())
+    }
+}

@@ -1,0 +1,168 @@
+//! The envelope of every object: its path, encryption, and a checksum.
+//!
+//! ```text
+//! "AXAR" | format u8 | key id [8] | salt [32] | length u8, path | content | tag [16] | crc32c u32, little endian
+//! ```
+//!
+//! The content is encrypted with AES-256-GCM, and all before it is authenticated. Each object has a key of its own,
+//! HMAC-SHA256 of the random salt, so the nonce is constant. Plain text has zeros as key id and salt, and no tag.
+//!
+//! The checksum, the key id and the path tell a damaged object, a wrong key and a swapped object apart.
+
+use super::error::{ArchiveError, Result};
+use crate::error::{ConfigError, StorageError};
+use bytes::{BufMut, Bytes};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ring::hmac;
+use ring::rand::{SecureRandom, SystemRandom};
+
+const MAGIC: &[u8; 4] = b"AXAR";
+const FORMAT: u8 = 1;
+const NO_KEY: [u8; 8] = [0; 8];
+/// More than the envelope adds.
+const OVERHEAD_BYTES: usize = 512;
+
+/// The key of an archive, and of encrypted backups. Without it, nothing can be restored.
+#[derive(Clone)]
+pub struct Key(Box<hmac::Key>);
+
+opaque_debug!(Key);
+
+impl Key {
+    /// Parses 64 hexadecimal digits, as `openssl rand -hex 32` prints them.
+    ///
+    /// # Errors
+    /// If `text` is anything else.
+    pub fn new(text: impl AsRef<[u8]>) -> Result<Self, ConfigError> {
+        let digits = text.as_ref().trim_ascii().to_ascii_lowercase();
+        if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
+            let reason = "must be 64 hexadecimal digits: generate them with openssl rand -hex 32";
+            return Err(ConfigError { setting: "archive key", reason: reason.into() });
+        }
+        Ok(Self(hmac::Key::new(hmac::HMAC_SHA256, &digits).into()))
+    }
+
+    fn id(&self) -> [u8; 8] {
+        *hmac::sign(&self.0, b"key id").as_ref().first_chunk().expect("a digest has 32 bytes")
+    }
+
+    fn cipher(&self, salt: &[u8; 32]) -> (LessSafeKey, Nonce) {
+        let key = UnboundKey::new(&AES_256_GCM, hmac::sign(&self.0, salt).as_ref());
+        let key = key.expect("a digest has 32 bytes");
+        (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12]))
+    }
+}
+
+/// Whether the objects of an archive are encrypted.
+#[derive(Debug, Clone)]
+pub enum Encryption {
+    /// They are encrypted and authenticated with this key.
+    Key(Key),
+    /// Whoever has access to the bucket can read and forge all data.
+    Plaintext,
+}
+
+impl From<Key> for Encryption {
+    fn from(key: Key) -> Self {
+        Self::Key(key)
+    }
+}
+
+impl Encryption {
+    /// Returns the object for `path`.
+    pub(super) fn seal(&self, path: &str, content: &[u8]) -> Bytes {
+        let (mut id, mut salt) = (NO_KEY, [0; 32]);
+        if let Self::Key(key) = self {
+            id = key.id();
+            SystemRandom::new().fill(&mut salt).expect("the system has random numbers");
+        }
+        let length = u8::try_from(path.len()).expect("paths are short");
+        let header = [&MAGIC[..], &[FORMAT], &id, &salt, &[length], path.as_bytes()].concat();
+        let mut object = Vec::with_capacity(content.len() + OVERHEAD_BYTES);
+        object.put_slice(&header);
+        object.put_slice(content);
+        if let Self::Key(key) = self {
+            let ((cipher, nonce), content) = (key.cipher(&salt), &mut object[header.len()..]);
+            let tag = cipher.seal_in_place_separate_tag(nonce, Aad::from(&header), content);
+            object.put_slice(tag.expect("objects are far below the limit of GCM").as_ref());
+        }
+        object.put_u32_le(crc32c::crc32c(&object));
+        object.into()
+    }
+
+    /// Verifies the object that was found at `path`, and returns its content.
+    pub(super) fn unseal(&self, path: &str, object: Bytes) -> Result<Bytes> {
+        let damaged = |reason| ArchiveError::damaged(path, reason);
+        let mut object = Vec::from(object);
+        let checked = object.split_last_chunk_mut();
+        let checked = checked.filter(|(rest, crc)| crc32c::crc32c(rest).to_le_bytes() == **crc);
+        let (checked, _) = checked.ok_or_else(|| damaged("checksum mismatch"))?;
+        let header = Header::parse(checked).ok_or_else(|| damaged("invalid header"))?;
+        if header.format > FORMAT {
+            let (found, supported) = (header.format.into(), FORMAT.into());
+            return Err(StorageError::NewerFormat { path: path.into(), found, supported }.into());
+        }
+        let (authenticated, content) = checked.split_at_mut(header.bytes);
+        let content_bytes = match (self, header.key_id) {
+            (Self::Plaintext, NO_KEY) => content.len(),
+            (Self::Plaintext, _) => return Err(ArchiveError::KeyRequired),
+            (Self::Key(_), NO_KEY) => return Err(ArchiveError::NotEncrypted),
+            (Self::Key(key), id) if id != key.id() => return Err(ArchiveError::WrongKey),
+            (Self::Key(key), _) => {
+                let (cipher, nonce) = key.cipher(&header.salt);
+                let opened = cipher.open_in_place(nonce, Aad::from(authenticated), content);
+                opened.map_err(|_| damaged("authentication failed"))?.len()
+            }
+        };
+        if header.path != path {
+            return Err(ArchiveError::Swapped { path: path.into(), found: header.path });
+        }
+        Ok(Bytes::from(object).slice(header.bytes..header.bytes + content_bytes))
+    }
+}
+
+struct Header {
+    format: u8,
+    key_id: [u8; 8],
+    salt: [u8; 32],
+    path: String,
+    /// Its length.
+    bytes: usize,
+}
+
+impl Header {
+    fn parse(object: &[u8]) -> Option<Self> {
+        let (&format, rest) = object.strip_prefix(MAGIC)?.split_first()?;
+        let (&key_id, rest) = rest.split_first_chunk()?;
+        let (&salt, rest) = rest.split_first_chunk()?;
+        let (&length, rest) = rest.split_first()?;
+        let (path, rest) = rest.split_at_checked(length.into())?;
+        let path = path.escape_ascii().to_string();
+        Some(Self { format, key_id, salt, path, bytes: object.len() - rest.len() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn no_byte_can_be_forged_without_the_key() {
+        let key = Encryption::from(Key::new("5e1b09c4d7a2f386".repeat(4)).unwrap());
+        let object = key.seal("a/b", b"secret");
+        assert_eq!(key.unseal("a/b", object.clone()).unwrap(), "secret");
+        assert!(!object.windows(6).any(|bytes| bytes == b"secret"));
+        assert_ne!(object, key.seal("a/b", b"secret"));
+        for at in 0..object.len() - 4 {
+            let mut flipped = object[..object.len() - 4].to_vec();
+            flipped[at] ^= 1;
+            for mut forged in [flipped, object[..at].to_vec()] {
+                forged.put_u32_le(crc32c::crc32c(&forged));
+                assert!(key.unseal("a/b", forged.into()).is_err(), "byte {at}");
+            }
+        }
+        let plain = Encryption::Plaintext.seal("a/b", b"forged");
+        assert_eq!(key.unseal("a/b", plain), Err(ArchiveError::NotEncrypted));
+    }
+}

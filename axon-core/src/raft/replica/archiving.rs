@@ -1,0 +1,79 @@
+//! What a replica shares with its archiver, which is in a higher layer.
+
+use super::Replica;
+use crate::error::{Error, StorageError};
+use crate::mvcc::transfer::SnapshotSource;
+use crate::runtime::{self, lock};
+use crate::status::{ArchiveStatus, Warning};
+use crate::storage::LogRecord;
+use crate::types::LogIndex;
+use std::ops::RangeInclusive;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a replica that stops waits for its last upload.
+const LAST_UPLOAD_DEADLINE: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(crate) struct Archiving {
+    state: Mutex<ArchivingState>,
+    stopping: watch::Sender<bool>,
+}
+
+/// What the archiver reports. Empty without an archive.
+#[derive(Default)]
+pub(crate) struct ArchivingState {
+    /// The first entry that the log should keep.
+    pub(crate) needed: Option<LogIndex>,
+    /// The id of the archive, while this replica can continue it.
+    pub(crate) writable: Option<u128>,
+    pub(crate) status: Option<ArchiveStatus>,
+    pub(crate) warnings: Vec<Warning>,
+}
+
+impl Archiving {
+    pub(crate) fn state(&self) -> MutexGuard<'_, ArchivingState> {
+        lock(&self.state)
+    }
+
+    /// Returns whether the replica stops. It waits a moment for the receiver to be dropped.
+    pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
+        self.stopping.subscribe()
+    }
+
+    /// Lets the archiver upload the last entries.
+    pub(crate) async fn finish(&self) {
+        self.stopping.send_replace(true);
+        let _ = tokio::time::timeout(LAST_UPLOAD_DEADLINE, self.stopping.closed()).await;
+    }
+}
+
+impl Replica {
+    pub(crate) fn archiving(&self) -> &Archiving {
+        &self.archiving
+    }
+
+    /// Reports whether the applied entry `index` is still in the log.
+    pub(crate) fn has_entry(&self, index: LogIndex) -> bool {
+        self.log.purged_index() < Some(index.0)
+    }
+
+    /// Reads about `bytes_max` of the applied entries in `range`; none if the first one is purged. Blocks on the disk.
+    pub(crate) fn read_applied(
+        &self,
+        range: RangeInclusive<LogIndex>,
+        bytes_max: usize,
+    ) -> Result<Vec<LogRecord>, StorageError> {
+        let records = self.log.read_applied(range.start().0..range.end().0 + 1, bytes_max);
+        records.map_err(|error| StorageError::io("cannot read", "the log", &error))
+    }
+
+    /// Opens a snapshot with every write that was acknowledged before the call.
+    pub(crate) async fn snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
+        self.bootstrap(timeout).await?;
+        self.checkpointer.checkpoint_now().await?;
+        let store = self.state_store.clone();
+        Ok(runtime::blocking(move || SnapshotSource::open(&*store)).await?)
+    }
+}
