@@ -4,12 +4,13 @@
 //! node, or a typing error, changes nothing on disk. At the end it transfers leadership while the requests in
 //! flight finish, and then stops the replica.
 
+use axon_core::archive::ArchiveError;
 use axon_core::config::{Origin, Secret};
 use axon_core::status::Status;
 use axon_core::storage::StorageError;
-use axon_core::{Cluster, Config, Error};
+use axon_core::{Builder, Cluster, Config, Error};
 use axon_server::cli::args::{self, ArgsError, Command, LogFormat, Settings};
-use axon_server::cli::{logging, offline, reload};
+use axon_server::cli::{archive, logging, offline, reload};
 use axon_server::net::tls::Authority;
 use axon_server::wire::HostPort;
 use axon_server::{exit_code, net};
@@ -94,6 +95,15 @@ impl From<Error> for Failure {
     }
 }
 
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Self {
+        match error {
+            ArchiveError::Local(error) => error.into(),
+            error => Self::fault(archive::explain(&error)),
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let command = match args::parse(std::env::args_os(), &|name| std::env::var_os(name)) {
         Ok(command) => command,
@@ -129,7 +139,7 @@ fn execute(command: &Command, log: &str, format: LogFormat) -> Result<(), Failur
         match command {
             Command::Init(settings) => init(settings).await,
             Command::Run(settings) => run(settings).await,
-            Command::Restore(restore) => Ok(offline::restore(restore)?),
+            Command::Restore(restore) => Ok(offline::restore(restore).await?),
             Command::Recover(recover) => Ok(offline::recover(recover).await?),
             Command::Ca(secret) => ca(secret),
             Command::Invite(invitation) => {
@@ -211,8 +221,9 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
 
     let advertised = config.api_address.clone();
+    let builder = settings.archive.take().into_iter().fold(Cluster::builder(), Builder::archive);
     let cluster = tokio::select! {
-        started = Cluster::builder().config(config).start() => started?,
+        started = builder.config(config).start() => started?,
         // Recovery may take long. Interrupting it is as safe as a crash.
         signal = signals.next() => {
             tracing::info!(signal, "stopped during startup");
@@ -259,18 +270,22 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
             let _ = stop.send(());
             // One of the requests in flight may be the one that has removed this member.
             let _ = server.await;
-            let mut failure = Failure::from(reason);
-            let is_full = |status: Status| status.disk.is_some_and(|disk| disk.low);
-            if failure.code == exit_code::HALTED && cluster.status().is_ok_and(is_full) {
-                failure.code = exit_code::DISK_FULL;
-            }
-            Err(failure)
+            Err(halt_failure(&cluster, reason))
         }
         result = &mut server => {
             let reason = result.err().map_or_else(String::new, |error| format!(": {error}"));
             Err(Failure::fault(format!("the HTTP server ended unexpectedly{reason}")))
         }
     }
+}
+
+fn halt_failure(cluster: &Cluster, reason: Error) -> Failure {
+    let mut failure = Failure::from(reason);
+    let is_full = |status: Status| status.disk.is_some_and(|disk| disk.low);
+    if failure.code == exit_code::HALTED && cluster.status().is_ok_and(is_full) {
+        failure.code = exit_code::DISK_FULL;
+    }
+    failure
 }
 
 async fn leave(cluster: &Cluster) {

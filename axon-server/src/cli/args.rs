@@ -13,7 +13,7 @@ mod syntax;
 mod table;
 mod values;
 
-pub use offline::{Recover, Restore};
+pub use offline::{Recover, Restore, RestoreSource};
 pub use settings::Settings;
 pub use values::LogFormat;
 
@@ -38,7 +38,7 @@ const RUN_HELP: &str = "\
 Every setting can also be given as an environment variable (AXON_DATA_DIR for
 --data-dir) or as a key in the --config file (data_dir). Flags override the
 environment, which overrides the file. Sizes are written 4096, 64KiB or 1GiB;
-durations 500ms, 5s, 10m or 24h.
+durations 500ms, 5s, 10m, 12h or 7d.
 
 To create a cluster on three machines, generate a secret and a token, and copy
 both files to each machine:

@@ -112,8 +112,8 @@ pub fn start(log: &str, format: LogFormat) -> Result<(), String> {
     }
     let mut filter = EnvFilter::try_new(log).map_err(|error| invalid(&error))?;
     // Unless they are named. openraft dumps its state at each step and warns of each heartbeat to an unreachable
-    // peer; Axon logs faults itself. h2 warns of frames that any client can send.
-    for name in ["openraft", "h2"].into_iter().filter(|name| !log.contains(name)) {
+    // peer; Axon logs faults itself. h2 warns of frames that any client can send, and `object_store` logs each retry.
+    for name in ["openraft", "h2", "object_store"].into_iter().filter(|name| !log.contains(name)) {
         filter =
             filter.add_directive(format!("{name}=off").parse().expect("the directive is valid"));
     }

@@ -1,5 +1,6 @@
 //! The parts of the `axon-server` program: its settings, its log, and its commands besides `run`.
 
+pub mod archive;
 pub mod args;
 pub mod logging;
 pub mod offline;

@@ -1,42 +1,50 @@
 //! Runs `restore` and `recover` of core and prints the results.
 
-use crate::cli::args::{Recover, Restore};
+use crate::cli::archive::{decrypted, progress_bar};
+use crate::cli::args::{Recover, Restore, RestoreSource};
 use axon_core::access::Token;
+use axon_core::archive::{ArchiveError, Users};
 use axon_core::recovery::{self, OfflineStatus, Recovered, Replica, Survey};
+use axon_core::status::ArchivePoint;
 use axon_core::storage::StorageError;
 use axon_core::{Error, backup};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufReader, Write};
+use std::io::{self, Write};
 
-/// Creates a new cluster from a backup and prints its id, revision and size, and who has access.
+/// Creates a new cluster, and prints what it has reached, its id, revision and size, and who has access.
 ///
 /// # Errors
-/// As [`backup::restore`].
-pub fn restore(restore: &Restore) -> Result<(), Error> {
-    let Restore { options, from } = restore;
-    let restored = match from {
-        Some(path) => {
-            let file =
-                File::open(path).map_err(|error| StorageError::io("cannot open", path, &error))?;
-            backup::restore(BufReader::new(file), options)?
+/// As [`backup::restore`] and [`Archive::restore`](axon_core::archive::Archive::restore).
+pub async fn restore(restore: &Restore) -> Result<(), ArchiveError> {
+    let Restore { options, source } = restore;
+    let restored = match source.clone() {
+        RestoreSource::Archive(archive, selection, users) => {
+            archive.restore(selection, users, options, progress_bar()).await?
         }
-        None => backup::restore(io::stdin().lock(), options)?,
+        RestoreSource::File(path, key) if path == *"-" => {
+            backup::restore(decrypted(Box::new(io::stdin()), key), options)?
+        }
+        RestoreSource::File(path, key) => {
+            let file = File::open(&path).map_err(StorageError::wrap("cannot open", &path))?;
+            backup::restore(decrypted(Box::new(file), key), options)?
+        }
     };
     let backup::Restored { cluster_id, node_id, revision, .. } = restored;
-    let keys = restored.contents.keys;
-    let access = restored_access(&restored, options.drop_tokens);
+    let backup::Contents { keys, time, .. } = restored.contents;
+    let reached = ArchivePoint { revision: restored.contents.revision, time };
+    let access = restored_access(&restored, restore);
     let (name, path) = (&options.name, options.data_dir.display());
     let secret = if restored.contents.users.is_empty() { "" } else { " --secret-file FILE" };
-    print(&format!(
-        "cluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n{access}\
+    Ok(print(&format!(
+        "restored: {reached}\ncluster_id: {cluster_id}\nnode_id: {node_id}\nrevision: {revision}\nkeys: {keys}\n{access}\
          Start it with: axon-server run --name {name} --data-dir {path}{secret}\n"
-    ))
+    ))?)
 }
 
 /// Describes the users and tokens that a restore has brought back; empty if there are none.
-fn restored_access(restored: &backup::Restored, dropped_tokens: bool) -> String {
+fn restored_access(restored: &backup::Restored, restore: &Restore) -> String {
     if restored.contents.users.is_empty() {
         return String::new();
     }
@@ -44,14 +52,19 @@ fn restored_access(restored: &backup::Restored, dropped_tokens: bool) -> String 
         restored.tokens.iter().partition(|token| token.name.is_some());
     let name = |token: &&Token| Some(format!("{}/{}", token.user, token.name.as_ref()?));
     let names = Vec::from_iter(tokens.iter().filter_map(name).collect::<BTreeSet<_>>());
-    let notice = if dropped_tokens {
+    let origin = match restore.source {
+        RestoreSource::File(..) => "those of the backup",
+        RestoreSource::Archive(.., Some(Users::Latest)) => "the newest in the archive",
+        RestoreSource::Archive(..) => "those of that moment",
+    };
+    let notice = if restore.options.drop_tokens {
         "All tokens and sessions were dropped."
     } else {
         "So are tokens and sessions, even if they were revoked since: --drop-tokens drops them."
     };
     format!(
         "users: {}\ntokens: {}\nsessions: {}\n\
-         Users, passwords and roles are those of the backup.\n{notice}\n",
+         Users, passwords and roles are {origin}.\n{notice}\n",
         restored.contents.users.join(", "),
         if names.is_empty() { "none".into() } else { names.join(", ") },
         sessions.len()

@@ -1,5 +1,6 @@
 //! The types of status, members, health and administration.
 
+use super::archive::Archive;
 use super::{VERSION, parse_object};
 use axon_core::status::{self, Member};
 use axon_core::{LogIndex, NodeId, Revision};
@@ -103,6 +104,10 @@ pub struct Status {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub certificate_expires: Option<u64>,
+    /// The archive; omitted if the node has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub archive: Option<Archive>,
     /// What an operator should attend to.
     pub warnings: Vec<Warning>,
     /// The version of the server.
@@ -112,7 +117,8 @@ pub struct Status {
 /// A condition that lasts until its cause is gone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
-    /// `repeated_elections`, `no_fault_tolerance`, `membership_differs` or `other_cluster`.
+    /// `repeated_elections`, `no_fault_tolerance`, `membership_differs`, `other_cluster`, `archive_error`,
+    /// `archive_lag`, `archive_gap` or `archive_unverified`.
     pub kind: String,
     /// A description, with the remedy.
     pub text: String,
@@ -268,6 +274,7 @@ impl From<status::Status> for Status {
             },
             disk: status.disk.map(disk),
             certificate_expires: None,
+            archive: status.archive.map(Into::into),
             warnings: status.warnings.into_iter().map(warning).collect(),
             version: VERSION.into(),
         }

@@ -8,6 +8,7 @@
 
 pub mod access;
 mod address;
+pub mod archive;
 pub mod cluster;
 pub mod events;
 pub mod join;

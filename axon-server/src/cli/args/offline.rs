@@ -1,26 +1,29 @@
 //! The options of `restore` and `recover`, which work on the directories of stopped replicas.
 //!
-//! They do not read a settings file. `--data-dir`, `--name` and `--cluster-id` can also come from the
-//! environment, as for `run`.
+//! They do not read a settings file. The flags that they share with `run` can also come from the environment.
 
+use super::values::Values;
 use super::{ArgsError, Environment, args_error, missing, only, read_only};
+use crate::cli::archive;
 use axon_core::ClusterId;
+use axon_core::archive::{Archive, Key, RestorePoint, Selection, Users};
 use axon_core::backup::RestoreOptions;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command as Parser, FromArgMatches, value_parser};
+use clap::{ArgMatches, Args, Command as Parser, FromArgMatches};
 use std::path::PathBuf;
 
 const RESTORE_HELP: &str = "\
-The directory must be empty or missing. It is written only after the whole
-backup has been read and verified. The new cluster has one member: start it with
-`run`, then join others with empty directories. Replicas of the original cluster
-cannot join it.
+The directory must be empty or missing. It stays so unless everything has been
+read and verified. The new cluster has one member: start it with `run`, then
+join others with empty directories. Replicas of the original cluster cannot
+join it.
 
-  curl -fsS http://10.0.0.1:9000/v1/backup -o monday.axon
+  axon-server restore --name node1 --data-dir ./data --at latest \\
+      --archive s3://backups/axon --archive-key-file archive.key
   axon-server restore --name node1 --data-dir ./data --from monday.axon
 
 Exit codes:
-  0  success: prints the new cluster's id, its revision, the number of keys,
-     and the users and tokens that are valid again
+  0  success: prints the revision and time reached, the new cluster's id and
+     revision, the number of keys, and the users and tokens that are valid
   1  failed with one line of explanation; nothing was changed
   2  invalid command line";
 
@@ -44,12 +47,59 @@ Exit codes:
   2  invalid command line";
 
 /// The options of `restore`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Restore {
     /// The new replica.
     pub options: RestoreOptions,
-    /// The backup file; `None` for standard input.
-    pub from: Option<PathBuf>,
+    /// What to restore.
+    pub source: RestoreSource,
+}
+
+/// What `restore` reads.
+#[derive(Debug, Clone)]
+pub enum RestoreSource {
+    /// A backup file, or `-` for standard input; with its key if it is encrypted.
+    File(PathBuf, Option<Key>),
+    /// A moment of an archive.
+    Archive(Archive, Selection, Option<Users>),
+}
+
+/// The flags of `restore` that are not settings.
+#[derive(Args)]
+struct RestoreArgs {
+    /// Backup file, or `-` for standard input, which is the default without --archive
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["archive", "at", "from_cluster", "users"])]
+    from: Option<PathBuf>,
+
+    /// Moment of the archive: `latest`, a revision, or a time such as 10m (ago) or 2030-01-31T14:05:00Z
+    #[arg(long, value_name = "REV|TIME")]
+    at: Option<RestorePoint>,
+
+    /// Cluster to restore, if the archive has several
+    #[arg(long, value_name = "ID")]
+    from_cluster: Option<ClusterId>,
+
+    /// Users, roles and tokens to restore; required if they changed after --at
+    #[arg(long, value_name = "WHEN", value_parser = ["then", "latest"])]
+    users: Option<String>,
+
+    /// Drop all tokens and sessions, so that none that was revoked since is valid again
+    #[arg(long)]
+    drop_tokens: bool,
+}
+
+impl RestoreArgs {
+    fn source(self, values: &Values) -> Result<RestoreSource, String> {
+        let selects = self.at.is_some() || self.from_cluster.is_some() || self.users.is_some();
+        if self.from.is_some() || (values.archive.is_none() && !selects) {
+            let key = values.archive_key_file.as_deref().map(archive::key).transpose()?;
+            return Ok(RestoreSource::File(self.from.unwrap_or_else(|| "-".into()), key));
+        }
+        let archive = values.archive()?.ok_or("--archive is missing")?;
+        let at = self.at.ok_or("--at is missing: pass latest, a revision or a time")?;
+        let users = self.users.map(|it| if it == "then" { Users::Then } else { Users::Latest });
+        Ok(RestoreSource::Archive(archive, Selection { cluster_id: self.from_cluster, at }, users))
+    }
 }
 
 /// The options of `recover`.
@@ -72,25 +122,19 @@ pub struct Recover {
     pub json: bool,
 }
 
-/// The settings of the new replica.
-const RESTORE_FLAGS: &[&str] = &["name", "data-dir", "cluster-id"];
+/// The settings of the new replica, and of the archive.
+const RESTORE_FLAGS: &[&str] =
+    &["name", "data-dir", "cluster-id", "archive", "archive-key-file", "archive-plaintext"];
 
 impl Restore {
     pub(super) fn parser() -> Parser {
-        let from = Arg::new("from")
-            .long("from")
-            .value_name("FILE")
-            .value_parser(value_parser!(PathBuf))
-            .default_value("-")
-            .help("Backup file, or `-` for standard input");
-        let drop_tokens =
-            Arg::new("drop-tokens").long("drop-tokens").action(ArgAction::SetTrue).help(
-                "Drop all tokens and sessions, so that none that was revoked since is valid again",
-            );
-        Parser::new("restore")
-            .about("Create a new cluster from a backup")
-            .args([from, drop_tokens])
+        RestoreArgs::augment_args(Parser::new("restore"))
+            .about("Create a new cluster from an archive or a backup")
             .args(only(RESTORE_FLAGS))
+            .mut_arg("archive", |it| it.help("Archive to restore: s3://BUCKET/PATH or a directory"))
+            .mut_arg("archive-key-file", |it| {
+                it.help("Key of the archive, or of an encrypted backup")
+            })
             .after_help(RESTORE_HELP)
     }
 
@@ -99,14 +143,14 @@ impl Restore {
         environment: Environment<'_>,
     ) -> Result<Self, ArgsError> {
         let values = read_only(RESTORE_FLAGS, flags, environment)?;
+        let args = RestoreArgs::from_arg_matches(flags).map_err(|error| args_error(&error))?;
         let options = RestoreOptions {
-            data_dir: values.config.data_dir.ok_or_else(|| missing("data-dir"))?,
-            name: values.name.ok_or_else(|| missing("name"))?,
+            data_dir: values.config.data_dir.clone().ok_or_else(|| missing("data-dir"))?,
+            name: values.name.clone().ok_or_else(|| missing("name"))?,
             cluster_id: values.cluster_id,
-            drop_tokens: flags.get_flag("drop-tokens"),
+            drop_tokens: args.drop_tokens,
         };
-        let from = flags.get_one::<PathBuf>("from").filter(|from| from.as_os_str() != "-");
-        Ok(Self { options, from: from.cloned() })
+        Ok(Self { options, source: args.source(&values).map_err(ArgsError::Usage)? })
     }
 }
 

@@ -9,6 +9,7 @@ use crate::cli::watched_file::WatchedFile;
 use crate::net::tls::{Certificates, Tls, TlsVersion};
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
+use axon_core::archive::Archive;
 use axon_core::config::{History, Origin, Promotion, RuntimeChoice, Secret};
 use axon_core::{Cluster, Config};
 use std::ffi::OsString;
@@ -30,6 +31,8 @@ pub struct Settings {
     advertise: Option<Advertise>,
     /// Whether the replica leaves its cluster when the node is stopped.
     pub leave_on_stop: bool,
+    /// The archive, if any.
+    pub archive: Option<Archive>,
     /// The filter of the log.
     pub log: String,
     /// The format of the log.
@@ -213,6 +216,7 @@ impl Settings {
             ..server_options(&values, &config)
         };
         let mut settings = Self {
+            archive: if init { None } else { values.archive().map_err(ArgsError::Usage)? },
             invitation: values.join_token.filter(|_| config.secret.is_none()),
             credentials,
             files,

@@ -124,7 +124,7 @@ settings! {
     "Logging" {
         /// Log level or filter.
         /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,axon_core=debug`. The log goes to
-        /// standard error. openraft and h2 log only if the filter names them.
+        /// standard error. `openraft`, `h2` and `object_store` log only if the filter names them.
         "log": text("FILTER") => log, common();
         /// `text` or `json`.
         "log-format": choice("FORMAT") => log_format, common();
@@ -189,6 +189,27 @@ settings! {
         "disk-reserve-bytes": size() => config.disk_reserve_bytes;
         /// Free disk space below which the replica rejects writes; at most 5% of the disk.
         "disk-low-bytes": size() => config.disk_low_bytes;
+    }
+
+    "Archive" {
+        /// Back up continuously to `s3://BUCKET/PATH` or a directory.
+        /// Use the same on every node. Credentials, region and endpoint come from the `AWS_` variables, the profile in `~/.aws`,
+        /// or the role of the pod, task or instance.
+        "archive": optional("URL") => archive, common();
+        /// Key that encrypts the archive.
+        /// 64 hexadecimal digits, the same on every node, in a file that other users cannot read. Keep a copy elsewhere:
+        /// nothing can be restored without it.
+        "archive-key-file": path("FILE") => archive_key_file, common();
+        /// Use an archive without encryption, instead of --archive-key-file.
+        "archive-plaintext": switch() => archive_plaintext;
+        /// Interval between uploads of the log. If all nodes are lost, so are the writes of this time and of one upload.
+        "archive-interval": duration() => config.archive_interval;
+        /// Interval between snapshots of the whole state, and between test restores.
+        "archive-base-interval": duration() => config.archive_base_interval;
+        /// How far the archive reaches back at least. Use the same on every node.
+        "archive-retention": duration() => config.archive_retention;
+        /// Size of the Raft log retained on disk until it is archived, unless disk space is short.
+        "archive-backlog-bytes": size() => config.archive_backlog_bytes;
     }
 
     "Integrity" {

@@ -404,7 +404,7 @@ fn an_invitation_needs_the_secret_and_addresses_that_others_reach() {
         assert_eq!(invitation.peer.port, 7001);
     }
     for (flags, part) in
-        [(["--listen", "0.0.0.0:7000"], "--advertise"), (["--valid-for", "25h"], "at most 24h")]
+        [(["--listen", "0.0.0.0:7000"], "--advertise"), (["--valid-for", "25h"], "at most 1d")]
     {
         assert!(line(&[&secret, &flags[..]].concat(), &[]).contains(part));
     }

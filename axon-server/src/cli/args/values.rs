@@ -1,9 +1,11 @@
 //! The values of the settings, before they are combined and validated.
 
 use crate::auth::invitation::Invitation;
+use crate::cli::archive;
 use crate::net::tls::TlsVersion;
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
+use axon_core::archive::Archive;
 use axon_core::config::History;
 use axon_core::{ClusterId, Config};
 use std::collections::BTreeSet;
@@ -41,8 +43,22 @@ pub(super) struct Values {
     pub(super) history_bytes: u64,
     pub(super) history_age: Duration,
     pub(super) history_latest_only: bool,
+    pub(super) archive: Option<String>,
+    pub(super) archive_key_file: Option<PathBuf>,
+    pub(super) archive_plaintext: bool,
     /// The flags of the settings that any source has set.
     pub(super) given: BTreeSet<&'static str>,
+}
+
+impl Values {
+    /// Returns the archive. A key alone is an error: whoever has set it expects backups.
+    pub(super) fn archive(&self) -> Result<Option<Archive>, String> {
+        match (&self.archive, self.archive_key_file.as_deref(), self.archive_plaintext) {
+            (Some(url), key_file, plaintext) => archive::open(url, key_file, plaintext).map(Some),
+            (None, None, false) => Ok(None),
+            (None, ..) => Err("--archive-key-file and --archive-plaintext need --archive".into()),
+        }
+    }
 }
 
 impl Default for Values {
@@ -74,6 +90,9 @@ impl Default for Values {
             history_bytes: History::BYTES_DEFAULT,
             history_age: History::AGE_DEFAULT,
             history_latest_only: false,
+            archive: None,
+            archive_key_file: None,
+            archive_plaintext: false,
             given: BTreeSet::new(),
         }
     }

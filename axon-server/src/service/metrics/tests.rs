@@ -6,6 +6,7 @@ use super::*;
 use crate::net::tls::{Certificates, Tls, TlsVersion};
 use crate::service::Options;
 use crate::wire::Base64;
+use axon_core::archive::{Archive, Encryption};
 use axon_core::config::Origin;
 use axon_core::{Cluster, Config};
 use axon_testkit::assert_current;
@@ -21,8 +22,8 @@ const INTRODUCTION: &str = "\
 Each node serves its metrics at `GET /metrics`, in Prometheus' text format. If the cluster has users, the request needs
 the `monitor` permission. Times are in seconds and sizes in bytes. Counters start at zero when the node starts.
 
-A metric is absent while it has no value: replication lag on a follower, the age of a scrub before the first one, TLS
-metrics without TLS, the requests of a route before its first one. The `process_` metrics exist only on Linux.
+A metric is absent while it has no value: replication lag on a follower, the age of a scrub before the first one, the
+metrics of TLS and of the archive without these, the requests of a route before its first one. The `process_` metrics exist only on Linux.
 
 The `etcd_` and `grpc_server_` metrics are for dashboards and alerts that were made for etcd.
 
@@ -40,7 +41,8 @@ fn config(directory: &Path, name: &str, origin: Origin) -> Config {
 async fn leader_and_peer(directory: &Path) -> (Cluster, Cluster) {
     let first = || Cluster::builder().config(config(directory, "n1", Origin::Init(None)));
     first().create_cluster().await.unwrap();
-    let leader = first().start().await.unwrap();
+    let archive = Archive::open(directory.join("archive").to_str().unwrap(), Encryption::Plaintext);
+    let leader = first().archive(archive.unwrap()).start().await.unwrap();
     let address = until("the leader has an address", async || {
         let address = leader.members().ok()?.pop()?.member.peer_address;
         (!address.is_empty() && !address.ends_with(":0")).then_some(address)
