@@ -47,7 +47,7 @@ test-deep: tools ## Run what takes long: all browser tests, simulations, fault t
 	@$(PARALLEL) deep-tests deep-builds
 	@$(MAKE) $(MFLAGS) faults ARGS="hostile paused removed processes network"
 	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies client doctor cli"
-	@$(MAKE) $(MFLAGS) etcd-suite kubernetes
+	@$(MAKE) $(MFLAGS) etcd-suite kubernetes s3
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
 	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
 
@@ -70,7 +70,7 @@ faults: release ## Run the fault tests on real processes (ARGS="processes --seco
 	@tests/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy curl etcdctl=etcd-client || $(SKIP)
 	$(TARGET)/release/faults $(ARGS)
 sim: ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
-	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster distant_cluster bank_transfers
+	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster distant_cluster bank_transfers the_archive
 	$(if $(SEED),,SIM_TWICE=20 $(TEST) $(SIM) -- --nocapture replays)
 mutants: ## Plant known bugs in a copy of the source, and check that the simulation finds each
 	$(TEST) --test sim every_bug_can_be_planted
@@ -92,6 +92,9 @@ kubernetes: release ## Run a real Kubernetes on Axon; installs it from conda-for
 	command -v kube-apiserver >/dev/null || [ -d $(TARGET)/kubernetes ] || \
 		micromamba create -qy -p $(TARGET)/kubernetes -c conda-forge kubernetes-server kubernetes-client || $(SKIP)
 	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) kubernetes
+s3: release ## Test the archive on a real S3 server; installs SeaweedFS from conda-forge if micromamba is there
+	command -v weed >/dev/null || [ -d $(TARGET)/s3 ] || micromamba create -qy -p $(TARGET)/s3 -c conda-forge seaweedfs || $(SKIP)
+	PATH="$$PATH:$(TARGET)/s3/bin" $(TARGET)/release/faults $(or $(ARGS),archive hanging-bucket)
 
 screenshots: tools build ui ## Update the screenshots in docs/
 	$(NPM) screenshots

@@ -1,6 +1,7 @@
 //! All integration tests in one program, because linking takes longer than compiling.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod archive;
 mod backup;
 mod cluster;
 mod discovery;

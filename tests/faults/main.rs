@@ -5,6 +5,7 @@
 //! the cluster's directory. What lacks a privilege or a program is reported with `SKIPPED`, and fails where `CI`
 //! is set. The seed fixes the order of faults and requests, not their timing.
 
+mod archive;
 mod cli;
 mod clients;
 mod clocks;
@@ -48,7 +49,8 @@ struct Args {
     /// The tests to run, in this order; by default all but `upgrade`
     #[arg(value_enum)]
     tests: Vec<Test>,
-    /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload` and `steady` take, each
+    /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `steady`, `hanging-bucket` and
+    /// `archive-cost` take, each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`, megabytes of
@@ -134,6 +136,12 @@ enum Test {
     Cli,
     /// Kubernetes with many and large objects survives a restart of its API server, a killed leader, and an outage
     Kubernetes,
+    /// Killed and paused leaders leave no gap in an S3 bucket, and the loss of all nodes loses one interval
+    Archive,
+    /// A bucket that hangs slows no put
+    HangingBucket,
+    /// What archiving costs in puts and memory, and how fast a restore is
+    ArchiveCost,
 }
 
 /// What the tests of a run share.
@@ -215,6 +223,9 @@ impl Run {
             Test::Doctor => cli::doctor(self).await,
             Test::Cli => cli::scale(self).await,
             Test::Kubernetes => kubernetes::run(self).await,
+            Test::Archive => archive::leaders(self).await,
+            Test::HangingBucket => archive::hanging_bucket(self).await,
+            Test::ArchiveCost => archive::cost(self).await,
         }
     }
 }

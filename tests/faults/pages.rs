@@ -75,7 +75,7 @@ pub async fn run(run: &Run) -> Check<String> {
 }
 
 /// Returns the peak memory of a process in MiB while `future` runs, and its output.
-async fn peak_during<T>(pid: u32, future: impl Future<Output = T>) -> Check<(f64, T)> {
+pub async fn peak_during<T>(pid: u32, future: impl Future<Output = T>) -> Check<(f64, T)> {
     let mut ticks = tokio::time::interval(Duration::from_millis(50));
     let mut peak = memory_mib(pid)?;
     tokio::pin!(future);

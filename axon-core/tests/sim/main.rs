@@ -9,6 +9,7 @@
 //! * `client` and `watcher`: make requests; `record`: their history, for the checker;
 //! * `lessee`: uses leases and locks, and checks them;
 //! * `banker`: transfers money in transactions, and checks the books;
+//! * `archive`: restores revisions from a bucket that fails;
 //! * `lost_disks`: three replicas that are killed, emptied and started in any order;
 //! * `observer`: invariants that must always hold; `finish`: what must hold after all faults have ended;
 //! * `trace`: what happened, and the proof that a replay did the same;
@@ -19,6 +20,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod archive;
 mod banker;
 mod bugs;
 mod client;
@@ -145,7 +147,7 @@ fn nothing_is_lost_despite_faults() {
 }
 
 /// Runs the requested seeds, or `usual` many, and checks that none has a violation.
-fn check_all(what: &str, usual: u64, run: fn(u64) -> Report) {
+fn check_all(what: &str, usual: u64, run: fn(u64) -> Report) -> Vec<Report> {
     let begun = Instant::now();
     let reports = run_all(&seeds(usual), run);
     let violations: Vec<u64> =
@@ -158,6 +160,15 @@ fn check_all(what: &str, usual: u64, run: fn(u64) -> Report) {
         begun.elapsed().as_secs_f64(),
     );
     assert!(violations.is_empty(), "violations with the seeds {violations:?}");
+    reports
+}
+
+#[test]
+fn the_archive_restores_any_revision_despite_faults() {
+    let reports = check_all("with an archive", SEEDS, run::run_with_archive);
+    let restores: usize = reports.iter().map(|one| one.restores).sum();
+    println!("{restores} revisions restored");
+    assert!(restores >= 4 * reports.len());
 }
 
 #[test]

@@ -9,6 +9,7 @@ use axon_core::config::History;
 use axon_core::internals::Rng;
 use axon_core::internals::storage::wal::WalConfig;
 use axon_core::internals::transport::memory::Faults;
+use axon_testkit::bucket::{Behaviour, FaultyBucket};
 use axon_testkit::fill;
 use std::time::Duration;
 
@@ -100,6 +101,8 @@ pub struct Plan {
     pub network: Faults,
     /// How long the clients work before the first fault. The leader must not change meanwhile.
     pub undisturbed: Duration,
+    /// The archive of all replicas.
+    pub bucket: Option<FaultyBucket>,
     weights: Vec<(FaultKind, u64)>,
 }
 
@@ -156,6 +159,7 @@ impl Plan {
                 ..Faults::default()
             },
             undisturbed: Duration::ZERO,
+            bucket: None,
             weights: weights.into_iter().filter(|(_, weight)| *weight > 0).collect(),
         }
     }
@@ -168,6 +172,21 @@ impl Plan {
     /// Replaces all clients by 64 that transfer money, on three replicas.
     pub fn with_bankers(self) -> Self {
         Self { replicas: 3, clients: 0, watchers: 0, bankers: 64, ..self }
+    }
+
+    /// Adds an archive in a bucket that fails.
+    pub fn with_archive(mut self, rng: &mut Rng) -> Self {
+        self.config.archive_interval = millis(rng, 100, 600);
+        self.config.archive_base_interval = millis(rng, 3_000, 12_000);
+        self.config.archive_retention = Duration::from_secs(one_of(rng, &[12, 3_600]));
+        self.bucket.insert(FaultyBucket::default()).set(Behaviour::Flaky);
+        self
+    }
+
+    /// Compacts the history as soon as possible.
+    pub fn without_history(mut self) -> Self {
+        self.config.history = History::LatestOnly;
+        Self { history_is_short: true, ..self }
     }
 
     /// Puts the replicas up to 400 ms apart, with a tenth of jitter.

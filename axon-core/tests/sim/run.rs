@@ -1,5 +1,6 @@
 //! One run: a seed, from the creation of a cluster to the result of the checker.
 
+use crate::archive;
 use crate::banker::Banker;
 use crate::client::Client;
 use crate::finish;
@@ -37,6 +38,8 @@ pub struct Report {
     pub seed: u64,
     pub replicas: u64,
     pub faults: usize,
+    /// Revisions that were restored from the archive.
+    pub restores: usize,
     pub count: Count,
     pub coverage: Coverage,
     pub simulated: Duration,
@@ -100,6 +103,15 @@ pub fn run_at_a_distance(seed: u64) -> Report {
     simulate(seed, |seed| play(seed, Plan::at_a_distance))
 }
 
+/// Runs `seed` with an archive: every second one with leases, and every third one without history.
+pub fn run_with_archive(seed: u64) -> Report {
+    let adapt = |plan: Plan, rng: &mut Rng| {
+        let plan = if seed.is_multiple_of(2) { plan.with_lessees() } else { plan };
+        if seed % 3 == 1 { plan.without_history() } else { plan }.with_archive(rng)
+    };
+    simulate(seed, |seed| play(seed, adapt))
+}
+
 /// Runs `play` in a simulation that follows from `seed`.
 pub fn simulate(seed: u64, play: impl AsyncFnOnce(u64) -> Report) -> Report {
     PANICS.with_borrow_mut(Vec::clear);
@@ -121,7 +133,7 @@ pub fn simulate(seed: u64, play: impl AsyncFnOnce(u64) -> Report) -> Report {
     report
 }
 
-async fn play(seed: u64, adapt: fn(Plan, &mut Rng) -> Plan) -> Report {
+async fn play(seed: u64, adapt: impl Fn(Plan, &mut Rng) -> Plan) -> Report {
     let mut rng = Rng::new(seed);
     let world = World::new(adapt(Plan::random(&mut rng), &mut rng));
     let record = Record::new(world.trace.clone());
@@ -190,6 +202,10 @@ async fn drive(
             progress
         })
         .collect();
+    let sampling = world.plan.bucket.as_ref().map(|bucket| {
+        let rng = Rng::new(rng.next_u64());
+        (bucket, runtime::spawn(archive::sample(world.clone(), rng, stop.clone())))
+    });
     check_undisturbed(world).await;
     let mut nemesis = Nemesis::new(world.clone(), Rng::new(rng.next_u64()), voted);
     nemesis.run().await;
@@ -216,6 +232,12 @@ async fn drive(
     }
     if let Some(revision) = finish::wait_until_equal(world).await {
         finish::wait_for_watchers(world, &final_reader, &watchers, revision).await;
+    }
+    if let Some((bucket, samples)) = sampling {
+        match archive::check(world, bucket, samples.await.unwrap()).await {
+            Ok(restores) => report.restores = restores,
+            Err(text) => world.fail("archive", text),
+        }
     }
 }
 

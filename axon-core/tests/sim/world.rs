@@ -136,6 +136,11 @@ impl World {
         })
     }
 
+    /// Returns the directory of the run.
+    pub fn root(&self) -> &Path {
+        self.root.path()
+    }
+
     /// Records a failed check; only the first one counts.
     pub fn fail(&self, check: &'static str, text: impl Into<String>) {
         let text = text.into();
@@ -224,7 +229,10 @@ impl World {
             let inner = self.network.transport(&address(number));
             let transport = Arc::new(Traced { inner, trace: self.trace.clone() });
             let engine = Arc::new(SimEngine::on(&disk, self.plan.wal));
-            let builder = Cluster::builder().config(config.clone());
+            let mut builder = Cluster::builder().config(config.clone());
+            if let Some(bucket) = &self.plan.bucket {
+                builder = builder.archive(bucket.archive());
+            }
             let starting = builder.transport(transport).storage(engine).start();
             match simulation::on_node(node, starting).await {
                 Ok(cluster) => {

@@ -1,7 +1,7 @@
 //! What Axon's own tests and benchmarks share.
 //!
 //! * [`until`]: waits for a condition;
-//! * `simulate` (feature `simulation`): runs a test in simulated time, from a seed;
+//! * `simulate` (feature `simulation`): runs a test in simulated time, from a seed; `bucket`: an object store for it;
 //! * [`replicas`]: a cluster in this process;
 //! * [`history`]: the linearizability checker.
 //!
@@ -11,6 +11,8 @@
 //! * `harness`: real processes.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+#[cfg(feature = "simulation")]
+pub mod bucket;
 #[cfg(feature = "server")]
 pub mod gateway;
 #[cfg(feature = "server")]
@@ -22,6 +24,9 @@ pub mod server;
 mod wait;
 
 pub use wait::{DEADLINE, try_until, until, within};
+
+/// The key of all archives in tests.
+pub const ARCHIVE_KEY: &str = "5e1b09c4d7a2f38686a3f7d0c1e95b24d1e0937ab5c2f8460c7d19e4b8a35f62";
 
 /// Runs `test` on one thread with a paused clock. The same seed gives the same run.
 #[cfg(feature = "simulation")]

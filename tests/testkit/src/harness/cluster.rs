@@ -33,6 +33,8 @@ pub const SMALL_DISK_MIB: usize = 512;
 pub struct Setup {
     /// Further arguments of each node.
     pub args: Vec<String>,
+    /// The command that the command line of each node is appended to, such as `env`.
+    pub prefix: Vec<String>,
     /// The number of a network namespace of its own.
     pub network: Option<u8>,
     /// The library that gives each node a wall clock of its own.
@@ -83,6 +85,7 @@ impl Cluster {
             Self { http, nodes, small_disk: None, network, relays, binary, directory };
         for at in 0..NODES {
             let mut node = cluster.describe(at, base + at as u16 * ports::STEP, &setup.args);
+            node.prefix.extend(setup.prefix.iter().map(Into::into));
             cluster.relays.extend(setup.round_trip.map(|_| node.relay()).transpose()?);
             cluster.nodes.push(node);
         }
@@ -309,7 +312,12 @@ impl Cluster {
 
 /// Writes the secret of a cluster whose nodes listen on a network.
 pub fn write_secret(path: &Path) -> Check {
+    write_private(path, SECRET)
+}
+
+/// Writes a file that only its owner can read.
+pub fn write_private(path: &Path, text: &str) -> Check {
     let options = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    let written = options.and_then(|mut file| file.write_all(SECRET.as_bytes()));
+    let written = options.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| format!("{}: {error}", path.display()))
 }

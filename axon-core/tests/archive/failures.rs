@@ -1,0 +1,268 @@
+//! Replicas and a bucket that fail, in simulated time.
+
+use super::*;
+use axon_core::Config;
+use axon_core::config::History;
+use axon_core::internals::Rng;
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::transport::memory::MemNetwork;
+use axon_testkit::bucket::Behaviour;
+use axon_testkit::{replicas, simulate};
+use tokio::time::{Instant, sleep};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Starts a replica with each connection. The first one leads.
+pub async fn start(buckets: &[&FaultyBucket], settings: fn(&mut Config)) -> Vec<Cluster> {
+    let network = MemNetwork::new();
+    let describe = |number| {
+        let archive = buckets[number as usize - 1].archive();
+        replicas::in_memory(&network, number).settings(settings).archive(archive)
+    };
+    replicas::start(buckets.len() as u64, describe).await
+}
+
+/// Writes `megabytes` that cannot be compressed, and returns the revision.
+async fn fill(replica: &Cluster, megabytes: u64) -> Revision {
+    let mut rng = Rng::new(megabytes);
+    let noise: Vec<u8> = (0..125_000).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+    for _ in 0..megabytes {
+        replica.store().put("noise", noise.clone()).await.unwrap();
+    }
+    put(replica).await
+}
+
+#[test]
+fn leaders_that_change_or_wake_up_continue_one_chain() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replicas = start(&[&bucket; 3], |_| {}).await;
+        archived(&replicas[0]).await;
+        bucket.set(Behaviour::Flaky);
+        for _ in 0..6 {
+            let leader = replicas::leader(&replicas).await;
+            put(&replicas[leader]).await;
+            simulation::pause(leader as u64 + 1);
+            let revision = put(&replicas[(leader + 1) % 3]).await;
+            archived(&replicas[(leader + 1) % 3]).await;
+            simulation::resume(leader as u64 + 1);
+            assert_eq!(archived(&replicas[leader]).await.windows.len(), 1);
+            assert_restores(&bucket, &replicas[leader], revision).await;
+        }
+    });
+}
+
+#[test]
+fn a_follower_writes_for_a_leader_that_cannot() {
+    for (behaviour, intervals) in [(Behaviour::Denies, 3), (Behaviour::Hangs, 9)] {
+        simulate(1, async {
+            let bucket = FaultyBucket::default();
+            let leaders = bucket.connect();
+            let replicas = start(&[&leaders, &bucket, &bucket], |_| {}).await;
+            archived(&replicas[0]).await;
+            leaders.set(behaviour);
+            let (revision, begun) = (put(&replicas[0]).await, Instant::now());
+            archived(&replicas[2]).await;
+            assert!(begun.elapsed() < intervals * INTERVAL, "{behaviour:?}: {:?}", begun.elapsed());
+            assert_restores(&bucket, &replicas[0], revision).await;
+            until_warned(&replicas[0], WarningKind::ArchiveError).await;
+        });
+    }
+}
+
+#[test]
+fn a_follower_uploads_the_entries_that_the_leader_has_purged() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replicas = start(&[&bucket; 3], |config| {
+            config.log_retention_bytes = 0;
+            config.archive_backlog_bytes = if config.name == "node2" { 1 << 30 } else { 0 };
+        })
+        .await;
+        archived(&replicas[0]).await;
+        bucket.set(Behaviour::Denies);
+        let (revision, index) =
+            (put(&replicas[0]).await, replicas[0].status().unwrap().applied_index);
+        sleep(Duration::from_mins(2)).await;
+        assert!(replicas[0].status().unwrap().purged_index >= index);
+        bucket.set(Behaviour::Healthy);
+        assert_eq!(archived(&replicas[0]).await.windows.len(), 1);
+        assert_restores(&bucket, &replicas[0], revision).await;
+    });
+}
+
+#[test]
+fn a_bucket_that_hangs_slows_no_put_and_gets_the_backlog_later() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |config| config.log_retention_bytes = 0).await[0];
+        archived(replica).await;
+        bucket.set(Behaviour::Hangs);
+        let revision = fill(replica, 10).await;
+        for _ in 0..60 {
+            sleep(2 * INTERVAL).await;
+            tokio::time::timeout(Duration::from_millis(20), put(replica)).await.unwrap();
+        }
+        assert!(warning(replica, WarningKind::ArchiveLag).is_some());
+        until_status(replica, |it| it.lag >= Duration::from_mins(10)).await;
+        let segments = bucket.paths("/log/").len();
+        bucket.set(Behaviour::Healthy);
+        assert_eq!(archived(replica).await.windows.len(), 1);
+        assert!(bucket.paths("/log/").len() >= segments + 2, "segments are bounded");
+        assert_restores(&bucket, replica, revision).await;
+        until_status(replica, |_| replica.status().unwrap().warnings.is_empty()).await;
+    });
+}
+
+#[test]
+fn an_outage_beyond_the_backlog_leaves_a_gap_that_is_reported_and_refused() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let settings =
+            |it: &mut Config| (it.log_retention_bytes, it.archive_backlog_bytes) = (0, 0);
+        let replica = &start(&[&bucket], settings).await[0];
+        let before = archived(replica).await.windows[0].to.revision;
+        bucket.set(Behaviour::Denies);
+        let lost = put(replica).await;
+        let after = fill(replica, 5).await;
+        sleep(4 * INTERVAL).await;
+        bucket.set(Behaviour::Healthy);
+        let windows = archived(replica).await.windows;
+        assert_eq!(windows.len(), 2);
+        until_warned(replica, WarningKind::ArchiveGap).await;
+        assert_eq!(
+            read(&bucket, RestorePoint::Revision(lost)).await,
+            Err(ArchiveError::OutsideWindow(windows))
+        );
+        assert_restores(&bucket, replica, before).await;
+        assert_restores(&bucket, replica, after).await;
+
+        let (bases, without_new_base) = (bucket.paths("/base/"), bucket.fork());
+        without_new_base.objects().retain(|path, _| !bases[1..].contains(path));
+        let latest = read(&without_new_base, RestorePoint::Latest).await;
+        assert!(
+            matches!(latest, Err(ArchiveError::OutsideWindow(_))),
+            "it must not end before the gap"
+        );
+    });
+}
+
+#[test]
+fn a_bucket_that_ignores_conditional_writes_is_refused() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        bucket.set(Behaviour::Overwrites);
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        put(replica).await;
+        assert!(until_warned(replica, WarningKind::ArchiveError).await.contains("conditional"));
+        assert_eq!(bucket.paths(""), bucket.paths("/origin"));
+    });
+}
+
+#[test]
+fn verification_finds_damage_and_a_new_base_covers_it() {
+    for kind in ["/log/", "/part/"] {
+        simulate(1, async {
+            let bucket = FaultyBucket::default();
+            let replica =
+                &start(&[&bucket], |it| it.archive_base_interval = 12 * INTERVAL).await[0];
+            archived(replica).await;
+            let revision = put(replica).await;
+            archived(replica).await;
+            let path = bucket.paths(kind).pop().unwrap();
+            let intact = bucket.objects()[&path].clone();
+            flip(&bucket, &path);
+            assert!(until_warned(replica, WarningKind::ArchiveUnverified).await.contains(&path));
+            assert_eq!(archived(replica).await.windows.last().unwrap().from.revision, revision);
+            assert_restores(&bucket, replica, revision).await;
+
+            bucket.objects().insert(path, intact);
+            sleep(14 * INTERVAL).await;
+            assert_eq!(replica.status().unwrap().warnings, [], "the object was repaired");
+            assert_eq!(archived(replica).await.windows.len(), 1);
+        });
+    }
+}
+
+#[test]
+fn retention_that_is_interrupted_at_any_step_leaves_the_window_restorable() {
+    const RETENTION: Duration = Duration::from_secs(30);
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        bucket.set(Behaviour::Deletes(0));
+        let settings = |it: &mut Config| {
+            (it.archive_base_interval, it.archive_retention) = (RETENTION, RETENTION);
+            it.history = History::Keep { bytes: 1 << 30, age: Duration::from_hours(24) };
+        };
+        let replica = &start(&[&bucket], settings).await[0];
+        let mut written = Vec::new();
+        for _ in 0..8 {
+            sleep(RETENTION / 2).await;
+            written.push(put(replica).await);
+        }
+        let (mut steps, oldest) = (0, archived(replica).await.windows[0].from.revision);
+        while bucket.behaviour() == Behaviour::Deletes(0) {
+            let refused = read(&bucket, RestorePoint::Revision(Revision(0))).await;
+            let Err(ArchiveError::OutsideWindow(windows)) = refused else { panic!("{refused:?}") };
+            assert!(windows.len() == 1 && windows[0].from.revision <= written[5], "{windows:?}");
+            for revision in windows[0].from.revision.0..=written[7].0 {
+                assert_restores(&bucket, replica, Revision(revision)).await;
+            }
+            bucket.set(Behaviour::Deletes(1));
+            sleep(70 * INTERVAL).await;
+            steps += 1;
+        }
+        assert!(steps > 10, "only {steps} steps");
+        assert!(archived(replica).await.windows[0].from.revision > oldest);
+    });
+}
+
+#[test]
+fn retention_deletes_nothing_behind_a_damaged_base_or_for_a_wrong_clock() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let settings = |it: &mut Config| {
+            (it.archive_base_interval, it.archive_retention) = (INTERVAL, 12 * INTERVAL)
+        };
+        let replica = &start(&[&bucket], settings).await[0];
+        let first = archived(replica).await.windows[0].from.revision;
+        let (intact, begun) = (bucket.paths("/part/"), Instant::now());
+        let lose_new_parts = async {
+            while begun.elapsed() < 20 * INTERVAL {
+                bucket
+                    .objects()
+                    .retain(|path, _| !path.contains("/part/") || intact.contains(path));
+                sleep(Duration::from_millis(2)).await;
+            }
+        };
+        let write = async {
+            for _ in 0..18 {
+                sleep(INTERVAL).await;
+                put(replica).await;
+            }
+        };
+        tokio::join!(lose_new_parts, write);
+        assert!(warning(replica, WarningKind::ArchiveUnverified).is_some());
+        for _ in 0..4 {
+            simulation::shift_wall_clock(1, 86_400_000);
+            put(replica).await;
+            sleep(2 * INTERVAL).await;
+        }
+        assert_restores(&bucket, replica, first).await;
+        let after_the_jump = archived(replica).await.windows[0].from.time + 26 * INTERVAL;
+        let restored = read(&bucket, RestorePoint::Time(after_the_jump)).await;
+        assert!(matches!(restored, Err(ArchiveError::WrongClock(_))), "{restored:?}");
+    });
+}
+
+#[test]
+fn a_replica_that_stops_uploads_its_last_writes() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        archived(replica).await;
+        let revision = put(replica).await;
+        replica.shutdown().await.unwrap();
+        assert_eq!(read(&bucket, RestorePoint::Latest).await.unwrap().0, revision);
+    });
+}

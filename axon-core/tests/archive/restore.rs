@@ -1,0 +1,226 @@
+//! What a restore returns, and what it refuses.
+
+use super::failures::start;
+use super::*;
+use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key};
+use axon_core::backup::{self, RestoreOptions};
+use axon_testkit::{ARCHIVE_KEY, simulate};
+use futures_util::future::join_all;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use tokio::time::sleep;
+
+const LATEST: Selection = Selection { cluster_id: None, at: RestorePoint::Latest };
+
+fn other_key() -> Key {
+    Key::new(ARCHIVE_KEY.replace('5', "6")).unwrap()
+}
+
+#[test]
+fn every_revision_is_restored_also_inside_an_entry_or_a_command() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        archived(replica).await;
+        let (store, before) = (replica.store(), replica.status().unwrap());
+        // The puts share an entry, and their leases expire in one command.
+        let expiring = |number| store.put(format!("k{number}"), "v").ttl(Duration::from_secs(2));
+        join_all((0..8).map(expiring).map(IntoFuture::into_future)).await;
+        sleep(Duration::from_secs(5)).await;
+        let after = replica.status().unwrap();
+        assert_eq!(after.revision.0 - before.revision.0, 16);
+        assert!(after.applied_index.0 - before.applied_index.0 < 8);
+        archived(replica).await;
+        for revision in before.revision.0..=after.revision.0 {
+            assert_restores(&bucket, replica, Revision(revision)).await;
+        }
+    });
+}
+
+#[test]
+fn a_time_is_restored_to_the_millisecond_and_only_within_the_window() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        archived(replica).await;
+        let revision = replica.store().put("k", "v").await.unwrap().revision;
+        let history = replica.store().snapshot().await.unwrap().history("k", None, 1).await;
+        let (written, millisecond) = (history.unwrap()[0].time.unwrap(), Duration::from_millis(1));
+        sleep(Duration::from_mins(3)).await;
+        let (window, bucket) = (archived(replica).await.windows[0], bucket.fork());
+        let at = async |time| read(&bucket, RestorePoint::Time(time)).await.map(|it| it.0);
+        assert_eq!(at(written - millisecond).await.unwrap().next(), revision);
+        assert_eq!(at(written).await, Ok(revision));
+        assert_eq!(
+            at(written + Duration::from_mins(1)).await,
+            Ok(revision),
+            "the cluster was idle"
+        );
+        for time in [window.from.time - millisecond, window.to.time + millisecond] {
+            assert_eq!(at(time).await, Err(ArchiveError::OutsideWindow(vec![window])));
+        }
+    });
+}
+
+#[test]
+fn any_missing_damaged_or_swapped_object_is_named_or_not_needed() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica =
+            &start(&[&bucket], |it| it.archive_base_interval = Duration::from_secs(18)).await[0];
+        for _ in 0..6 {
+            archived(replica).await;
+            put(replica).await;
+        }
+        archived(replica).await;
+        let bucket = bucket.fork();
+        assert!(bucket.objects().values().all(|it| !it.windows(6).any(|it| it == b"secret")));
+        let (latest, paths) =
+            (read(&bucket, RestorePoint::Latest).await.unwrap(), bucket.paths(""));
+        assert_eq!(bucket.paths("/part/").len(), 2, "each base replaces the other");
+        let mut refused = Vec::new();
+        for (path, other) in paths.iter().zip(paths.iter().cycle().skip(1)) {
+            for fault in ["is missing", "is damaged", "was swapped"] {
+                let broken = bucket.fork();
+                match fault {
+                    "is missing" => drop(broken.objects().remove(path)),
+                    "is damaged" => flip(&broken, path),
+                    _ => {
+                        drop(broken.objects().insert(path.clone(), bucket.objects()[other].clone()))
+                    }
+                }
+                match read(&broken, RestorePoint::Latest).await {
+                    Err(ArchiveError::Incomplete { reached, cause }) => {
+                        assert!(
+                            cause.to_string().starts_with(&format!("{path} {fault}")),
+                            "{cause}"
+                        );
+                        assert_restores(&broken, replica, reached).await;
+                        refused.push(path);
+                    }
+                    restored => assert_eq!(restored.as_ref(), Ok(&latest), "{path} {fault}"),
+                }
+            }
+        }
+        assert!(refused.contains(&bucket.paths("/log/").last().unwrap()), "{refused:?}");
+
+        let keys = [
+            (other_key().into(), ArchiveError::WrongKey),
+            (Encryption::Plaintext, ArchiveError::KeyRequired),
+        ];
+        for (key, error) in keys {
+            let archive = Archive::new(Arc::new(bucket.clone()), key);
+            assert_eq!(archive.read(LATEST, Path::new("unused"), drop).await.err(), Some(error));
+        }
+    });
+}
+
+async fn open(path: &Path, bucket: &FaultyBucket) -> Cluster {
+    let builder = Cluster::builder().data_dir(path).init().archive(bucket.archive());
+    let builder = builder.settings(|config| config.archive_interval = Duration::from_millis(100));
+    builder.start().await.unwrap()
+}
+
+#[tokio::test]
+async fn a_restored_cluster_has_the_leases_of_then_and_a_folder_of_its_own() {
+    let (dir, bucket) = (tempfile::tempdir().unwrap(), FaultyBucket::default());
+    let old = open(&dir.path().join("old"), &bucket).await;
+    archived(&old).await;
+    let lease = old.store().leases().grant(None, Duration::from_hours(1)).await.unwrap();
+    let once =
+        |it: &Cluster| it.store().with_idempotency_key("once").unwrap().put("k", "v").lease(lease);
+    let written = once(&old).await.unwrap();
+    old.store().leases().revoke(lease).await.unwrap();
+    archived(&old).await;
+
+    let (data_dir, archive) = (dir.path().join("new"), bucket.archive());
+    let options =
+        RestoreOptions { data_dir, name: "node1".into(), cluster_id: None, drop_tokens: false };
+    let at = |revision| Selection { cluster_id: None, at: RestorePoint::Revision(revision) };
+    archive.restore(at(Revision(99)), None, &options, drop).await.unwrap_err();
+    assert!(!options.data_dir.exists());
+    let restored = archive.restore(at(written.revision), None, &options, drop).await.unwrap();
+    assert_eq!(restored.contents.revision, written.revision);
+    let new = open(&options.data_dir, &bucket).await;
+    assert_eq!(once(&new).await.unwrap(), written);
+    new.store().leases().keep_alive(lease).await.unwrap();
+
+    assert_eq!(archived(&new).await.windows[0].from.revision, restored.revision);
+    let ambiguous = read(&bucket, RestorePoint::Latest).await;
+    assert!(matches!(ambiguous, Err(ArchiveError::SeveralClusters(all)) if all.len() == 2));
+    for (cluster_id, keys) in [(restored.contents.cluster_id, 0), (Some(restored.cluster_id), 1)] {
+        let store = archive.read(Selection { cluster_id, ..LATEST }, dir.path(), drop).await;
+        assert_eq!(store.unwrap().contents().keys, keys);
+    }
+}
+
+#[test]
+fn a_copy_of_a_cluster_stops_archiving_and_cannot_be_spliced_in() {
+    simulate(1, async {
+        let (dir, bucket) = (tempfile::tempdir().unwrap(), FaultyBucket::default());
+        let [original, behind, ahead] =
+            ["original", "behind", "ahead"].map(|it| dir.path().join(it));
+        let replica = open(&original, &bucket).await;
+        archived(&replica).await;
+        replica.shutdown().await.unwrap();
+        for copy in [&behind, &ahead] {
+            assert!(
+                Command::new("cp").arg("-a").args([&original, copy]).status().unwrap().success()
+            );
+        }
+        let (elsewhere, common) = (bucket.fork(), bucket.paths("/log/").len());
+        for (path, bucket, value) in
+            [(&original, &bucket, "original"), (&ahead, &elsewhere, "copy")]
+        {
+            // Without an archive first, so that the same indexes end up in one segment.
+            let replica = Cluster::open(path).await.unwrap();
+            replica.store().put("k", value).await.unwrap();
+            replica.shutdown().await.unwrap();
+            let replica = open(path, bucket).await;
+            archived(&replica).await;
+            put(&replica).await;
+            archived(&replica).await;
+            replica.shutdown().await.unwrap();
+        }
+        let before = bucket.objects().clone();
+        for copy in [&behind, &ahead] {
+            let replica = open(copy, &bucket).await;
+            assert!(until_warned(&replica, WarningKind::ArchiveError).await.contains("a copy"));
+            put(&replica).await;
+            replica.shutdown().await.unwrap();
+            assert!(*bucket.objects() == before);
+        }
+        // Each object is authentic: only the state hash tells.
+        let path = &elsewhere.paths("/log/")[common];
+        bucket.objects().insert(path.clone(), elsewhere.objects()[path].clone());
+        let error = read(&bucket, RestorePoint::Latest).await.unwrap_err().to_string();
+        assert!(error.contains("state hash differs"), "{error}");
+    });
+}
+
+#[test]
+fn an_encrypted_backup_needs_its_key_and_all_its_blocks_in_order() {
+    let (key, plain) =
+        (Key::new(ARCHIVE_KEY).unwrap(), include_bytes!("../fixtures/backup-1.axon"));
+    let mut encryptor = Encryptor::new(key.clone());
+    let mut blocks: Vec<_> = plain.chunks(200).map(|part| encryptor.encrypt(part)).collect();
+    let file = blocks.concat();
+    let inspect = |key: &Key, file: &[u8]| backup::inspect(Decryptor::new(key.clone(), file));
+    assert_eq!(inspect(&key, &file).unwrap(), backup::inspect(&plain[..]).unwrap());
+    for at in 0..file.len() {
+        let mut damaged = file.clone();
+        damaged[at] ^= 1;
+        assert!(inspect(&key, &damaged).is_err() && inspect(&key, &file[..at]).is_err(), "{at}");
+    }
+    blocks.swap(1, 2);
+    let errors = [
+        (inspect(&key, &blocks.concat()), "swapped"),
+        (inspect(&other_key(), &file), "wrong key"),
+        (inspect(&key, plain), "not encrypted"),
+        (backup::inspect(&file[..]), "is encrypted"),
+    ];
+    for (result, reason) in errors {
+        assert!(result.unwrap_err().to_string().contains(reason), "{reason}");
+    }
+}

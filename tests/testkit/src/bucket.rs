@@ -1,0 +1,154 @@
+//! A bucket in memory that fails on request.
+
+use crate::ARCHIVE_KEY;
+use async_trait::async_trait;
+use axon_core::archive::{Archive, ArchiveError, Bucket, Key};
+use axon_core::internals::runtime;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+type Result<T> = std::result::Result<T, ArchiveError>;
+type Objects = BTreeMap<String, Bytes>;
+type LateRequest = (Instant, Box<dyn Fn(&mut Objects) + Send>);
+
+/// How a [`FaultyBucket`] responds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Behaviour {
+    #[default]
+    Healthy,
+    /// Requests are slow. Some fail before or after they take effect, and some take effect seconds later, or twice.
+    Flaky,
+    Hangs,
+    Denies,
+    /// Conditional writes overwrite.
+    Overwrites,
+    /// Deletes fail after so many.
+    Deletes(usize),
+}
+
+/// A connection to a bucket. Clones share their behaviour.
+#[derive(Clone, Default)]
+pub struct FaultyBucket {
+    objects: Arc<Mutex<Objects>>,
+    late: Arc<Mutex<Vec<LateRequest>>>,
+    behaviour: Arc<Mutex<Behaviour>>,
+}
+
+impl FaultyBucket {
+    /// Returns another connection to the same objects.
+    pub fn connect(&self) -> Self {
+        Self { behaviour: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns a healthy bucket with a copy of the objects.
+    pub fn fork(&self) -> Self {
+        Self { objects: Arc::new(Mutex::new(self.objects().clone())), ..Self::default() }
+    }
+
+    pub fn set(&self, behaviour: Behaviour) {
+        *self.behaviour.lock().unwrap() = behaviour;
+    }
+
+    pub fn behaviour(&self) -> Behaviour {
+        *self.behaviour.lock().unwrap()
+    }
+
+    pub fn objects(&self) -> MutexGuard<'_, Objects> {
+        self.objects.lock().unwrap()
+    }
+
+    /// Returns the paths that contain `part`, in order.
+    pub fn paths(&self, part: &str) -> Vec<String> {
+        self.objects().keys().filter(|path| path.contains(part)).cloned().collect()
+    }
+
+    pub fn archive(&self) -> Archive {
+        Archive::new(Arc::new(self.clone()), Key::new(ARCHIVE_KEY).unwrap())
+    }
+
+    async fn send<T>(
+        &self,
+        path: &str,
+        request: impl Fn(&mut Objects, &str) -> T + Send + 'static,
+    ) -> Result<T> {
+        let mut fate = None;
+        match self.behaviour() {
+            Behaviour::Hangs => std::future::pending().await,
+            Behaviour::Denies => return Err(ArchiveError::Denied("no credentials".into())),
+            Behaviour::Flaky => {
+                sleep(runtime::jitter(Duration::from_millis(30))).await;
+                fate = Some(runtime::random_u128() % 50);
+            }
+            _ => {}
+        }
+        let (objects, mut late) = (&mut *self.objects(), self.late.lock().unwrap());
+        late.extract_if(.., |(due, _)| *due <= Instant::now()).for_each(|(_, it)| it(objects));
+        let (lands_now, lands_later, is_answered) = match fate {
+            Some(0) => (false, false, false),
+            Some(1) => (true, false, false),
+            Some(2) => (false, true, false),
+            Some(3..=6) => (true, true, true),
+            _ => (true, false, true),
+        };
+        let response = lands_now.then(|| request(objects, path)).filter(|_| is_answered);
+        if lands_later {
+            let (due, path) =
+                (Instant::now() + runtime::jitter(Duration::from_secs(4)), path.to_owned());
+            late.push((due, Box::new(move |objects| drop(request(objects, &path)))));
+        }
+        response.ok_or_else(|| ArchiveError::Unavailable("connection reset".into()))
+    }
+}
+
+#[async_trait]
+impl Bucket for FaultyBucket {
+    fn url(&self) -> String {
+        "memory".into()
+    }
+
+    async fn get(&self, path: &str) -> Result<Option<Bytes>> {
+        self.send(path, |objects, path| objects.get(path).cloned()).await
+    }
+
+    async fn put(&self, path: &str, object: Bytes) -> Result<()> {
+        self.send(path, move |objects, path| drop(objects.insert(path.into(), object.clone())))
+            .await
+    }
+
+    async fn put_new(&self, path: &str, object: Bytes) -> Result<bool> {
+        let overwrites = self.behaviour() == Behaviour::Overwrites;
+        self.send(path, move |objects, path| {
+            let writes = overwrites || !objects.contains_key(path);
+            objects.extend(writes.then(|| (path.into(), object.clone())));
+            writes
+        })
+        .await
+    }
+
+    async fn delete(&self, path: &str) -> Result<()> {
+        match self.behaviour() {
+            Behaviour::Deletes(0) => return Err(ArchiveError::Unavailable("killed".into())),
+            Behaviour::Deletes(left) => self.set(Behaviour::Deletes(left - 1)),
+            _ => {}
+        }
+        self.send(path, |objects, path| drop(objects.remove(path))).await
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>> {
+        self.send(&format!("{folder}/"), |objects, folder| {
+            objects.keys().rev().filter_map(|it| Some(it.strip_prefix(folder)?.into())).collect()
+        })
+        .await
+    }
+
+    async fn folders(&self) -> Result<Vec<String>> {
+        self.send("", |objects, _| {
+            let names: BTreeSet<_> = objects.keys().filter_map(|it| it.split('/').next()).collect();
+            names.into_iter().map(Into::into).collect()
+        })
+        .await
+    }
+}
