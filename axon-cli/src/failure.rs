@@ -128,7 +128,9 @@ fn hint(error: &Error) -> Option<&'static str> {
         | Error::NotReady { .. }
         | Error::DiskFull => "`axon doctor` shows what is wrong with the cluster",
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
-        Error::Compacted { .. } => "the history does not reach back that far; a backup may",
+        Error::Compacted { .. } => {
+            "the history does not reach back that far; `axon backup restore` reads the archive"
+        }
         Error::Indeterminate { cause } | Error::PartlyApplied { cause, .. } => return hint(cause),
         _ => return None,
     })

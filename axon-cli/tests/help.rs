@@ -2,7 +2,7 @@
 
 use crate::import_etcd::with_root;
 use crate::shell::Shell;
-use axon_testkit::harness::cluster::{Cluster, Setup, write_secret};
+use axon_testkit::harness::cluster::{Cluster, Setup, write_private, write_secret};
 use axon_testkit::harness::running::server;
 use axon_testkit::server::Server;
 use axon_testkit::until;
@@ -58,9 +58,21 @@ async fn every_example_works() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");
     write_secret(&secret).unwrap();
-    let setup = Setup::with_args(&["--secret-file", secret.to_str().unwrap()]);
+    let (key, archive) = (directory.path().join("archive.key"), directory.path().join("archive"));
+    write_private(&key, axon_testkit::ARCHIVE_KEY).unwrap();
+    let [secret, key, archive] = [&secret, &key, &archive].map(|path| path.to_str().unwrap());
+    let setup = Setup::with_args(&[
+        "--secret-file",
+        secret,
+        "--archive",
+        archive,
+        "--archive-key-file",
+        key,
+        "--archive-interval=1s",
+    ]);
     let cluster = Cluster::start(&server(), directory.path(), &setup).await.unwrap();
     let (shell, etcd) = (Shell::new(cluster.nodes[0].address()), Server::start().await);
+    shell.expect(&format!("cp {key} . && axon backup status --wait 1m"), 0, "").await;
     shell
         .expect(
             "for key in app/color cache/1 app/config.json notes; do axon put $key x; done",

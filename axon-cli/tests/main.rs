@@ -1,6 +1,7 @@
 //! Runs `axon` as a user does: in a shell, with and without a terminal.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod archive;
 mod commands;
 mod help;
 mod import_etcd;

@@ -71,14 +71,15 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Lets the last write fail unless `condition` holds.
+    pub fn only_if(&mut self, condition: Compare) {
+        self.compares.push(condition);
+    }
+
     /// Deletes `source` together with the last write, which fails if `source` has changed.
     pub fn take_from(&mut self, source: &KeyValue) {
         narrow(&mut self.prefixes[1], &source.key);
-        self.compares.push(Compare::mod_revision(
-            &source.key,
-            Relation::Equal,
-            source.mod_revision,
-        ));
+        self.only_if(Compare::mod_revision(&source.key, Relation::Equal, source.mod_revision));
         self.ops.insert(source.key.clone(), Op::delete(&source.key));
     }
 

@@ -61,6 +61,11 @@ impl Survey {
         Ok(Self { view, members: members.into_iter().zip(statuses).collect() })
     }
 
+    /// Returns the status of each member that has answered.
+    pub fn statuses(&self) -> impl Iterator<Item = &Status> {
+        self.members.iter().filter_map(|(_, status)| status.as_ref().ok())
+    }
+
     /// Reports whether the cluster hears from `member`.
     pub fn is_alive(&self, member: &MemberStatus) -> bool {
         self.view.peers.iter().find(|peer| peer.id == member.id).is_none_or(|peer| peer.alive)

@@ -32,7 +32,7 @@ async fn survey(query: Query, prefix: &Raw, describe: impl Fn(&[u8]) -> String) 
     Ok(count)
 }
 
-fn check_scope(prefix: &Raw, all: bool) -> Result {
+pub fn check_scope(prefix: &Raw, all: bool) -> Result {
     if prefix.is_empty() && !all {
         return Err(Exit::Usage
             .because("an empty prefix means all keys")
@@ -240,7 +240,7 @@ impl Transfer {
     }
 }
 
-fn report_leased(keys: u64) {
+pub fn report_leased(keys: u64) {
     if keys > 0 {
         terminal::say(format_args!("left out {} with a lease", counted(keys, "key")));
     }

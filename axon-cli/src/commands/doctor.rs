@@ -1,5 +1,6 @@
 //! `doctor`: checks of the cluster, each with its remedy.
 
+use super::archive;
 use super::cluster::Survey;
 use crate::connection::Axon;
 use crate::failure::{Exit, Result};
@@ -22,7 +23,7 @@ const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
 type Finding = (String, String);
 type Check = fn(&Survey) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 10] = [
+const CHECKS: [(&str, Check); 11] = [
     ("redundancy", redundancy),
     ("members", members),
     ("membership", |survey| warnings(survey, &["membership_differs", "other_cluster"])),
@@ -33,6 +34,7 @@ const CHECKS: [(&str, Check); 10] = [
     ("distance", distance),
     ("versions", versions),
     ("certificates", |survey| each(survey, expiring_certificate)),
+    ("archive", archive_problems),
 ];
 
 pub async fn run(axon: &Axon) -> Result {
@@ -40,7 +42,10 @@ pub async fn run(axon: &Axon) -> Result {
     if !axon.json {
         terminal::line(survey.headline())?;
     }
-    for (name, check) in CHECKS {
+    let archive = archive::best_view(&survey).map(|(_, archive)| archive::summary(archive));
+    for (name, check) in
+        CHECKS.into_iter().filter(|(name, _)| *name != "archive" || archive.is_some())
+    {
         let findings = check(&survey);
         problems += findings.len() as u64;
         if findings.is_empty() && !axon.json {
@@ -60,6 +65,16 @@ pub async fn run(axon: &Axon) -> Result {
             }
         }
     }
+    match archive {
+        _ if axon.json => {}
+        Some(lines) => {
+            lines.iter().try_for_each(|line| terminal::line(format_args!("         {line}")))?;
+        }
+        None => terminal::line(format_args!(
+            "{}      archive: --archive turns continuous backup on",
+            style("off").yellow()
+        ))?,
+    }
     if problems == 0 {
         Ok(())
     } else {
@@ -67,12 +82,8 @@ pub async fn run(axon: &Axon) -> Result {
     }
 }
 
-fn statuses(survey: &Survey) -> impl Iterator<Item = &Status> {
-    survey.members.iter().filter_map(|(_, status)| status.as_ref().ok())
-}
-
 fn each(survey: &Survey, check: fn(&Status) -> Option<Finding>) -> Vec<Finding> {
-    statuses(survey).filter_map(check).collect()
+    survey.statuses().filter_map(check).collect()
 }
 
 fn redundancy(survey: &Survey) -> Vec<Finding> {
@@ -134,7 +145,7 @@ fn members(survey: &Survey) -> Vec<Finding> {
 fn warnings(survey: &Survey, kinds: &[&str]) -> Vec<Finding> {
     let mut seen = BTreeSet::new();
     let all =
-        statuses(survey).flat_map(|status| status.warnings.iter().map(|it| (&status.name, it)));
+        survey.statuses().flat_map(|status| status.warnings.iter().map(|it| (&status.name, it)));
     let new = all.filter(|(_, it)| kinds.contains(&it.kind.as_str()) && seen.insert(&it.text));
     let finding = new.map(|(name, warning)| {
         let remedy = match warning.kind.as_str() {
@@ -203,11 +214,13 @@ fn distance(survey: &Survey) -> Vec<Finding> {
 }
 
 fn versions(survey: &Survey) -> Vec<Finding> {
-    if statuses(survey).all(|status| status.version == survey.view.version) {
+    if survey.statuses().all(|status| status.version == survey.view.version) {
         return Vec::new();
     }
-    let each: Vec<_> =
-        statuses(survey).map(|status| format!("{} runs {}", status.name, status.version)).collect();
+    let each: Vec<_> = survey
+        .statuses()
+        .map(|status| format!("{} runs {}", status.name, status.version))
+        .collect();
     vec![(each.join(", "), "finish the upgrade, one member at a time".into())]
 }
 
@@ -216,4 +229,9 @@ fn expiring_certificate(Status { name, certificate_expires, .. }: &Status) -> Op
         certificate_expires.map(time).filter(|at| *at < SystemTime::now() + EXPIRES_SOON)?;
     let remedy = "replace the files of --tls-cert and --tls-key; an invited node needs a running member with the secret";
     Some((format!("the certificate of {name} expires at {}", timestamp(expires)), remedy.into()))
+}
+
+fn archive_problems(survey: &Survey) -> Vec<Finding> {
+    let remedy = "check the bucket, its credentials and the key; `axon backup save` takes a backup meanwhile";
+    archive::problems(survey).into_iter().map(|text| (text, remedy.into())).collect()
 }

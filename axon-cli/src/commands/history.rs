@@ -122,6 +122,11 @@ fn print_difference(axon: &Axon, pair: [Option<&KeyValue>; 2]) -> Result {
         [None, None] => return Ok(()),
     };
     terminal::line(style(heading).bold())?;
+    print_values(pair)
+}
+
+/// Shows the lines that differ between two versions of a key.
+pub fn print_values(pair: [Option<&KeyValue>; 2]) -> Result {
     let [old, new] = pair.map(|side| side.map_or(&[][..], |it| &it.value));
     let (Ok(old), Ok(new)) = (std::str::from_utf8(old), std::str::from_utf8(new)) else {
         let [old, new] = [old, new].map(|value| size(value.len() as u64));

@@ -2,6 +2,7 @@
 #![allow(clippy::doc_markdown, rustdoc::bare_urls, reason = "help is plain text")]
 
 mod access;
+mod archive;
 mod backup;
 mod bench;
 mod bulk;
@@ -67,7 +68,7 @@ enum Command {
     Status,
     /// Find what is wrong with the cluster, and say what to do
     ///
-    /// Checks redundancy, dead members, clocks, disk latency and space, distance, versions, certificates, and the
+    /// Checks redundancy, dead members, clocks, disk latency and space, distance, versions, certificates, the archive, and the
     /// members' own warnings. Exits with 1 if it finds something.
     Doctor,
     Top(top::Top),
