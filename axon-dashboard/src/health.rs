@@ -9,7 +9,7 @@
 //! * A leader without a quorum means no quorum and no leader, even if the other voters respond to this monitor.
 
 use crate::report::{Member, Replica};
-use crate::wire::{Cluster, Health, Node, State};
+use crate::wire::{Archive, Cluster, Health, Node, State};
 use axon_core::status::{Membership, RaftState};
 use std::collections::BTreeMap;
 
@@ -145,6 +145,17 @@ impl<'a> Reports<'a> {
         (node.disk, node.disk_free, node.disk_low) = (Some(own.disk), own.disk_free, own.disk_low);
     }
 
+    /// Returns the newest view of the archive, with the errors of all nodes.
+    fn archive(&self) -> Option<Archive> {
+        let views = || self.all.values().filter_map(|replica| replica.archive.as_ref());
+        let mut best =
+            views().max_by_key(|it| (it.windows.last().map(|(_, to)| to), it.verified))?.clone();
+        best.problems.retain(|it| it.node.is_none());
+        best.problems
+            .extend(views().flat_map(|it| &it.problems).filter(|it| it.node.is_some()).cloned());
+        Some(best)
+    }
+
     fn cluster(&self, members: &[Member], nodes: &[Node]) -> Cluster {
         let names = |voter: bool| -> Vec<String> {
             members.iter().filter(|it| it.voter == voter).map(|it| it.name.clone()).collect()
@@ -190,6 +201,7 @@ impl<'a> Reports<'a> {
             failures_tolerated: Some(online.saturating_sub(quorum)),
             committed: self.informed.map(|informed| informed.committed),
             joint: self.informed.is_some_and(|informed| informed.joint),
+            archive: self.archive(),
             quorum,
             online,
             voters,

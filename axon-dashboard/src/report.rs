@@ -1,7 +1,7 @@
 //! What monitors exchange: a [`Query`], and the [`Report`] of the member that responds.
 
-use crate::wire::{AlertSettings, Incident};
-use axon_core::status::{MemberStatus, Membership};
+use crate::wire::{AlertSettings, Archive, ArchiveProblem, Incident, millis};
+use axon_core::status::{MemberStatus, Membership, Status, WarningKind};
 use axon_core::wire::counters::Counters;
 use axon_core::{Cluster, Error};
 use procfs_core::FromRead;
@@ -72,6 +72,7 @@ pub(crate) struct Replica {
     pub(crate) disk: u64,
     pub(crate) disk_free: Option<u64>,
     pub(crate) disk_low: Option<bool>,
+    pub(crate) archive: Option<Archive>,
     pub(crate) pid: u32,
     /// The CPU time of its process; unknown on systems other than Linux, like `rss`.
     pub(crate) cpu_ms: Option<u64>,
@@ -158,10 +159,33 @@ pub(crate) fn read(
         disk: counters.log_bytes + cluster.metrics().state_disk_bytes,
         disk_free: status.disk.map(|disk| disk.free),
         disk_low: status.disk.map(|disk| disk.low),
+        archive: archive(&status),
         pid: std::process::id(),
         cpu_ms: stat.as_ref().map(|stat| millis(stat.utime + stat.stime)),
         rss: stat.map(|stat| stat.rss * page_size() as u64),
         counters,
     };
     Ok((replica, events.collect()))
+}
+
+fn archive(status: &Status) -> Option<Archive> {
+    let archive = status.archive.as_ref()?;
+    let warnings = status.warnings.iter().filter(|it| it.kind.as_str().starts_with("archive_"));
+    let problems = warnings.map(|warning| ArchiveProblem {
+        kind: warning.kind.as_str().into(),
+        node: (warning.kind == WarningKind::ArchiveError).then(|| status.name.clone()),
+        text: warning.text.clone(),
+    });
+    Some(Archive {
+        url: archive.url.clone(),
+        encrypted: archive.encrypted,
+        windows: archive
+            .windows
+            .iter()
+            .map(|it| (millis(it.from.time), millis(it.to.time)))
+            .collect(),
+        lag_ms: archive.lag.as_millis() as u64,
+        verified: archive.verified.map(millis),
+        problems: problems.collect(),
+    })
 }

@@ -137,6 +137,32 @@ pub enum Health {
     NoQuorum,
 }
 
+/// The archive, as the node that has seen most of it reports it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub struct Archive {
+    pub url: String,
+    pub encrypted: bool,
+    /// The first and the last time of each span that can be restored, oldest first.
+    pub windows: Vec<(u64, u64)>,
+    /// The age of the oldest entry that is not archived.
+    pub lag_ms: u64,
+    /// When a test restore last succeeded.
+    pub verified: Option<u64>,
+    pub problems: Vec<ArchiveProblem>,
+}
+
+/// A warning about the archive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub struct ArchiveProblem {
+    /// The kind of the warning, and of its incident.
+    pub kind: String,
+    /// The node that cannot use the archive; null for a problem of the archive itself.
+    pub node: Option<String>,
+    pub text: String,
+}
+
 /// The cluster, as `GET /api/v1/cluster` and the stream's `cluster` event show it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -164,6 +190,8 @@ pub struct Cluster {
     pub committed: Option<u64>,
     /// Whether the cluster is in a joint configuration.
     pub joint: bool,
+    /// Null if no node reports one.
+    pub archive: Option<Archive>,
 }
 
 /// The severity of an event or an incident.

@@ -1,6 +1,7 @@
 //! What needs attention at one moment. Pure.
 
-use crate::wire::{AlertSettings, Cluster, Health, Node, Severity, State};
+use crate::wire::{AlertSettings, ArchiveProblem, Cluster, Health, Node, Severity, State};
+use axon_core::status::WarningKind;
 
 /// Times are in milliseconds.
 pub(super) const SECOND: u64 = 1_000;
@@ -92,7 +93,26 @@ pub(crate) fn conditions(
             .extend(down(node).map(|down| Condition { lasts: lasts(down.lasts), ..down }.of(node)));
         found.extend(over_limits(node, limits).map(|condition| condition.of(node)));
     }
+    found.extend(cluster.archive.iter().flat_map(|it| &it.problems).filter_map(archive));
     found
+}
+
+/// A node raises such a warning only once it has lasted.
+fn archive(ArchiveProblem { kind, node, text }: &ArchiveProblem) -> Option<Condition> {
+    let kinds = [
+        (WarningKind::ArchiveError, "Check the bucket, its credentials and the key"),
+        (WarningKind::ArchiveLag, "Take a backup until the archive has caught up"),
+        (WarningKind::ArchiveGap, "Raise --archive-backlog-bytes to outlast such an outage"),
+        (WarningKind::ArchiveUnverified, "Take a backup, and check what else writes to the bucket"),
+    ];
+    let (kind, next_step) = kinds.into_iter().find(|(known, _)| known.as_str() == kind)?;
+    let (initial, rest) = text.split_at_checked(1)?;
+    let cause =
+        node.as_ref().map_or(initial.to_uppercase() + rest, |node| format!("{node} {text}"));
+    Some(Condition {
+        node: node.clone(),
+        ..Condition::new(kind.as_str(), cause, next_step.into(), 0)
+    })
 }
 
 /// Describes why `node` is not online.

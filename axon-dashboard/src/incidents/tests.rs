@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::health::tests::{Site, site};
-use crate::wire::{State, Webhook, WebhookFormat};
+use crate::wire::{Archive, ArchiveProblem, State, Webhook, WebhookFormat};
 use std::ops::Range;
 
 fn monitor() -> Incidents {
@@ -149,4 +149,25 @@ fn one_monitor_sends_each_alert_and_the_next_one_if_that_fails() {
         }
         assert_eq!(sent, expected);
     }
+}
+
+#[test]
+fn the_archive_is_judged_by_the_node_that_can_read_it() {
+    let problem = |kind: &str, node: Option<&str>| ArchiveProblem {
+        kind: kind.into(),
+        node: node.map(Into::into),
+        text: "cause".into(),
+    };
+    let (mut monitor, mut site) = (monitor(), up(3));
+    let problems = vec![problem("archive_error", Some("node3")), problem("archive_lag", None)];
+    site.report("node3").archive = Some(Archive { problems, ..Archive::default() });
+    let problems = vec![problem("archive_gap", None), problem("archive_unverified", None)];
+    site.report("node2").archive =
+        Some(Archive { problems, windows: vec![(1, 2)], ..Archive::default() });
+    show(&mut monitor, 0..1, &site);
+    site.report("node2").archive = None;
+    show(&mut monitor, 1..2, &site);
+    let begun =
+        [("archive_gap", 0), ("archive_unverified", 0), ("archive_error", 0), ("archive_lag", 1)];
+    assert_eq!(periods(&monitor), begun.map(|(kind, second)| (kind, second, None)));
 }

@@ -26,6 +26,8 @@ fn all() -> String {
         declared::<Node>,
         declared::<Exit>,
         declared::<Health>,
+        declared::<Archive>,
+        declared::<ArchiveProblem>,
         declared::<Cluster>,
         declared::<Severity>,
         declared::<Event>,

@@ -59,6 +59,10 @@ test.describe('on three servers', () => {
 		await page.goto(servers.url('n2'));
 		await useToken(page, TOKEN);
 		await expect(page.getByTestId('health')).toContainText('3 of 3 voters online');
+		const archive = page.getByRole('region', { name: 'Archive' });
+		await expect(archive).toContainText(/Restorable .+ to .+ Last test restore .+ ago/, {
+			timeout: 30_000
+		});
 
 		const commands = (await page.getByTestId('snippet').innerText()).split('\n').slice(0, -1);
 		const script = commands.join('\n').replace('=...', `=${TOKEN}`);

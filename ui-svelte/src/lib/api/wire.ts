@@ -166,6 +166,42 @@ export type Exit = {
 export type Health = 'healthy' | 'degraded' | 'no_leader' | 'no_quorum';
 
 /**
+ * The archive, as the node that has seen most of it reports it.
+ */
+export type Archive = {
+	url: string;
+	encrypted: boolean;
+	/**
+	 * The first and the last time of each span that can be restored, oldest first.
+	 */
+	windows: Array<[number, number]>;
+	/**
+	 * The age of the oldest entry that is not archived.
+	 */
+	lag_ms: number;
+	/**
+	 * When a test restore last succeeded.
+	 */
+	verified: number | null;
+	problems: Array<ArchiveProblem>;
+};
+
+/**
+ * A warning about the archive.
+ */
+export type ArchiveProblem = {
+	/**
+	 * The kind of the warning, and of its incident.
+	 */
+	kind: string;
+	/**
+	 * The node that cannot use the archive; null for a problem of the archive itself.
+	 */
+	node: string | null;
+	text: string;
+};
+
+/**
  * The cluster, as `GET /api/v1/cluster` and the stream's `cluster` event show it.
  */
 export type Cluster = {
@@ -212,6 +248,10 @@ export type Cluster = {
 	 * Whether the cluster is in a joint configuration.
 	 */
 	joint: boolean;
+	/**
+	 * Null if no node reports one.
+	 */
+	archive: Archive | null;
 };
 
 /**

@@ -61,6 +61,7 @@ export function aCluster(but: Partial<Cluster> = {}): Cluster {
 		failures_tolerated: 1,
 		committed: 40,
 		joint: false,
+		archive: null,
 		...but
 	};
 }

@@ -9,7 +9,11 @@ const TITLES: Record<string, string> = {
 	no_redundancy: 'No redundancy',
 	lag: 'Replication lag',
 	slow_disk: 'Slow disk',
-	low_space: 'Low disk space'
+	low_space: 'Low disk space',
+	archive_error: 'Archiving fails',
+	archive_lag: 'Archive lag',
+	archive_gap: 'Gap in the archive',
+	archive_unverified: 'Archive not verified'
 };
 
 export const incidentTitle = ({ kind }: Pick<Incident, 'kind'>): string =>

@@ -97,6 +97,11 @@
 			<Charts {cluster} {seconds} {events} {gaps} />
 		</div>
 		{#if !nodesFirst}<Nodes {cluster} nodes={live.nodes} />{/if}
+		{#if cluster.archive}
+			{#await import('./ArchiveCard.svelte') then { default: ArchiveCard }}
+				<ArchiveCard archive={cluster.archive} />
+			{/await}
+		{/if}
 		<div class="grid gap-4 xl:grid-cols-[7fr_5fr]">
 			<Timeline
 				{events}
