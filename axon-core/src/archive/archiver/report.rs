@@ -2,7 +2,7 @@
 
 use super::{Archiver, Job, Known};
 use crate::archive::error::ArchiveError;
-use crate::archive::objects::time;
+use crate::archive::objects::{Base, time};
 use crate::archive::seal::Encryption;
 use crate::runtime;
 use crate::status::{ArchivePoint, ArchiveStatus, Warning, WarningKind};
@@ -22,11 +22,18 @@ const SAMPLES_MAX: usize = 4096;
 /// Runs until the replica stops.
 pub(super) async fn run(archiver: Arc<Archiver>) {
     let (replica, archive) = (&archiver.replica, &archiver.folder.archive);
-    let (mut ticks, mut backlog, started) = (replica.ticks(), Backlog::default(), runtime::now());
+    let (mut ticks, mut backlog) = (replica.ticks(), Backlog::default());
+    // The successful verifications, and when they last changed. Their own times are those of other clocks.
+    let mut verified = (0, runtime::now());
     loop {
         {
             let (applied, known) = (*replica.reader().applied().borrow(), &mut *archiver.known());
             known.lag = backlog.age(applied, known.catalog.head.index);
+            let successes = known.catalog.bases.iter().filter_map(Base::success);
+            let successes = successes.fold(0, |all, it| all ^ it.wall_millis);
+            if successes != verified.0 {
+                verified = (successes, runtime::now());
+            }
             let status = ArchiveStatus {
                 url: archive.bucket.url(),
                 encrypted: matches!(archive.encryption, Encryption::Key(_)),
@@ -40,7 +47,7 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
                 (WarningKind::ArchiveError, error(known, tolerated)),
                 (WarningKind::ArchiveLag, lag(known.lag, tolerated)),
                 (WarningKind::ArchiveGap, gap(known, interval)),
-                (WarningKind::ArchiveUnverified, unverified(known, interval, started)),
+                (WarningKind::ArchiveUnverified, unverified(known, interval, verified.1.elapsed())),
             ];
             let warnings =
                 warnings.into_iter().filter_map(|(kind, text)| Some(Warning { kind, text: text? }));
@@ -105,12 +112,11 @@ fn gap(known: &Known, interval: Duration) -> Option<String> {
     })
 }
 
-fn unverified(known: &Known, interval: Duration, started: Instant) -> Option<String> {
+fn unverified(known: &Known, interval: Duration, waited: Duration) -> Option<String> {
     let failure = known.catalog.bases.iter().rev().find_map(|base| base.failure()?.error.clone());
     if let Some(damage) = failure.or(known.base_damage.as_ref().map(ToString::to_string)) {
         return Some(format!("a part of the archive cannot be restored: {damage}"));
     }
-    let waited = known.catalog.verified_millis().map_or(started.elapsed(), age);
     (waited > interval.saturating_mul(2)).then(|| {
         "the verification of the archive is overdue: read the logs of the followers".into()
     })
