@@ -155,11 +155,11 @@ pub async fn leaders(run: &Run) -> Check<String> {
         cluster.until_complete(&ledger).await?;
         let keys = cluster.http.dump(cluster.nodes[0].address()).await?;
         let first_lost = last.iter().find(|(key, _)| !keys.contains_key(key));
-        let lost = first_lost.map_or(Duration::ZERO, |(_, at)| destroyed - *at);
-        ensure!(lost <= INTERVAL + UPLOAD_MAX, "the writes of {lost:?} are lost");
+        let span = first_lost.map_or(Duration::ZERO, |(_, at)| destroyed - *at);
+        ensure!(span <= INTERVAL + UPLOAD_MAX, "the writes of {span:?} are lost");
         let puts = ledger.acknowledged().len();
         Ok(format!(
-            "no gap after {faults} kills and pauses, {puts} puts restored; with all nodes, the last {lost:.0?} were lost at an \
+            "no gap after {faults} kills and pauses, {puts} puts restored; with all nodes, the last {span:.0?} were lost at an \
              interval of {INTERVAL:?}"
         ))
     })

@@ -64,9 +64,9 @@ pub enum ArchiveError {
     /// The requested moment is in none of these windows.
     #[error("the archive does not cover that moment: it has {}", windows(.0))]
     OutsideWindow(Vec<ArchiveWindow>),
-    /// The time cannot be mapped to a revision, because the next command has a time in the future.
+    /// The time cannot be mapped to a revision, because the clock of the cluster has jumped over it, or is in the future.
     #[error(
-        "the command after revision {0} has a time in the future: check the clocks, or restore to a revision"
+        "the cluster's clock jumped or was wrong after revision {0}: restore to a revision instead of a time"
     )]
     WrongClock(Revision),
     /// There is no archive at this location.
@@ -84,6 +84,9 @@ pub enum ArchiveError {
          runs on an old copy of its disk; this replica has stopped archiving: give its cluster another archive"
     )]
     Diverged(LogIndex),
+    /// The archive has become empty while this replica ran.
+    #[error("the archive has vanished: bring it back, or restart this replica to begin a new one")]
+    Vanished,
     /// An error of the replica, or of a local disk.
     #[error(transparent)]
     Local(#[from] Error),

@@ -8,6 +8,7 @@ use super::folder::Folder;
 use super::objects::{Base, Point, Segment};
 use crate::config::Config;
 use crate::error::StorageError;
+use crate::machine::clock::Stamp;
 use crate::mvcc::transfer::SnapshotSink;
 use crate::raft::engine::entry;
 use crate::raft::engine::offline::Replayer;
@@ -26,6 +27,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A command whose time is further in the future was stamped by a wrong clock.
 const CLOCK_SKEW_MILLIS_MAX: u64 = 60_000;
+/// A wall clock that gains more on cluster time between two commands has jumped.
+const CLOCK_DRIFT_MILLIS_MAX: u64 = 5_000;
 
 /// The moment that a restore returns to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -215,7 +218,7 @@ impl Replay<'_> {
         if let RestorePoint::Revision(revision) = at {
             replayer.stop_at(revision);
         }
-        let mut point = reached.point;
+        let (mut point, mut previous) = (reached.point, None);
         let (start, goal) = at.locate(&point, last);
         let is_stopped = |point: &Point| at == RestorePoint::Revision(point.revision);
         let is_done = |point: &Point| point.index >= last || is_stopped(point);
@@ -237,10 +240,11 @@ impl Replay<'_> {
                 let later = matches!(at, RestorePoint::Time(_))
                     .then(|| cut_after(&mut records, goal))
                     .flatten();
+                previous = records.last().map_or(previous, entry::stamp);
                 replayer = self.paced(replayer.apply(records)).await?;
                 point = Point::of_view(&replayer.view());
                 (self.progress)(Progress::Log(fraction(start, at.locate(&point, last).0, goal)));
-                if later > Some(runtime::wall_clock_millis() + CLOCK_SKEW_MILLIS_MAX) {
+                if later.is_some_and(|later| is_clock_wrong(previous, later)) {
                     return Err(ArchiveError::WrongClock(point.revision));
                 }
                 // The cluster has no hash for the middle of an entry.
@@ -261,11 +265,19 @@ impl Replay<'_> {
     }
 }
 
-/// Removes the records from the first command after the time `millis` on. Returns the time of that command.
-fn cut_after(records: &mut Vec<LogRecord>, millis: u64) -> Option<u64> {
+/// Removes the records from the first command after the time `millis` on. Returns the stamp of that command.
+fn cut_after(records: &mut Vec<LogRecord>, millis: u64) -> Option<Stamp> {
     let time = |record: &LogRecord| entry::stamp(record).map(|stamp| stamp.wall_millis);
     let first = records.iter().position(|record| time(record) > Some(millis))?;
-    time(&records.split_off(first)[0])
+    entry::stamp(&records.split_off(first)[0])
+}
+
+/// Judges the wall clock in the stamps of two consecutive entries. Cluster time stops only between leaders, whose first
+/// entries have no stamp.
+fn is_clock_wrong(previous: Option<Stamp>, next: Stamp) -> bool {
+    let offset = |stamp: Stamp| stamp.wall_millis.saturating_sub(stamp.cluster_millis);
+    previous.is_some_and(|previous| offset(next) > offset(previous) + CLOCK_DRIFT_MILLIS_MAX)
+        || next.wall_millis > runtime::wall_clock_millis() + CLOCK_SKEW_MILLIS_MAX
 }
 
 fn fraction(start: u64, now: u64, end: u64) -> f64 {

@@ -148,6 +148,54 @@ fn an_outage_beyond_the_backlog_leaves_a_gap_that_is_reported_and_refused() {
 }
 
 #[test]
+fn an_archive_that_vanishes_is_reported_and_an_older_copy_is_continued() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket; 3], |_| {}).await[0];
+        archived(replica).await;
+        let older = bucket.objects().clone();
+        for vanishes in [false, true] {
+            put(replica).await;
+            archived(replica).await;
+            if vanishes {
+                bucket.objects().clear();
+                put(replica).await;
+                assert!(
+                    until_warned(replica, WarningKind::ArchiveError).await.contains("vanished")
+                );
+                assert!(bucket.objects().is_empty());
+            }
+            bucket.objects().clone_from(&older);
+            let revision = put(replica).await;
+            assert_eq!(archived(replica).await.windows.len(), 1);
+            assert_restores(&bucket, replica, revision).await;
+        }
+    });
+}
+
+#[test]
+fn a_time_that_the_clock_has_jumped_over_is_refused() {
+    for step_millis in [40_000, -40_000] {
+        simulate(1, async {
+            let bucket = FaultyBucket::default();
+            let replica = &start(&[&bucket], |_| {}).await[0];
+            sleep(20 * INTERVAL).await;
+            put(replica).await;
+            let before = archived(replica).await.windows[0].to.time;
+            for shift in [step_millis, -step_millis] {
+                simulation::shift_wall_clock(1, shift);
+                put(replica).await;
+                sleep(2 * INTERVAL).await;
+                put(replica).await;
+            }
+            archived(replica).await;
+            let restored = read(&bucket, RestorePoint::Time(before + INTERVAL)).await;
+            assert!(matches!(restored, Err(ArchiveError::WrongClock(_))), "{restored:?}");
+        });
+    }
+}
+
+#[test]
 fn a_bucket_that_ignores_conditional_writes_is_refused() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
@@ -222,7 +270,7 @@ fn retention_deletes_nothing_behind_a_damaged_base_or_for_a_wrong_clock() {
     simulate(1, async {
         let bucket = FaultyBucket::default();
         let settings = |it: &mut Config| {
-            (it.archive_base_interval, it.archive_retention) = (INTERVAL, 12 * INTERVAL)
+            (it.archive_base_interval, it.archive_retention) = (INTERVAL, 12 * INTERVAL);
         };
         let replica = &start(&[&bucket], settings).await[0];
         let first = archived(replica).await.windows[0].from.revision;

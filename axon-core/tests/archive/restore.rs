@@ -87,7 +87,7 @@ fn any_missing_damaged_or_swapped_object_is_named_or_not_needed() {
                     "is missing" => drop(broken.objects().remove(path)),
                     "is damaged" => flip(&broken, path),
                     _ => {
-                        drop(broken.objects().insert(path.clone(), bucket.objects()[other].clone()))
+                        broken.objects().insert(path.clone(), bucket.objects()[other].clone());
                     }
                 }
                 match read(&broken, RestorePoint::Latest).await {

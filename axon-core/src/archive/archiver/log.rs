@@ -125,8 +125,11 @@ impl<'a> Writer<'a> {
     /// Returns the id of the archive, and whether its head is up to date.
     async fn read_head(&mut self) -> Result<(u128, bool)> {
         let folder = &self.archiver.folder;
-        let stored = tolerate(folder.get::<Head>(HEAD).await)?.ok();
-        let id = match self.id.filter(|_| stored.is_some()) {
+        let stored = tolerate(folder.get::<Head>(HEAD).await)?.unwrap_or_default();
+        if stored.index < self.head.index {
+            self.check_for_rollback().await?;
+        }
+        let id = match self.id {
             Some(id) => id,
             None => *self.id.insert(folder.probe().await?),
         };
@@ -134,11 +137,23 @@ impl<'a> Writer<'a> {
             (self.head, _) = folder.find_head().await?;
         }
         self.unchanged = self.unchanged.saturating_add(1);
-        let stored = stored.unwrap_or_default();
         if stored.order() > self.head.order() {
             (self.head, self.unchanged, self.target) = (stored.clone(), 0, None);
         }
         Ok((id, stored.index == self.head.index))
+    }
+
+    /// Goes back to the end of the chain, if segments are gone. Usually only the write of the head was late.
+    async fn check_for_rollback(&mut self) -> Result<()> {
+        let (found, _) = self.archiver.folder.find_head().await?;
+        if found.gaps.is_empty() {
+            return Err(ArchiveError::Vanished);
+        }
+        if found.index < self.head.index {
+            tracing::warn!(from = %self.head.index, to = %found.index, "the archive was rolled back");
+            (self.head, self.id, self.unchanged, self.target) = (found, None, 0, None);
+        }
+        Ok(())
     }
 
     /// Reports whether this replica has applied everything that was committed before the call.
