@@ -53,6 +53,7 @@ async fn a_prefix_comes_back_without_touching_leases_or_newer_changes() {
         (&restore.replace("file key", "file other"), 1, "wrong key"),
         (&restore.replace('5', "1h"), 1, "does not cover"),
         (&restore.replace("app/", "''"), 2, "--all"),
+        (&format!("{} --to app/", restore.replace("app/", "typo/")), 0, "nothing to restore"),
     ];
     for (line, code, part) in steps {
         shell.expect(line, *code, part).await;
@@ -86,6 +87,7 @@ async fn a_full_restore_asks_about_users_and_changes_nothing_on_an_error() {
          axon backup save sealed --archive-key-file key"
     );
     shell.expect(&users, 0, "").await;
+    shell.expect("axon backup save ./key --archive-key-file key", 2, "its own key").await;
     drop(cluster);
     let restore = |flags: &str| {
         let flags = flags.replace("ARCHIVE", "--archive archive --archive-key-file key");

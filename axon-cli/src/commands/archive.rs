@@ -69,7 +69,7 @@ fn no_archive() -> Failure {
 /// Exits with 1 if the archive has a problem, and with 3 if there is no archive.
 #[derive(Args)]
 pub struct ArchiveStatus {
-    /// First wait, at most so long, until all earlier writes can be restored
+    /// First wait, at most so long, until all earlier writes are archived
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
 }
@@ -113,7 +113,7 @@ pub struct RestorePrefix {
     /// Restore the keys that began with this
     #[arg(long)]
     prefix: Raw,
-    /// Store them under this prefix instead
+    /// Store them under this prefix instead, where no key is deleted
     #[arg(long, value_name = "PREFIX")]
     to: Option<Raw>,
     /// The moment: a revision, a time, or latest
@@ -199,6 +199,9 @@ impl RestorePrefix {
             url.clone()
         } else {
             let survey = Survey::take(axon).await;
+            for problem in survey.iter().flat_map(problems) {
+                terminal::say(format_args!("warning: {}", escaped(problem)));
+            }
             let url =
                 survey.and_then(|it| Ok(best_view(&it).ok_or_else(no_archive)?.1.url.clone()));
             url.map_err(|failure| failure.hint("name the archive with --archive URL"))?
@@ -234,6 +237,7 @@ impl RestorePrefix {
             let pair = [from.as_ref(), to.as_ref()];
             let (verb, count) = match pair {
                 [Some(from), Some(to)] if from.value == to.value => continue,
+                [_, None] if self.to.is_some() => continue,
                 _ if pair.iter().flatten().any(|it| it.lease.is_some()) => {
                     plan.leased += 1;
                     continue;

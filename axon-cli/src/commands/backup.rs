@@ -48,6 +48,10 @@ impl Backup {
             Self::Status(it) => it.run(&options.connect().await?).await,
             Self::Restore(it) => it.run(&options.connect().await?).await,
             Self::Save { file, archive_key_file } => {
+                let key_path = archive_key_file.as_ref().and_then(|it| it.canonicalize().ok());
+                if key_path.is_some() && key_path == file.canonicalize().ok() {
+                    return Err(Exit::Usage.because("the backup would replace its own key"));
+                }
                 save(&options.connect().await?, &file, read_key(archive_key_file)?).await
             }
             Self::Inspect { file, archive_key_file } => {
@@ -78,7 +82,8 @@ async fn save(axon: &Axon, path: &Path, key: Option<Key>) -> Result {
     file.finish()?;
     let bytes = bar.position();
     drop(bar);
-    terminal::say(format_args!("saved {} of {}", size(bytes), axon.label));
+    let encrypted = if encryptor.is_some() { "encrypted" } else { "not encrypted" };
+    terminal::say(format_args!("saved {} of {}, {encrypted}", size(bytes), axon.label));
     Ok(())
 }
 

@@ -12,10 +12,10 @@ use clap::{ArgMatches, Args, Command as Parser, FromArgMatches};
 use std::path::PathBuf;
 
 const RESTORE_HELP: &str = "\
-The directory must be empty or missing. It stays so unless everything has been
-read and verified. The new cluster has one member: start it with `run`, then
-join others with empty directories. Replicas of the original cluster cannot
-join it.
+The directory must be empty or missing. It stays so after an error; after an
+interruption, repeat the command. The new cluster has one member: start it with
+`run`, then join others with empty directories. Replicas of the original cluster
+cannot join it.
 
   axon-server restore --name node1 --data-dir ./data --at latest \\
       --archive s3://backups/axon --archive-key-file archive.key
