@@ -10,7 +10,7 @@ use axon_core::status::Status;
 use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, Config, Error};
 use axon_server::cli::args::{self, ArgsError, Command, LogFormat, Settings};
-use axon_server::cli::{archive, logging, offline, reload};
+use axon_server::cli::{archive, logging, offline, reload, systemd};
 use axon_server::net::tls::Authority;
 use axon_server::wire::HostPort;
 use axon_server::{exit_code, net};
@@ -246,6 +246,7 @@ async fn run(settings: &Settings) -> Result<(), Failure> {
     let reloading = reload::follow(settings.clone(), cluster.clone(), hangups);
     tokio::select! {
         never = reloading => match never {},
+        never = systemd::notify(cluster.clone()) => match never {},
         signal = signals.next() => {
             tracing::info!(signal, "stopping: finishing requests in flight");
             let _ = stop.send(());

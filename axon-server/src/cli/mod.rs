@@ -5,4 +5,5 @@ pub mod args;
 pub mod logging;
 pub mod offline;
 pub mod reload;
+pub mod systemd;
 pub mod watched_file;
