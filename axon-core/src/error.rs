@@ -219,13 +219,13 @@ pub enum Error {
         /// Why.
         reason: String,
     },
-    /// A member runs an older Axon that does not support this command.
+    /// The call needs a newer cluster version.
     #[error(
-        "{member} runs an older Axon that does not support this command: upgrade it, then retry"
+        "this needs cluster version {version}: upgrade all members, then run `axon upgrade finish`"
     )]
     UpgradeNeeded {
-        /// The member's name.
-        member: String,
+        /// The version that it needs.
+        version: u16,
     },
     /// The key is empty.
     #[error("a key must have at least one byte")]

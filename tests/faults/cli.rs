@@ -115,20 +115,25 @@ async fn provoke(run: &Run, cluster: &mut Cluster) -> Check {
     cluster.until_ready().await
 }
 
-/// A single node, with a certificate for one more day and a list of two members.
-async fn alone(run: &Run) -> Check {
-    let (root, mut nodes) = run.nodes(2)?;
+/// Writes a certificate for one more day and its key, and returns their paths.
+pub fn expiring_certificate(root: &Path) -> Check<[String; 2]> {
     let key = rcgen::KeyPair::generate().map_err(text)?;
     let mut certificate = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).map_err(text)?;
     certificate.not_after = (SystemTime::now() + Duration::from_hours(24)).into();
     let certificate = certificate.self_signed(&key).map_err(text)?;
-    let [ca, key_file] =
-        ["certificate", "key"].map(|name| root.path().join(name).display().to_string());
+    let [ca, key_file] = ["certificate", "key"].map(|name| root.join(name).display().to_string());
     for (path, pem) in [(&ca, certificate.pem()), (&key_file, key.serialize_pem())] {
         fs::write(path, pem)
             .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o600)))
             .map_err(text)?;
     }
+    Ok([ca, key_file])
+}
+
+/// A single node, with a certificate for one more day and a list of two members.
+async fn alone(run: &Run) -> Check {
+    let (root, mut nodes) = run.nodes(2)?;
+    let [ca, key_file] = expiring_certificate(root.path())?;
     let members = format!("{},{}", nodes[0].peer_address(), nodes[1].peer_address());
     let node = &mut nodes[0];
     node.init().await?;

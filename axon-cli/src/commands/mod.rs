@@ -17,6 +17,7 @@ mod lease;
 mod list;
 mod lock;
 mod top;
+mod upgrade;
 
 use crate::connection::Options;
 use crate::failure::Result;
@@ -79,6 +80,8 @@ enum Command {
     #[command(subcommand)]
     Backup(backup::Backup),
     #[command(subcommand)]
+    Upgrade(upgrade::Upgrade),
+    #[command(subcommand)]
     User(access::User),
     #[command(subcommand)]
     Role(access::Role),
@@ -132,6 +135,7 @@ impl Cli {
             Command::Bench(it) => it.run(&axon().await?).await,
             Command::Member(it) => it.run(&axon().await?).await,
             Command::Backup(it) => it.run(&options).await,
+            Command::Upgrade(it) => it.run(&axon().await?).await,
             Command::User(it) => it.run(&axon().await?).await,
             Command::Role(it) => it.run(&axon().await?).await,
             Command::Token(it) => it.run(&axon().await?).await,

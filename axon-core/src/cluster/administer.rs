@@ -7,6 +7,7 @@ use crate::error::{Error, ErrorOutcome};
 use crate::raft::peers::message::{Reply, Request};
 use crate::raft::replica::Replica;
 use crate::runtime;
+use crate::status::UpgradeStatus;
 use crate::tasks::membership;
 use crate::types::{LogIndex, NodeId};
 use std::time::Duration;
@@ -218,6 +219,26 @@ impl Cluster {
         let timeout = self.inner.config.request_timeout;
         let runtime = self.inner.runtime.clone();
         self.inner.run(async move { Backup::begin(&replica, timeout, runtime).await }).await
+    }
+
+    /// Returns the cluster version, and what keeps it from being raised, as this replica sees it.
+    ///
+    /// # Errors
+    /// If the replica is joining or has stopped.
+    pub fn upgrade_status(&self) -> Result<UpgradeStatus, Error> {
+        Ok(self.inner.replica()?.upgrade_status())
+    }
+
+    /// Raises the cluster version to the newest one that the members support, and returns it. Until then, each member can go back
+    /// to its previous release of Axon; afterwards, none can.
+    ///
+    /// Not cancel safe: if it is dropped, the version may be raised nevertheless. It can be repeated.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if a member is unreachable or runs an older release; those of a write.
+    pub async fn finish_upgrade(&self) -> Result<u16, Error> {
+        self.ask_leader(Request::FinishUpgrade).await?;
+        Ok(self.upgrade_status()?.current)
     }
 
     /// Fails if no member or joining node has the id. A lagging replica catches up before it reports that.

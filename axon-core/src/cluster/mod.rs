@@ -63,8 +63,8 @@ impl Cluster {
     }
 
     #[cfg(test)]
-    pub(crate) fn local(&self) -> &Local {
-        &self.local
+    pub(crate) fn handle(&self) -> &Handle {
+        &self.inner
     }
 
     /// Opens a durable single replica without a network. The first call creates its cluster.

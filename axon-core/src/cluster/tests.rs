@@ -275,6 +275,7 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
         Request::Announce(Announcement { id: NodeId(3), nonce: 0, member }),
         Request::Promote(nobody),
         Request::Remove(nobody),
+        Request::FinishUpgrade,
         Request::Transfer(Some(nobody)),
         Request::Gossip { from: String::new(), message: "".into() },
         Request::NotedHash(LogIndex(1)),
@@ -302,6 +303,7 @@ fn senders(request: &Request) -> &'static [&'static str] {
         | Request::Ping
         | Request::Promote(_)
         | Request::Remove(_)
+        | Request::FinishUpgrade
         | Request::Transfer(_)
         | Request::Gossip { .. }
         | Request::NotedHash(_)

@@ -26,7 +26,7 @@ pub mod session;
 
 use crate::access::Access;
 use crate::error::StorageError;
-use crate::machine::commands::{Compact, Comparison, LoggedCommand, Outcome};
+use crate::machine::commands::{CLUSTER_VERSION, Compact, Comparison, LoggedCommand, Outcome};
 use crate::runtime::codec;
 use crate::storage::{Result, Row, Space};
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
@@ -132,6 +132,8 @@ pub struct Metadata {
     pub wall_millis: u64,
     /// The cluster's id; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
     pub cluster_id: Option<ClusterId>,
+    /// The version of the commands and formats in use. It is raised only in a cluster with an id.
+    pub cluster_version: u16,
     /// The highest node id handed out.
     pub last_node_id: NodeId,
     /// The versions that were superseded up to this revision are deleted; at most the compacted revision.
@@ -164,6 +166,7 @@ impl Default for Metadata {
             clock: ClusterTime::default(),
             wall_millis: 0,
             cluster_id: None,
+            cluster_version: 1,
             last_node_id: NodeId::default(),
             swept_revision: Revision::INITIAL,
             swept_millis: 0,
@@ -209,6 +212,9 @@ impl Metadata {
         self.deletions.encode(&mut out);
         if let Some(ClusterId(id)) = self.cluster_id {
             out.extend_from_slice(&id.to_be_bytes());
+            if self.cluster_version > 1 {
+                put_varint(&mut out, self.cluster_version.into());
+            }
         }
         out.freeze()
     }
@@ -232,9 +238,13 @@ impl Metadata {
             requested_compaction: Revision(reader.varint()?),
             deletions: Deletions::decode(&mut reader)?,
             cluster_id: None,
+            cluster_version: 1,
         };
         if reader.remaining() > 0 {
             metadata.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
+        }
+        if reader.remaining() > 0 {
+            metadata.cluster_version = check_cluster_version(reader.varint()?)?;
         }
         reader.end()?;
         let Self { swept_revision, compacted_revision, revision, .. } = metadata;
@@ -378,6 +388,14 @@ pub(crate) fn decode(index: LogIndex, command: &[u8]) -> Result<LoggedCommand> {
     codec::decode(command).map_err(|error| {
         let reason = "this version of Axon does not know the command: start a newer version";
         StorageError::mismatch(format!("log entry {index}"), format!("{reason} ({error})"))
+    })
+}
+
+/// Rejects a cluster version that is newer than this Axon.
+fn check_cluster_version(version: u64) -> Result<u16> {
+    u16::try_from(version).ok().filter(|version| *version <= CLUSTER_VERSION).ok_or_else(|| {
+        let reason = format!("cluster version {version} is in use, and this Axon supports up to {CLUSTER_VERSION}: start a newer Axon");
+        StorageError::mismatch("the state", reason)
     })
 }
 

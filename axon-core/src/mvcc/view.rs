@@ -322,6 +322,11 @@ impl StateReader {
         self.inner.moment().metadata.clone()
     }
 
+    /// Returns the cluster version after the last applied batch.
+    pub(crate) fn cluster_version(&self) -> u16 {
+        self.inner.moment().metadata.cluster_version
+    }
+
     /// Reports whether `id` belongs to a joining node that holds `nonce`.
     pub fn joined_with(&self, id: NodeId, nonce: u128) -> bool {
         self.inner.core().machine.joiners.holds(id, nonce)

@@ -14,6 +14,7 @@ use crate::error::{Error, ErrorOutcome};
 use crate::machine::clock::Stamp;
 use crate::machine::commands;
 use crate::machine::commands::{LoggedCommand, Outcome, packed};
+use crate::mvcc::StateReader;
 use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
@@ -46,6 +47,7 @@ pub(crate) struct LeaderClient {
     pub(crate) raft: Raft,
     pub(crate) peers: Arc<Peers>,
     pub(crate) clock: Arc<ClusterClock>,
+    pub(crate) reader: StateReader,
     pub(crate) limits: Limits,
     pub(crate) admission: Arc<WriteAdmission>,
     pub(crate) lag: Lag,
@@ -220,7 +222,7 @@ impl LeaderClient {
         let begun = runtime::now();
         self.counters.forwarded_in.fetch_add(commands.len() as u64, Ordering::Relaxed);
         let mut results = if matches!(self.leader(), Some(Leader::Here)) {
-            let cluster_version = self.cluster_version();
+            let cluster_version = self.reader.cluster_version();
             let mut rejected = Vec::new();
             let mut valid = Vec::with_capacity(commands.len());
             for (position, encoded) in commands.into_iter().enumerate() {
@@ -255,14 +257,6 @@ impl LeaderClient {
         let unknown = vec![Proposed::Unknown; commands.len()];
         let write = self.write_local(commands);
         tokio::time::timeout(FORWARDED_DEADLINE, write).await.unwrap_or(unknown)
-    }
-
-    /// Returns the highest cluster version that every member supports.
-    fn cluster_version(&self) -> u16 {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let members = metrics.membership_config.membership().nodes();
-        members.map(|(_, member)| member.cluster_version).min().unwrap_or(0)
     }
 }
 

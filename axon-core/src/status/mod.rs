@@ -191,6 +191,18 @@ impl WarningKind {
     }
 }
 
+/// How far an upgrade has come.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UpgradeStatus {
+    /// The cluster version in use.
+    pub current: u16,
+    /// The newest one that any member supports.
+    pub target: u16,
+    /// Why the upgrade to that cannot be finished, each with its remedy.
+    pub obstacles: Vec<String>,
+}
+
 /// The archive of a replica, as that replica has last read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]

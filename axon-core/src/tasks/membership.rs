@@ -35,7 +35,7 @@
 use super::leadership::wants_to_lead;
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
-use crate::machine::commands::{AllocateNode, CLUSTER_VERSION, LoggedCommand, Outcome, SettleNode};
+use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome, SettleNode};
 use crate::raft::peers::message::{Announcement, JoinRequest, Reply, Request};
 use crate::raft::replica::change::{ChangeMembers, change_membership};
 use crate::raft::replica::{MembershipChange, Replica};
@@ -116,6 +116,7 @@ async fn decide(
         Request::Announce(announcement) => handle_announcement(replica, announcement).await,
         Request::Promote(id) => promote(replica, id).await,
         Request::Remove(id) => remove(replica, id).await,
+        Request::FinishUpgrade => finish_upgrade(replica).await,
         Request::Transfer(to) => {
             let why = why.unwrap_or_else(|| "requested by an operator".into());
             transfer(replica, to, &why).await
@@ -212,9 +213,10 @@ async fn admit(
     let JoinRequest { nonce, member } = join;
     // A second voter would decide which of the clusters survives.
     replica.check_split_brain().map_err(unavailable)?;
-    if member.cluster_version < CLUSTER_VERSION {
+    let version = replica.reader().cluster_version();
+    if member.cluster_version < version {
         return Err(rejected(format!(
-            "{} supports cluster version {}, this cluster uses {CLUSTER_VERSION}: start a newer Axon",
+            "{} supports cluster version {}, this cluster uses {version}: start a newer Axon",
             member.name, member.cluster_version
         )));
     }
@@ -354,6 +356,21 @@ fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<()
         return Err(unavailable(format!("{name} is unreachable")));
     }
     Ok(())
+}
+
+/// Raises the cluster version. It is queued with the changes of membership, so that nobody joins meanwhile.
+async fn finish_upgrade(replica: &Replica) -> Decided {
+    let ids: Vec<NodeId> = replica.members().into_iter().map(|(id, ..)| id).collect();
+    let alive = alive_of(replica, &ids, ids.len()).await;
+    let status = replica.upgrade_status();
+    if !status.obstacles.is_empty() {
+        return Err(rejected(status.obstacles.join("; ")));
+    }
+    if status.target > status.current && alive.len() < ids.len() {
+        return Err(unavailable("a member does not respond"));
+    }
+    replica.upgrade_to(status.target, CHANGE_DEADLINE).await.map_err(unavailable)?;
+    Ok(Reply::Done)
 }
 
 /// Deletes a joining node's nonce, if there is one: from now on its id belongs to a member or to nobody.

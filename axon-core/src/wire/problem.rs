@@ -79,7 +79,7 @@ impl ProblemDocument<'_> {
             "lease_exists" => Error::LeaseExists { lease: lease()? },
             "not_a_number" => Error::NotANumber,
             "overflow" => Error::Overflow,
-            "upgrade_needed" => Error::UpgradeNeeded { member: self.detail("member")? },
+            "upgrade_needed" => Error::UpgradeNeeded { version: self.detail("version")? },
             "overloaded" => {
                 let retry_after = millis("retry_after_ms").unwrap_or(Duration::from_millis(50));
                 Error::Overloaded { retry_after }

@@ -108,6 +108,8 @@ pub(super) fn rest() -> Vec<Route> {
         cluster::remove: Operator, Admin, "remove_member";
         cluster::promote: Operator, Admin, "promote_member";
         cluster::transfer: Operator, Admin, "transfer_leadership";
+        cluster::upgrade_status: Monitor, Read;
+        cluster::finish_upgrade: Operator, Admin, "finish_upgrade";
         backup::backup: Backup, Admin, "backup";
         join::invite: Admin, Admin, "create_invitation";
         join::revoke: Admin, Admin, "revoke_invitation";

@@ -281,6 +281,17 @@ impl From<status::Status> for Status {
     }
 }
 
+/// The response to `/v1/upgrade`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Upgrade {
+    /// The cluster version in use.
+    pub current: u16,
+    /// The newest one that any member supports.
+    pub target: u16,
+    /// Why the upgrade to that cannot be finished.
+    pub obstacles: Vec<String>,
+}
+
 /// The response to `GET /v1/members`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Members {

@@ -22,7 +22,8 @@ pub use address::{Advertise, HostPort};
 pub use axon_core::wire::problem::{NOT_APPLIED, ProblemDocument};
 pub use axon_core::wire::{batch, counters, kv, text, txn, undo, watch};
 pub use cluster::{
-    Check, EtcdHealth, Health, Members, Peer, Quorum, Status, TransferRequest, Version, cluster_id,
+    Check, EtcdHealth, Health, Members, Peer, Quorum, Status, TransferRequest, Upgrade, Version,
+    cluster_id,
 };
 pub use events::Events;
 pub use join::{

@@ -332,7 +332,7 @@ impl From<Error> for Problem {
             BadCursor => BadCursor reason;
             DuplicateKey => DuplicateKey;
             IdempotencyMismatch => IdempotencyMismatch;
-            UpgradeNeeded => UpgradeNeeded member;
+            UpgradeNeeded => UpgradeNeeded version;
             EmptyKey => BadRequest;
             Refused => BadRequest reason;
             InvalidTtl => BadRequest;
@@ -452,10 +452,7 @@ mod tests {
             (Error::Removed { id: NodeId(4) }, (503, "removed", false, "not_applied")),
             (Error::ShutDown, (503, "not_ready", false, "unknown")),
             (Error::NotReady { reason: reason.clone() }, (503, "not_ready", true, "not_applied")),
-            (
-                Error::UpgradeNeeded { member: "n".into() },
-                (503, "upgrade_needed", true, "not_applied"),
-            ),
+            (Error::UpgradeNeeded { version: 2 }, (503, "upgrade_needed", true, "not_applied")),
             (Error::UnknownMember { member: "9".into() }, (404, "not_found", false, "not_applied")),
             (
                 Error::WouldLoseQuorum { reason: reason.clone(), alive: 1, needed: 2, voters: 2 },

@@ -6,9 +6,8 @@
 //!
 //! * Both tables are append-only, and a field is never removed: a command's position in its table
 //!   is in every log, an outcome's number in stored rows and in messages between replicas.
-//! * A replica halts at a command that it does not know. So each member announces its [`CLUSTER_VERSION`], a new
-//!   command raises it, and a command is proposed only when every member supports the version that it needs
-//!   ([`Command::cluster_version`]).
+//! * A replica halts at a command that it does not know. So a new command raises [`CLUSTER_VERSION`], and is proposed
+//!   only once the cluster was [upgraded](Upgrade) to the version that it needs ([`Command::cluster_version`]).
 
 #[macro_use]
 mod table;
@@ -36,6 +35,7 @@ mod revoke_lease;
 mod settle_node;
 mod sweep;
 mod txn;
+mod upgrade;
 
 pub use allocate_node::AllocateNode;
 pub use authored::Authored;
@@ -60,6 +60,7 @@ pub use settle_node::SettleNode;
 pub use sweep::{SWEEP_BYTES_MAX, SWEEP_ROWS_MAX};
 pub use sweep::{SWEEP_REVISIONS_MAX, Sweep, SweepOutcome};
 pub use txn::{OpOutcome, RangeTooLarge, TxnOutcome};
+pub use upgrade::Upgrade;
 
 use super::{Context, ReadRows};
 use crate::error::{Error, check_len};
@@ -94,6 +95,7 @@ commands! {
     Authored,
     Commit,
     OpenClientSession,
+    Upgrade,
 }
 
 outcomes! {
@@ -213,7 +215,7 @@ pub(crate) fn check(encoded: &[u8], limits: &Limits, cluster_version: u16) -> Re
     let LoggedCommand { command, .. } =
         codec::decode(encoded).map_err(|error| format!("not a command: {error}"))?;
     if command.cluster_version() > cluster_version {
-        return Err("a member runs an older Axon that does not know this command".into());
+        return Err(reason(Error::UpgradeNeeded { version: command.cluster_version() }));
     }
     command.check(limits).map_err(reason)
 }
@@ -315,7 +317,7 @@ mod tests {
     fn rejects_a_command_that_a_member_does_not_know() {
         let encoded = codec::encode(&LoggedCommand::repeatable(once(put("key", "value"))));
         check(&encoded, &LIMITS, 1).unwrap();
-        assert!(check(&encoded, &LIMITS, 0).unwrap_err().contains("older Axon"));
+        assert!(check(&encoded, &LIMITS, 0).unwrap_err().contains("upgrade"));
         let newer = [&[codec::VERSION + 1][..], &encoded[1..]].concat();
         assert!(check(&newer, &LIMITS, CLUSTER_VERSION).unwrap_err().contains("not a command"));
     }
@@ -343,7 +345,7 @@ mod tests {
         let leased = Txn { then: vec![leased], ..Txn::default() };
         let reads = vec![crate::txn::Read::Key { key: "k".into(), existed: true }];
         let writes = vec![txn::Op::add("k", -1)];
-        let commands: [Command; 21] = [
+        let commands: [Command; 22] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -365,6 +367,7 @@ mod tests {
             EditAccess { edit: Edit::RemoveUser("u".into()), author: Author::Anonymous }.into(),
             Authored { user: "u".into(), command: Box::new(put("k", "v")) }.into(),
             Commit { revision: Revision(6), reads, writes, memo: "m".into() }.into(),
+            Upgrade { version: 2 }.into(),
         ];
         let encoded = commands.map(|command| {
             let command = LoggedCommand { request: Some(request), command };
@@ -395,6 +398,7 @@ mod tests {
             "0101fb2c0102011101017501",
             "0101fb2c01020112017501016b0176",
             "0101fb2c01020113060100016b010106016b01016d",
+            "0101fb2c0102011502",
         ];
         assert_eq!(encoded, known);
     }

@@ -70,6 +70,8 @@ pub(crate) enum Request {
     Leases(Vec<LeaseQuery>),
     /// A request of the host for the peer's host.
     Host(Bytes),
+    /// Raises the cluster version to the one that all members support.
+    FinishUpgrade,
 }
 
 /// A query about a lease.
@@ -178,6 +180,8 @@ pub(crate) enum Reply {
 pub(crate) struct Pong {
     pub(crate) id: NodeId,
     pub(crate) version: String,
+    /// The newest that it supports.
+    pub(crate) cluster_version: u16,
     pub(crate) applied_index: u64,
     /// When it asks for promotion to voter.
     pub(crate) promotion: Promotion,

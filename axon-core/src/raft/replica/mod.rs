@@ -12,6 +12,7 @@ mod inbound;
 mod receive_snapshot;
 mod start;
 mod status;
+mod upgrade;
 
 pub(crate) use start::{Parts, start};
 
@@ -37,7 +38,7 @@ use super::read_index::ReadIndex;
 use super::ticker::Ticks;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
-use crate::machine::commands::{Bootstrap, LoggedCommand, Outcome};
+use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
@@ -213,7 +214,7 @@ impl Replica {
 
     /// Proposes a command to the leader, whichever replica that is, and returns its outcome.
     ///
-    /// Rejects a command that some member is too old to understand: that member would halt.
+    /// Rejects a command of a later cluster version: a member that does not know it would halt.
     ///
     /// Not cancel safe: the command may still be applied after this future is dropped.
     pub(crate) async fn propose(
@@ -221,8 +222,9 @@ impl Replica {
         command: &LoggedCommand,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
-        if let Some(member) = self.member_below(command.command.cluster_version()) {
-            return Err(Error::UpgradeNeeded { member });
+        let version = command.command.cluster_version();
+        if version > 1 && version > self.reader.cluster_version() {
+            return Err(Error::UpgradeNeeded { version });
         }
         let encoded = codec::encode(command);
         let (limit, got) = (Limits::COMMAND_BYTES_MAX, encoded.len());
@@ -238,15 +240,6 @@ impl Replica {
         result
     }
 
-    /// Returns the name of a member that does not support `cluster_version`.
-    fn member_below(&self, cluster_version: u16) -> Option<String> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let mut members = metrics.membership_config.membership().nodes();
-        let older = members.find(|(_, member)| member.cluster_version < cluster_version);
-        older.map(|(_, member)| member.name.clone())
-    }
-
     /// Returns once this replica has applied every write that was acknowledged before the call. A replica
     /// that accepts no commands, because its disk is full or stalled, may never get there: it fails early, so
     /// that the caller can use another replica.
@@ -258,13 +251,14 @@ impl Replica {
         }
     }
 
-    /// Like [`linearize`](Self::linearize), and then records the cluster's id if the state is too new to have it.
+    /// Like [`linearize`](Self::linearize), and then records the id and the version of a new cluster.
     pub(crate) async fn bootstrap(&self, timeout: Duration) -> Result<(), Error> {
         self.linearize(timeout).await?;
         if self.reader.metadata().cluster_id.is_none() {
             let cluster_id = self.peers.myself().cluster_id;
             let bootstrap = Bootstrap { cluster_id, last_node_id: self.id() };
             self.propose(&LoggedCommand::repeatable(bootstrap), timeout).await?;
+            self.upgrade_to(CLUSTER_VERSION, timeout).await?;
         }
         Ok(())
     }

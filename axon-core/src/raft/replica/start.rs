@@ -97,6 +97,7 @@ async fn start_tasks(
         raft: raft.clone(),
         peers: peers.clone(),
         clock,
+        reader: reader.clone(),
         limits: config.limits,
         admission: Arc::default(),
         lag: Lag::default(),

@@ -1,7 +1,7 @@
 //! The Raft status of a replica, and how it sees the other members. Reading it never waits.
 
 use super::Replica;
-use crate::machine::commands::Noted;
+use crate::machine::commands::{CLUSTER_VERSION, Noted};
 use crate::raft::engine::types::TypeConfig;
 use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::Pong;
@@ -122,6 +122,7 @@ impl Replica {
         Pong {
             id: self.id(),
             version: env!("CARGO_PKG_VERSION").into(),
+            cluster_version: CLUSTER_VERSION,
             applied_index: self.reader.applied().borrow().0,
             promotion: self.config.promotion,
             prefers_follower: self.config.prefers_follower(),

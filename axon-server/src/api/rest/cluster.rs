@@ -9,6 +9,7 @@ use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::NodeId;
 use axon_core::config::validate_name;
+use axon_core::status::UpgradeStatus;
 use axon_core::wire::Endpoints;
 use std::sync::Arc;
 use utoipa::IntoParams;
@@ -20,6 +21,7 @@ problems! {
     StatusProblems = REPLICA;
     AskProblems = [Code::NotFound], REPLICA;
     ChangeProblems = [Code::NotFound, Code::Conflict], QUORUM;
+    UpgradeProblems = [Code::Conflict], QUORUM;
     TransferProblems = [Code::NotFound, Code::Conflict, Code::TooLarge], QUORUM;
 }
 
@@ -113,6 +115,27 @@ pub(crate) async fn transfer(call: Arc<Call>, request: Request) -> Answer {
     let leader = call.cluster.transfer_leadership(request.to).await?;
     call.acts_on(leader.to_string());
     Ok(json(&wire::Success { leader: Some(leader), ..wire::Success::PLAIN }))
+}
+
+/// Returns the cluster version, and what keeps it from being raised. Needs no leader.
+#[utoipa::path(
+    get, path = "/v1/upgrade", tag = "cluster",
+    responses((status = 200, description = "The upgrade, as this node sees it.", body = wire::Upgrade), StatusProblems),
+)]
+pub(crate) async fn upgrade_status(call: Arc<Call>, _: Request) -> Answer {
+    let UpgradeStatus { current, target, obstacles, .. } = call.cluster.upgrade_status()?;
+    Ok(json(&wire::Upgrade { current, target, obstacles }))
+}
+
+/// Raises the cluster version to the newest one that the members support. No member can go back afterwards.
+#[utoipa::path(
+    post, path = "/v1/upgrade", tag = "cluster",
+    responses((status = 200, description = "The upgrade is finished.", body = wire::Upgrade), UpgradeProblems),
+)]
+pub(crate) async fn finish_upgrade(call: Arc<Call>, request: Request) -> Answer {
+    let version = call.cluster.finish_upgrade().await?;
+    call.acts_on(version.to_string());
+    upgrade_status(call, request).await
 }
 
 /// Returns the id of the member in the path.

@@ -1,0 +1,31 @@
+//! Raises the cluster version.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use crate::machine::{Context, ReadRows, check_cluster_version};
+use crate::storage::Result;
+use crate::types::Limits;
+use serde::{Deserialize, Serialize};
+
+/// Allows the commands and formats of the next cluster version. A replica that does not support it halts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upgrade {
+    /// The new version.
+    pub version: u16,
+}
+
+impl ReplicatedCommand for Upgrade {
+    /// No version is skipped.
+    fn cluster_version(&self) -> u16 {
+        self.version.saturating_sub(1)
+    }
+
+    fn check(&self, _: &Limits) -> Checked {
+        Err(refused("only a leader raises the cluster version"))
+    }
+
+    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+        let version = &mut context.metadata.cluster_version;
+        *version = check_cluster_version(self.version.into())?.max(*version);
+        Ok(Outcome::Done.into())
+    }
+}
