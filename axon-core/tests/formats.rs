@@ -1,9 +1,10 @@
-//! Data directories and backups in `fixtures`: those of format 1 are read, those of earlier builds are refused.
+//! Data directories, backups and archives in `fixtures`: those of format 1 are read, those of earlier builds are refused.
 
+use axon_core::archive::{Archive, Key, RestorePoint, Selection};
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
-use axon_core::{Cluster, Config, Error, Revision, recovery};
-use axon_testkit::fill;
+use axon_core::{Cluster, Config, Error, KeyRange, Revision, recovery};
+use axon_testkit::{ARCHIVE_KEY, fill};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::path::{Path, PathBuf};
@@ -68,6 +69,22 @@ async fn a_directory_of_format_1_keeps_its_history_and_continues_it() {
         let member = &cluster.members().unwrap()[0].member;
         assert_eq!(member.cluster_version, axon_core::CLUSTER_VERSION);
         cluster.shutdown().await.unwrap();
+    }
+}
+
+/// In the fixture, revision N stored N under `key`. The base has the revisions up to 5, and the log 5 more.
+#[tokio::test]
+async fn an_archive_of_format_1_is_replayed() {
+    let (dir, scratch) = (unpack("archive-1.tar.gz"), tempfile::tempdir().unwrap());
+    let archive =
+        Archive::open(dir.path().to_str().unwrap(), Key::new(ARCHIVE_KEY).unwrap()).unwrap();
+    for (at, value) in [(RestorePoint::Revision(Revision(5)), "5"), (RestorePoint::Latest, "10")] {
+        let store =
+            archive.read(Selection { cluster_id: None, at }, scratch.path(), drop).await.unwrap();
+        assert_eq!(
+            store.range(&KeyRange::key("key")).unwrap().next().unwrap().unwrap().value,
+            value
+        );
     }
 }
 

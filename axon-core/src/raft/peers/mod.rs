@@ -8,6 +8,8 @@
 mod addresses;
 pub(crate) mod claims;
 mod contact;
+#[cfg(test)]
+mod format_tests;
 pub(crate) mod host;
 pub(crate) mod join_requests;
 pub(crate) mod message;

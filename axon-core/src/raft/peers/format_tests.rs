@@ -1,0 +1,151 @@
+//! The messages between replicas keep their encoding: during an upgrade, two releases exchange them.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use super::message::*;
+use crate::config::Promotion;
+use crate::machine::clock::Stamp;
+use crate::machine::commands::{Noted, Outcome};
+use crate::raft::engine::entry::log_id;
+use crate::raft::engine::types::{Entry, Proposal, Vote};
+use crate::runtime::codec;
+use crate::runtime::trace::Trace;
+use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
+use openraft::{EntryPayload, Membership};
+use std::collections::BTreeMap;
+
+/// A line for each frame. New messages add lines; no line ever changes.
+const FIXTURE: &str = include_str!("../../../tests/fixtures/peer-messages-1.txt");
+const ID: NodeId = NodeId(7);
+
+fn member() -> Member {
+    Member { name: "n".into(), address: "a".into(), peer_address: "p".into(), cluster_version: 1 }
+}
+
+fn requests() -> Vec<Request> {
+    let (vote, last) = (Vote::new(2, 1), Some(log_id(3, 4)));
+    let join = JoinRequest { nonce: 5, member: member() };
+    vec![
+        Request::Vote(VoteRequest::new(vote, last)),
+        Request::PreVote(VoteRequest::new(vote, last)),
+        Request::TransferLeader(TransferLeaderRequest::new(vote, ID.0, last)),
+        Request::ReadIndex,
+        Request::Ping,
+        Request::Join(join.clone()),
+        Request::Announce(Announcement { id: ID, nonce: 5, member: member() }),
+        Request::Promote(ID),
+        Request::Remove(ID),
+        Request::Transfer(Some(ID)),
+        Request::Gossip { from: "p".into(), message: "m".into() },
+        Request::NotedHash(LogIndex(4)),
+        Request::Claim(Claim { cluster_id: ClusterId(6), name: "n".into(), quorum: true }),
+        Request::Identify,
+        Request::Replace(join),
+        Request::Leases(vec![LeaseQuery { lease: LeaseId(8), renew: true }]),
+        Request::Host("h".into()),
+        Request::FinishUpgrade,
+    ]
+}
+
+fn replies() -> Vec<Reply> {
+    let text = || "t".to_owned();
+    vec![
+        Reply::Vote(VoteResponse::new(Vote::new(2, 1), Some(log_id(3, 4)), true)),
+        Reply::Appended("a".into()),
+        Reply::Transferred(Ok(())),
+        Reply::ReadIndex(4),
+        Reply::Pong(Pong {
+            id: ID,
+            version: text(),
+            cluster_version: 1,
+            applied_index: 4,
+            promotion: Promotion::Never,
+            prefers_follower: true,
+            disk_low: false,
+            sync_p99_micros: 5,
+            clock_millis: 6,
+            archive: Some(8),
+        }),
+        Reply::Joined { cluster_id: ClusterId(6), id: ID },
+        Reply::Done,
+        Reply::Leader(ID),
+        Reply::NotLeader(Some((ID, text()))),
+        Reply::Removed,
+        Reply::Refused { reason: text() },
+        Reply::Unavailable(text()),
+        Reply::Unsupported(text()),
+        Reply::WouldLoseQuorum { reason: text(), alive: 1, needed: 2, voters: 3 },
+        Reply::Elsewhere { leader: Some(text()), members: vec!["m".into()] },
+        Reply::Noted(Noted::Hash(9)),
+        Reply::NoCluster { nonce: 5, creator: Some(text()) },
+        Reply::Identity { id: ID, peer_address: text() },
+        Reply::Duplicate(text()),
+        Reply::Leases(vec![Some(LeaseTimes { ttl_millis: 9, remaining_millis: 8 })]),
+        Reply::Host("h".into()),
+    ]
+}
+
+fn append() -> AppendEntriesRequest<crate::raft::engine::types::TypeConfig> {
+    let stamp = Stamp { cluster_millis: 8, wall_millis: 9 };
+    let payloads = [
+        EntryPayload::Blank,
+        EntryPayload::Normal(Proposal { stamp, command: "c".into() }),
+        EntryPayload::Membership(Membership::from(BTreeMap::from([(ID.0, member())]))),
+    ];
+    let entries =
+        (5..).zip(payloads).map(|(index, payload)| Entry { log_id: log_id(2, index), payload });
+    let (prev_log_id, leader_commit) = (Some(log_id(1, 4)), Some(log_id(1, 3)));
+    AppendEntriesRequest {
+        vote: Vote::new(2, 1),
+        prev_log_id,
+        entries: entries.collect(),
+        leader_commit,
+    }
+}
+
+#[test]
+fn messages_keep_their_encoding() {
+    let (commands, heartbeat) =
+        ([Bytes::from("c")], AppendEntriesRequest { entries: Vec::new(), ..append() });
+    let mut control: Vec<_> = requests().iter().map(Request::encode).collect();
+    control.extend([true, false].map(|has_quorum| encode_heartbeat(&heartbeat, has_quorum)));
+    let traces = [vec![], vec![(0, Trace::new("t").unwrap())]];
+    control.extend(traces.map(|traces| encode_forward(commands.iter(), &traces)));
+    let appended = [
+        Ok(Some(log_id(3, 4))),
+        Err(StreamAppendError::Conflict(log_id(3, 4))),
+        Err(StreamAppendError::HigherVote(Vote::new(2, 1))),
+    ];
+    let refused = Proposed::Refused("t".into());
+    let proposed = vec![
+        Proposed::Done(Outcome::Done),
+        Proposed::NotLeader,
+        Proposed::Unknown,
+        Proposed::Stopped,
+        refused,
+        Proposed::DiskFull,
+    ];
+    let mut lines = Vec::new();
+    let mut check = |kind, frames: Vec<Bytes>, decodes: fn(Bytes) -> bool| {
+        lines.extend(
+            frames.iter().map(|frame| format!("{kind} {}\n", BASE64_STANDARD.encode(frame))),
+        );
+        assert!(frames.into_iter().all(decodes), "{kind}");
+    };
+    check("control", control, |it| Control::decode(it).is_ok());
+    check("reply", replies().iter().map(codec::encode).collect(), |it| {
+        codec::decode::<Reply>(&it).is_ok()
+    });
+    check("proposed", vec![codec::encode(&proposed)], |it| {
+        codec::decode::<Vec<Proposed>>(&it).is_ok()
+    });
+    check("append", vec![encode_append(&append())], |it| decode_append(it).is_ok());
+    check("appended", appended.iter().map(encode_appended).collect(), |it| {
+        decode_appended(&it).is_ok()
+    });
+    assert!(lines.concat() == FIXTURE, "the frames are now:\n{}", lines.concat());
+}
