@@ -1,5 +1,5 @@
 //! Rules that the compiler does not check: the layers of the crates, where dependencies are used, what public calls
-//! document, the length of files, and that the documentation quotes the examples.
+//! document, the length of files, and that documents and monitoring agree with the code.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -237,5 +237,30 @@ fn the_documentation_quotes_the_examples() {
             let quoted = examples.iter().any(|example| example.contains(trimmed(snippet).trim()));
             assert!(quoted, "{document}: not in the examples:\n{snippet}");
         }
+    }
+}
+
+#[test]
+fn monitoring_names_only_what_exists() {
+    let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
+    // Another test generates it from a running node.
+    let (metrics, alerts) = (read("docs/metrics.md"), read("deploy/monitoring/alerts.yaml"));
+    let (runbook, tests) = (read("docs/runbook.md"), read("tests/deploy/alerts.yaml"));
+    let text = read("deploy/monitoring/grafana.json") + &alerts + &runbook;
+    let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+    for name in words.filter(|word| word.starts_with("axon_") || word.starts_with("process_")) {
+        let row = name
+            .strip_suffix("_bucket")
+            .map_or(format!("| `{name}` |"), |it| format!("| `{it}` | histogram"));
+        assert!(metrics.contains(&row), "there is no metric {name}");
+    }
+    for rule in alerts.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        assert!(
+            rule.contains(&format!("runbook.md#{}\n", name.to_lowercase())),
+            "{name} has no link"
+        );
+        assert!(runbook.contains(&format!("## {name}\n")), "{name} is not in the runbook");
+        assert!(tests.contains(&format!("alertname=\"{name}\"")), "{name} has no test");
     }
 }

@@ -5,6 +5,7 @@
 //! the cluster's directory. What lacks a privilege or a program is reported with `SKIPPED`, and fails where `CI`
 //! is set. The seed fixes the order of faults and requests, not their timing.
 
+mod alerts;
 mod archive;
 mod cli;
 mod clients;
@@ -46,7 +47,7 @@ const SKIPPED: &str = "SKIPPED: ";
 /// Tests Axon's promises on real processes.
 #[derive(Parser)]
 struct Args {
-    /// The tests to run, in this order; by default all but `upgrade`
+    /// The tests to run, in this order; by default all
     #[arg(value_enum)]
     tests: Vec<Test>,
     /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `steady`, `hanging-bucket` and
@@ -132,6 +133,8 @@ enum Test {
     Client,
     /// `axon doctor` finds each fault that it knows
     Doctor,
+    /// A real Prometheus raises the alert of each fault, and none without one
+    Alerts,
     /// `axon ls` of a million keys takes little memory, and `axon get` little time
     Cli,
     /// Kubernetes with many and large objects survives a restart of its API server, a killed leader, and an outage
@@ -221,6 +224,7 @@ impl Run {
             Test::Proxies => proxies::run(self).await,
             Test::Client => remote::run(self).await,
             Test::Doctor => cli::doctor(self).await,
+            Test::Alerts => alerts::run(self).await,
             Test::Cli => cli::scale(self).await,
             Test::Kubernetes => kubernetes::run(self).await,
             Test::Archive => archive::leaders(self).await,
