@@ -161,7 +161,7 @@ async fn series(
             "idle",
             &0,
             &name(&target),
-            drive::idle(&system, args.warmup, args.seconds).await?,
+            drive::usage(&system, args.warmup, args.seconds).await?,
         );
     }
     let work = Work::new(args.keys, args.value_bytes, args.put_percent);

@@ -119,8 +119,8 @@ pub async fn measure(
     Ok(figures)
 }
 
-/// Measures `system` without clients for `length`, after a warm-up.
-pub async fn idle(system: &System, warmup: Duration, length: Duration) -> Check<Figures> {
+/// Measures the CPU time and the memory of `system` for `length`, after a warm-up.
+pub async fn usage(system: &System, warmup: Duration, length: Duration) -> Check<Figures> {
     tokio::time::sleep(warmup).await;
     let [before, _] = system.cpu_us()?;
     tokio::time::sleep(length).await;

@@ -5,14 +5,15 @@ use crate::client::{check_count, check_value};
 use crate::grpc::{Channel, Requests, Responses};
 use crate::work::{PREFIX, PREFIX_END, Request};
 use axon_server::etcd::{
-    LeaseGrantRequest, LeaseRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
-    WatchRequest,
+    LeaseGrantRequest, LeaseRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest, WatchCreateRequest, WatchRequest,
 };
 use bytes::Bytes;
 use hyper::http::uri::PathAndQuery;
 
 const PUT: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Put");
 const RANGE: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Range");
+const TXN: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Txn");
 const WATCH: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
 const GRANT: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseGrant");
 const KEEP_ALIVE: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseKeepAlive");
@@ -55,6 +56,17 @@ impl Etcd {
         self.0
             .unary(PUT, PutRequest { key: key.into(), value, lease, ..PutRequest::default() })
             .await
+    }
+
+    /// Stores values in one transaction.
+    pub async fn put_all(&self, pairs: impl Iterator<Item = (String, Bytes)>) -> Check {
+        let puts = pairs.map(|(key, value)| PutRequest {
+            key: key.into(),
+            value,
+            ..PutRequest::default()
+        });
+        let success = puts.map(|put| RequestOp { request_put: Some(put), ..RequestOp::default() });
+        self.0.unary(TXN, TxnRequest { success: success.collect(), ..TxnRequest::default() }).await
     }
 
     /// Creates a lease that lasts `ttl` seconds.

@@ -38,7 +38,7 @@ pub struct Args {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Target {
+pub enum Target {
     Axon,
     Etcd,
 }

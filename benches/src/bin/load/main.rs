@@ -2,18 +2,20 @@
 //!
 //! `load` alone runs the comparison ([`compare`]). `load scale` measures Axon with more keys, clients or
 //! replicas; `load tail` measures puts during checkpoints, snapshots and restarts. These use the same loop of
-//! requests ([`drive`]). `load lists` compares large lists. All use the same tables ([`report`]).
+//! requests ([`drive`]). `load lists` compares large lists, and `load size` large stores. All use the same tables ([`report`]).
 
 mod client;
 mod compare;
 mod drive;
 mod etcd;
+mod etcd_cluster;
 mod grpc;
 mod http;
 mod lists;
 mod plot;
 mod report;
 mod scale;
+mod size;
 mod system;
 mod tail;
 mod watch;
@@ -43,6 +45,8 @@ enum Command {
     Tail(tail::Args),
     /// Compare Axon and etcd while many clients list a large range
     Lists(lists::Args),
+    /// Compare Axon and etcd with a large store: latency, memory, restart, join, backup and restore
+    Size(size::Args),
     /// Run a replica until it is killed, for `scale`
     #[command(hide = true)]
     Worker(scale::keys::Worker),
@@ -56,6 +60,7 @@ async fn main() -> ExitCode {
         Some(Command::Scale(args)) => scale::run(args).await,
         Some(Command::Tail(args)) => tail::run(args).await,
         Some(Command::Lists(args)) => lists::run(args).await,
+        Some(Command::Size(args)) => size::run(args).await,
         Some(Command::Worker(worker)) => worker.run().await,
     };
     match ended {

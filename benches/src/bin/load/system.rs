@@ -3,6 +3,7 @@
 use crate::Check;
 use crate::client::{Client, Embedded};
 use crate::etcd::Etcd;
+use crate::etcd_cluster::EtcdCluster;
 use crate::grpc::Channel;
 use crate::http::Http;
 use axon_benches::Replicas;
@@ -10,17 +11,15 @@ use axon_core::Store;
 use axon_core::config::Secret;
 use axon_server::net::tls::client_config;
 use axon_testkit::ensure;
-use axon_testkit::harness::cluster::{Cluster, NODES, Setup, write_secret};
+use axon_testkit::harness::cluster::{Cluster, Setup, write_secret};
 use axon_testkit::harness::http::{self, Answer, Call};
-use axon_testkit::harness::node::{Node, clear_settings};
+use axon_testkit::harness::node::Node;
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{WAIT_MAX, binary, ports, proc};
-use axon_testkit::try_until;
+use axon_testkit::harness::{binary, proc};
 use hyper::{Method, StatusCode};
 use std::any::Any;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use tokio_rustls::TlsConnector;
 
@@ -104,39 +103,16 @@ impl System {
 
     /// Starts three `etcd` processes with their data under `parent`.
     pub async fn etcd(parent: &Path, args: &[String], connections: Option<usize>) -> Check<Self> {
-        let directory = tempfile::Builder::new().prefix("axon-etcd-").tempdir_in(parent);
-        let directory = directory.map_err(|error| format!("{}: {error}", parent.display()))?;
-        let base = ports::find(NODES)?;
-        let address = |at: usize, offset: u16| {
-            SocketAddr::from(([127, 0, 0, 1], base + at as u16 * ports::STEP + offset))
-        };
-        let url = |at, offset| format!("http://{}", address(at, offset));
-        let members: Vec<String> =
-            (0..NODES).map(|at| format!("etcd{at}={}", url(at, 1))).collect();
-        let mut processes = Vec::new();
-        for at in 0..NODES {
-            let (name, client, peer) = (format!("etcd{at}"), url(at, 0), url(at, 1));
-            let mut run = Command::new("etcd");
-            clear_settings(&mut run);
-            run.args(["--name", &name]).arg("--data-dir").arg(directory.path().join(&name));
-            run.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-            run.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-            run.args(["--initial-cluster", &members.join(","), "--initial-cluster-state", "new"]);
-            let output = directory.path().join(format!("{name}.log"));
-            processes.push(Process::spawn(&name, run.args(args), &output)?);
-        }
-        let nodes: Vec<SocketAddr> = (0..NODES).map(|at| address(at, 0)).collect();
-        let pids = processes.iter().filter_map(Process::id).collect();
-        let system = Self::new(Api::Etcd { nodes: nodes.clone(), connections });
-        try_until("every etcd is healthy", WAIT_MAX, async || {
-            for node in &nodes {
-                let health = system.http.get_json(*node, "/health").await?;
-                ensure!(health["health"] == "true", "health is {health}");
-            }
-            Ok(Some(()))
-        })
-        .await?;
-        Ok(Self { pids, _processes: Some(Box::new((processes, directory))), ..system })
+        let cluster = EtcdCluster::start(parent, args).await?;
+        let pids = cluster.processes.iter().filter_map(Process::id).collect();
+        let api = Api::Etcd { nodes: cluster.addresses.clone(), connections };
+        Ok(Self { pids, _processes: Some(Box::new(cluster)), ..Self::new(api) })
+    }
+
+    /// Uses etcd's API of a node whose process the caller owns.
+    pub fn one_node(address: SocketAddr, process: &Process) -> Self {
+        let api = Api::Etcd { nodes: vec![address], connections: None };
+        Self { pids: process.id().into_iter().collect(), ..Self::new(api) }
     }
 
     /// Returns the addresses of the nodes, unless they are embedded.

@@ -8,6 +8,7 @@
 //! | `watchers` | three embedded replicas |
 //! | `leases` | three embedded replicas |
 //! | `replicas` | embedded replicas |
+//! | `read-replicas` | `axon-server` processes; the figures are those of the leader |
 //!
 //! Each value of an axis has a new cluster.
 
@@ -21,7 +22,9 @@ use crate::work::{Op, Work, name};
 use crate::{Check, drive, seconds};
 use axon_benches::Replicas;
 use axon_core::config::History;
-use axon_testkit::harness::proc;
+use axon_testkit::harness::cluster::{Cluster, Setup};
+use axon_testkit::harness::node::Node;
+use axon_testkit::harness::{binary, ports, proc};
 use clap::ValueEnum;
 use std::path::Path;
 use std::time::Duration;
@@ -55,13 +58,14 @@ enum Axis {
     Watchers,
     Leases,
     Replicas,
+    ReadReplicas,
 }
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
     /// The axes to measure
     #[arg(long, value_enum, value_delimiter = ',',
-          default_values = ["keys", "values", "connections", "watchers", "leases", "replicas"])]
+          default_values = ["keys", "values", "connections", "watchers", "leases", "replicas", "read-replicas"])]
     only: Vec<Axis>,
     /// Numbers of keys; 10,000,000 need about 8 GiB of disk and a quarter of an hour
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000, 1_000_000])]
@@ -88,6 +92,7 @@ pub async fn run(args: &Args) -> Check {
                 Axis::Watchers => watchers::measure(args, directory, results).await,
                 Axis::Leases => leases::measure(args, directory, results).await,
                 Axis::Replicas => replicas(args, directory, results).await,
+                Axis::ReadReplicas => read_replicas(args, directory, results).await,
             };
             measured.map_err(|error| format!("{}: {error}", name(axis)))?;
         }
@@ -156,6 +161,35 @@ async fn replicas(args: &Args, directory: &Path, results: &mut Results) -> Check
             results.add("replicas", &count, &load, figures);
         }
         system.stop().await;
+    }
+    Ok(())
+}
+
+/// The rate is fixed, and low enough for all processes to share the cores.
+async fn read_replicas(args: &Args, directory: &Path, results: &mut Results) -> Check {
+    const PUTS_PER_SECOND: f64 = 300.0;
+    let (work, server) = (Work::new(KEYS, VALUE_BYTES, 0), binary(None, "axon-server")?);
+    for count in [0, 1, 4, 8] {
+        let mut cluster = Cluster::start(&server, directory, &Setup::default()).await?;
+        for number in 0..count {
+            let mut node =
+                Node::new(&server, cluster.root(), &format!("reader{number}"), ports::find(1)?);
+            node.args.push("--read-replica".into());
+            node.start(&[cluster.nodes[0].peer_address()])?;
+            cluster.http.until_ready(node.address()).await?;
+            cluster.nodes.push(node);
+        }
+        let leader = &cluster.nodes[cluster.until_leader().await?];
+        let system = System::one_node(leader.address(), leader.process()?);
+        let load = drive::Load::start(system.clients(16, 0), &work, Op::Put, Some(PUTS_PER_SECOND));
+        let (elapsed, usage) =
+            load.measure(drive::usage(&system, Duration::ZERO, args.seconds)).await;
+        results.add(
+            "read replicas",
+            &count,
+            "put",
+            [load.end().await?.figures(elapsed), usage?].concat(),
+        );
     }
     Ok(())
 }

@@ -1,0 +1,207 @@
+//! `load size`: fills three nodes in the order of the keys, and measures what grows with the store.
+
+use crate::drive::Load;
+use crate::etcd::Etcd;
+use crate::etcd_cluster::EtcdCluster;
+use crate::grpc::Channel;
+use crate::lists::Target;
+use crate::report::{Figures, Output};
+use crate::system::{Api, System};
+use crate::work::{Op, Work, name};
+use crate::{Check, seconds};
+use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
+use axon_testkit::harness::process::Process;
+use axon_testkit::harness::{WAIT_MAX, binary, command, proc};
+use axon_testkit::try_until;
+use futures_util::{TryStreamExt, stream};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// The size of a transaction that fills the store, within the default limits of etcd.
+const BATCH_KEYS: usize = 128;
+const BATCH_BYTES: usize = 1 << 20;
+const FILLERS: usize = 8;
+const CLIENTS: usize = 64;
+const SETTLING: Duration = Duration::from_secs(10);
+const JOIN_MAX: Duration = Duration::from_mins(30);
+/// The default is 2 GiB.
+const ETCD_QUOTA: &str = "--quota-backend-bytes=64000000000";
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// What to measure. The disk needs five times the size of the values
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "axon,etcd")]
+    targets: Vec<Target>,
+    /// Numbers of keys
+    #[arg(long, value_delimiter = ',', default_values_t = [1_000_000, 10_000_000])]
+    keys: Vec<u64>,
+    /// The size of each value
+    #[arg(long, default_value_t = 100)]
+    value_bytes: usize,
+    /// Requests a second while latency is measured: gets and puts of random keys, in equal parts
+    #[arg(long, default_value_t = 1000.0)]
+    rate: f64,
+    /// How long latency is measured
+    #[arg(long, default_value = "20", value_parser = seconds)]
+    seconds: Duration,
+    #[command(flatten)]
+    output: Output,
+}
+
+pub async fn run(args: &Args) -> Check {
+    let report = args.output.report(false, async |directory, results| {
+        for keys in &args.keys {
+            for target in &args.targets {
+                let (mut nodes, mut figures) =
+                    (Nodes::start(*target, directory).await?, Figures::new());
+                let work = Work::new(*keys, args.value_bytes, 50);
+                let outcome = Box::pin(measure(&mut nodes, &work, args, &mut figures)).await;
+                // How far it has come is a result, too.
+                results.add("keys", keys, &name(target), figures);
+                outcome?;
+            }
+        }
+        Ok(())
+    });
+    report.await
+}
+
+async fn timed(name: &str, step: impl Future<Output = Check>) -> Check<(String, f64)> {
+    let begun = Instant::now();
+    step.await.map_err(|error| format!("{name}: {error}"))?;
+    Ok((format!("{name} s"), begun.elapsed().as_secs_f64()))
+}
+
+async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figures) -> Check {
+    let system = System::new(Api::Etcd { nodes: nodes.addresses(), connections: None });
+    let find_leader = || try_until("there is a leader", WAIT_MAX, async || system.leader().await);
+    let connect = |at: usize| Etcd(Channel::new(system.addresses()[at]));
+    let serves = async |at| {
+        let get = async || connect(at).send(work.get(0, false)).await.map(Some);
+        try_until("the node serves a linearizable get", JOIN_MAX, get).await
+    };
+    figures.push(timed("fill", fill(connect(find_leader().await?), work, args.value_bytes)).await?);
+    for at in 0..NODES {
+        serves(at).await?;
+    }
+    sleep(SETTLING).await;
+
+    let load = Load::start(system.clients(CLIENTS, 0), work, Op::Mixed, Some(args.rate));
+    let (elapsed, ()) = load.measure(sleep(args.seconds)).await;
+    figures.extend(load.end().await?.figures(elapsed));
+    let leader = find_leader().await?;
+    let (pid, follower) = (nodes.process(leader)?.id(), (leader + 1) % NODES);
+    figures.push(("memory MiB".into(), proc::memory_mib(pid.ok_or("the leader has exited")?)?));
+    figures.push(("disk MiB".into(), proc::disk_mib(&nodes.directory(leader))));
+
+    nodes.process(follower)?.kill();
+    nodes.start_node(follower)?;
+    figures.push(timed("restart", serves(follower)).await?);
+
+    if let Nodes::Etcd(cluster) = nodes {
+        cluster.replace_member(follower).await?;
+    }
+    nodes.destroy(follower)?;
+    nodes.start_node(follower)?;
+    figures.push(timed("join", serves(follower)).await?);
+
+    // The backup and the restored store each take the disk space of a node.
+    let (file, directory) = (nodes.destroy(follower)?, nodes.directory(leader));
+    figures.push(timed("backup", async { nodes.backup(leader, &file) }).await?);
+    nodes.destroy(leader)?;
+    figures.push(timed("restore", async { nodes.restore(&file, &directory) }).await?);
+    Ok(())
+}
+
+async fn fill(client: Etcd, work: &Work, value_bytes: usize) -> Check {
+    let batch = (BATCH_BYTES / value_bytes.max(1)).clamp(1, BATCH_KEYS);
+    let put = async |first: u64| {
+        let pairs = (first..work.keys).take(batch).map(|key| (Work::key(key), work.value(key)));
+        try_until("keys are stored", WAIT_MAX, async || {
+            client.put_all(pairs.clone()).await.map(Some)
+        })
+        .await
+    };
+    stream::iter((0..work.keys).step_by(batch).map(Ok)).try_for_each_concurrent(FILLERS, put).await
+}
+
+enum Nodes {
+    Axon(Box<Cluster>),
+    Etcd(EtcdCluster),
+}
+
+impl Nodes {
+    async fn start(target: Target, parent: &Path) -> Check<Self> {
+        Ok(match target {
+            Target::Axon => {
+                let server = binary(None, "axon-server")?;
+                Self::Axon(Cluster::start(&server, parent, &Setup::default()).await?.into())
+            }
+            Target::Etcd => Self::Etcd(EtcdCluster::start(parent, &[ETCD_QUOTA.into()]).await?),
+        })
+    }
+
+    fn addresses(&self) -> Vec<SocketAddr> {
+        match self {
+            Self::Axon(cluster) => cluster.addresses(),
+            Self::Etcd(cluster) => cluster.addresses.clone(),
+        }
+    }
+
+    fn process(&self, at: usize) -> Check<&Process> {
+        match self {
+            Self::Axon(cluster) => cluster.nodes[at].process(),
+            Self::Etcd(cluster) => Ok(&cluster.processes[at]),
+        }
+    }
+
+    fn directory(&self, at: usize) -> PathBuf {
+        match self {
+            Self::Axon(cluster) => cluster.nodes[at].directory.clone(),
+            Self::Etcd(cluster) => cluster.directory(at),
+        }
+    }
+
+    fn start_node(&mut self, at: usize) -> Check {
+        match self {
+            Self::Axon(cluster) => cluster.start_node(at),
+            Self::Etcd(cluster) => cluster.start_node(at),
+        }
+    }
+
+    /// Kills a node and removes its directory. Returns the path that is now free.
+    fn destroy(&self, at: usize) -> Check<PathBuf> {
+        self.process(at)?.kill();
+        std::fs::remove_dir_all(self.directory(at)).map_err(|error| error.to_string())?;
+        Ok(self.directory(at))
+    }
+
+    fn backup(&self, at: usize, file: &Path) -> Check {
+        let (endpoints, file) =
+            (format!("--endpoints={}", self.addresses()[at]), file.to_string_lossy());
+        match self {
+            Self::Axon(_) => command(
+                &binary(None, "axon")?.to_string_lossy(),
+                &[&endpoints, "backup", "save", &file],
+            ),
+            Self::Etcd(_) => command("etcdctl", &[&endpoints, "snapshot", "save", &file]),
+        }
+    }
+
+    fn restore(&self, file: &Path, directory: &Path) -> Check {
+        let (directory, file) =
+            (format!("--data-dir={}", directory.display()), file.to_string_lossy());
+        match self {
+            Self::Axon(_) => {
+                let server = binary(None, "axon-server")?;
+                command(
+                    &server.to_string_lossy(),
+                    &["restore", "--name=new", "--from", &file, &directory],
+                )
+            }
+            Self::Etcd(_) => command("etcdctl", &["snapshot", "restore", &file, &directory]),
+        }
+    }
+}
