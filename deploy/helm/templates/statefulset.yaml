@@ -1,0 +1,110 @@
+{{- $name := .Release.Name }}
+{{- $service := printf "%s.%s" $name .Release.Namespace }}
+{{- $peers := printf "%s-peers.%s.svc.%s" $name .Release.Namespace .Values.clusterDomain }}
+{{- $members := list }}
+{{- range until (int .Values.replicas) }}
+{{- $members = append $members (printf "%s-%d.%s:9001" $name . $peers) }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{ include "axon.labels" . }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-peers
+  # No pod becomes ready alone.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{ include "axon.labels" . }}
+  template:
+    metadata:
+      labels: {{ include "axon.labels" . }}
+    spec:
+      serviceAccountName: {{ quote .Values.serviceAccountName }}
+      automountServiceAccountToken: false
+      # The variables of a service could be taken for settings.
+      enableServiceLinks: false
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      {{- with .Values.topologyKey }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: {{ . }}
+              labelSelector:
+                matchLabels: {{ include "axon.labels" $ }}
+      {{- end }}
+      containers:
+        - name: axon
+          image: {{ .Values.image }}
+          args:
+            - run
+            - --name=$(POD_NAME)
+            - --advertise=$(POD_NAME).{{ $peers }}
+            - --members={{ join "," $members }}
+            - --public-hosts={{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ .Values.clusterDomain }}
+            - --secret-file=/etc/axon/secret
+            - --token-file=/etc/axon/token
+            {{- with .Values.archive.url }}
+            - --archive={{ . }}
+            - --archive-key-file=/etc/axon/archive.key
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+          {{- with .Values.archive.credentialsSecret }}
+          envFrom:
+            - secretRef: { name: {{ . }} }
+          {{- end }}
+          ports:
+            - { name: api, containerPort: 9000 }
+            - { name: peer, containerPort: 9001 }
+          # A large store takes long to recover after a crash.
+          startupProbe:
+            httpGet: { path: /livez, port: api, scheme: HTTPS }
+            periodSeconds: 2
+            failureThreshold: 900
+          livenessProbe:
+            httpGet: { path: /livez, port: api, scheme: HTTPS }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: api, scheme: HTTPS }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/axon }
+            - { name: secrets, mountPath: /etc/axon, readOnly: true }
+      volumes:
+        - name: secrets
+          projected:
+            defaultMode: 0440
+            sources:
+              - secret: { name: {{ .Values.existingSecret | default $name }} }
+              {{- if .Values.archive.url }}
+              - secret: { name: {{ required "archive.url needs archive.keySecret" .Values.archive.keySecret }} }
+              {{- end }}
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .Values.storage.size }} }

@@ -1,0 +1,35 @@
+image: axon:0.1.0
+imagePullSecrets: []
+
+# Remove a member before you lower this: see docs/deployment.md.
+replicas: 3
+
+# A Secret with the keys `secret` and `token`. If empty, the chart creates one, which needs `helm install`: tools that only render
+# the templates would replace it each time.
+existingSecret: ""
+
+storage:
+  size: 20Gi
+  className: ""
+
+resources:
+  requests: { cpu: "1", memory: 2Gi }
+  limits: { memory: 2Gi }
+
+archive:
+  # s3://BUCKET/PATH
+  url: ""
+  # A Secret with the key `archive.key`. Keep a copy outside of Kubernetes.
+  keySecret: ""
+  # A Secret with the AWS_ variables; not needed if the service account has a role.
+  credentialsSecret: ""
+
+serviceAccountName: ""
+
+# No two pods share a value of this label. Empty for a Kubernetes with a single node.
+topologyKey: kubernetes.io/hostname
+
+clusterDomain: cluster.local
+
+# Further flags of `axon-server run`.
+extraArgs: []
