@@ -21,6 +21,7 @@ TEST := cargo test --workspace
 CLIPPY := cargo clippy --workspace --all-targets -- -D warnings
 NPM := AXON_LAUNCHER_BIN=$(TARGET)/debug/axon-launcher npm --prefix ui-svelte run
 CLIENT := -p axon-core --no-default-features --features client
+TOOLS := PATH="$$PATH:$(TARGET)/tools/bin:$(TARGET)/deploy/bin"
 PARALLEL = $(MAKE) $(MFLAGS) -j2
 # These take long and find little, so only `test-deep` runs them.
 SLOW := a_seed_replays remove_too_many_keys an_interrupted_deletion bank_transfers copies_the_keys_of_axon large_heads listed_as_dead \
@@ -46,7 +47,7 @@ test-deep: tools ## Run what takes long: all browser tests, simulations, fault t
 	@$(PARALLEL) build ui etcd-rust
 	@$(PARALLEL) deep-tests deep-builds
 	@$(MAKE) $(MFLAGS) faults ARGS="hostile paused removed processes network"
-	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies client doctor cli"
+	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies client doctor alerts cli"
 	@$(MAKE) $(MFLAGS) etcd-suite kubernetes s3
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
 	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
@@ -58,8 +59,8 @@ check: doc ## Run the quick checks: format, lints, documentation, layers
 
 bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
 	cargo bench -p axon-benches -- $(ARGS)
-bench-etcd: ## Compare puts and gets with etcd (ARGS=lists: large lists; ARGS=scale, ARGS=tail: Axon alone)
-	cargo build --release -p axon-server -p axon-benches --bin axon-server --bin load
+bench-etcd: ## Compare puts and gets with etcd (ARGS=lists, ARGS=size: large lists and stores; ARGS=scale, ARGS=tail: Axon alone)
+	cargo build --release -p axon-server -p axon-cli -p axon-benches --bins
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client
 	tests/need.sh protoc=protobuf-compiler
@@ -67,7 +68,7 @@ bench-client: ## Compare the Rust client with a replica, with plain HTTP, and wi
 	@$(MAKE) $(MFLAGS) bench-etcd ARGS="--targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
 
 faults: release ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
-	@tests/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy curl etcdctl=etcd-client || $(SKIP)
+	@tests/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
 	$(TARGET)/release/faults $(ARGS)
 sim: ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
 	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster distant_cluster bank_transfers the_archive
@@ -96,6 +97,21 @@ s3: release ## Test the archive on a real S3 server; installs SeaweedFS from con
 	command -v weed >/dev/null || [ -d $(TARGET)/s3 ] || micromamba create -qy -p $(TARGET)/s3 -c conda-forge seaweedfs || $(SKIP)
 	PATH="$$PATH:$(TARGET)/s3/bin" $(TARGET)/release/faults $(or $(ARGS),archive hanging-bucket)
 
+dist: ui ## Build an archive and a Debian package in target/dist; builds cargo-deb if it is missing
+	cargo build --release $(PROGRAMS)
+	$(TOOLS) command -v cargo-deb >/dev/null || cargo install --locked cargo-deb@3.8.0 --root $(TARGET)/tools
+	$(TOOLS) deploy/dist.sh $(TARGET)
+deploy-test: dist newer-server ## Test the package, the image, the chart and the alerts; needs root, Debian and micromamba
+	tests/need.sh debootstrap systemd-nspawn=systemd-container buildah promtool=prometheus ip=iproute2 curl jq openssl
+	[ -d $(TARGET)/deploy ] || micromamba create -qy -p $(TARGET)/deploy -c conda-forge actionlint docker-compose kubernetes-{server,client,helm}
+	[ -d $(TARGET)/debian-root ] || \
+		debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,adduser,ca-certificates bookworm $(TARGET)/debian-root
+	$(TOOLS) actionlint
+	promtool test rules tests/deploy/alerts.yaml
+	tests/deploy/package.sh $(TARGET) $(TARGET)/newer/quick/axon-server
+	tests/deploy/image.sh $(TARGET)
+	$(TOOLS) tests/deploy/pods.sh $(TARGET) $(TARGET)/image.tar
+
 screenshots: tools build ui ## Update the screenshots in docs/
 	$(NPM) screenshots
 cross: ## Check that the library compiles for macOS and Windows; nothing is linked, so `true` replaces the C compiler
@@ -116,6 +132,11 @@ build:
 	cargo build --workspace --lib --bins --tests --examples
 release: ui
 	cargo build --release $(PROGRAMS) -p axon-tests
+newer-server: # this source with the next cluster version
+	rm -rf $(TARGET)/newer/source && mkdir -p $(TARGET)/newer/source
+	git ls-files -co --exclude-standard | tar -cf - -T - | tar -xf - -C $(TARGET)/newer/source
+	cd $(TARGET)/newer/source && sed -i 's/const CLUSTER_VERSION: u16 =/& 1 +/' axon-core/src/machine/commands/mod.rs && \
+		cargo build --profile quick -p axon-server --no-default-features --target-dir ..
 doc:
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps
 etcd-clients:
