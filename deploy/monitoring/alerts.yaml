@@ -3,14 +3,14 @@ groups:
   - name: axon
     rules:
       - alert: AxonNoQuorum
-        expr: min by (job) (axon_quorum_lost) == 1
+        expr: max by (job) (axon_ready) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "No node reaches a majority of the voters: writes fail."
+          summary: "No node is ready, usually for lack of a majority: writes fail."
           runbook: docs/runbook.md#axonnoquorum
       - alert: AxonClusterDown
-        expr: max by (job) (up{job=~"axon.*"}) == 0
+        expr: group by (job) (last_over_time(up{job=~"axon.*"}[1d])) unless on (job) up == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -53,8 +53,8 @@ groups:
           runbook: docs/runbook.md#axonmembershipdiffers
       - alert: AxonRequestsFailing
         expr: >
-          sum by (job) (rate(axon_http_requests_total{status=~"5..|429", route!~"/readyz|/health"}[5m]))
-          / sum by (job) (rate(axon_http_requests_total[5m])) > 0.05
+          sum by (job) (rate(axon_http_requests_total{status=~"5..|429", route!~"/livez|/readyz|/health|/metrics"}[5m]))
+          / sum by (job) (rate(axon_http_requests_total{route!~"/livez|/readyz|/health|/metrics"}[5m])) > 0.05
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -65,7 +65,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Syncs of the log take more than 100 ms."
+          summary: "Syncs of the log take about 100 ms or more."
           runbook: docs/runbook.md#axonslowdisk
       - alert: AxonDiskFillingUp
         expr: predict_linear(axon_disk_free_bytes[1h], 4 * 3600) < 0

@@ -4,14 +4,14 @@ tests:
   - name: a healthy cluster
     interval: 1m
     input_series:
-      - { series: 'axon_quorum_lost{job="axon"}', values: 0x20 }
-      - { series: 'up{job="axon"}', values: 1x20 }
       - { series: 'axon_ready{job="axon"}', values: 1x20 }
+      - { series: 'up{job="axon"}', values: 1x20 }
       - { series: 'axon_warning{job="axon", kind="no_fault_tolerance"}', values: 0x20 }
       - { series: 'axon_warning{job="axon", kind="repeated_elections"}', values: 0x20 }
       - { series: 'axon_warning{job="axon", kind="other_cluster"}', values: 0x20 }
       - { series: 'axon_http_requests_total{job="axon", status="200"}', values: 0+100x20 }
       - { series: 'axon_http_requests_total{job="axon", status="503"}', values: 0+1x20 }
+      - { series: 'axon_http_requests_total{job="axon", route="/livez"}', values: 0+500x20 }
       - { series: 'axon_log_sync_duration_seconds_bucket{job="axon", le="0.01"}', values: 0+100x20 }
       - { series: 'axon_log_sync_duration_seconds_bucket{job="axon", le="0.5"}', values: 0+100x20 }
       - { series: 'axon_log_sync_duration_seconds_bucket{job="axon", le="+Inf"}', values: 0+100x20 }
@@ -29,13 +29,20 @@ tests:
     input_series:
       - { series: 'up{job="axon"}', values: 1x19 0 }
       - { series: 'axon_ready{job="axon"}', values: 1x18 0 0 }
+      - { series: 'axon_ready{job="axon", instance="other"}', values: 1x20 }
       - { series: 'axon_warning{job="axon", kind="no_fault_tolerance"}', values: 0x18 1 1 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [] }
+  - name: targets that vanish
+    interval: 1m
+    input_series:
+      - { series: 'up{job="axon"}', values: 1 1 stale }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="AxonClusterDown", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
   - name: AxonNoQuorum
     interval: 1m
     input_series:
-      - { series: 'axon_quorum_lost{job="axon"}', values: 1x20 }
+      - { series: 'axon_ready{job="axon"}', values: 0x20 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="AxonNoQuorum", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
   - name: AxonClusterDown
@@ -79,6 +86,7 @@ tests:
     input_series:
       - { series: 'axon_http_requests_total{job="axon", status="200"}', values: 0+100x20 }
       - { series: 'axon_http_requests_total{job="axon", status="503"}', values: 0+10x20 }
+      - { series: 'axon_http_requests_total{job="axon", route="/livez"}', values: 0+500x20 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="AxonRequestsFailing", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
   - name: AxonSlowDisk
