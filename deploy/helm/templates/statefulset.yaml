@@ -5,6 +5,9 @@
 {{- range until (int .Values.replicas) }}
 {{- $members = append $members (printf "%s-%d.%s:9001" $name . $peers) }}
 {{- end }}
+{{- if not $members }}{{ fail "replicas must be a positive number" }}{{ end }}
+{{- if not (kindIs "string" .Values.image) }}{{ fail "image must be NAME:TAG" }}{{ end }}
+{{- if and .Values.archive.keySecret (not .Values.archive.url) }}{{ fail "archive.keySecret needs archive.url" }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -95,7 +98,7 @@ spec:
           projected:
             defaultMode: 0440
             sources:
-              - secret: { name: {{ .Values.existingSecret | default $name }} }
+              - secret: { name: {{ .Values.existingSecret | default $name | quote }} }
               {{- if .Values.archive.url }}
               - secret: { name: {{ required "archive.url needs archive.keySecret" .Values.archive.keySecret }} }
               {{- end }}
