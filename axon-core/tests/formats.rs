@@ -122,3 +122,13 @@ fn a_backup_of_an_earlier_build_is_refused_and_creates_nothing() {
     assert_refused(restore(EARLIER_BACKUP, &dir.path().join("new")));
     assert_eq!(contents(dir.path()), before);
 }
+
+#[test]
+fn a_recovery_does_not_pass_over_a_directory_of_a_newer_axon() {
+    let dirs = ["data-1.tar.gz"; 2].map(unpack);
+    let mut identity = [&b"AXONIDEN"[..], &u32::MAX.to_le_bytes()].concat();
+    identity.extend(crc32c::crc32c(&identity).to_le_bytes());
+    fs::write(dirs[1].path().join("identity"), identity).unwrap();
+    let error = recovery::survey(&dirs.each_ref().map(|dir| dir.path().into())).unwrap_err();
+    assert!(error.to_string().contains("start a newer Axon"), "{error}");
+}

@@ -97,8 +97,8 @@ pub struct Recovered {
 /// changes nothing.
 ///
 /// # Errors
-/// If a directory is missing, in use, or of another cluster than the others. A damaged replica is part of the
-/// survey.
+/// If a directory is missing, in use, written by a newer Axon, or of another cluster than the others. A damaged
+/// replica is part of the survey.
 pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for directory in directories {
@@ -117,6 +117,12 @@ pub fn survey(directories: &[PathBuf]) -> Result<Survey, Error> {
     let swaps = locks.iter().map(DataDir::swap).collect::<Result<Vec<_>, _>>()?;
     let replicas: Vec<Replica> =
         locks.iter().zip(&swaps).map(|(lock, swap)| inspect(lock, swap.as_ref())).collect();
+    for replica in &replicas {
+        // It is intact, and probably ahead of the others.
+        if let Err(error @ StorageError::NewerFormat { .. }) = &replica.status {
+            return Err(error.clone().into());
+        }
+    }
     let swap = swaps.into_iter().enumerate().find_map(|(at, found)| Some((at, found?)));
     let mut ids = replicas.iter().filter_map(|replica| {
         let (cluster_id, ..) = replica.identity.as_ref().ok()?;

@@ -394,8 +394,8 @@ pub(crate) fn decode(index: LogIndex, command: &[u8]) -> Result<LoggedCommand> {
 /// Rejects a cluster version that is newer than this Axon.
 fn check_cluster_version(version: u64) -> Result<u16> {
     u16::try_from(version).ok().filter(|version| *version <= CLUSTER_VERSION).ok_or_else(|| {
-        let reason = format!("cluster version {version} is in use, and this Axon supports up to {CLUSTER_VERSION}: start a newer Axon");
-        StorageError::mismatch("the state", reason)
+        let (found, supported) = (version.try_into().unwrap_or(u32::MAX), CLUSTER_VERSION.into());
+        StorageError::NewerFormat { path: "the cluster's state".into(), found, supported }
     })
 }
 
