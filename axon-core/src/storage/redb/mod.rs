@@ -40,7 +40,7 @@ const FORMAT: u32 = 1;
 const ABOUT: TableDefinition<'static, &str, u32> = TableDefinition::new("about");
 const FORMAT_KEY: &str = "format";
 
-/// Bytes of rows that a replacement buffers before it writes them.
+/// Bytes of rows that a replacement buffers before it commits them.
 const LOAD_BYTES: usize = 1 << 20;
 
 type Table = TableDefinition<'static, &'static [u8], &'static [u8]>;
@@ -379,9 +379,10 @@ impl StateView for RedbView {
 }
 
 /// A new state that is being written to its own file.
+///
+/// It commits in small steps: redb computes checksums at the commit, and would read and write all pages of a large
+/// transaction a second time.
 struct Load {
-    /// Dropped before the engine.
-    transaction: Guarded<WriteTransaction>,
     engine: Engine,
     changes: Vec<RowChange>,
     bytes: usize,
@@ -393,16 +394,15 @@ impl Load {
         let path = directory.join(NEW_FILE_NAME);
         let file = disk.open(&path, true).map_err(StorageError::wrap("cannot create", &path))?;
         let engine = Engine::open(file, path, cache_bytes)?;
-        let transaction = guarded(&engine.path, || {
-            let mut transaction = engine.database.begin_write()?;
-            transaction.set_quick_repair(true);
+        guarded(&engine.path, || {
+            let transaction = engine.database.begin_write()?;
             transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT)?;
             for space in Space::ALL {
                 transaction.open_table(table(space))?;
             }
-            Ok(transaction)
+            Ok(transaction.commit()?)
         })?;
-        Ok(Self { transaction: Guarded(Some(transaction)), engine, changes: Vec::new(), bytes: 0 })
+        Ok(Self { engine, changes: Vec::new(), bytes: 0 })
     }
 
     fn change(&mut self, change: RowChange) -> Result<()> {
@@ -414,18 +414,19 @@ impl Load {
     fn flush(&mut self) -> Result<()> {
         self.bytes = 0;
         let changes = self.changes.drain(..).inspect(|_| _ = runtime::throttle());
-        guarded(&self.engine.path, || apply(&self.transaction, changes))
+        // Without quick repair, whose cost grows with the file: a crash discards it anyway.
+        guarded(&self.engine.path, || {
+            let transaction = self.engine.database.begin_write()?;
+            apply(&transaction, changes)?;
+            Ok(transaction.commit()?)
+        })
     }
 
     /// Makes the new state durable, and renames it over the current one. Closes the file first, so that it is
     /// then opened in the same condition as after a restart.
-    fn finish(mut self, disk: &Arc<dyn Disk>, directory: &Path) -> Result<()> {
-        self.flush()?;
-        let Self { mut transaction, engine, .. } = self;
-        if let Some(transaction) = transaction.0.take() {
-            guarded(&engine.path, || Ok(transaction.commit()?))?;
-        }
-        let Engine { database, file, path, .. } = engine;
+    fn finish(self, disk: &Arc<dyn Disk>, directory: &Path) -> Result<()> {
+        self.engine.commit(&mut self.changes.into_iter())?;
+        let Engine { database, file, path, .. } = self.engine;
         drop(database);
         file.sync().map_err(StorageError::wrap("cannot sync", &path))?;
         let renamed = disk.rename(&path, &directory.join(FILE_NAME));
@@ -508,6 +509,21 @@ mod tests {
         slow.unwrap();
         let after_crash = after_crash.crash(1);
         assert!(open_engine(&after_crash, directory, CACHE_BYTES).unwrap().repaired);
+    }
+
+    #[test]
+    fn finishing_a_replacement_does_not_write_it_again() {
+        let (disk, directory) = (FaultyDisk::new(), Path::new("/data"));
+        disk.create_dir(directory).unwrap();
+        let store = RedbState::create(Arc::new(disk.clone()), directory, CACHE_BYTES).unwrap();
+        let mut replacement = store.replace().unwrap();
+        for key in 0..20_000_u32 {
+            replacement.put(Space::Kv, &key.to_be_bytes(), &[7; 900]).unwrap();
+        }
+        let loading = disk.operations();
+        replacement.finish().unwrap();
+        let finishing = disk.operations() - loading;
+        assert!(finishing < loading / 4, "{loading} operations, and {finishing} to finish");
     }
 
     #[test]
