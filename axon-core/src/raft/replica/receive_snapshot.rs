@@ -3,7 +3,6 @@
 use crate::error::TransportError;
 use crate::mvcc::Position;
 use crate::mvcc::transfer::{SnapshotSink, VerifiedSnapshot};
-use crate::raft::engine::apply::Raft;
 use crate::raft::engine::snapshot::incoming::ReceivePermit;
 use crate::raft::engine::snapshot::{
     SnapshotData, SnapshotHeader, SnapshotReply, failed, meta, within,
@@ -72,7 +71,7 @@ async fn receive_and_install(
     if *verified.position() != position {
         return Err(failed("the snapshot's log position does not match its header"));
     }
-    let installed = install(&replica.raft, vote, &position, verified, permit).await?;
+    let installed = install(replica, vote, &position, verified, permit).await?;
     replica.snapshots.received(bytes, begun.elapsed());
     Ok(installed)
 }
@@ -83,24 +82,27 @@ fn check_disk_space(replica: &Replica) -> Result<(), TransportError> {
     if low { Err(failed("low on disk space")) } else { Ok(()) }
 }
 
-/// Installs a verified snapshot, unless it is older than what is committed here: openraft panics on that.
+/// Installs a verified snapshot. One that the last checkpoint covers is only acknowledged: the leader repeats it until then,
+/// for instance after a lost reply.
 async fn install(
-    raft: &Raft,
+    replica: &Replica,
     vote: Vote,
     position: &Position,
     verified: VerifiedSnapshot,
     permit: ReceivePermit,
 ) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
     let meta = meta(position).map_err(failed)?;
-    let committed = raft.metrics().borrow_watched().local_committed;
-    let stale = committed >= meta.last_log_id
-        || committed.as_ref().map(|id| id.index) >= meta.last_log_id.as_ref().map(|id| id.index);
-    if stale {
+    let committed = replica.raft.metrics().borrow_watched().local_committed;
+    let (last, checkpoint) = (meta.last_log_id, replica.reader.checkpoint_position());
+    let is_covered = committed >= last && checkpoint.covers(position);
+    let is_newer = last > committed && last.map(|id| id.index) > committed.map(|id| id.index);
+    // In between, openraft would acknowledge entries that may not be durable here, or panic.
+    if !is_covered && !is_newer {
         return Err(failed("the snapshot is older than the commit index"));
     }
     let snapshot = SnapshotData::Verified(Box::new(verified), Some(permit));
     let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
-    raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
+    replica.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
 }
 
 /// Returns the next frame, unless its sender was removed from the cluster meanwhile.
