@@ -217,7 +217,8 @@ where
         self.term = request.vote.leader_id.term;
         self.bytes += frame.len();
         self.unacknowledged.push_back(frame.len());
-        channel.sink.send(frame).await.map_err(rpc_error)
+        // A frozen follower accepts nothing, and openraft purges no entry that a stream still has to send.
+        snapshot::within(channel.sink.send(frame)).await.flatten().map_err(rpc_error)
     }
 }
 

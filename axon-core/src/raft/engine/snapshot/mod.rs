@@ -31,7 +31,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How long a chunk may take to arrive, and the receiver to install the snapshot.
+/// How long a frame may take on a slow link, and the receiver to install a snapshot.
 const STEP_DEADLINE: Duration = Duration::from_mins(1);
 
 /// A snapshot that is sent or received.
@@ -141,7 +141,7 @@ pub(crate) async fn send(
         return Err(failed("a received snapshot cannot be forwarded"));
     };
     let position = source.position().clone();
-    channel.sink.send(codec::encode(&SnapshotHeader { vote, position })).await?;
+    within(channel.sink.send(codec::encode(&SnapshotHeader { vote, position }))).await??;
     let mut bytes = 0;
     loop {
         let (returned, chunk) = runtime::paced(move || {
@@ -154,7 +154,7 @@ pub(crate) async fn send(
         bytes += chunk.len() as u64;
         within(channel.sink.send(chunk)).await??;
     }
-    channel.sink.send(Bytes::new()).await?;
+    within(channel.sink.send(Bytes::new())).await??;
     let reply = within(channel.stream.next())
         .await?
         .ok_or_else(|| failed("the follower closed the channel"))??;
