@@ -5,6 +5,7 @@
 //! record or the frame. Hand-written because every replica does it for every put.
 
 use super::types::{Entry, LogId, Proposal};
+use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::runtime::codec;
 use crate::storage::LogRecord;
@@ -65,15 +66,22 @@ pub(crate) fn stamp(record: &LogRecord) -> Option<Stamp> {
 }
 
 /// Decodes the entry at `index`; its command is a slice of `bytes`.
-pub(crate) fn decode(index: u64, mut bytes: Bytes) -> Result<Entry, String> {
+pub(crate) fn decode(index: u64, mut bytes: Bytes) -> Result<Entry, StorageError> {
+    let corrupt = |reason| StorageError::corrupt("the log", format!("entry {index} {reason}"));
     if bytes.len() < HEADER_BYTES {
-        return Err(format!("entry {index} has only {} bytes", bytes.len()));
+        return Err(corrupt(format!("has only {} bytes", bytes.len())));
     }
-    let version = bytes.get_u8();
-    if version != VERSION {
-        return Err(format!(
-            "entry {index} has version {version}, this Axon reads {VERSION}: start a newer Axon"
-        ));
+    match bytes.get_u8() {
+        0 => return Err(corrupt("has no version".into())),
+        VERSION => {}
+        newer => {
+            let (found, supported) = (newer.into(), VERSION.into());
+            return Err(StorageError::NewerFormat {
+                path: format!("log entry {index}"),
+                found,
+                supported,
+            });
+        }
     }
     let kind = bytes.get_u8();
     let term = bytes.get_u64_le();
@@ -86,9 +94,9 @@ pub(crate) fn decode(index: u64, mut bytes: Bytes) -> Result<Entry, String> {
         }
         MEMBERSHIP => EntryPayload::Membership(
             codec::decode_from(&bytes)
-                .map_err(|error| format!("entry {index} has an invalid membership: {error}"))?,
+                .map_err(|error| corrupt(format!("has an invalid membership: {error}")))?,
         ),
-        _ => return Err(format!("entry {index} has the unknown kind {kind}")),
+        _ => return Err(corrupt(format!("has the unknown kind {kind}"))),
     };
     Ok(Entry { log_id: log_id(term, index), payload })
 }
@@ -142,6 +150,6 @@ mod tests {
         let mut bytes =
             encoded(&Entry { log_id: log_id(1, 1), payload: EntryPayload::Blank }).to_vec();
         bytes[0] = VERSION + 1;
-        assert!(decode(1, bytes.into()).unwrap_err().contains("newer Axon"));
+        assert!(matches!(decode(1, bytes.into()), Err(StorageError::NewerFormat { .. })));
     }
 }

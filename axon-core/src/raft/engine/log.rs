@@ -462,7 +462,7 @@ fn encode_record(entry: &Entry) -> LogRecord {
 }
 
 pub(crate) fn decode_record(record: LogRecord) -> Result<Entry, StorageError> {
-    entry::decode(record.index.0, record.payload).map_err(corrupt)
+    entry::decode(record.index.0, record.payload)
 }
 
 pub(crate) fn decode_opaque<T: serde::de::DeserializeOwned>(

@@ -371,7 +371,7 @@ pub(crate) fn decode_append(mut frame: Bytes) -> Result<AppendEntriesRequest<Typ
     let entries = split(frame, usize::MAX)?
         .into_iter()
         .zip(first..)
-        .map(|(bytes, index)| entry::decode(index, bytes))
+        .map(|(bytes, index)| entry::decode(index, bytes).map_err(|error| error.to_string()))
         .collect::<Result<Vec<Entry>, String>>()?;
     Ok(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries })
 }
