@@ -55,8 +55,8 @@ impl LogCounters {
 
     /// Returns the metrics, except `disk_bytes`.
     pub(super) fn metrics(&self) -> LogMetrics {
-        let recent = self.latest.iter().filter(|(at, _)| at.elapsed() < Self::LATEST_AGE);
-        let mut latest: Vec<u32> = recent.map(|(_, micros)| *micros).collect();
+        let old = self.latest.partition_point(|(at, _)| at.elapsed() >= Self::LATEST_AGE);
+        let mut latest: Vec<u32> = self.latest.range(old..).map(|(_, micros)| *micros).collect();
         latest.sort_unstable();
         // The smallest value that 99 of 100 syncs do not exceed.
         let rank = (latest.len() * 99).div_ceil(100).saturating_sub(1);
