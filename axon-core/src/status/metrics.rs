@@ -59,6 +59,8 @@ pub struct Metrics {
     pub state_disk_bytes: u64,
     /// Bytes of the state's rows with their keys. The rest of the base is mostly free space.
     pub state_row_bytes: u64,
+    /// The cluster version.
+    pub cluster_version: u16,
     /// Keys in the store.
     pub keys: u64,
     /// Bytes of the history: superseded versions and change records.
@@ -324,6 +326,7 @@ impl List {
             gauge "axon_overlay_bytes", metrics.overlay_bytes, "Changes since the checkpoint.";
             gauge "axon_state_disk_bytes", metrics.state_disk_bytes, "Size of the state on disk.";
             gauge "axon_state_row_bytes", metrics.state_row_bytes, "Size of the rows of the state, keys included.";
+            gauge "axon_cluster_version", u64::from(metrics.cluster_version), "The cluster version, which `axon upgrade finish` raises.";
             gauge "axon_keys", metrics.keys, "Keys in the store.";
             gauge "axon_history_bytes", metrics.history_bytes, "Size of the stored history.";
             gauge "axon_swept_revision", metrics.swept_revision, "Compacted rows up to this revision are deleted.";

@@ -488,6 +488,7 @@ impl Replica {
         metrics.state_disk_bytes = state.disk_bytes;
         let view = self.reader.view();
         metrics.state_row_bytes = view.totals().all_bytes();
+        metrics.cluster_version = self.reader.cluster_version();
         metrics.keys = view.totals().rows[0];
         metrics.history_bytes = view.totals().history_bytes();
         metrics.compacted_revision = view.compacted_revision();
