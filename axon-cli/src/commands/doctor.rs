@@ -221,7 +221,10 @@ fn versions(survey: &Survey) -> Vec<Finding> {
         .statuses()
         .map(|status| format!("{} runs {}", status.name, status.version))
         .collect();
-    vec![(each.join(", "), "finish the upgrade, one member at a time".into())]
+    vec![(
+        each.join(", "),
+        "upgrade the others, one at a time; then see `axon upgrade status`".into(),
+    )]
 }
 
 fn expiring_certificate(Status { name, certificate_expires, .. }: &Status) -> Option<Finding> {
