@@ -34,7 +34,7 @@ help: ## List the targets
 	@awk -F ':.*## ' 'NF == 2 && /^[a-z]/ { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
 
 run: ui ## Start a cluster of three nodes with its dashboard (DATA=./axon-data NODES=5 BUILD=release)
-	cargo build --profile $(BUILD) $(PROGRAMS)
+	cargo build --profile $(BUILD) $(PROGRAMS) $(if $(filter quick,$(BUILD)),--no-default-features)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
 test: tools ## Run the tests and checks
