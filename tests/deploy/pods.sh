@@ -99,6 +99,7 @@ start_pod axon-3
 probe axon-3
 roll axon-{2,1,0}
 eventually prints "4 of 4 voters up" axon status
+grep -q "one at a time" <(helm upgrade axon deploy/helm --reuse-values --set replicas=2 2>&1)
 eval "$(documented Kubernetes 4)" >/dev/null
 stop TERM axon-3
 roll axon-{2,1,0}

@@ -6,6 +6,8 @@
 {{- $members = append $members (printf "%s-%d.%s:9001" $name . $peers) }}
 {{- end }}
 {{- if not $members }}{{ fail "replicas must be a positive number" }}{{ end }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 }}
+{{- if gt (sub $running (len $members)) 1 }}{{ fail "lower replicas by one at a time, after `axon member remove`: the quorum could be lost" }}{{ end }}
 {{- if not (kindIs "string" .Values.image) }}{{ fail "image must be NAME:TAG" }}{{ end }}
 {{- if and .Values.archive.keySecret (not .Values.archive.url) }}{{ fail "archive.keySecret needs archive.url" }}{{ end }}
 apiVersion: apps/v1
