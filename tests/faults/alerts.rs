@@ -135,6 +135,8 @@ async fn provoke(cluster: &mut Cluster, prometheus: &Prometheus, archive: &str) 
     disk.fill()?;
     prometheus.alerts(&["DiskFillingUp", "DiskFull"]).await?;
     disk.free()?;
+    corrupt_state(cluster, 1).await?;
+    prometheus.alerts(&["StateCorrupt"]).await?;
     cluster.kill(1).await?;
     prometheus.alerts(&["NodeDown", "NoFaultTolerance"]).await?;
     cluster.kill(2).await?;
@@ -150,4 +152,23 @@ async fn provoke(cluster: &mut Cluster, prometheus: &Prometheus, archive: &str) 
         .into();
     node.start(&[])?;
     prometheus.alerts(&["CertificateExpiring", "MembershipDiffers"]).await
+}
+
+/// Restarts `node` with a flipped bit in a value that only its scrub reads.
+async fn corrupt_state(cluster: &mut Cluster, node: usize) -> Check {
+    const VALUE: &str = "a value that will be damaged";
+    cluster.until_ready().await?;
+    cluster.http.retry(&cluster.addresses(), node, &v1::put("damaged", VALUE), "damaged").await?;
+    cluster.until_caught_up().await?;
+    cluster.nodes[node].end(Signal::TERM).await?;
+    let path = cluster.nodes[node].directory.join("state.redb");
+    let mut file = fs::read(&path).map_err(|error| error.to_string())?;
+    for at in 0..file.len() {
+        if file[at..].starts_with(VALUE.as_bytes()) {
+            file[at] ^= 1;
+        }
+    }
+    fs::write(&path, file).map_err(|error| error.to_string())?;
+    cluster.nodes[node].args = vec!["--scrub-bytes-max=0".into()];
+    cluster.start_node(node)
 }
