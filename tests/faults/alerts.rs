@@ -136,9 +136,8 @@ async fn provoke(cluster: &mut Cluster, prometheus: &Prometheus, archive: &str) 
     prometheus.alerts(&["DiskFillingUp", "DiskFull"]).await?;
     disk.free()?;
     corrupt_state(cluster, 1).await?;
-    prometheus.alerts(&["StateCorrupt"]).await?;
-    cluster.kill(1).await?;
-    prometheus.alerts(&["NodeDown", "NoFaultTolerance"]).await?;
+    // The node is quarantined, and exits.
+    prometheus.alerts(&["StateCorrupt", "NodeDown", "NoFaultTolerance"]).await?;
     cluster.kill(2).await?;
     prometheus.alerts(&["NoQuorum", "NodeNotReady", "RequestsFailing"]).await?;
     cluster.kill(0).await?;
