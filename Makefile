@@ -25,7 +25,7 @@ TOOLS := PATH="$$PATH:$(TARGET)/tools/bin:$(TARGET)/deploy/bin"
 PARALLEL = $(MAKE) $(MFLAGS) -j2
 # These take long and find little, so only `test-deep` runs them.
 SLOW := a_seed_replays remove_too_many_keys an_interrupted_deletion bank_transfers copies_the_keys_of_axon large_heads listed_as_dead \
-	ten_thousand_leases the_rust_client
+	ten_thousand_leases the_rust_client distant_cluster killed_at_random_moments
 IGNORED = --skip planted_bugs $(if $(wildcard $(TARGET)/etcd-clients/ready),--include-ignored)
 SKIP := { echo 'Tests that need a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
 SIM := --test sim --config profile.dev.package.axon-core.opt-level=1 --config profile.dev.package.validit.debug-assertions=true
