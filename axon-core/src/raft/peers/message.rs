@@ -6,6 +6,7 @@
 //! breaks an older one.
 
 use crate::config::Promotion;
+use crate::error::StorageError;
 use crate::machine::commands::{Noted, Outcome};
 use crate::raft::engine::entry;
 use crate::raft::engine::types::{Entry, LogId, TypeConfig, Vote};
@@ -371,8 +372,13 @@ pub(crate) fn decode_append(mut frame: Bytes) -> Result<AppendEntriesRequest<Typ
     let entries = split(frame, usize::MAX)?
         .into_iter()
         .zip(first..)
-        .map(|(bytes, index)| entry::decode(index, bytes).map_err(|error| error.to_string()))
-        .collect::<Result<Vec<Entry>, String>>()?;
+        .map(|(bytes, index)| entry::decode(index, bytes))
+        .collect::<Result<Vec<Entry>, StorageError>>()
+        .map_err(|error| match error {
+            // Its advice is for a damaged disk, and nothing was stored.
+            StorageError::Corrupt { reason, .. } => reason,
+            error => error.to_string(),
+        })?;
     Ok(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries })
 }
 
@@ -476,6 +482,12 @@ mod tests {
                 accepted
             );
         }
+    }
+
+    #[test]
+    fn a_malformed_append_does_not_blame_the_log() {
+        let frame = [&encode_append(&append(Some(6), Vec::new()))[..], &[1, 0, 0, 0, 1]].concat();
+        assert_eq!(decode_append(frame.into()).unwrap_err(), "entry 7 has only 1 bytes");
     }
 
     #[test]
