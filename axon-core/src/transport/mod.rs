@@ -39,9 +39,19 @@ use futures_util::{Sink, Stream};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 /// The longest frame in bytes: the largest command, with space for its envelope.
 pub const FRAME_BYTES_MAX: usize = crate::types::Limits::COMMAND_BYTES_MAX + (1 << 20);
+
+/// How long a frame may take on a slow link, and a replica to install a snapshot.
+const STEP_DEADLINE: Duration = Duration::from_mins(1);
+
+/// Waits for one step of an exchange on a channel. A frozen peer neither reads nor closes its end.
+pub(crate) async fn within<T>(step: impl Future<Output = T>) -> Result<T, TransportError> {
+    let timeout = TransportError::Timeout { waited: STEP_DEADLINE };
+    tokio::time::timeout(STEP_DEADLINE, step).await.map_err(|_| timeout)
+}
 
 /// Rejects a frame that exceeds the limit; for sinks.
 fn check_length(frame: &Bytes) -> Result<(), TransportError> {

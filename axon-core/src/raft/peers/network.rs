@@ -10,7 +10,7 @@ use crate::raft::engine::plausible::check_term;
 use crate::raft::engine::snapshot::{self, SnapshotCounters};
 use crate::raft::engine::types::{TypeConfig, Vote};
 use crate::runtime;
-use crate::transport::{Channel, Lane, rpc};
+use crate::transport::{Channel, Lane, rpc, within};
 use crate::types::{Member, NodeId};
 use futures_util::{FutureExt, SinkExt, Stream, StreamExt, stream};
 use openraft::alias::SnapshotOf;
@@ -218,7 +218,7 @@ where
         self.bytes += frame.len();
         self.unacknowledged.push_back(frame.len());
         // A frozen follower accepts nothing, and openraft purges no entry that a stream still has to send.
-        snapshot::within(channel.sink.send(frame)).await.flatten().map_err(rpc_error)
+        within(channel.sink.send(frame)).await.flatten().map_err(rpc_error)
     }
 }
 

@@ -18,7 +18,7 @@ use crate::raft::peers::message::{self, Control, Reply, Request};
 use crate::runtime::{self, codec};
 use crate::transport::rpc::{self, Handler, Hello, Refusal};
 use crate::transport::unauthenticated::Unauthenticated;
-use crate::transport::{Channel, Lane};
+use crate::transport::{Channel, Lane, within};
 use crate::types::NodeId;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -145,7 +145,7 @@ async fn append_entries(
         let Ok(result) = result else { break };
         tracing::trace!(target: "axon_steps", "append acknowledged");
         let failed = result.is_err();
-        sink.send(message::encode_appended(&result)).await?;
+        within(sink.send(message::encode_appended(&result))).await??;
         if failed {
             // The leader continues on a new channel, from the last entry that both logs have.
             break;

@@ -4,14 +4,12 @@ use crate::error::TransportError;
 use crate::mvcc::Position;
 use crate::mvcc::transfer::{SnapshotSink, VerifiedSnapshot};
 use crate::raft::engine::snapshot::incoming::ReceivePermit;
-use crate::raft::engine::snapshot::{
-    SnapshotData, SnapshotHeader, SnapshotReply, failed, meta, within,
-};
+use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
 use crate::raft::engine::types::{TypeConfig, Vote};
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::runtime::codec;
-use crate::transport::Channel;
+use crate::transport::{Channel, within};
 use crate::types::NodeId;
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
@@ -33,7 +31,7 @@ pub(crate) async fn receive(
             SnapshotReply::Failed(error.to_string())
         }
     };
-    channel.sink.send(codec::encode(&reply)).await
+    within(channel.sink.send(codec::encode(&reply))).await?
 }
 
 async fn receive_and_install(

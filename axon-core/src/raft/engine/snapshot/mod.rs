@@ -18,7 +18,7 @@ use crate::runtime::{self, lock};
 use crate::status::Transfers;
 use crate::status::events::{EventKind, Events};
 use crate::storage::StateStore;
-use crate::transport::Channel;
+use crate::transport::{Channel, within};
 use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
@@ -30,9 +30,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-/// How long a frame may take on a slow link, and the receiver to install a snapshot.
-const STEP_DEADLINE: Duration = Duration::from_mins(1);
 
 /// A snapshot that is sent or received.
 pub(crate) enum SnapshotData {
@@ -162,11 +159,6 @@ pub(crate) async fn send(
         SnapshotReply::Installed(response) => Ok((response, bytes)),
         SnapshotReply::Failed(reason) => Err(failed(reason)),
     }
-}
-
-pub(crate) async fn within<T>(step: impl Future<Output = T>) -> Result<T, TransportError> {
-    let timeout = TransportError::Timeout { waited: STEP_DEADLINE };
-    tokio::time::timeout(STEP_DEADLINE, step).await.map_err(|_| timeout)
 }
 
 pub(crate) fn failed(reason: impl std::fmt::Display) -> TransportError {
