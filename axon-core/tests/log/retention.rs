@@ -86,5 +86,10 @@ fn a_snapshot_whose_reply_is_lost_is_not_sent_forever() {
         network.isolate("n3", Some(Cut::Break));
         network.heal();
         until_caught_up(&replicas[0]).await;
+        assert_eq!(
+            replicas[2].metrics().snapshot_receipts.micros.count(),
+            1,
+            "it is not loaded again"
+        );
     });
 }

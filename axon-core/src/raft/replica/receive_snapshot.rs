@@ -1,11 +1,9 @@
 //! Receives a snapshot from a leader and installs it.
 
 use crate::error::TransportError;
-use crate::mvcc::Position;
-use crate::mvcc::transfer::{SnapshotSink, VerifiedSnapshot};
-use crate::raft::engine::snapshot::incoming::ReceivePermit;
+use crate::mvcc::transfer::SnapshotSink;
 use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
-use crate::raft::engine::types::{TypeConfig, Vote};
+use crate::raft::engine::types::{LogId, TypeConfig};
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::runtime::codec;
@@ -31,7 +29,9 @@ pub(crate) async fn receive(
             SnapshotReply::Failed(error.to_string())
         }
     };
-    within(channel.sink.send(codec::encode(&reply))).await?
+    within(channel.sink.send(codec::encode(&reply))).await??;
+    // Closing a connection with unread chunks resets it, which could discard the reply.
+    within(async { while let Some(Ok(_)) = channel.stream.next().await {} }).await
 }
 
 async fn receive_and_install(
@@ -42,8 +42,18 @@ async fn receive_and_install(
     let (begun, mut bytes) = (runtime::now(), 0);
     let first = next(replica, leader, channel).await?;
     let SnapshotHeader { vote, position } = codec::decode(&first).map_err(failed)?;
-    let last_log_id = meta(&position).map_err(failed)?.last_log_id;
-    replica.known().check(leader, &vote, &last_log_id).map_err(failed)?;
+    let meta = meta(&position).map_err(failed)?;
+    replica.known().check(leader, &vote, &meta.last_log_id).map_err(failed)?;
+    let last = meta.last_log_id;
+    let install = async |snapshot| {
+        let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
+        replica.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
+    };
+    // The leader repeats a snapshot until it is acknowledged, for instance after a lost reply. openraft checks the vote.
+    if committed(replica) >= last && replica.reader.checkpoint_position().covers(&position) {
+        return install(SnapshotData::Covered).await;
+    }
+    check_newer(replica, last)?;
     let (store, cluster_id) = (replica.state_store.clone(), replica.peers.myself().cluster_id);
     check_disk_space(replica)?;
     let permit = within(replica.incoming_snapshots.begin(vote)).await?;
@@ -69,7 +79,8 @@ async fn receive_and_install(
     if *verified.position() != position {
         return Err(failed("the snapshot's log position does not match its header"));
     }
-    let installed = install(replica, vote, &position, verified, permit).await?;
+    check_newer(replica, last)?;
+    let installed = install(SnapshotData::Verified(Box::new(verified), Some(permit))).await?;
     replica.snapshots.received(bytes, begun.elapsed());
     Ok(installed)
 }
@@ -80,27 +91,16 @@ fn check_disk_space(replica: &Replica) -> Result<(), TransportError> {
     if low { Err(failed("low on disk space")) } else { Ok(()) }
 }
 
-/// Installs a verified snapshot. One that the last checkpoint covers is only acknowledged: the leader repeats it until then,
-/// for instance after a lost reply.
-async fn install(
-    replica: &Replica,
-    vote: Vote,
-    position: &Position,
-    verified: VerifiedSnapshot,
-    permit: ReceivePermit,
-) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
-    let meta = meta(position).map_err(failed)?;
-    let committed = replica.raft.metrics().borrow_watched().local_committed;
-    let (last, checkpoint) = (meta.last_log_id, replica.reader.checkpoint_position());
-    let is_covered = committed >= last && checkpoint.covers(position);
+fn committed(replica: &Replica) -> Option<LogId> {
+    replica.raft.metrics().borrow_watched().local_committed
+}
+
+/// Fails unless a snapshot that ends at `last` is ahead of the commit index. Otherwise openraft would acknowledge entries
+/// that may not be durable here, or panic.
+fn check_newer(replica: &Replica, last: Option<LogId>) -> Result<(), TransportError> {
+    let committed = committed(replica);
     let is_newer = last > committed && last.map(|id| id.index) > committed.map(|id| id.index);
-    // In between, openraft would acknowledge entries that may not be durable here, or panic.
-    if !is_covered && !is_newer {
-        return Err(failed("the snapshot is older than the commit index"));
-    }
-    let snapshot = SnapshotData::Verified(Box::new(verified), Some(permit));
-    let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
-    replica.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
+    if is_newer { Ok(()) } else { Err(failed("the snapshot is older than the commit index")) }
 }
 
 /// Returns the next frame, unless its sender was removed from the cluster meanwhile.

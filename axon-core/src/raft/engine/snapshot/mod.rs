@@ -3,7 +3,7 @@
 //! Each transfer has its own channel: one frame with the leader's vote and the snapshot's position, then the
 //! chunks of [`transfer`](crate::mvcc::transfer), an empty frame at the end, and one frame back. Both
 //! replicas continue to serve reads and writes until the follower has verified the complete new state and
-//! replaces its own with it.
+//! replaces its own with it. A follower that does not need or cannot take the snapshot replies early, which ends the transfer.
 
 pub(crate) mod incoming;
 
@@ -37,6 +37,8 @@ pub(crate) enum SnapshotData {
     Source(Box<SnapshotSource>),
     /// Received and verified, to be installed. Holds its permit until then.
     Verified(Box<VerifiedSnapshot>, Option<ReceivePermit>),
+    /// Not received, because the follower's last checkpoint covers it.
+    Covered,
 }
 
 /// Counts the snapshots sent and installed since the start, and records them as events.
@@ -130,7 +132,7 @@ pub(crate) enum SnapshotReply {
 /// Sends a snapshot over a new channel and waits until the follower has installed it. Also returns its size
 /// in bytes.
 pub(crate) async fn send(
-    mut channel: Channel,
+    channel: Channel,
     vote: Vote,
     snapshot: SnapshotOf<TypeConfig, SnapshotData>,
 ) -> Result<(SnapshotResponse<TypeConfig>, u64), TransportError> {
@@ -138,23 +140,32 @@ pub(crate) async fn send(
         return Err(failed("a received snapshot cannot be forwarded"));
     };
     let position = source.position().clone();
-    within(channel.sink.send(codec::encode(&SnapshotHeader { vote, position }))).await??;
+    let Channel { mut sink, mut stream, .. } = channel;
     let mut bytes = 0;
-    loop {
-        let (returned, chunk) = runtime::paced(move || {
-            let chunk = source.next_chunk();
-            (source, chunk)
-        })
-        .await;
-        source = returned;
-        let Some(chunk) = chunk.map_err(failed)? else { break };
-        bytes += chunk.len() as u64;
-        within(channel.sink.send(chunk)).await??;
-    }
-    within(channel.sink.send(Bytes::new())).await??;
-    let reply = within(channel.stream.next())
-        .await?
-        .ok_or_else(|| failed("the follower closed the channel"))??;
+    let sending = async {
+        within(sink.send(codec::encode(&SnapshotHeader { vote, position }))).await??;
+        loop {
+            let (returned, chunk) = runtime::paced(move || {
+                let chunk = source.next_chunk();
+                (source, chunk)
+            })
+            .await;
+            source = returned;
+            let Some(chunk) = chunk.map_err(failed)? else { break };
+            bytes += chunk.len() as u64;
+            within(sink.send(chunk)).await??;
+        }
+        within(sink.send(Bytes::new())).await?
+    };
+    let reply = tokio::select! {
+        biased;
+        reply = stream.next() => reply,
+        sent = sending => {
+            sent?;
+            within(stream.next()).await?
+        }
+    };
+    let reply = reply.ok_or_else(|| failed("the follower closed the channel"))??;
     match codec::decode(&reply).map_err(failed)? {
         SnapshotReply::Installed(response) => Ok((response, bytes)),
         SnapshotReply::Failed(reason) => Err(failed(reason)),
