@@ -1,8 +1,15 @@
 //! Retention of the log: replicas in memory, in simulated time.
 
-use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
+use async_trait::async_trait;
+use axon_core::internals::storage::builtin::DiskEngine;
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, MemTransport};
+use axon_core::testing::FaultyDisk;
+use axon_core::transport::{Channel, Lane, Transport, TransportError};
 use axon_core::{Cluster, LogIndex};
 use axon_testkit::{replicas, until};
+use bytes::Bytes;
+use futures_util::SinkExt;
+use std::sync::Arc;
 use std::time::Duration;
 
 const VALUE_BYTES: usize = 64 << 10;
@@ -91,5 +98,74 @@ fn a_snapshot_whose_reply_is_lost_is_not_sent_forever() {
             1,
             "it is not loaded again"
         );
+    });
+}
+
+/// Sends entries and snapshots to the third replica at 250 kB a second.
+struct SlowLink(MemTransport);
+
+#[async_trait]
+impl Transport for SlowLink {
+    async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError> {
+        let mut channel = self.0.connect(address, lane).await?;
+        if address == "n3" && lane != Lane::Control {
+            channel.sink = Box::pin(channel.sink.with(async |frame: Bytes| {
+                tokio::time::sleep(Duration::from_micros(4 * frame.len() as u64)).await;
+                Ok(frame)
+            }));
+        }
+        Ok(channel)
+    }
+
+    async fn accept(&self) -> Result<Channel, TransportError> {
+        self.0.accept().await
+    }
+
+    fn local_address(&self) -> String {
+        self.0.local_address()
+    }
+}
+
+#[test]
+fn a_slow_follower_keeps_only_the_log_that_it_lacks() {
+    axon_testkit::simulate(1, async {
+        let (network, disk, root) =
+            (MemNetwork::new(), FaultyDisk::new(), tempfile::tempdir().unwrap());
+        let describe = |number| {
+            let replica = replicas::in_memory(&network, number).settings(|config| {
+                config.log_retention_bytes = 1 << 20;
+                config.checkpoint_interval = Duration::from_secs(1);
+                (config.disk_low_bytes, config.disk_reserve_bytes) = (200 << 20, 0);
+            });
+            if number > 1 {
+                return replica;
+            }
+            replica
+                .transport(Arc::new(SlowLink(network.transport("n1"))))
+                .data_dir(root.path())
+                .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)))
+                .settings(|config| config.in_memory = false)
+        };
+        let replicas = replicas::start(3, describe).await;
+        let (leader, slow) = (&replicas[0], &replicas[2]);
+        // Twice as fast as the link.
+        for _ in 0..240 {
+            leader.store().put("key", vec![7; VALUE_BYTES]).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(125)).await;
+        }
+        let indexes =
+            || (leader.status().unwrap().purged_index, slow.status().unwrap().applied_index);
+        let (purged, received) = indexes();
+        assert!(
+            purged > LogIndex(80) && received < LogIndex(130),
+            "{purged} purged, {received} received"
+        );
+        assert_eq!(leader.metrics().snapshot_sends.micros.count(), 0);
+
+        disk.leave_free(300 << 20, 10 << 30);
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        let (purged, received) = indexes();
+        assert!(purged > LogIndex(210), "{purged} purged, {received} received");
+        until_caught_up(leader).await;
     });
 }

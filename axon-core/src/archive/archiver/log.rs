@@ -4,7 +4,7 @@
 //! * A segment is named after its first entry, and written only if it is absent. So there is one chain without a lock: a
 //!   writer that loses reads the other's segment, and continues after it.
 //! * A replica compares each new head with its own log. If they differ, it stops archiving.
-//! * A replica keeps its log until it has seen it in the archive, within the limits that `purge_log` sets. When no replica
+//! * A replica keeps its log until it has seen it in the archive, within the limits that `raft/replica/purge.rs` sets. When no replica
 //!   has the next entry any more, the chain continues after a gap.
 
 use super::{Archiver, Job};

@@ -26,6 +26,7 @@ use openraft::raft::{
 use openraft::{OptionalSend, RaftNetworkFactory};
 use std::collections::VecDeque;
 use std::future::Future;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -45,6 +46,9 @@ type Appends<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>>>;
 pub(crate) struct NetworkFactory {
     pub(crate) peers: Arc<Peers>,
     pub(crate) snapshots: Arc<SnapshotCounters>,
+    /// The index up to which openraft was told to purge the log. It postpones that while a stream has yet to send one of
+    /// these entries, so such a stream ends.
+    pub(crate) purge_index: Arc<AtomicU64>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
@@ -67,6 +71,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 pub(crate) struct PeerConnection {
     peers: Arc<Peers>,
     snapshots: Arc<SnapshotCounters>,
+    purge_index: Arc<AtomicU64>,
     id: NodeId,
     /// The peer's address when openraft created this connection.
     original_address: String,
@@ -80,7 +85,8 @@ impl PeerConnection {
     fn new(factory: &NetworkFactory, target: u64, node: &Member, lane: Lane) -> Self {
         let (id, original_address) = (NodeId(target), node.peer_address.clone());
         let (peers, snapshots) = (factory.peers.clone(), factory.snapshots.clone());
-        Self { peers, snapshots, id, original_address, lane, channel: Mutex::default() }
+        let (purge_index, channel) = (factory.purge_index.clone(), Mutex::default());
+        Self { peers, snapshots, purge_index, id, original_address, lane, channel }
     }
 
     /// Returns the peer's current address. openraft keeps the connection of a member that moved, with its old
@@ -205,6 +211,10 @@ where
     /// Sends one append. Dials the channel only now: openraft waits for its back-off inside the stream of
     /// requests, so dialling before taking a request would retry without a pause.
     async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
+        let previous = request.prev_log_id.map_or(0, |id| id.index);
+        if previous < self.connection.purge_index.load(Ordering::Relaxed) {
+            return Err(NetworkError::from_string("the entries are being purged").into());
+        }
         let channel = if let Some(channel) = &mut self.channel {
             channel
         } else {
@@ -217,7 +227,6 @@ where
         self.term = request.vote.leader_id.term;
         self.bytes += frame.len();
         self.unacknowledged.push_back(frame.len());
-        // A frozen follower accepts nothing, and openraft purges no entry that a stream still has to send.
         within(channel.sink.send(frame)).await.flatten().map_err(rpc_error)
     }
 }
@@ -310,8 +319,6 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> std::result::Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let index = snapshot.meta.last_log_id.map_or(0, |last| last.index);
-        runtime::lock(&self.snapshots.receivers).insert(self.id, index);
         let channel = self
             .peers
             .dial(self.id, &self.address(), Lane::Snapshot)

@@ -9,6 +9,7 @@ pub(crate) mod change;
 mod duplicate;
 pub(crate) mod event_detector;
 mod inbound;
+mod purge;
 mod receive_snapshot;
 mod start;
 mod status;

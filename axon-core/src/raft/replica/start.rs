@@ -2,7 +2,7 @@
 
 use super::archiving::Archiving;
 use super::{MembershipChange, Replica};
-use super::{duplicate, event_detector, inbound};
+use super::{duplicate, event_detector, inbound, purge};
 use crate::config::Config;
 use crate::error::{Error, StorageError};
 use crate::mvcc::{State, StateReader};
@@ -12,8 +12,6 @@ use crate::raft::engine::clock::ClusterClock;
 use crate::raft::engine::log::Log;
 use crate::raft::engine::snapshot::SnapshotCounters;
 use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
-use crate::raft::engine::types::without_log;
-use crate::raft::health::admission::SpaceLevel;
 use crate::raft::health::lag::Lag;
 use crate::raft::health::state_health::StateHealth;
 use crate::raft::leader::{LeaderClient, halted};
@@ -34,8 +32,7 @@ use crate::storage::Storage;
 use crate::transport::Transport;
 use crate::types::LogIndex;
 use openraft::SnapshotPolicy;
-use openraft::rt::WatchReceiver;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -44,8 +41,6 @@ use tokio::sync::{mpsc, watch};
 const CHANGES_MAX: usize = 256;
 /// What the longest round trip may add to a timeout.
 const ROUND_TRIPS_MAX: Duration = Duration::from_secs(10);
-/// How often the size of the log is checked.
-const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The inputs of a starting replica.
 pub(crate) struct Parts {
@@ -87,7 +82,12 @@ async fn start_tasks(
         duplicate::check_single(&transport, &myself, &registered).await?;
     }
     let peers = Arc::new(Peers::new(myself.clone(), transport.clone(), &config));
-    let network = NetworkFactory { peers: peers.clone(), snapshots: snapshots.clone() };
+    let purge_index = Arc::new(AtomicU64::new(0));
+    let network = NetworkFactory {
+        peers: peers.clone(),
+        snapshots: snapshots.clone(),
+        purge_index: purge_index.clone(),
+    };
     let raft_config = Arc::new(openraft_config(&config));
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), machine)
         .await
@@ -139,6 +139,7 @@ async fn start_tasks(
         joined: AtomicBool::new(false),
     });
     replica.spawn(ticking);
+    replica.spawn(purge::run(replica.clone(), purge_index));
     spawn_tasks(&replica, waiting_lease_calls, is_alone);
     Ok((replica, queue))
 }
@@ -148,7 +149,6 @@ fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>, i
     let members = replica.clone();
     let members = move || (members.members(), members.configs());
     replica.spawn(replica.peers.clone().monitor(replica.ticks(), members));
-    replica.spawn(purge_log(replica.clone()));
     let (leader_client, reader) = (replica.leader_client.clone(), replica.reader.clone());
     replica.spawn(lessor::run(leader_client, reader, replica.ticks(), lease_calls));
     replica.spawn(event_detector::run(replica.clone()));
@@ -171,7 +171,7 @@ fn openraft_config(config: &Config) -> openraft::Config {
         max_payload_entries: 1024,
         max_append_entries: Some(4096),
         replication_lag_threshold: 1_000_000,
-        // Snapshots are checkpoints; `purge_log` reports the last one to openraft before it purges.
+        // Snapshots are checkpoints; `purge.rs` reports the last one to openraft before it purges.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 4096,
@@ -198,60 +198,6 @@ fn check_state_reaches_log(log: &Log, reader: &StateReader) -> Result<(), Storag
         )),
         _ => Ok(()),
     }
-}
-
-/// Purges the log down to its retention, but never beyond the last checkpoint.
-async fn purge_log(replica: Arc<Replica>) {
-    let mut ticks = replica.ticks();
-    loop {
-        ticks.after(PURGE_INTERVAL).await;
-        let retention = replica.config.log_retention_bytes;
-        let upto = if replica.leader_client.admission.policy().level >= SpaceLevel::Scarce {
-            replica.log.purgeable(retention.min(replica.config.memory().checkpoint_bytes as u64))
-        } else {
-            let upto = spare_snapshot_receivers(&replica, replica.log.purgeable(retention));
-            spare_archive(&replica, upto)
-        };
-        // Does not make a checkpoint for this: the next one is soon enough, and each costs as much as many
-        // writes.
-        let upto = upto.min(replica.reader.checkpoint_position().index.0);
-        let known =
-            replica.raft.metrics().borrow_watched().snapshot.as_ref().map_or(0, |id| id.index);
-        let raft = replica.raft.trigger();
-        // openraft purges only what a snapshot that it knows covers; this reports the last checkpoint to it.
-        if upto > known && without_log(raft.snapshot()).await.is_err() {
-            return;
-        }
-        if upto > replica.log.purged_index().unwrap_or(0)
-            && without_log(raft.purge_log(upto)).await.is_err()
-        {
-            return;
-        }
-    }
-}
-
-/// Lowers the index `upto` of a purge so that the entries that are not archived yet stay, within their limit.
-fn spare_archive(replica: &Replica, upto: u64) -> u64 {
-    let Some(needed) = replica.archiving.state().needed else { return upto };
-    let beyond_limit = replica.log.purgeable(replica.config.archive_backlog_bytes);
-    upto.min(needed.0.saturating_sub(1).max(beyond_limit))
-}
-
-/// Lowers the index `upto` of a purge so that members can continue with the log after their snapshots. Otherwise a
-/// member with a slow link would get one snapshot after the other.
-fn spare_snapshot_receivers(replica: &Replica, upto: u64) -> u64 {
-    let mut spared = upto;
-    runtime::lock(&replica.snapshots.receivers).retain(|id, snapshot| {
-        let matched = replica.matched_index(*id).unwrap_or(0);
-        let is_behind =
-            replica.is_leader() && replica.member(*id).is_some() && matched < upto.max(*snapshot);
-        let report = replica.peers.report(*id);
-        if is_behind && report.is_none_or(|report| report.is_alive() && !report.pong.disk_low) {
-            spared = spared.min(matched.max(*snapshot));
-        }
-        is_behind
-    });
-    spared
 }
 
 #[cfg(test)]

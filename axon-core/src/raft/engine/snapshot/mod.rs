@@ -26,7 +26,6 @@ use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::raft::SnapshotResponse;
 use openraft::storage::RaftSnapshotBuilder;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -46,8 +45,6 @@ pub(crate) enum SnapshotData {
 pub(crate) struct SnapshotCounters {
     pub(crate) sent: Mutex<Transfers>,
     pub(crate) installed: Mutex<Transfers>,
-    /// The members that were sent a snapshot and may not have caught up yet, each with its last index.
-    pub(crate) receivers: Mutex<BTreeMap<NodeId, u64>>,
     events: Arc<Events>,
 }
 

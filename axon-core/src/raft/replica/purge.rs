@@ -1,0 +1,64 @@
+//! Purges the log down to its retention.
+//!
+//! * A purge never goes beyond the last checkpoint.
+//! * It spares what the archive and the followers that are alive still need, unless disk space is scarce.
+
+use super::Replica;
+use crate::raft::engine::types::without_log;
+use crate::raft::health::admission::SpaceLevel;
+use openraft::rt::WatchReceiver;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How often the size of the log is checked.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Purges the log until the replica stops, and tells the streams to the followers how far in `purge_index`.
+pub(super) async fn run(replica: Arc<Replica>, purge_index: Arc<AtomicU64>) {
+    let mut ticks = replica.ticks();
+    loop {
+        ticks.after(PURGE_INTERVAL).await;
+        let retention = replica.config.log_retention_bytes;
+        let upto = if replica.leader_client.admission.policy().level >= SpaceLevel::Scarce {
+            replica.log.purgeable(retention.min(replica.config.memory().checkpoint_bytes as u64))
+        } else {
+            let upto = spare_followers(&replica, replica.log.purgeable(retention));
+            spare_archive(&replica, upto)
+        };
+        // Does not make a checkpoint for this: the next one is soon enough, and each costs as much as many
+        // writes.
+        let upto = upto.min(replica.reader.checkpoint_position().index.0);
+        let known =
+            replica.raft.metrics().borrow_watched().snapshot.as_ref().map_or(0, |id| id.index);
+        let raft = replica.raft.trigger();
+        // openraft purges only what a snapshot that it knows covers; this reports the last checkpoint to it.
+        if upto > known && without_log(raft.snapshot()).await.is_err() {
+            return;
+        }
+        if upto > replica.log.purged_index().unwrap_or(0) {
+            let Ok(()) = without_log(raft.purge_log(upto)).await else { return };
+            purge_index.fetch_max(upto.min(known), Ordering::Relaxed);
+        }
+    }
+}
+
+/// Lowers the index `upto` of a purge so that the entries that are not archived yet stay, within their limit.
+fn spare_archive(replica: &Replica, upto: u64) -> u64 {
+    let Some(needed) = replica.archiving.state().needed else { return upto };
+    let beyond_limit = replica.log.purgeable(replica.config.archive_backlog_bytes);
+    upto.min(needed.0.saturating_sub(1).max(beyond_limit))
+}
+
+/// Lowers the index `upto` of a leader's purge so that its followers can continue with the log. Otherwise one with a slow
+/// link would get one snapshot after the other.
+fn spare_followers(replica: &Replica, upto: u64) -> u64 {
+    if !replica.is_leader() {
+        return upto;
+    }
+    let is_receiving = |id: &_| {
+        replica.peers.report(*id).is_some_and(|report| report.is_alive() && !report.pong.disk_low)
+    };
+    let followers = replica.members().into_iter().map(|(id, ..)| id).filter(is_receiving);
+    followers.map(|id| replica.matched_index(id).unwrap_or(0)).fold(upto, u64::min)
+}
