@@ -290,6 +290,8 @@ impl World {
 
     async fn end(&self, number: u64, node: u64, cluster: Option<Cluster>) {
         self.with(number, |replica| replica.paused = false);
+        // A client may still hold the instance, whose listener would then accept channels that nobody serves.
+        drop(self.network.transport(&address(number)));
         simulation::resume(node);
         simulation::kill(node);
         simulation::on_node(node, async move { drop(cluster) }).await;
