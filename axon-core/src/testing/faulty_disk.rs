@@ -132,19 +132,25 @@ enum Change {
     Length(u64),
 }
 
+/// Truncates `bytes`, or extends it with zeros. Without optimization, `Vec::resize` takes half the time of a test.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.append(&mut vec![0; len - bytes.len()]);
+}
+
 impl Contents {
     fn apply(&mut self, change: Change) {
         match &change {
             Change::Write(offset, bytes) => {
                 let (begin, end) = (*offset as usize, *offset as usize + bytes.len());
                 if self.now.len() < end {
-                    self.now.resize(end, 0);
+                    resize(&mut self.now, end);
                 }
                 self.now[begin..end].copy_from_slice(bytes);
                 self.occupied = self.occupied.max(end as u64);
             }
             Change::Length(len) => {
-                self.now.resize(*len as usize, 0);
+                resize(&mut self.now, *len as usize);
                 self.occupied = self.occupied.min(*len);
             }
         }
@@ -157,11 +163,11 @@ impl Contents {
                 Change::Write(offset, bytes) => {
                     let (begin, end) = (offset as usize, offset as usize + bytes.len());
                     if self.durable.len() < end {
-                        self.durable.resize(end, 0);
+                        resize(&mut self.durable, end);
                     }
                     self.durable[begin..end].copy_from_slice(&bytes);
                 }
-                Change::Length(len) => self.durable.resize(len as usize, 0),
+                Change::Length(len) => resize(&mut self.durable, len as usize),
             }
         }
     }
@@ -178,7 +184,7 @@ impl Contents {
         }
         let len = lens[unsynced.written_count(lens.len() - 1, rng)];
         let mut found = self.durable.clone();
-        found.resize(len, 0);
+        resize(&mut found, len);
         for sector in self.unsynced_sectors() {
             let begin = sector * SECTOR;
             let touches = |change: &&Change| match change {
