@@ -1,6 +1,7 @@
 //! Retention of the log: replicas in memory, in simulated time.
 
 use async_trait::async_trait;
+use axon_core::config::History;
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, MemTransport};
 use axon_core::testing::FaultyDisk;
@@ -9,6 +10,7 @@ use axon_core::{Cluster, LogIndex};
 use axon_testkit::{replicas, until};
 use bytes::Bytes;
 use futures_util::SinkExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,46 +128,55 @@ impl Transport for SlowLink {
     }
 }
 
-#[test]
-fn a_slow_follower_keeps_only_the_log_that_it_lacks() {
-    axon_testkit::simulate(1, async {
-        let (network, disk, root) =
-            (MemNetwork::new(), FaultyDisk::new(), tempfile::tempdir().unwrap());
-        let describe = |number| {
-            let replica = replicas::in_memory(&network, number).settings(|config| {
-                config.log_retention_bytes = 1 << 20;
-                config.checkpoint_interval = Duration::from_secs(1);
-                (config.disk_low_bytes, config.disk_reserve_bytes) = (200 << 20, 0);
-            });
-            if number > 1 {
-                return replica;
-            }
-            replica
-                .transport(Arc::new(SlowLink(network.transport("n1"))))
-                .data_dir(root.path())
-                .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)))
-                .settings(|config| config.in_memory = false)
-        };
-        let replicas = replicas::start(3, describe).await;
-        let (leader, slow) = (&replicas[0], &replicas[2]);
-        // Twice as fast as the link.
-        for _ in 0..240 {
-            leader.store().put("key", vec![7; VALUE_BYTES]).await.unwrap();
-            tokio::time::sleep(Duration::from_millis(125)).await;
+/// Starts three replicas, the first one on `disk`, and writes 15 MiB twice as fast as the third one receives them.
+async fn outrun_one(disk: &FaultyDisk, directory: &Path, history: History) -> Vec<Cluster> {
+    let network = MemNetwork::new();
+    let describe = |number| {
+        let replica = replicas::in_memory(&network, number).settings(|config| {
+            (config.history, config.log_retention_bytes) = (history, 1 << 20);
+            config.checkpoint_interval = Duration::from_secs(1);
+        });
+        if number > 1 {
+            return replica;
         }
-        let indexes =
-            || (leader.status().unwrap().purged_index, slow.status().unwrap().applied_index);
-        let (purged, received) = indexes();
-        assert!(
-            purged > LogIndex(80) && received < LogIndex(130),
-            "{purged} purged, {received} received"
-        );
-        assert_eq!(leader.metrics().snapshot_sends.micros.count(), 0);
+        replica
+            .transport(Arc::new(SlowLink(network.transport("n1"))))
+            .data_dir(directory)
+            .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)))
+            .settings(|config| (config.in_memory, config.disk_reserve_bytes) = (false, 0))
+    };
+    let replicas = replicas::start(3, describe).await;
+    for _ in 0..240 {
+        replicas[0].store().put("key", vec![7; VALUE_BYTES]).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(125)).await;
+    }
+    replicas
+}
 
-        disk.leave_free(300 << 20, 10 << 30);
+#[test]
+fn a_slow_follower_holds_the_log_that_it_lacks_until_space_is_scarce() {
+    axon_testkit::simulate(1, async {
+        let (disk, directory) = (FaultyDisk::new(), tempfile::tempdir().unwrap());
+        let replicas = outrun_one(&disk, directory.path(), History::default()).await;
+        let status = |at: usize| replicas[at].status().unwrap();
+        let (purged, received) = (status(0).purged_index, status(2).applied_index);
+        assert!(purged > LogIndex(80) && received < LogIndex(130), "{purged} and {received}");
+        assert_eq!(replicas[0].metrics().snapshot_sends.micros.count(), 0);
+
+        disk.leave_free(600 << 20, 10 << 30);
         tokio::time::sleep(Duration::from_secs(12)).await;
-        let (purged, received) = indexes();
-        assert!(purged > LogIndex(210), "{purged} purged, {received} received");
-        until_caught_up(leader).await;
+        assert!(status(0).purged_index > LogIndex(210), "{}", status(0).purged_index);
+        until_caught_up(&replicas[0]).await;
+    });
+}
+
+#[test]
+fn a_slow_follower_gets_a_snapshot_if_that_is_smaller_than_the_log() {
+    axon_testkit::simulate(1, async {
+        let (disk, directory) = (FaultyDisk::new(), tempfile::tempdir().unwrap());
+        let replicas = outrun_one(&disk, directory.path(), History::LatestOnly).await;
+        let status = replicas[0].status().unwrap();
+        assert!(status.last_log_index.0 - status.purged_index.0 < 120, "{status:?}");
+        assert!(replicas[0].metrics().snapshot_sends.micros.count() > 0);
     });
 }

@@ -1,7 +1,7 @@
 //! Purges the log down to its retention.
 //!
 //! * A purge never goes beyond the last checkpoint.
-//! * It spares what the archive and the followers that are alive still need, unless disk space is scarce.
+//! * It spares what the archive and the followers that are alive still need, each up to a limit, unless disk space is scarce.
 
 use super::Replica;
 use crate::raft::engine::types::without_log;
@@ -51,7 +51,7 @@ fn spare_archive(replica: &Replica, upto: u64) -> u64 {
 }
 
 /// Lowers the index `upto` of a leader's purge so that its followers can continue with the log. Otherwise one with a slow
-/// link would get one snapshot after the other.
+/// link would get one snapshot after the other. The size of the state limits that: beyond it, a snapshot is faster.
 fn spare_followers(replica: &Replica, upto: u64) -> u64 {
     if !replica.is_leader() {
         return upto;
@@ -60,5 +60,10 @@ fn spare_followers(replica: &Replica, upto: u64) -> u64 {
         replica.peers.report(*id).is_some_and(|report| report.is_alive() && !report.pong.disk_low)
     };
     let followers = replica.members().into_iter().map(|(id, ..)| id).filter(is_receiving);
-    followers.map(|id| replica.matched_index(id).unwrap_or(0)).fold(upto, u64::min)
+    let needed = followers.map(|id| replica.matched_index(id).unwrap_or(0)).fold(upto, u64::min);
+    let limit = replica
+        .config
+        .log_retention_bytes
+        .saturating_add(replica.reader.view().totals().all_bytes());
+    needed.max(replica.log.purgeable(limit))
 }

@@ -177,6 +177,7 @@ settings! {
 
     "Storage" {
         /// Size of the Raft log retained on disk for lagging members.
+        /// For one that responds, the leader retains more, up to the size of the state. The log is deleted in segments of 32MiB.
         "log-retention-bytes": size() => config.log_retention_bytes;
         /// Size of the in-memory cache of recent log entries.
         "log-cache-bytes": size() => config.log_cache_bytes;
