@@ -21,12 +21,15 @@ use crate::runtime;
 use crate::status::events::{EventKind, Events};
 use crate::storage::disk::DiskSpace;
 use crate::storage::space::Reserve;
+use crate::storage::wal::WalConfig;
 use crate::types::NodeId;
 use std::sync::Arc;
 
 /// The thresholds of free space for a disk of one size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Watermarks {
+    /// Below this, space is scarce.
+    scarce: u64,
     /// Below this, the disk is low.
     low: u64,
     /// From this on, in addition to the reserve, it is no longer low. Slightly higher than `low`, so that it
@@ -42,7 +45,9 @@ impl Watermarks {
     fn of(config: &Config, total: u64) -> Self {
         let low = config.disk_low_bytes.min(total / 20);
         let reserve = config.disk_reserve_bytes.min(total / 10);
-        Self { low, ok: low + low / 10, exhausted: low / 4, reserve }
+        // On a small disk, the next segment of the log must not take it from ample to low.
+        let scarce = low + low.max(2 * WalConfig::default().segment_bytes);
+        Self { scarce, low, ok: low + low / 10, exhausted: low / 4, reserve }
     }
 
     /// Decides what to do with `free` bytes next to a reserve of `reserved` bytes.
@@ -115,7 +120,7 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
                 let marks = Watermarks::of(&config, space.total);
                 let level = match () {
                     () if low => SpaceLevel::Low,
-                    () if space.free < 2 * marks.low => SpaceLevel::Scarce,
+                    () if space.free < marks.scarce => SpaceLevel::Scarce,
                     () => SpaceLevel::Ample,
                 };
                 allowed = WritePolicy { space: Some(space), level, ..before };

@@ -163,7 +163,8 @@ fn a_slow_follower_holds_the_log_that_it_lacks_until_space_is_scarce() {
         assert!(purged > LogIndex(80) && received < LogIndex(130), "{purged} and {received}");
         assert_eq!(replicas[0].metrics().snapshot_sends.micros.count(), 0);
 
-        disk.leave_free(600 << 20, 10 << 30);
+        // Far above the watermark of 10 MiB, but less than two segments of the log.
+        disk.leave_free(60 << 20, 200 << 20);
         tokio::time::sleep(Duration::from_secs(12)).await;
         assert!(status(0).purged_index > LogIndex(210), "{}", status(0).purged_index);
         until_caught_up(&replicas[0]).await;
