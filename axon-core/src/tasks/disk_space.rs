@@ -70,7 +70,7 @@ struct DiskCheck {
     create_reserve: bool,
 }
 
-/// Checks the disk, and creates or releases the reserve. Returns the disk's space and whether it is low. May
+/// Checks the disk, and creates or releases the reserve. Returns the space before that, and whether it is low. May
 /// block on the disk.
 fn check_disk(
     reserve: &Reserve,
@@ -101,7 +101,7 @@ fn check_disk(
         },
         |()| checked.low,
     );
-    Some((reserve.space().unwrap_or(space), low))
+    Some((space, low))
 }
 
 /// Checks the disk of `reserve`, if there is one, and the disks of the other voters, until the replica stops.
