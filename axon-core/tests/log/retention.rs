@@ -6,12 +6,13 @@ use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, MemTransport};
 use axon_core::testing::FaultyDisk;
 use axon_core::transport::{Channel, Lane, Transport, TransportError};
-use axon_core::{Cluster, LogIndex};
+use axon_core::{Builder, Cluster, LogIndex};
 use axon_testkit::{replicas, until};
 use bytes::Bytes;
-use futures_util::SinkExt;
+use futures_util::{SinkExt, StreamExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 const VALUE_BYTES: usize = 64 << 10;
@@ -49,12 +50,36 @@ fn a_log_over_its_retention_is_purged_at_checkpoints_but_triggers_none() {
     });
 }
 
+/// Changes a channel to the third replica.
+type Link = fn(Lane, Channel) -> Channel;
+
+struct WithLink(MemTransport, Link);
+
+#[async_trait]
+impl Transport for WithLink {
+    async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError> {
+        let channel = self.0.connect(address, lane).await?;
+        Ok(if address == "n3" { self.1(lane, channel) } else { channel })
+    }
+
+    async fn accept(&self) -> Result<Channel, TransportError> {
+        self.0.accept().await
+    }
+
+    fn local_address(&self) -> String {
+        self.0.local_address()
+    }
+}
+
+fn describe(network: &MemNetwork, number: u64, link: Link) -> Builder {
+    let transport = WithLink(network.transport(&format!("n{number}")), link);
+    let replica = Cluster::builder().name(format!("node{number}")).transport(Arc::new(transport));
+    replica.in_memory().settings(|config| config.log_retention_bytes = 1 << 20)
+}
+
 /// Starts three replicas, cuts the third one off, and writes until it needs a snapshot.
-async fn leave_one_behind(network: &MemNetwork, cut: Cut) -> Vec<Cluster> {
-    let describe = |number| {
-        replicas::in_memory(network, number).settings(|config| config.log_retention_bytes = 1 << 20)
-    };
-    let replicas = replicas::start(3, describe).await;
+async fn leave_one_behind(network: &MemNetwork, cut: Cut, link: Link) -> Vec<Cluster> {
+    let replicas = replicas::start(3, |number| describe(network, number, link)).await;
     network.isolate("n3", Some(cut));
     for _ in 0..100 {
         replicas[0].store().put("key", vec![7; VALUE_BYTES]).await.unwrap();
@@ -76,7 +101,8 @@ async fn until_caught_up(leader: &Cluster) {
 #[test]
 fn a_frozen_follower_does_not_stop_the_purge() {
     axon_testkit::simulate(1, async {
-        until_caught_up(&leave_one_behind(&MemNetwork::new(), Cut::Stall).await[0]).await;
+        until_caught_up(&leave_one_behind(&MemNetwork::new(), Cut::Stall, |_, it| it).await[0])
+            .await;
     });
 }
 
@@ -84,7 +110,7 @@ fn a_frozen_follower_does_not_stop_the_purge() {
 fn a_snapshot_whose_reply_is_lost_is_not_sent_forever() {
     axon_testkit::simulate(1, async {
         let (network, delay) = (MemNetwork::new(), Duration::from_millis(200));
-        let replicas = leave_one_behind(&network, Cut::Break).await;
+        let replicas = leave_one_behind(&network, Cut::Break, |_, it| it).await;
         let slow = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
         network.set_faults("n3", "n1", slow);
         until("the snapshot is installed", async || {
@@ -103,44 +129,47 @@ fn a_snapshot_whose_reply_is_lost_is_not_sent_forever() {
     });
 }
 
-/// Sends entries and snapshots to the third replica at 250 kB a second.
-struct SlowLink(MemTransport);
-
-#[async_trait]
-impl Transport for SlowLink {
-    async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError> {
-        let mut channel = self.0.connect(address, lane).await?;
-        if address == "n3" && lane != Lane::Control {
-            channel.sink = Box::pin(channel.sink.with(async |frame: Bytes| {
-                tokio::time::sleep(Duration::from_micros(4 * frame.len() as u64)).await;
-                Ok(frame)
-            }));
+#[test]
+fn a_snapshot_that_keeps_failing_is_retried_at_growing_intervals() {
+    static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+    let breaking = |lane, mut channel: Channel| {
+        if lane == Lane::Snapshot {
+            ATTEMPTS.fetch_add(1, Ordering::Relaxed);
+            // Only the reply to the handshake arrives.
+            channel.stream = Box::pin(channel.stream.take(1));
         }
-        Ok(channel)
-    }
+        channel
+    };
+    axon_testkit::simulate(1, async {
+        let _replicas = leave_one_behind(&MemNetwork::new(), Cut::Break, breaking).await;
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        let attempts = ATTEMPTS.load(Ordering::Relaxed);
+        assert!((5..15).contains(&attempts), "{attempts} attempts");
+    });
+}
 
-    async fn accept(&self) -> Result<Channel, TransportError> {
-        self.0.accept().await
+/// Sends entries and snapshots at 250 kB a second.
+fn slow(lane: Lane, mut channel: Channel) -> Channel {
+    if lane != Lane::Control {
+        channel.sink = Box::pin(channel.sink.with(async |frame: Bytes| {
+            tokio::time::sleep(Duration::from_micros(4 * frame.len() as u64)).await;
+            Ok(frame)
+        }));
     }
-
-    fn local_address(&self) -> String {
-        self.0.local_address()
-    }
+    channel
 }
 
 /// Starts three replicas, the first one on `disk`, and writes 15 MiB twice as fast as the third one receives them.
 async fn outrun_one(disk: &FaultyDisk, directory: &Path, history: History) -> Vec<Cluster> {
     let network = MemNetwork::new();
     let describe = |number| {
-        let replica = replicas::in_memory(&network, number).settings(|config| {
-            (config.history, config.log_retention_bytes) = (history, 1 << 20);
-            config.checkpoint_interval = Duration::from_secs(1);
+        let replica = describe(&network, number, slow).settings(|config| {
+            (config.history, config.checkpoint_interval) = (history, Duration::from_secs(1));
         });
         if number > 1 {
             return replica;
         }
         replica
-            .transport(Arc::new(SlowLink(network.transport("n1"))))
             .data_dir(directory)
             .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)))
             .settings(|config| (config.in_memory, config.disk_reserve_bytes) = (false, 0))

@@ -36,6 +36,9 @@ const PIPELINE_BYTES_MAX: usize = 8 << 20;
 const PIPELINE_APPENDS_MAX: usize = 256;
 /// How long the oldest append may stay unacknowledged. It has to cover the sync of a slow disk.
 const APPEND_DEADLINE: Duration = Duration::from_secs(5);
+/// The pause after a failed snapshot doubles between these. Its cause, such as a full disk, tends to last.
+const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(100);
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long a vote request may take on a fast network.
 pub(crate) const VOTE_DEADLINE: Duration = Duration::from_millis(500);
 
@@ -76,6 +79,7 @@ pub(crate) struct PeerConnection {
     /// The peer's address when openraft created this connection.
     original_address: String,
     lane: Lane,
+    snapshot_pause: Duration,
     /// Reused by the next stream of appends; dropped after any error. The lock only makes the type `Sync`, as
     /// openraft requires.
     channel: Mutex<Option<Channel>>,
@@ -86,7 +90,16 @@ impl PeerConnection {
         let (id, original_address) = (NodeId(target), node.peer_address.clone());
         let (peers, snapshots) = (factory.peers.clone(), factory.snapshots.clone());
         let (purge_index, channel) = (factory.purge_index.clone(), Mutex::default());
-        Self { peers, snapshots, purge_index, id, original_address, lane, channel }
+        Self {
+            peers,
+            snapshots,
+            purge_index,
+            id,
+            original_address,
+            lane,
+            snapshot_pause: SNAPSHOT_PAUSE_MIN,
+            channel,
+        }
     }
 
     /// Returns the peer's current address. openraft keeps the connection of a member that moved, with its old
@@ -325,9 +338,18 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
             .await
             .map_err(|error| StreamingError::from(rpc_error(error)))?;
         let begun = runtime::now();
+        let sending = async {
+            let sent = snapshot::send(channel, vote, snapshot).await;
+            // openraft's own backoff would also delay the dial of a follower that has restarted.
+            if sent.is_err() {
+                tokio::time::sleep(self.snapshot_pause).await;
+                self.snapshot_pause = SNAPSHOT_PAUSE_MAX.min(2 * self.snapshot_pause);
+            }
+            sent
+        };
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = snapshot::send(channel, vote, snapshot) => {
+            sent = sending => {
                 let (sent, bytes) =
                     sent.map_err(|error| StreamingError::from(rpc_error(error)))?;
                 check_term(vote.leader_id.term, &sent.vote)
