@@ -140,6 +140,10 @@ impl Cluster {
         }
         replica.check_split_brain()?;
         let status = self.status()?;
+        // Its first snapshot brings the membership, without which it knows no leader.
+        if status.membership == Membership::None && replica.is_receiving_snapshot() {
+            return Err(Error::NotReady { reason: "receiving a snapshot from the leader".into() });
+        }
         // A leader without a quorum, and a follower of it, still know a leader.
         if status.leader.is_none() || replica.peers().quorum().lost {
             return Err(replica.unavailable(runtime::now(), ErrorOutcome::NotApplied));

@@ -2,6 +2,8 @@
 
 use async_trait::async_trait;
 use axon_core::config::History;
+use axon_core::internals::Rng;
+use axon_core::internals::runtime::simulation;
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, MemTransport};
 use axon_core::testing::FaultyDisk;
@@ -208,5 +210,24 @@ fn a_slow_follower_gets_a_snapshot_if_that_is_smaller_than_the_log() {
         let status = replicas[0].status().unwrap();
         assert!(status.last_log_index.0 - status.purged_index.0 < 120, "{status:?}");
         assert!(replicas[0].metrics().snapshot_sends.micros.count() > 0);
+    });
+}
+
+#[test]
+fn a_joining_replica_reports_that_it_receives_a_snapshot() {
+    axon_testkit::simulate(1, async {
+        let network = MemNetwork::new();
+        let first = replicas::start(1, |number| describe(&network, number, slow)).await.remove(0);
+        let mut rng = Rng::new(1);
+        for _ in 0..4 {
+            let value: Vec<u8> = (0..1 << 17).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+            first.store().put("key", value).await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        let joining = describe(&network, 3, slow).join(["n1"]).start();
+        let joining = simulation::on_node(3, joining).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let error = joining.readiness().unwrap_err().to_string();
+        assert!(error.contains("receiving a snapshot"), "{error}");
     });
 }

@@ -155,6 +155,10 @@ impl Replica {
         }
     }
 
+    pub(crate) fn is_receiving_snapshot(&self) -> bool {
+        self.incoming_snapshots.is_active()
+    }
+
     /// Returns why this replica could not serve a linearizable read immediately; `None` when it could. Must
     /// be called at each tick.
     pub(crate) fn lag(&self) -> Option<String> {

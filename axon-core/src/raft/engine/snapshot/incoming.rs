@@ -32,6 +32,11 @@ impl IncomingSnapshots {
         Self { lock: Arc::default(), newest: watch::Sender::new(None) }
     }
 
+    /// Reports whether a snapshot is being received or installed.
+    pub(crate) fn is_active(&self) -> bool {
+        self.lock.try_lock().is_err()
+    }
+
     /// Waits until the previous snapshot is installed or aborted. Returns `None` when a newer leader already
     /// sends one.
     ///
