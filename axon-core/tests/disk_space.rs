@@ -3,7 +3,7 @@
 
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::MemNetwork;
-use axon_core::status::{EventKind, Status};
+use axon_core::status::{EventKind, Status, WarningKind};
 use axon_core::testing::{Fault, FaultyDisk};
 use axon_core::{Cluster, Error, ErrorOutcome, LogIndex};
 use axon_testkit::{replicas, until};
@@ -131,6 +131,8 @@ async fn a_leader_without_space_transfers_leadership_pauses_and_recovers() {
     let error = nodes[full].cluster.store().get("key 49").await.unwrap_err();
     assert!(matches!(error, Error::NotReady { .. }), "its state may be stale: {error}");
     nodes[next].cluster.store().get("key 49").await.unwrap().unwrap();
+    let warning = until("a warning", async || nodes[next].status().warnings.pop()).await;
+    assert_eq!(warning.kind, WarningKind::NoFaultTolerance);
 
     nodes[full].set_free(AMPLE).await;
     nodes[full].put("back").await.unwrap();

@@ -147,7 +147,7 @@ pub struct Warning {
 pub enum WarningKind {
     /// Silent leaders were replaced several times within a minute.
     RepeatedElections,
-    /// The quorum is lost, or will be if one more voter fails.
+    /// The quorum is lost, or writes stop if one more voter fails. A voter with a full disk, or far behind, does not count.
     NoFaultTolerance,
     /// The membership differs from this replica's settings, such as its list of members.
     MembershipDiffers,

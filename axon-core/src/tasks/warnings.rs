@@ -4,9 +4,11 @@
 //! none. It is logged when it is raised, and when it is cleared.
 
 use crate::config::{Config, Origin, Promotion};
+use crate::raft::peers::PeerReport;
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::{Quorum, Warning, WarningKind};
+use crate::types::LogIndex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,6 +17,8 @@ use tokio::time::Instant;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// See the module documentation.
 const RAISED_AFTER: u32 = 4;
+/// A voter that lacks entries from so many checks ago cannot stand in for another.
+const BEHIND_AFTER: usize = 10;
 /// So many elections within [`ELECTIONS_WITHIN`] are too many.
 const ELECTIONS_MAX: usize = 3;
 const ELECTIONS_WITHIN: Duration = Duration::from_mins(1);
@@ -24,6 +28,8 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut lasted = WarningKind::ALL.map(|_| 0);
     // The longest recent time for which this task was late, and when.
     let mut stall = (Duration::ZERO, runtime::now());
+    // The end of the log at the latest checks, oldest first.
+    let mut last_indexes = [LogIndex(0); BEHIND_AFTER];
     let mut ticks = replica.ticks();
     loop {
         let late = ticks.after(INTERVAL).await;
@@ -34,7 +40,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
         for (kind, lasted) in WarningKind::ALL.into_iter().zip(&mut lasted) {
             let text = match kind {
                 WarningKind::RepeatedElections => repeated_elections(&replica, &config, stall.0),
-                WarningKind::NoFaultTolerance => no_fault_tolerance(&replica),
+                WarningKind::NoFaultTolerance => no_fault_tolerance(&replica, last_indexes[0]),
                 WarningKind::MembershipDiffers => membership_differs(&replica, &config),
                 WarningKind::OtherCluster => replica.other_clusters(),
                 WarningKind::ArchiveError
@@ -49,6 +55,8 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
             let text = text.filter(|_| *lasted == RAISED_AFTER);
             raised.extend(text.map(|text| Warning { kind, text }));
         }
+        last_indexes[0] = replica.last_log_index();
+        last_indexes.rotate_left(1);
         log_changes(&replica.set_warnings(raised.clone()), &raised);
     }
 }
@@ -87,18 +95,28 @@ fn repeated_elections(replica: &Replica, config: &Config, stall: Duration) -> Op
     Some(format!("{count} elections in the last minute; {cause}, or raise the election timeout"))
 }
 
-fn no_fault_tolerance(replica: &Replica) -> Option<String> {
+/// `due` is the log index that each voter should have by now.
+fn no_fault_tolerance(replica: &Replica, due: LogIndex) -> Option<String> {
     let Quorum { alive, needed, voters, .. } = replica.peers().quorum();
-    if voters < 2 || alive > needed {
+    let (mut dead, mut lagging) = (Vec::new(), Vec::new());
+    for (id, member, _) in replica.members().into_iter().filter(|(.., voter)| *voter) {
+        // Only the leader knows what the others have acknowledged.
+        let is_behind = replica.is_leader() && replica.matched_index(id).unwrap_or(0) < due.0;
+        match replica.report(id).filter(PeerReport::is_alive) {
+            None => dead.push(member.name),
+            Some(report) if is_behind || report.pong.disk_low => lagging.push(member.name),
+            Some(_) => {}
+        }
+    }
+    if voters < 2 || alive > needed + lagging.len() {
         return None;
     }
-    let members = replica.members().into_iter();
-    let dead = members.filter(|(id, _, voter)| *voter && !replica.peers().is_alive(*id));
-    let dead: Vec<String> = dead.map(|(_, member, _)| member.name).collect();
-    let remedy = if dead.is_empty() {
-        "add a voter".into()
-    } else {
+    let remedy = if !dead.is_empty() {
         format!("start, replace or remove {}", dead.join(", "))
+    } else if !lagging.is_empty() {
+        format!("{} cannot keep up: check the disk and the network", lagging.join(", "))
+    } else {
+        "add a voter".into()
     };
     let state = if alive < needed { "the quorum is lost" } else { "no further voter may fail" };
     Some(format!("{state}: {alive} of {voters} are reachable, {needed} are needed; {remedy}"))
