@@ -34,8 +34,8 @@ impl Upgrade {
             Self::Status if axon.json => terminal::json(&status),
             Self::Status => {
                 let members = axon.get::<Members>("/v1/members").await?.members.into_iter();
-                Table::new(["NAME", "VERSION"], members.map(|it| [it.name, cell(it.version)]))
-                    .print()?;
+                let rows = members.map(|it| [it.name, cell(it.version.filter(|_| it.alive))]);
+                Table::new(["NAME", "VERSION"], rows).print()?;
                 lines.try_for_each(terminal::line)
             }
             Self::Finish(_) if current == target => axon.done(&status, &summary),
