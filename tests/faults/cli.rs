@@ -107,6 +107,8 @@ async fn provoke(run: &Run, cluster: &mut Cluster) -> Check {
     let disk = cluster.small_disk.as_ref().ok_or("no small disk")?;
     disk.fill()?;
     reports(&format!("disk space: node{}", SMALL_DISK + 1)).await?;
+    reports(&format!("readiness: node{} is not ready: ", SMALL_DISK + 1)).await?;
+    reports(&format!("node{} cannot keep up", SMALL_DISK + 1)).await?;
     disk.free()?;
     cluster.kill(1).await?;
     cluster.kill(2).await?;

@@ -1,7 +1,7 @@
 //! `doctor`: checks of the cluster, each with its remedy.
 
 use super::archive;
-use super::cluster::Survey;
+use super::cluster::{Survey, ask};
 use crate::connection::Axon;
 use crate::failure::{Exit, Result};
 use crate::terminal;
@@ -9,6 +9,8 @@ use crate::values::{counted, escaped, size, timestamp};
 use axon_core::wire::kv::time;
 use axon_server::wire::Status;
 use console::style;
+use futures_util::future::join_all;
+use serde::de::IgnoredAny;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
@@ -43,10 +45,11 @@ pub async fn run(axon: &Axon) -> Result {
         terminal::line(survey.headline())?;
     }
     let archive = archive::best_view(&survey).map(|(_, archive)| archive::summary(archive));
-    for (name, check) in
-        CHECKS.into_iter().filter(|(name, _)| *name != "archive" || archive.is_some())
+    let checks = CHECKS.into_iter().filter(|(name, _)| *name != "archive" || archive.is_some());
+    let checks = checks.map(|(name, check)| (name, check(&survey)));
+    for (name, findings) in
+        [("readiness", readiness(axon, &survey).await)].into_iter().chain(checks)
     {
-        let findings = check(&survey);
         problems += findings.len() as u64;
         if findings.is_empty() && !axon.json {
             terminal::line(format_args!("{}       {name}", style("ok").green()))?;
@@ -86,6 +89,17 @@ fn each(survey: &Survey, check: fn(&Status) -> Option<Finding>) -> Vec<Finding> 
     survey.statuses().filter_map(check).collect()
 }
 
+/// Asks the members that run whether they can serve.
+async fn readiness(axon: &Axon, survey: &Survey) -> Vec<Finding> {
+    let running = survey.members.iter().filter(|(_, status)| status.is_ok());
+    let asking = running.map(async |(member, _)| {
+        let failure = ask::<IgnoredAny>(axon, member, "/readyz").await.err()?;
+        let remedy = "restart no other node until it is ready";
+        Some((format!("{} is not ready: {}", member.name, failure.message), remedy.into()))
+    });
+    join_all(asking).await.into_iter().flatten().collect()
+}
+
 fn redundancy(survey: &Survey) -> Vec<Finding> {
     let quorum = &survey.view.quorum;
     let (alive, needed, voters) = (quorum.alive, quorum.needed, quorum.voters);
@@ -95,7 +109,7 @@ fn redundancy(survey: &Survey) -> Vec<Finding> {
             "start the voters that are down; if they are lost, see `axon-server recover --help`",
         )
     } else if alive > needed {
-        return Vec::new();
+        return warnings(survey, &["no_fault_tolerance"]);
     } else if alive < voters {
         (
             format!("no further voter may fail: {alive} of {voters} are up"),
@@ -184,8 +198,7 @@ fn clocks(survey: &Survey) -> Vec<Finding> {
 }
 
 fn slow_disk(Status { name, sync_p99_ms, .. }: &Status) -> Option<Finding> {
-    let remedy =
-        "writes wait for that: move its data directory to an SSD that nothing else keeps busy";
+    let remedy = "move its data directory to an SSD that nothing else keeps busy";
     (*sync_p99_ms >= SLOW_SYNC_MS)
         .then(|| (format!("{name} takes up to {sync_p99_ms:.0} ms to sync its log"), remedy.into()))
 }
