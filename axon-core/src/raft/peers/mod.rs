@@ -28,6 +28,7 @@ use crate::types::{ClusterId, Member, NodeId};
 use addresses::PeerAddresses;
 use contact::LeaderContact;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use timing::{REQUEST_ROUND_TRIPS, RoundTrips, Timing};
@@ -83,6 +84,9 @@ pub(crate) struct Peers {
     quorum: watch::Sender<Quorum>,
     timing: Timing,
     contact: LeaderContact,
+    /// The index up to which openraft was told to purge the log. It postpones that while a stream has yet to send one of
+    /// these entries, so such a stream ends.
+    pub(crate) purge_index: AtomicU64,
 }
 
 struct Peer {
@@ -140,6 +144,7 @@ impl Peers {
             quorum: watch::channel(quorum).0,
             timing: Timing::new(config),
             contact: LeaderContact::default(),
+            purge_index: AtomicU64::new(0),
         }
     }
 

@@ -26,7 +26,7 @@ use openraft::raft::{
 use openraft::{OptionalSend, RaftNetworkFactory};
 use std::collections::VecDeque;
 use std::future::Future;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -49,9 +49,6 @@ type Appends<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>>>;
 pub(crate) struct NetworkFactory {
     pub(crate) peers: Arc<Peers>,
     pub(crate) snapshots: Arc<SnapshotCounters>,
-    /// The index up to which openraft was told to purge the log. It postpones that while a stream has yet to send one of
-    /// these entries, so such a stream ends.
-    pub(crate) purge_index: Arc<AtomicU64>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
@@ -74,7 +71,6 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 pub(crate) struct PeerConnection {
     peers: Arc<Peers>,
     snapshots: Arc<SnapshotCounters>,
-    purge_index: Arc<AtomicU64>,
     id: NodeId,
     /// The peer's address when openraft created this connection.
     original_address: String,
@@ -89,17 +85,8 @@ impl PeerConnection {
     fn new(factory: &NetworkFactory, target: u64, node: &Member, lane: Lane) -> Self {
         let (id, original_address) = (NodeId(target), node.peer_address.clone());
         let (peers, snapshots) = (factory.peers.clone(), factory.snapshots.clone());
-        let (purge_index, channel) = (factory.purge_index.clone(), Mutex::default());
-        Self {
-            peers,
-            snapshots,
-            purge_index,
-            id,
-            original_address,
-            lane,
-            snapshot_pause: SNAPSHOT_PAUSE_MIN,
-            channel,
-        }
+        let (snapshot_pause, channel) = (SNAPSHOT_PAUSE_MIN, Mutex::default());
+        Self { peers, snapshots, id, original_address, lane, snapshot_pause, channel }
     }
 
     /// Returns the peer's current address. openraft keeps the connection of a member that moved, with its old
@@ -225,7 +212,7 @@ where
     /// requests, so dialling before taking a request would retry without a pause.
     async fn send(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
         let previous = request.prev_log_id.map_or(0, |id| id.index);
-        if previous < self.connection.purge_index.load(Ordering::Relaxed) {
+        if previous < self.connection.peers.purge_index.load(Ordering::Relaxed) {
             return Err(NetworkError::from_string("the entries are being purged").into());
         }
         let channel = if let Some(channel) = &mut self.channel {

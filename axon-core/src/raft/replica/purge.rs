@@ -8,14 +8,14 @@ use crate::raft::engine::types::without_log;
 use crate::raft::health::admission::SpaceLevel;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How often the size of the log is checked.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Purges the log until the replica stops, and tells the streams to the followers how far in `purge_index`.
-pub(super) async fn run(replica: Arc<Replica>, purge_index: Arc<AtomicU64>) {
+/// Purges the log until the replica stops.
+pub(super) async fn run(replica: Arc<Replica>) {
     let mut ticks = replica.ticks();
     loop {
         ticks.after(PURGE_INTERVAL).await;
@@ -38,7 +38,7 @@ pub(super) async fn run(replica: Arc<Replica>, purge_index: Arc<AtomicU64>) {
         }
         if upto > replica.log.purged_index().unwrap_or(0) {
             let Ok(()) = without_log(raft.purge_log(upto)).await else { return };
-            purge_index.fetch_max(upto.min(known), Ordering::Relaxed);
+            replica.peers.purge_index.fetch_max(upto.min(known), Ordering::Relaxed);
         }
     }
 }

@@ -32,7 +32,7 @@ use crate::storage::Storage;
 use crate::transport::Transport;
 use crate::types::LogIndex;
 use openraft::SnapshotPolicy;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -82,12 +82,7 @@ async fn start_tasks(
         duplicate::check_single(&transport, &myself, &registered).await?;
     }
     let peers = Arc::new(Peers::new(myself.clone(), transport.clone(), &config));
-    let purge_index = Arc::new(AtomicU64::new(0));
-    let network = NetworkFactory {
-        peers: peers.clone(),
-        snapshots: snapshots.clone(),
-        purge_index: purge_index.clone(),
-    };
+    let network = NetworkFactory { peers: peers.clone(), snapshots: snapshots.clone() };
     let raft_config = Arc::new(openraft_config(&config));
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), machine)
         .await
@@ -139,7 +134,6 @@ async fn start_tasks(
         joined: AtomicBool::new(false),
     });
     replica.spawn(ticking);
-    replica.spawn(purge::run(replica.clone(), purge_index));
     spawn_tasks(&replica, waiting_lease_calls, is_alone);
     Ok((replica, queue))
 }
@@ -149,6 +143,7 @@ fn spawn_tasks(replica: &Arc<Replica>, lease_calls: mpsc::Receiver<LeaseCall>, i
     let members = replica.clone();
     let members = move || (members.members(), members.configs());
     replica.spawn(replica.peers.clone().monitor(replica.ticks(), members));
+    replica.spawn(purge::run(replica.clone()));
     let (leader_client, reader) = (replica.leader_client.clone(), replica.reader.clone());
     replica.spawn(lessor::run(leader_client, reader, replica.ticks(), lease_calls));
     replica.spawn(event_detector::run(replica.clone()));
