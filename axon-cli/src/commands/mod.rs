@@ -69,8 +69,8 @@ enum Command {
     Status,
     /// Find what is wrong with the cluster, and say what to do
     ///
-    /// Checks redundancy, dead members, clocks, disk latency and space, distance, versions, certificates, the archive, and the
-    /// members' own warnings. Exits with 1 if it finds something.
+    /// Checks readiness, redundancy, dead members, clocks, disk latency and space, distance, versions, certificates, the archive,
+    /// and the members' own warnings. Exits with 1 if it finds something.
     Doctor,
     Top(top::Top),
     Events(cluster::Events),
