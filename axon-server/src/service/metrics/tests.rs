@@ -22,8 +22,9 @@ const INTRODUCTION: &str = "\
 Each node serves its metrics at `GET /metrics`, in Prometheus' text format. If the cluster has users, the request needs
 the `monitor` permission. Times are in seconds and sizes in bytes. Counters start at zero when the node starts.
 
-A metric is absent while it has no value: replication lag on a follower or before the member has acknowledged an entry, the age of a scrub before the first one, the
-metrics of TLS and of the archive without these, the requests of a route before its first one. The `process_` metrics exist only on Linux.
+A metric is absent while it has no value: replication lag on a follower or before the member has acknowledged an entry,
+the age of a scrub before the first one, the metrics of TLS and of the archive without these, the requests of a route before
+its first one. The `process_` metrics exist only on Linux.
 
 The `etcd_` and `grpc_server_` metrics are for dashboards and alerts that were made for etcd.
 
