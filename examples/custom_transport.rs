@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Mutex;
 use tokio_util::codec::{Decoder, Encoder, FramedRead, FramedWrite};
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -25,7 +26,8 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// A transport whose addresses are paths of sockets.
 struct UnixTransport {
     path: PathBuf,
-    listener: UnixListener,
+    /// `None` after `close`.
+    listener: Mutex<Option<UnixListener>>,
 }
 
 impl UnixTransport {
@@ -34,7 +36,7 @@ impl UnixTransport {
         // and a lock on its data directory.
         let _ = std::fs::remove_file(&path);
         match UnixListener::bind(&path) {
-            Ok(listener) => Ok(Self { path, listener }),
+            Ok(listener) => Ok(Self { path, listener: Mutex::new(Some(listener)) }),
             Err(error) => Err(TransportError::CannotListen {
                 address: path.display().to_string(),
                 message: error.to_string(),
@@ -56,17 +58,22 @@ impl Transport for UnixTransport {
     }
 
     async fn accept(&self) -> Result<Channel, TransportError> {
-        loop {
-            match self.listener.accept().await {
+        while let Some(listener) = &*self.listener.lock().await {
+            match listener.accept().await {
                 Ok((socket, _)) => return Ok(channel(socket)),
                 // Returning an error would mean that the transport accepts no more connections.
                 Err(_) => tokio::time::sleep(ACCEPT_RETRY).await,
             }
         }
+        Err(TransportError::Closed { message: "no longer listening".into() })
     }
 
     fn local_address(&self) -> String {
         self.path.display().to_string()
+    }
+
+    async fn close(&self) {
+        *self.listener.lock().await = None;
     }
 }
 

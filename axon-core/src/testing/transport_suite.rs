@@ -66,6 +66,10 @@ pub async fn check_transport(make: impl AsyncFn() -> Arc<dyn Transport>) {
         dialing_without_a_listener_fails(make().await, make().await).await;
     })
     .await;
+    within("`close` ends the channels that were not accepted", async {
+        closing_ends_waiting_channels(make().await, make().await).await;
+    })
+    .await;
     within("`accept` and `connect` are cancel safe", async {
         cancelled_calls_have_no_effect(make().await, make().await).await;
     })
@@ -236,6 +240,19 @@ async fn dialing_without_a_listener_fails(a: Arc<dyn Transport>, gone: Arc<dyn T
             Err(other) => panic!("not `Unreachable` but {other:?}"),
         }
     }
+}
+
+async fn closing_ends_waiting_channels(a: Arc<dyn Transport>, b: Arc<dyn Transport>) {
+    let address = b.local_address();
+    // A transport may make the dialer wait for `accept`.
+    let dialed = timeout(BLOCKED_AFTER, a.connect(&address, Lane::Control)).await;
+    // Gives the other end time to finish its handshake.
+    tokio::time::sleep(BLOCKED_AFTER / 10).await;
+    b.close().await;
+    if let Ok(Ok(mut waiting)) = dialed {
+        assert!(!matches!(waiting.stream.next().await, Some(Ok(_))), "nothing was sent");
+    }
+    assert!(a.connect(&address, Lane::Control).await.is_err(), "a closed transport was dialed");
 }
 
 async fn cancelled_calls_have_no_effect(a: Arc<dyn Transport>, b: Arc<dyn Transport>) {

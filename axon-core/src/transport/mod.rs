@@ -132,11 +132,11 @@ pub trait Transport: Send + Sync + 'static {
     #[cfg(feature = "tcp")]
     fn set_secret(&self, _secret: &Secret) {}
 
-    /// Stops listening, and returns when another process can listen on the address. Open channels stay open.
+    /// Stops listening, and returns when another process can listen on the address. Channels that wait for
+    /// `accept` are closed, so that their peers dial again; the others stay open.
     ///
-    /// Dropping the transport does the same, but does not report when it is done. A transport whose address
-    /// can always be reused need not implement this.
+    /// A replica calls this when it has stopped, and no longer calls `accept`. It may drop the transport much later.
     ///
     /// Cancel safe.
-    async fn close(&self) {}
+    async fn close(&self);
 }

@@ -156,6 +156,8 @@ impl Transport for TcpTransport {
             // When the task has ended, its socket is closed.
             let _ = (&mut listening.0).await;
         }
+        // The queue ends with the last handshake, which that task has aborted.
+        while self.accept().await.is_ok() {}
     }
 }
 

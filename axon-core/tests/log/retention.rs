@@ -71,6 +71,10 @@ impl Transport for WithLink {
     fn local_address(&self) -> String {
         self.0.local_address()
     }
+
+    async fn close(&self) {
+        self.0.close().await;
+    }
 }
 
 fn describe(network: &MemNetwork, number: u64, link: Link) -> Builder {

@@ -16,6 +16,7 @@ use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::storage::StorageError;
 use axon_core::testing::FaultyDisk;
+use axon_core::transport::Transport;
 use axon_core::{Cluster, Config, Error, NodeId};
 use axon_testkit::fill;
 use std::collections::BTreeMap;
@@ -60,6 +61,8 @@ pub struct Replica {
     pub instance: u64,
     /// `None` while it is stopped.
     pub cluster: Option<Cluster>,
+    /// The transport of its current instance.
+    transport: Option<Arc<Traced>>,
     pub paused: bool,
     /// It was stopped, or its disk was made to fail: it may halt.
     pub may_halt: bool,
@@ -174,6 +177,7 @@ impl World {
             disk: FaultyDisk::new(),
             instance: number * INSTANCES_MAX,
             cluster: None,
+            transport: None,
             paused: false,
             may_halt: false,
             corrupted: false,
@@ -228,6 +232,7 @@ impl World {
         for _ in 0..LOCK_ATTEMPTS {
             let inner = self.network.transport(&address(number));
             let transport = Arc::new(Traced { inner, trace: self.trace.clone() });
+            self.with(number, |replica| replica.transport = Some(transport.clone()));
             let engine = Arc::new(SimEngine::on(&disk, self.plan.wal));
             let mut builder = Cluster::builder().config(config.clone());
             if let Some(bucket) = &self.plan.bucket {
@@ -290,8 +295,10 @@ impl World {
 
     async fn end(&self, number: u64, node: u64, cluster: Option<Cluster>) {
         self.with(number, |replica| replica.paused = false);
-        // A client may still hold the instance, whose listener would then accept channels that nobody serves.
-        drop(self.network.transport(&address(number)));
+        // The operating system closes the listener, even if a client still holds the instance.
+        if let Some(transport) = self.with(number, |replica| replica.transport.take()) {
+            transport.close().await;
+        }
         simulation::resume(node);
         simulation::kill(node);
         simulation::on_node(node, async move { drop(cluster) }).await;

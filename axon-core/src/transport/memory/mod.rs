@@ -22,6 +22,7 @@ use async_trait::async_trait;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
@@ -127,7 +128,7 @@ impl MemNetwork {
         let mut state = lock(&self.state);
         state.addresses.insert(address.to_owned());
         state.listeners.insert(address.to_owned(), sender);
-        let accepted = tokio::sync::Mutex::new(accepted);
+        let accepted = Mutex::new(accepted);
         MemTransport { network: self.clone(), address: address.to_owned(), accepted }
     }
 
@@ -219,10 +220,18 @@ impl MemNetwork {
 pub struct MemTransport {
     network: MemNetwork,
     address: String,
-    accepted: tokio::sync::Mutex<mpsc::Receiver<Channel>>,
+    accepted: Mutex<mpsc::Receiver<Channel>>,
 }
 
 opaque_debug!(MemTransport);
+
+impl MemTransport {
+    fn stop_listening(&self) {
+        lock(&self.accepted).close();
+        // A successor on the same address stays.
+        lock(&self.network.state).listeners.retain(|_, listener| !listener.is_closed());
+    }
+}
 
 #[async_trait]
 impl Transport for MemTransport {
@@ -252,19 +261,22 @@ impl Transport for MemTransport {
     }
 
     async fn accept(&self) -> Result<Channel, TransportError> {
-        let taken_over = || TransportError::closed("another transport listens on this address now");
-        self.accepted.lock().await.recv().await.ok_or_else(taken_over)
+        let accepted = poll_fn(|context| lock(&self.accepted).poll_recv(context)).await;
+        accepted.ok_or_else(|| TransportError::closed("no longer listening"))
     }
 
     fn local_address(&self) -> String {
         self.address.clone()
     }
+
+    async fn close(&self) {
+        self.stop_listening();
+        while self.accept().await.is_ok() {}
+    }
 }
 
 impl Drop for MemTransport {
     fn drop(&mut self) {
-        self.accepted.get_mut().close();
-        // A successor on the same address stays.
-        lock(&self.network.state).listeners.retain(|_, listener| !listener.is_closed());
+        self.stop_listening();
     }
 }
