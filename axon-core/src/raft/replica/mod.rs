@@ -112,7 +112,8 @@ pub(crate) struct Replica {
     log_store: Arc<dyn LogStore>,
     config: Arc<Config>,
     changes: mpsc::Sender<MembershipChange>,
-    tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// `None` once the replica has stopped.
+    tasks: Mutex<Option<Vec<JoinHandle<()>>>>,
     /// Caches [`has_joined`](Self::has_joined).
     joined: AtomicBool,
 }
@@ -185,12 +186,12 @@ impl Replica {
 }
 
 impl Replica {
-    /// Spawns `task`, which is aborted when the replica stops. If it panics, the replica halts.
+    /// Spawns `task`, which is aborted when the replica stops, or dropped if it has. If it panics, the replica halts.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let handle = self.reader.fault_latch().spawn(Box::pin(task));
-        let mut tasks = lock(&self.tasks);
-        tasks.retain(|task| !task.is_finished());
-        tasks.push(handle);
+        if let Some(tasks) = &mut *lock(&self.tasks) {
+            tasks.retain(|task| !task.is_finished());
+            tasks.push(self.reader.fault_latch().spawn(Box::pin(task)));
+        }
     }
 
     /// Makes this replica the first and only voter of its cluster.
@@ -520,7 +521,7 @@ impl Replica {
             Ok(())
         };
         let _ = tokio::time::timeout(LAST_CHECKPOINT_DEADLINE, self.checkpointer.close()).await;
-        let tasks = std::mem::take(&mut *lock(&self.tasks));
+        let tasks = lock(&self.tasks).take().unwrap_or_default();
         tasks.iter().for_each(JoinHandle::abort);
         let ended = async {
             for task in tasks {

@@ -130,7 +130,7 @@ async fn start_tasks(
         log_store: storage.log,
         config,
         changes,
-        tasks: Mutex::default(),
+        tasks: Mutex::new(Some(Vec::new())),
         joined: AtomicBool::new(false),
     });
     replica.spawn(ticking);
