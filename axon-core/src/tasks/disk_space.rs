@@ -151,7 +151,7 @@ fn record_change(events: &Events, marks: Watermarks, space: DiskSpace, low: bool
 fn among_voters(replica: &Replica, allowed: WritePolicy) -> WritePolicy {
     let configs = replica.configs();
     let myself = replica.id();
-    let other_has_space = |id: NodeId| id != myself && has_space(replica, id);
+    let other_has_space = |id: NodeId| id != myself && replica.peers().has_space(id);
     let low = allowed.is_low();
     let spacious = |id: NodeId| other_has_space(id) || (id == myself && !low);
     WritePolicy {
@@ -161,11 +161,6 @@ fn among_voters(replica: &Replica, allowed: WritePolicy) -> WritePolicy {
             && !is_majority(&configs, spacious),
         ..allowed
     }
-}
-
-/// Reports whether another replica answers and has disk space.
-pub(super) fn has_space(replica: &Replica, id: NodeId) -> bool {
-    replica.peers().report(id).is_some_and(|report| report.is_alive() && !report.pong.disk_low)
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Transfers leadership away from a replica whose disk is full, stalled or slow, or that prefers to follow.
 
-use super::disk_space::has_space;
 use crate::config::Config;
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
@@ -102,7 +101,8 @@ fn candidates(replica: &Replica) -> impl Iterator<Item = NodeId> {
         let sync = replica.peers().report(id).map(|report| report.pong.sync_p99_micros);
         sync.is_some_and(|micros| Duration::from_micros(micros) < STALLED_AFTER)
     };
-    let fit = move |id: &NodeId| *id != replica.id() && has_space(replica, *id) && answers(*id);
+    let fit =
+        move |id: &NodeId| *id != replica.id() && replica.peers().has_space(*id) && answers(*id);
     voters.map(|(id, ..)| id).filter(fit)
 }
 

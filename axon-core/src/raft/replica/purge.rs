@@ -56,9 +56,7 @@ fn spare_followers(replica: &Replica, upto: u64) -> u64 {
     if !replica.is_leader() {
         return upto;
     }
-    let is_receiving = |id: &_| {
-        replica.peers.report(*id).is_some_and(|report| report.is_alive() && !report.pong.disk_low)
-    };
+    let is_receiving = |id: &_| replica.peers.has_space(*id);
     let followers = replica.members().into_iter().map(|(id, ..)| id).filter(is_receiving);
     let needed = followers.map(|id| replica.matched_index(id).unwrap_or(0)).fold(upto, u64::min);
     let limit = replica
