@@ -4,7 +4,7 @@
 //! none. It is logged when it is raised, and when it is cleared.
 
 use crate::config::{Config, Origin, Promotion};
-use crate::raft::peers::PeerReport;
+use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::status::{Quorum, Warning, WarningKind};
@@ -98,17 +98,19 @@ fn repeated_elections(replica: &Replica, config: &Config, stall: Duration) -> Op
 /// `due` is the log index that each voter should have by now.
 fn no_fault_tolerance(replica: &Replica, due: LogIndex) -> Option<String> {
     let Quorum { alive, needed, voters, .. } = replica.peers().quorum();
-    let (mut dead, mut lagging) = (Vec::new(), Vec::new());
+    let (mut dead, mut lagging, mut fit) = (Vec::new(), Vec::new(), Vec::new());
     for (id, member, _) in replica.members().into_iter().filter(|(.., voter)| *voter) {
         // Only the leader knows what the others have acknowledged.
         let is_behind = replica.is_leader() && replica.matched_index(id).unwrap_or(0) < due.0;
         match replica.report(id).filter(PeerReport::is_alive) {
             None => dead.push(member.name),
             Some(report) if is_behind || report.pong.disk_low => lagging.push(member.name),
-            Some(_) => {}
+            Some(_) => fit.push(id),
         }
     }
-    if voters < 2 || alive > needed + lagging.len() {
+    let configs = replica.configs();
+    let may_fail = |one: &_| is_majority(&configs, |id| id != *one && fit.contains(&id));
+    if voters < 2 || (!fit.is_empty() && fit.iter().all(may_fail)) {
         return None;
     }
     let remedy = if !dead.is_empty() {
