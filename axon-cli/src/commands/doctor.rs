@@ -94,7 +94,11 @@ async fn readiness(axon: &Axon, survey: &Survey) -> Vec<Finding> {
     let running = survey.members.iter().filter(|(_, status)| status.is_ok());
     let asking = running.map(async |(member, _)| {
         let failure = ask::<IgnoredAny>(axon, member, "/readyz").await.err()?;
-        let remedy = "restart no other node until it is ready";
+        let remedy = if survey.view.voters.contains(&member.id) {
+            "restart no other voter until it is ready"
+        } else {
+            "send its clients to other nodes until it is ready"
+        };
         Some((format!("{} is not ready: {}", member.name, failure.message), remedy.into()))
     });
     join_all(asking).await.into_iter().flatten().collect()
@@ -166,6 +170,7 @@ fn warnings(survey: &Survey, kinds: &[&str]) -> Vec<Finding> {
             "membership_differs" => {
                 "make --members agree with `axon member ls`, and restart the nodes one by one"
             }
+            "no_fault_tolerance" => "restart no voter until the warning is cleared",
             _ => "`axon events` shows what has happened",
         };
         (format!("{name} reports: {}", warning.text), remedy.into())
