@@ -284,7 +284,7 @@ pub enum Error {
     WouldLoseQuorum {
         /// How many voters would be left, and how many are needed.
         reason: String,
-        /// Reachable voters that would be left.
+        /// Reachable voters with disk space that would be left.
         alive: usize,
         /// Voters that would be needed for a decision.
         needed: usize,

@@ -15,7 +15,8 @@
 //!   is promoted. A member that answers is never replaced, and a member that has not been pinged yet does not
 //!   count as dead.
 //! * Of two running processes with one id, the one that is not at the address in the membership halts.
-//! * A removal that would leave fewer reachable voters than a quorum is rejected.
+//! * A removal that would leave fewer reachable voters than a quorum is rejected. So is a change that would make the
+//!   quorum depend on a full disk: that replica has paused replication, and would never learn that it is needed.
 //!
 //! A leader may die, or give up, between any two steps. Each change is ordered so that it leaves one of these
 //! states, which the next leader handles ([`MembershipRepair`]):
@@ -340,8 +341,8 @@ async fn promote(replica: &Replica, id: NodeId) -> Decided {
     change_membership(replica, change).await.map(|()| Reply::Done)
 }
 
-/// Rejects the promotion of a learner that must not vote, or is unreachable. Its lag was checked before the request
-/// was queued.
+/// Rejects the promotion of a learner that must not vote, is unreachable, or has no space. Its lag was checked before
+/// the request was queued.
 fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<(), Reply> {
     let name = &member.name;
     let Some(report) = replica.peers().report(id) else {
@@ -354,6 +355,9 @@ fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<()
     }
     if !report.is_alive() {
         return Err(unavailable(format!("{name} is unreachable")));
+    }
+    if report.pong.disk_low {
+        return Err(rejected(format!("{name} is low on disk space: free some first")));
     }
     Ok(())
 }
@@ -391,7 +395,7 @@ async fn remove(replica: &Replica, id: NodeId) -> Decided {
     let rest = replica.members().into_iter().filter(|(other, _, voter)| *voter && *other != id);
     let rest: BTreeSet<u64> = rest.map(|(other, ..)| other.0).collect();
     if voter {
-        check_quorum_without(replica, &member.name, &rest).await?;
+        check_quorum_without(replica, id, &member.name, &rest).await?;
         if id == replica.id() {
             let Reply::Leader(leader) = transfer(replica, None, "leader is being removed").await?
             else {
@@ -415,23 +419,27 @@ async fn remove(replica: &Replica, id: NodeId) -> Decided {
     Ok(Reply::Done)
 }
 
-/// Rejects a removal that leaves the voters `rest` if too few of them answer.
+/// Rejects a removal that leaves the voters `rest` if too few of them answer and have space.
 async fn check_quorum_without(
     replica: &Replica,
+    removed: NodeId,
     name: &str,
     rest: &BTreeSet<u64>,
 ) -> Result<(), Reply> {
     let (voters, needed) = (rest.len(), rest.len() / 2 + 1);
-    let ids: Vec<NodeId> = rest.iter().copied().map(NodeId).collect();
+    let is_full = |id| replica.report(id).is_some_and(|report| report.pong.disk_low);
+    // Removing a dead or full voter stops no write, and may be the only way to a majority with space.
+    let needs_space = replica.peers().is_alive(removed) && !is_full(removed);
+    let (full, ids): (Vec<NodeId>, Vec<NodeId>) =
+        rest.iter().copied().map(NodeId).partition(|id| needs_space && is_full(*id));
     let alive = alive_of(replica, &ids, needed).await.len();
     if voters > 0 && alive >= needed {
         return Ok(());
     }
+    let state = if full.is_empty() { "are reachable" } else { "are reachable and have disk space" };
     let reason = match voters {
         0 => format!("{name} is the only voter"),
-        _ => format!(
-            "without {name}, {alive} of {voters} voters are reachable, and {needed} are needed"
-        ),
+        _ => format!("without {name}, {alive} of {voters} voters {state}, and {needed} are needed"),
     };
     Err(Reply::WouldLoseQuorum { reason, alive, needed, voters })
 }
