@@ -1,11 +1,12 @@
 //! Full, slow, hanging and failing disks: replicas in one process, on simulated disks with adjustable free
 //! space.
 
+use axon_core::config::Promotion;
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::{EventKind, Status, WarningKind};
 use axon_core::testing::{Fault, FaultyDisk};
-use axon_core::{Cluster, Error, ErrorOutcome, LogIndex};
+use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex};
 use axon_testkit::{replicas, until};
 use std::path::Path;
 use std::sync::Arc;
@@ -24,6 +25,19 @@ const SYNC_P99_MAX: Duration = Duration::from_millis(150);
 struct Node {
     cluster: Cluster,
     disk: FaultyDisk,
+    network: MemNetwork,
+}
+
+fn describe(root: &Path, network: &MemNetwork, number: u64, disk: &FaultyDisk) -> Builder {
+    replicas::in_memory(network, number)
+        .data_dir(root.join(format!("node{number}")))
+        .storage(Arc::new(DiskEngine::on(Arc::new(disk.clone()), 1 << 20)))
+        .settings(|config| {
+            config.in_memory = false;
+            config.disk_low_bytes = LOW_BYTES;
+            config.disk_reserve_bytes = RESERVE_BYTES;
+            config.sync_p99_max = SYNC_P99_MAX;
+        })
 }
 
 impl Node {
@@ -31,20 +45,19 @@ impl Node {
     async fn start(root: &Path, count: u64) -> Vec<Self> {
         let network = MemNetwork::new();
         let disks: Vec<FaultyDisk> = (0..count).map(|_| FaultyDisk::new()).collect();
-        let describe = |number| {
-            let disk = Arc::new(disks[number as usize - 1].clone());
-            replicas::in_memory(&network, number)
-                .data_dir(root.join(format!("node{number}")))
-                .storage(Arc::new(DiskEngine::on(disk, 1 << 20)))
-                .settings(|config| {
-                    config.in_memory = false;
-                    config.disk_low_bytes = LOW_BYTES;
-                    config.disk_reserve_bytes = RESERVE_BYTES;
-                    config.sync_p99_max = SYNC_P99_MAX;
-                })
-        };
-        let started = replicas::start(count, describe).await;
-        started.into_iter().zip(disks).map(|(cluster, disk)| Self { cluster, disk }).collect()
+        let describe = |number| describe(root, &network, number, &disks[number as usize - 1]);
+        let started = replicas::start(count, describe).await.into_iter().zip(disks);
+        started.map(|(cluster, disk)| Self { cluster, disk, network: network.clone() }).collect()
+    }
+
+    /// Starts a learner that joins through the first replica.
+    async fn learner(&self, root: &Path, number: u64) -> Self {
+        let (disk, network) = (FaultyDisk::new(), self.network.clone());
+        let builder = describe(root, &network, number, &disk).join(["n1"]);
+        let builder = builder.settings(|config| config.promotion = Promotion::Manual);
+        let cluster = builder.start().await.unwrap();
+        until("the learner is ready", async || cluster.readiness().ok()).await;
+        Self { cluster, disk, network }
     }
 
     fn status(&self) -> Status {
@@ -199,6 +212,40 @@ async fn a_paused_replica_catches_up_when_it_is_needed() {
         until("reads continue", async || node.cluster.store().get("key 19").await.ok().flatten())
             .await;
     }
+    until("the warning names both", async || {
+        let text = nodes[0].status().warnings.pop()?.text;
+        let parts = ["writes depend on", "start, replace or remove", "cannot keep up"];
+        parts.iter().all(|part| text.contains(part)).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_change_of_voters_makes_writes_depend_on_a_full_disk() {
+    let root = tempfile::tempdir().unwrap();
+    let nodes = start_three(root.path()).await;
+    let learner = nodes[0].learner(root.path(), 4).await;
+    let leading = until("a leader", async || leader(&nodes)).await;
+    let [leader, healthy, full] = [0, 1, 2].map(|step| &nodes[(leading + step) % 3]);
+    learner.set_free(LOW).await;
+    full.set_free(LOW).await;
+    until("a warning", async || leader.status().warnings.pop()).await;
+
+    let error = leader.cluster.promote(learner.status().node_id).await.unwrap_err();
+    assert!(error.to_string().contains("node4 is low on disk space"), "{error}");
+    for node in [healthy, leader] {
+        let error = leader.cluster.remove(node.status().node_id).await.unwrap_err();
+        assert!(matches!(error, Error::WouldLoseQuorum { alive: 1, needed: 2, .. }), "{error}");
+    }
+    leader.put("k").await.unwrap();
+
+    // Full voters can be removed, also if the majority stays full.
+    healthy.set_free(LOW).await;
+    until("writes are rejected", async || leader.put("k").await.err()).await;
+    for node in [full, healthy] {
+        leader.cluster.remove(node.status().node_id).await.unwrap();
+    }
+    until("writes are accepted", async || leader.put("k").await.ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -99,7 +99,7 @@ async fn provoke(run: &Run, cluster: &mut Cluster) -> Check {
         .map_err(text)?;
     cluster.kill(1).await?;
     reports("members: node2 (id 2) is down").await?;
-    reports("redundancy: no further voter may fail").await?;
+    reports("no further voter may fail").await?;
     cluster.nodes[1].binary = path;
     cluster.start_node(1)?;
     reports(&format!("node2 runs {other}")).await?;

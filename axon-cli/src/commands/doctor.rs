@@ -107,13 +107,15 @@ async fn readiness(axon: &Axon, survey: &Survey) -> Vec<Finding> {
 fn redundancy(survey: &Survey) -> Vec<Finding> {
     let quorum = &survey.view.quorum;
     let (alive, needed, voters) = (quorum.alive, quorum.needed, quorum.voters);
+    // Only the replicas know of voters that are full or behind, but they warn with a delay.
+    let reported = warnings(survey, &["no_fault_tolerance"]);
     let (text, remedy) = if alive < needed {
         (
             format!("no quorum: {alive} of {voters} voters are up, {needed} are needed"),
             "start the voters that are down; if they are lost, see `axon-server recover --help`",
         )
-    } else if alive > needed {
-        return warnings(survey, &["no_fault_tolerance"]);
+    } else if alive > needed || !reported.is_empty() {
+        return reported;
     } else if alive < voters {
         (
             format!("no further voter may fail: {alive} of {voters} are up"),
@@ -170,7 +172,7 @@ fn warnings(survey: &Survey, kinds: &[&str]) -> Vec<Finding> {
             "membership_differs" => {
                 "make --members agree with `axon member ls`, and restart the nodes one by one"
             }
-            "no_fault_tolerance" => "restart no voter until the warning is cleared",
+            "no_fault_tolerance" => "stop no voter until the warning is cleared",
             _ => "`axon events` shows what has happened",
         };
         (format!("{name} reports: {}", warning.text), remedy.into())

@@ -113,14 +113,23 @@ fn no_fault_tolerance(replica: &Replica, due: LogIndex) -> Option<String> {
     if voters < 2 || (!fit.is_empty() && fit.iter().all(may_fail)) {
         return None;
     }
-    let remedy = if !dead.is_empty() {
-        format!("start, replace or remove {}", dead.join(", "))
-    } else if !lagging.is_empty() {
-        format!("{} cannot keep up: check the disk and the network", lagging.join(", "))
+    // Without a quorum, the membership cannot change.
+    let (state, revive) = if alive < needed {
+        ("the quorum is lost", "start")
+    } else if is_majority(&configs, |id| fit.contains(&id)) {
+        ("no further voter may fail", "start, replace or remove")
     } else {
-        "add a voter".into()
+        ("writes depend on a voter that is full or behind", "start, replace or remove")
     };
-    let state = if alive < needed { "the quorum is lost" } else { "no further voter may fail" };
+    let mut remedies = Vec::new();
+    if !dead.is_empty() {
+        remedies.push(format!("{revive} {}", dead.join(", ")));
+    }
+    if !lagging.is_empty() {
+        let names = lagging.join(", ");
+        remedies.push(format!("{names} cannot keep up: check the disk and the network"));
+    }
+    let remedy = if remedies.is_empty() { "add a voter".into() } else { remedies.join("; ") };
     Some(format!("{state}: {alive} of {voters} are reachable, {needed} are needed; {remedy}"))
 }
 
