@@ -229,7 +229,10 @@ async fn no_change_of_voters_makes_writes_depend_on_a_full_disk() {
     let [leader, healthy, full] = [0, 1, 2].map(|step| &nodes[(leading + step) % 3]);
     learner.set_free(LOW).await;
     full.set_free(LOW).await;
-    until("a warning", async || leader.status().warnings.pop()).await;
+    until("the leader knows", async || {
+        leader.status().warnings.pop().filter(|it| it.text.contains("cannot keep up"))
+    })
+    .await;
 
     let error = leader.cluster.promote(learner.status().node_id).await.unwrap_err();
     assert!(error.to_string().contains("node4 is low on disk space"), "{error}");
