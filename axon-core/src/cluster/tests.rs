@@ -265,9 +265,9 @@ fn all_requests(id: NodeId, replica: &Replica) -> Vec<Request> {
     let join = JoinRequest { nonce: 7, member: Member::default() };
     let cluster_id = replica.peers().myself().cluster_id;
     vec![
-        Request::Vote(VoteRequest::new(vote, None)),
-        Request::PreVote(VoteRequest::new(vote, None)),
-        Request::TransferLeader(TransferLeaderRequest::new(vote, nobody.0, None)),
+        Request::Vote(VoteRequest::new(vote, None).into()),
+        Request::PreVote(VoteRequest::new(vote, None).into()),
+        Request::TransferLeader(TransferLeaderRequest::new(vote, nobody.0, None).into()),
         Request::ReadIndex,
         Request::Ping,
         Request::Join(join.clone()),

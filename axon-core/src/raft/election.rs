@@ -17,6 +17,7 @@ use super::leader::{LeaderClient, halted};
 use super::peers::is_majority;
 use super::peers::message::{Reply, Request};
 use super::peers::network::VOTE_DEADLINE;
+use super::peers::votes::RequestVote;
 use crate::error::Error;
 use crate::runtime;
 use crate::types::NodeId;
@@ -145,11 +146,11 @@ async fn wins_pre_vote(
 ) -> bool {
     let (peers, membership) = (&leader_client.peers, membership.membership());
     let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
-    let request = &Request::PreVote(VoteRequest::new(vote, last_log_id));
+    let request = &Request::PreVote(RequestVote::new(vote, last_log_id));
     let ask = async |id: NodeId| {
         let address = peers.address_of(id, membership.get_node(&id.0)?);
         let reply = peers.ask(id, &address, request, VOTE_DEADLINE).await;
-        matches!(reply, Ok(Reply::Vote(response)) if response.vote_granted).then_some(id)
+        matches!(reply, Ok(Reply::Vote(response)) if response.granted).then_some(id)
     };
     let mut granted = BTreeSet::from([peers.myself().id]);
     let others = membership.voter_ids().map(NodeId).filter(|id| !granted.contains(id));
@@ -181,11 +182,18 @@ pub(crate) async fn vote(
     leader_client: &LeaderClient,
     mut request: VoteRequest<TypeConfig>,
 ) -> Result<VoteResponse<TypeConfig>, Error> {
-    if !request.leadership_transfer && !leader_client.peers.has_leader() {
-        leader_client.peers.contact().record_election(request.vote.leader_id.term);
-        // This flag overrides openraft's own stickiness, which is longer than any of ours.
-        request.leadership_transfer = true;
+    if !leader_client.peers.has_leader() {
+        if request.leadership_transfer_from.is_none() {
+            leader_client.peers.contact().record_election(request.vote.leader_id.term);
+        }
+
+        // openraft's own stickiness is longer than any of ours. It yields only to a transfer from
+        // the leader that this replica follows, so the request is presented as one.
+        let followed = leader_client.raft.with_raft_state(|state| *state.vote_ref());
+        let followed = without_log(followed).await.map_err(|fatal| halted(&fatal))?;
+        request.leadership_transfer_from = Some(followed);
     }
+
     without_log(leader_client.raft.vote(request))
         .await
         .map_err(|error| error.fatal().map_or(Error::ShutDown, halted))

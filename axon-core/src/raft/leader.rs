@@ -25,6 +25,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::impls::OneshotResponder;
+use openraft::raft::WriteOption;
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ReadPolicy};
 use std::sync::Arc;
@@ -150,7 +151,9 @@ impl LeaderClient {
         assert_eq!(counts.iter().sum::<usize>(), count, "packing loses or adds commands");
         let stamp = self.stamp();
         let proposals = entries.into_iter().map(|command| Proposal { stamp, command });
-        let Ok(written) = without_log(self.raft.client_write_many(proposals)).await else {
+        let Ok(written) =
+            without_log(self.raft.client_write_many(proposals, WriteOption::default())).await
+        else {
             return vec![Proposed::Stopped; count];
         };
         let mut written = written.fuse();

@@ -18,6 +18,9 @@
 //! * A removal that would leave fewer reachable voters than a quorum is rejected. So is a change that would make the
 //!   quorum depend on a full disk: that replica has paused replication, and would never learn that it is needed.
 //!
+//! Adding or removing one voter takes one log entry (Raft thesis, section 4.1). A replacement goes through
+//! a joint configuration.
+//!
 //! A leader may die, or give up, between any two steps. Each change is ordered so that it leaves one of these
 //! states, which the next leader handles ([`MembershipRepair`]):
 //!
@@ -37,8 +40,9 @@ use super::leadership::wants_to_lead;
 use crate::config::Promotion;
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::commands::{AllocateNode, LoggedCommand, Outcome, SettleNode};
+use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::message::{Announcement, JoinRequest, Reply, Request};
-use crate::raft::replica::change::{ChangeMembers, change_membership};
+use crate::raft::replica::change::change_membership;
 use crate::raft::replica::{MembershipChange, Replica};
 use crate::raft::ticker::TICK;
 use crate::runtime;

@@ -139,7 +139,7 @@ pub const BUGS: [Bug; 16] = [
         edits: &[Edit {
             file: "raft/engine/log.rs",
             code: "let mark = PurgeMark {",
-            with: "let applied = || decode_opaque(&self.shared.state.view().position().log_id);
+            with: "let applied = || decode_log_id(&self.shared.state.view().position().log_id);
                 let log_id: LogId = if $BUG { applied()? } else { log_id };
                 $CODE",
         }],
@@ -175,7 +175,7 @@ pub const BUGS: [Bug; 16] = [
         run,
         edits: &[Edit {
             file: "raft/election.rs",
-            code: "matches!(reply, Ok(Reply::Vote(response)) if response.vote_granted)",
+            code: "matches!(reply, Ok(Reply::Vote(response)) if response.granted)",
             with: "(reply.is_err() && $BUG || $CODE)",
         }, Edit {
             file: "raft/peers/network.rs",

@@ -4,14 +4,14 @@
 //! encoded membership for a membership, and nothing for a blank entry. The index is stored by the log's
 //! record or the frame. Hand-written because every replica does it for every put.
 
-use super::types::{Entry, LogId, Proposal};
+use super::encoding::{EncodedLogId, EncodedMembership};
+use super::types::{Entry, LogId, Membership, Proposal};
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::runtime::codec;
 use crate::storage::LogRecord;
 use bytes::{Buf, Bytes};
 use openraft::EntryPayload;
-use openraft::alias::CommittedLeaderIdOf;
 
 const VERSION: u8 = 1;
 
@@ -23,7 +23,7 @@ const HEADER_BYTES: usize = 10;
 const STAMP_BYTES: usize = 16;
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderIdOf::<super::types::TypeConfig>::new(term), index)
+    EncodedLogId { term, index }.into()
 }
 
 /// Returns the number of bytes that [`encode_into`] appends, or slightly more.
@@ -53,7 +53,9 @@ pub(crate) fn encode_into(entry: &Entry, out: &mut Vec<u8>) {
             out.extend_from_slice(&proposal.stamp.wall_millis.to_le_bytes());
             out.extend_from_slice(&proposal.command);
         }
-        EntryPayload::Membership(membership) => codec::encode_into(membership, out),
+        EntryPayload::Membership(membership) => {
+            codec::encode_into(&EncodedMembership::from(membership), out);
+        }
     }
 }
 
@@ -93,7 +95,8 @@ pub(crate) fn decode(index: u64, mut bytes: Bytes) -> Result<Entry, StorageError
             EntryPayload::Normal(Proposal { stamp, command: bytes })
         }
         MEMBERSHIP => EntryPayload::Membership(
-            codec::decode_from(&bytes)
+            codec::decode_from::<EncodedMembership>(&bytes)
+                .and_then(Membership::try_from)
                 .map_err(|error| corrupt(format!("has an invalid membership: {error}")))?,
         ),
         _ => return Err(corrupt(format!("has the unknown kind {kind}"))),
@@ -106,7 +109,6 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::types::Member;
-    use openraft::Membership;
     use proptest::prelude::*;
     use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,6 +12,7 @@
 //! What a faulty leader can violate is an error, not an assertion: entries are consecutive (the store checks
 //! that), applied entries are not truncated, and a purge ends at the checkpoint.
 
+use super::encoding::{EncodedLogId, EncodedVote};
 use super::entry;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
@@ -78,14 +79,14 @@ impl Log {
         cache_bytes_max: usize,
     ) -> Result<Self, StorageError> {
         let opened = store.opened();
-        let purged = opened.purged.as_ref().map(|mark| decode_opaque(&mark.mark)).transpose()?;
+        let purged = opened.purged.as_ref().map(|mark| decode_log_id(&mark.mark)).transpose()?;
         let last = match opened.last {
             Some(index) => Some(read_entry(&*store, index)?.log_id),
             None => purged,
         };
         let mut tail = LogTail {
-            vote: opened.vote.as_deref().map(decode_opaque).transpose()?,
-            committed: opened.committed.as_deref().map(decode_opaque).transpose()?,
+            vote: opened.vote.as_deref().map(decode_vote).transpose()?,
+            committed: opened.committed.as_deref().map(decode_log_id).transpose()?,
             durable: last.as_ref().map_or(0, |last| last.index),
             purged,
             last,
@@ -310,7 +311,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         assert!(vote.leader_id.term >= term, "the term goes back from {term} to {vote}");
         let (done, saved) = oneshot::channel();
         self.shared.store.save_vote(
-            codec::encode(vote),
+            encode_vote(vote),
             Box::new(move |result| {
                 let _ = done.send(result);
             }),
@@ -323,7 +324,7 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
-            self.shared.store.save_committed(codec::encode(&committed));
+            self.shared.store.save_committed(encode_log_id(&committed));
             self.tail().committed = Some(committed);
         }
         Ok(())
@@ -427,7 +428,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             tail.durable = tail.durable.max(log_id.index);
             self.shared.durable.send_replace(LogIndex(tail.durable));
         }
-        let mark = PurgeMark { upto: LogIndex(log_id.index), mark: codec::encode(&log_id) };
+        let mark = PurgeMark { upto: LogIndex(log_id.index), mark: encode_log_id(&log_id) };
         self.shared.store.purge(mark, Box::new(|_| {}));
         Ok(())
     }
@@ -465,17 +466,24 @@ pub(crate) fn decode_record(record: LogRecord) -> Result<Entry, StorageError> {
     entry::decode(record.index.0, record.payload)
 }
 
-pub(crate) fn decode_opaque<T: serde::de::DeserializeOwned>(
-    bytes: impl AsRef<[u8]>,
-) -> Result<T, StorageError> {
-    codec::decode(bytes.as_ref()).map_err(|error| corrupt(error.to_string()))
+pub(crate) fn encode_log_id(log_id: &LogId) -> Bytes {
+    codec::encode(&EncodedLogId::from(*log_id))
+}
+
+pub(crate) fn decode_log_id(bytes: &[u8]) -> Result<LogId, StorageError> {
+    let log_id: EncodedLogId = codec::decode(bytes).map_err(|error| corrupt(error.to_string()))?;
+    Ok(log_id.into())
+}
+
+pub(crate) fn encode_vote(vote: &Vote) -> Bytes {
+    codec::encode(&EncodedVote::from(*vote))
+}
+
+fn decode_vote(bytes: &[u8]) -> Result<Vote, StorageError> {
+    let vote: EncodedVote = codec::decode(bytes).map_err(|error| corrupt(error.to_string()))?;
+    Ok(vote.into())
 }
 
 fn corrupt(reason: String) -> StorageError {
     StorageError::corrupt("the log", reason)
-}
-
-/// Encodes a log id for the state's position.
-pub(crate) fn encode_log_id(log_id: &LogId) -> Bytes {
-    codec::encode(log_id)
 }

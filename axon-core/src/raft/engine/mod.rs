@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod clock;
+pub(crate) mod encoding;
 pub(crate) mod entry;
 pub(crate) mod log;
 pub(crate) mod offline;

@@ -15,13 +15,13 @@
 
 use super::apply::Applier;
 use super::clock::ClusterClock;
-use super::log::{decode_opaque, decode_record, encode_log_id};
+use super::log::{decode_log_id, decode_record, encode_log_id, encode_vote};
 use super::position::{decode_position, encode_position};
 use super::types::{LogId, StoredMembership, Vote};
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::mvcc::{State, StateReader, Summary, View};
-use crate::runtime::{self, codec};
+use crate::runtime;
 use crate::storage::{LogRecord, LogStore, PurgeMark, StateStore, Storage};
 use crate::types::{ClusterId, LogIndex, Member, NodeId, Revision};
 use openraft::{EntryPayload, Membership};
@@ -70,7 +70,7 @@ pub(crate) fn status(storage: &Storage) -> Result<OfflineStatus, StorageError> {
         }
     }
     let last = last.ok_or_else(|| mismatch("the log is empty: the replica was never a member"))?;
-    let committed: Option<LogId> = opened.committed.as_deref().map(decode_opaque).transpose()?;
+    let committed: Option<LogId> = opened.committed.as_deref().map(decode_log_id).transpose()?;
     let membership = membership.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let ids = |config: &BTreeSet<u64>| config.iter().copied().map(NodeId).collect();
@@ -125,7 +125,7 @@ pub(crate) async fn replay(
     let mut replayer = Replayer::open(store, Config::default()).await?;
     let (applied, _) = decode_position(replayer.view().position())?;
     let committed: Option<LogId> =
-        log.opened().committed.as_deref().map(decode_opaque).transpose()?;
+        log.opened().committed.as_deref().map(decode_log_id).transpose()?;
     let committed = committed.map_or(0, |committed| committed.index);
     let all = unapplied(log, applied)?;
     let split = (committed + 1).clamp(all.start, all.end);
@@ -237,7 +237,7 @@ fn initialize_log(log: &dyn LogStore, applied: LogId, id: NodeId) -> Result<(), 
     let term = **applied.committed_leader_id() + 1;
     let (done, written) = mpsc::channel();
     let vote_done = done.clone();
-    let vote = codec::encode(&Vote::new(term, id.0));
+    let vote = encode_vote(&Vote::new(term, id.0));
     log.save_vote(vote, Box::new(move |result| drop(vote_done.send(result))));
     let mark = PurgeMark { upto: LogIndex(applied.index), mark: encode_log_id(&applied) };
     log.purge(mark, Box::new(move |result| drop(done.send(result))));

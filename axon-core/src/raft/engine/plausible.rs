@@ -120,9 +120,9 @@ mod tests {
             leader_commit: None,
         };
         for message in [
-            Request::Vote(VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX)))).encode(),
-            Request::PreVote(VoteRequest::new(vote, None)).encode(),
-            Request::TransferLeader(TransferLeaderRequest::new(vote, 1, None)).encode(),
+            Request::Vote(VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX))).into()).encode(),
+            Request::PreVote(VoteRequest::new(vote, None).into()).encode(),
+            Request::TransferLeader(TransferLeaderRequest::new(vote, 1, None).into()).encode(),
             encode_heartbeat(&append, true),
         ] {
             let reply: Reply = codec::decode(&replica.handle(&peer, message).await).unwrap();

@@ -1,19 +1,32 @@
 //! Converts between openraft's log ids and the state's position in the log, which the state stores as opaque
 //! bytes.
 
+use super::encoding::{EncodedLogId, EncodedMembership};
 use super::log::encode_log_id;
 use super::types::{LogId, StoredMembership};
 use crate::error::StorageError;
 use crate::mvcc::Position;
 use crate::runtime::codec;
 use crate::types::LogIndex;
+use serde::{Deserialize, Serialize};
+
+/// The last applied membership, and the entry that contains it.
+#[derive(Serialize, Deserialize)]
+struct AppliedMembership {
+    log_id: Option<EncodedLogId>,
+    membership: EncodedMembership,
+}
 
 /// Encodes a position for the state.
-pub(crate) fn encode_position(applied: &LogId, membership: &StoredMembership) -> Position {
+pub(crate) fn encode_position(applied: &LogId, stored: &StoredMembership) -> Position {
+    let membership = AppliedMembership {
+        log_id: stored.log_id().map(Into::into),
+        membership: stored.membership().into(),
+    };
     Position {
         index: LogIndex(applied.index),
         log_id: encode_log_id(applied),
-        membership: codec::encode(membership),
+        membership: codec::encode(&membership),
     }
 }
 
@@ -24,9 +37,13 @@ pub(crate) fn decode_position(
     if position.is_start() {
         return Ok((None, StoredMembership::default()));
     }
+
     let corrupt =
         |error| StorageError::corrupt("the state", format!("invalid log position: {error}"));
-    let applied = codec::decode(&position.log_id).map_err(corrupt)?;
-    let membership = codec::decode(&position.membership).map_err(corrupt)?;
-    Ok((Some(applied), membership))
+    let applied: EncodedLogId = codec::decode(&position.log_id).map_err(corrupt)?;
+    let AppliedMembership { log_id, membership } =
+        codec::decode(&position.membership).map_err(corrupt)?;
+    let membership = membership.try_into().map_err(corrupt)?;
+
+    Ok((Some(applied.into()), StoredMembership::new(log_id.map(Into::into), membership)))
 }

@@ -6,9 +6,9 @@ use crate::runtime;
 use crate::types::Member;
 use bytes::Bytes;
 use openraft::impls;
-use openraft::vote::RaftLeaderId;
+use openraft::rt::AsyncRuntime;
+use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftTypeConfig};
-use openraft_rt::AsyncRuntime;
 use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -48,10 +48,12 @@ impl RaftTypeConfig for TypeConfig {
     type NodeId = u64;
     type Node = Member;
     type Term = u64;
-    type LeaderId = impls::leader_id_std::LeaderId<u64, u64>;
-    type Vote = impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Proposal, u64, Member>;
-    type Entry = impls::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
+    type LeaderId = LeaderId<u64, u64>;
+    type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers;
+    type Payload = EntryPayload<Proposal, Membership>;
+    type Entry = impls::Entry<CommittedLeaderId<u64>, Self::Payload>;
     type AsyncRuntime = RaftRuntime;
     type Responder<T>
         = impls::OneshotResponder<Self, T>
@@ -65,8 +67,11 @@ impl RaftTypeConfig for TypeConfig {
 }
 
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
-pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
-pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
+// Not openraft's aliases: a `From` for an associated type conflicts with blanket impls downstream.
+pub(crate) type LogId = impls::LogId<CommittedLeaderId<u64>>;
+pub(crate) type Vote = impls::Vote<LeaderId<u64, u64>>;
+pub(crate) type Membership = impls::Membership<u64, Member>;
+pub(crate) type ChangeMembers = impls::ChangeMembers<u64, Member>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 
 /// openraft's runtime: tokio's, but tasks and random numbers come from [`runtime`].

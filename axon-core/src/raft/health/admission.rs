@@ -142,10 +142,10 @@ mod tests {
     use crate::machine::clock::Stamp;
     use crate::machine::commands::{Command, Put, SettleNode, Sweep};
     use crate::raft::engine::entry;
-    use crate::raft::engine::types::{Entry, Proposal, Vote};
-    use crate::types::{Member, NodeId};
+    use crate::raft::engine::types::{Entry, Membership, Proposal, Vote};
+    use crate::types::NodeId;
 
-    fn append(payload: EntryPayload<Proposal, u64, Member>) -> AppendEntriesRequest<TypeConfig> {
+    fn append(payload: EntryPayload<Proposal, Membership>) -> AppendEntriesRequest<TypeConfig> {
         let entries = vec![Entry { log_id: entry::log_id(1, 7), payload }];
         AppendEntriesRequest {
             vote: Vote::new(1, 1),

@@ -13,7 +13,7 @@ use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
 use std::collections::BTreeMap;
@@ -30,9 +30,9 @@ fn requests() -> Vec<Request> {
     let (vote, last) = (Vote::new(2, 1), Some(log_id(3, 4)));
     let join = JoinRequest { nonce: 5, member: member() };
     vec![
-        Request::Vote(VoteRequest::new(vote, last)),
-        Request::PreVote(VoteRequest::new(vote, last)),
-        Request::TransferLeader(TransferLeaderRequest::new(vote, ID.0, last)),
+        Request::Vote(VoteRequest::new(vote, last).into()),
+        Request::PreVote(VoteRequest::new(vote, last).into()),
+        Request::TransferLeader(TransferLeaderRequest::new(vote, ID.0, last).into()),
         Request::ReadIndex,
         Request::Ping,
         Request::Join(join.clone()),
@@ -54,7 +54,7 @@ fn requests() -> Vec<Request> {
 fn replies() -> Vec<Reply> {
     let text = || "t".to_owned();
     vec![
-        Reply::Vote(VoteResponse::new(Vote::new(2, 1), Some(log_id(3, 4)), true)),
+        Reply::Vote(VoteResponse::new(Vote::new(2, 1), Some(log_id(3, 4)), true).into()),
         Reply::Appended("a".into()),
         Reply::Transferred(Ok(())),
         Reply::ReadIndex(4),
@@ -117,8 +117,8 @@ fn messages_keep_their_encoding() {
     control.extend(traces.map(|traces| encode_forward(commands.iter(), &traces)));
     let appended = [
         Ok(Some(log_id(3, 4))),
-        Err(StreamAppendError::Conflict(log_id(3, 4))),
-        Err(StreamAppendError::HigherVote(Vote::new(2, 1))),
+        Err(AppendError::Conflict { log_id: log_id(3, 4), hint: None }),
+        Err(AppendError::HigherVote(Vote::new(2, 1))),
     ];
     let refused = Proposed::Refused("t".into());
     let proposed = vec![

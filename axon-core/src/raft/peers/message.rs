@@ -5,19 +5,18 @@
 //! reply to an unknown tag or a newer encoding is [`Reply::Unsupported`], so that a newer replica never
 //! breaks an older one.
 
+use super::votes::{RequestVote, TimeoutNow, VoteReply};
 use crate::config::Promotion;
 use crate::error::StorageError;
 use crate::machine::commands::{Noted, Outcome};
+use crate::raft::engine::encoding::{EncodedLogId, EncodedVote};
 use crate::raft::engine::entry;
-use crate::raft::engine::types::{Entry, LogId, TypeConfig, Vote};
+use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use serde::{Deserialize, Serialize};
 
 /// Commands in one forwarded batch. The limit matters because a frame of empty commands would take many times
@@ -36,9 +35,9 @@ const TAG_HEARTBEAT_WITHOUT_QUORUM: u8 = 4;
 /// A request over the control lane. Append only.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Request {
-    Vote(VoteRequest<TypeConfig>),
-    PreVote(VoteRequest<TypeConfig>),
-    TransferLeader(TransferLeaderRequest<TypeConfig>),
+    Vote(RequestVote),
+    PreVote(RequestVote),
+    TransferLeader(TimeoutNow),
     /// The index that a linearizable read must wait for.
     ReadIndex,
     /// Checks that the peer is alive; returns a [`Pong`].
@@ -118,10 +117,11 @@ pub(crate) struct Announcement {
 /// The reply to a [`Request`]. Append only.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    Vote(VoteResponse<TypeConfig>),
+    Vote(VoteReply),
     /// The result of a heartbeat, encoded as on the replication lane.
     Appended(Bytes),
-    Transferred(openraft::raft::TransferLeaderResponse<TypeConfig>),
+    /// Whether a [`TimeoutNow`] was accepted, or else why not.
+    Transferred(Result<(), String>),
     ReadIndex(u64),
     Pong(Pong),
     Joined {
@@ -323,8 +323,13 @@ fn take_part(bytes: &mut Bytes) -> Result<Bytes, String> {
     Ok(bytes.split_to(len))
 }
 
-/// Everything in an append except its entries: the vote, the previous entry, and the last committed one.
-type AppendHeader = (Vote, Option<LogId>, Option<LogId>);
+/// Everything in an append except its entries.
+#[derive(Serialize, Deserialize)]
+struct AppendHeader {
+    vote: EncodedVote,
+    prev_log_id: Option<EncodedLogId>,
+    leader_commit: Option<EncodedLogId>,
+}
 
 /// Encodes an append for the replication lane.
 pub(crate) fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
@@ -345,7 +350,11 @@ pub(crate) fn encode_heartbeat(
 }
 
 fn put_append(request: &AppendEntriesRequest<TypeConfig>, out: &mut Vec<u8>) {
-    let header: AppendHeader = (request.vote, request.prev_log_id, request.leader_commit);
+    let header = AppendHeader {
+        vote: request.vote.into(),
+        prev_log_id: request.prev_log_id.map(Into::into),
+        leader_commit: request.leader_commit.map(Into::into),
+    };
     put_part(out, |out| codec::encode_into(&header, out));
     for entry in &request.entries {
         put_part(out, |out| entry::encode_into(entry, out));
@@ -363,12 +372,12 @@ fn put_part(out: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
 /// Decodes an append; its commands are slices of the frame.
 pub(crate) fn decode_append(mut frame: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, String> {
     let header = take_part(&mut frame)?;
-    let (vote, prev_log_id, leader_commit): AppendHeader =
-        codec::decode_from(&header).map_err(|error| error.to_string())?;
-    let first = prev_log_id.map_or(0, |prev| prev.index.saturating_add(1));
+    let header: AppendHeader = codec::decode_from(&header).map_err(|error| error.to_string())?;
+    let first = header.prev_log_id.map_or(0, |prev| prev.index.saturating_add(1));
     if first > INDEX_MAX {
         return Err(format!("entries after {first}"));
     }
+
     let entries = split(frame, usize::MAX)?
         .into_iter()
         .zip(first..)
@@ -379,34 +388,43 @@ pub(crate) fn decode_append(mut frame: Bytes) -> Result<AppendEntriesRequest<Typ
             StorageError::Corrupt { reason, .. } => reason,
             error => error.to_string(),
         })?;
-    Ok(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries })
+
+    Ok(AppendEntriesRequest {
+        vote: header.vote.into(),
+        prev_log_id: header.prev_log_id.map(Into::into),
+        leader_commit: header.leader_commit.map(Into::into),
+        entries,
+    })
 }
 
 /// Encodes the result of one append.
-pub(crate) fn encode_appended(result: &StreamAppendResult<TypeConfig>) -> Bytes {
-    let result = match result {
-        Ok(log_id) => Appended::Matched(*log_id),
-        Err(StreamAppendError::Conflict(log_id)) => Appended::Conflict(*log_id),
-        Err(StreamAppendError::HigherVote(vote)) => Appended::HigherVote(*vote),
+pub(crate) fn encode_appended(result: &AppendResult<TypeConfig>) -> Bytes {
+    let result = match *result {
+        Ok(log_id) => Appended::Matched(log_id.map(Into::into)),
+        // Without the hint, the leader finds the last common entry by bisection.
+        Err(AppendError::Conflict { log_id, hint: _ }) => Appended::Conflict(log_id.into()),
+        Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote.into()),
     };
     codec::encode(&result)
 }
 
 /// Decodes the result of one append.
-pub(crate) fn decode_appended(frame: &[u8]) -> Result<StreamAppendResult<TypeConfig>, String> {
+pub(crate) fn decode_appended(frame: &[u8]) -> Result<AppendResult<TypeConfig>, String> {
     let result = codec::decode(frame).map_err(|error| error.to_string())?;
     Ok(match result {
-        Appended::Matched(log_id) => Ok(log_id),
-        Appended::Conflict(log_id) => Err(StreamAppendError::Conflict(log_id)),
-        Appended::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+        Appended::Matched(log_id) => Ok(log_id.map(Into::into)),
+        Appended::Conflict(log_id) => {
+            Err(AppendError::Conflict { log_id: log_id.into(), hint: None })
+        }
+        Appended::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
     })
 }
 
 #[derive(Serialize, Deserialize)]
 enum Appended {
-    Matched(Option<LogId>),
-    Conflict(LogId),
-    HigherVote(Vote),
+    Matched(Option<EncodedLogId>),
+    Conflict(EncodedLogId),
+    HigherVote(EncodedVote),
 }
 
 #[cfg(test)]
@@ -414,7 +432,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::machine::clock::Stamp;
-    use crate::raft::engine::types::Proposal;
+    use crate::raft::engine::types::{Proposal, Vote};
     use openraft::EntryPayload;
     use proptest::prelude::*;
 

@@ -15,6 +15,7 @@ pub(crate) mod join_requests;
 pub(crate) mod message;
 pub(crate) mod network;
 pub(crate) mod timing;
+pub(crate) mod votes;
 
 use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};

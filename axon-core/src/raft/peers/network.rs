@@ -20,8 +20,8 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory};
 use std::collections::VecDeque;
@@ -43,7 +43,7 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(5);
 pub(crate) const VOTE_DEADLINE: Duration = Duration::from_millis(500);
 
 type Result<T> = std::result::Result<T, RPCError<TypeConfig>>;
-type Appends<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>>>;
+type Appends<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>>>;
 
 /// Creates the connections of one replica for openraft.
 pub(crate) struct NetworkFactory {
@@ -89,8 +89,7 @@ impl PeerConnection {
         Self { peers, snapshots, id, original_address, lane, snapshot_pause, channel }
     }
 
-    /// Returns the peer's current address. openraft keeps the connection of a member that moved, with its old
-    /// address.
+    /// Returns the peer's current address, which gossip may know before the membership does.
     fn address(&self) -> String {
         self.peers.address(self.id).unwrap_or_else(|| self.original_address.clone())
     }
@@ -106,7 +105,7 @@ impl PeerConnection {
     async fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>> {
         let client = self.peers.client(self.id, &self.address());
         let frame = message::encode_heartbeat(&request, self.peers.is_acknowledged());
         let deadline = self.peers.deadline_for(self.id, self.peers.timing().heartbeat_deadline());
@@ -136,9 +135,9 @@ fn unexpected(reply: &Reply) -> RPCError<TypeConfig> {
 }
 
 /// Decodes the result of an append of the leader of `term`.
-fn appended(term: u64, frame: &[u8]) -> Result<StreamAppendResult<TypeConfig>> {
+fn appended(term: u64, frame: &[u8]) -> Result<AppendResult<TypeConfig>> {
     let result = message::decode_appended(frame).map_err(malformed)?;
-    if let Err(StreamAppendError::HigherVote(vote)) = &result {
+    if let Err(AppendError::HigherVote(vote)) = &result {
         check_term(term, vote).map_err(malformed)?;
     }
     Ok(result)
@@ -162,7 +161,7 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     /// Sends waiting appends, and returns the next reply; `None` at the end.
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>>> {
+    async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>>> {
         let answer = match self.advance().await {
             Ok(answer) => answer?,
             Err(error) => Err(error),
@@ -176,7 +175,7 @@ where
         Some(answer)
     }
 
-    async fn advance(&mut self) -> Result<Option<Result<StreamAppendResult<TypeConfig>>>> {
+    async fn advance(&mut self) -> Result<Option<Result<AppendResult<TypeConfig>>>> {
         loop {
             if self.ended && self.unacknowledged.is_empty() {
                 *self.connection.channel() = self.channel.take();
@@ -237,7 +236,7 @@ fn received(
         Option<std::result::Result<bytes::Bytes, TransportError>>,
         tokio::time::error::Elapsed,
     >,
-) -> Result<StreamAppendResult<TypeConfig>> {
+) -> Result<AppendResult<TypeConfig>> {
     let closed = || TransportError::Closed { message: "by the follower".into() };
     let frame = frame
         .map_err(|_| TransportError::Timeout { waited: APPEND_DEADLINE })
@@ -285,9 +284,11 @@ impl NetVote<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>> {
-        let (vote, request) = (rpc.vote, &Request::Vote(rpc));
+        let vote = rpc.vote;
+        let request = &Request::Vote(rpc.into());
         match self.ask(request, VOTE_DEADLINE).await? {
-            Reply::Vote(response) => {
+            Reply::Vote(reply) => {
+                let response = VoteResponse::from(reply);
                 check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
                 Ok(response)
             }
@@ -302,8 +303,10 @@ impl NetTransferLeader<TypeConfig> for PeerConnection {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>> {
-        match self.ask(&Request::TransferLeader(request), VOTE_DEADLINE).await? {
-            Reply::Transferred(response) => Ok(response),
+        match self.ask(&Request::TransferLeader(request.into()), VOTE_DEADLINE).await? {
+            Reply::Transferred(Ok(())) => Ok(Ok(())),
+            // openraft only logs a rejection, as it does any other error.
+            Reply::Transferred(Err(reason)) => Err(NetworkError::from_string(reason).into()),
             other => Err(unexpected(&other)),
         }
     }

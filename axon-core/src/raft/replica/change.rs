@@ -2,12 +2,12 @@
 
 use super::Replica;
 use crate::error::{Error, ErrorOutcome, TransportError};
-use crate::raft::engine::types::{TypeConfig, without_log};
+use crate::raft::engine::types::{ChangeMembers, TypeConfig, without_log};
 use crate::raft::peers::message::{Reply, Request};
 use crate::status::events::EventKind;
 use crate::transport::Lane;
 use crate::transport::rpc::{self, Client};
-use crate::types::{LogIndex, Member, NodeId};
+use crate::types::{LogIndex, NodeId};
 use openraft::RaftMetrics;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::rt::WatchReceiver;
@@ -20,9 +20,6 @@ const REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(3);
 /// How often a leadership transfer checks whether its target is still alive.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
-
-/// A change of the membership.
-pub(crate) type ChangeMembers = openraft::ChangeMembers<u64, Member>;
 
 /// Changes the membership; waits until the change is committed and [`Replica::members`] shows it.
 ///
@@ -154,6 +151,7 @@ pub(in crate::raft) mod tests {
     use crate::storage::builtin::MemoryEngine;
     use crate::transport::memory::MemNetwork;
     use crate::types::ClusterId;
+    use crate::types::Member;
     use openraft::storage::RaftLogReader;
     use openraft::{EntryPayload, Membership};
     use std::collections::{BTreeMap, BTreeSet};

@@ -231,6 +231,18 @@ impl Replica {
         self.known().check_append(leader, &append).map(|()| append)
     }
 
+    /// Checks that `peer` may send the vote in `request`, if there is one.
+    fn check_vote(&self, peer: &Hello, request: &Request) -> Result<(), String> {
+        let (vote, last_log_id) = match request {
+            Request::Vote(request) | Request::PreVote(request) => {
+                (request.vote, request.last_log_id)
+            }
+            Request::TransferLeader(request) => (request.vote, request.last_log_id),
+            _ => return Ok(()),
+        };
+        self.known().check(peer.node_id, &vote.into(), &last_log_id.map(Into::into))
+    }
+
     /// Restarts the election timer, unless the sender of `append` was deposed.
     fn record_contact(&self, append: &AppendEntriesRequest<TypeConfig>) {
         if append.vote.leader_id.term >= self.leader_client.term() {
@@ -244,14 +256,11 @@ impl Replica {
         }
         self.leader_client.admission.record_heartbeat(&append);
         self.leader_client.lag.record_heartbeat(&append);
-        let previous = append.prev_log_id;
-        let last = append.entries.last().map(|entry| entry.log_id).or(previous);
+
         let appended = without_log(self.raft.append_entries(append));
         // A core whose disk is stalled returns nothing: requests must not pile up.
         match tokio::time::timeout(HEARTBEAT_DEADLINE, appended).await {
-            Ok(Ok(response)) => Reply::Appended(message::encode_appended(
-                &response.into_stream_result(previous, last),
-            )),
+            Ok(Ok(result)) => Reply::Appended(message::encode_appended(&result)),
             Ok(Err(_)) => Reply::Unavailable("this replica has halted".into()),
             Err(_) => Reply::Unavailable("disk I/O is stalled".into()),
         }
@@ -263,26 +272,24 @@ impl Replica {
         {
             return refusal;
         }
-        let checked = match &request {
-            Request::Vote(vote) | Request::PreVote(vote) => {
-                self.known().check(peer.node_id, &vote.vote, &vote.last_log_id)
-            }
-            Request::TransferLeader(transfer) => {
-                self.known().check(peer.node_id, transfer.from_leader(), transfer.last_log_id())
-            }
-            _ => Ok(()),
-        };
-        if let Err(reason) = checked {
+
+        if let Err(reason) = self.check_vote(peer, &request) {
             return implausible(peer, reason);
         }
+
         match request {
-            Request::Vote(vote) => {
-                election::vote(&self.leader_client, vote).await.map_or_else(halted, Reply::Vote)
+            Request::Vote(request) => {
+                let voted = election::vote(&self.leader_client, request.into()).await;
+                voted.map_or_else(halted, |response| Reply::Vote(response.into()))
             }
-            Request::PreVote(vote) => Reply::Vote(election::pre_vote(&self.leader_client, &vote)),
-            Request::TransferLeader(transfer) => {
-                let transferred = without_log(self.raft.handle_transfer_leader(transfer)).await;
-                transferred.map_or_else(halted, Reply::Transferred)
+            Request::PreVote(request) => {
+                Reply::Vote(election::pre_vote(&self.leader_client, &request.into()).into())
+            }
+            Request::TransferLeader(request) => {
+                match without_log(self.raft.handle_transfer_leader(request.into())).await {
+                    Ok(result) => Reply::Transferred(result.map_err(|error| error.to_string())),
+                    Err(fatal) => halted(fatal),
+                }
             }
             Request::ReadIndex if self.is_leader() => {
                 let index = self.read_index.index(self.deadline(READ_INDEX_DEADLINE)).await;

@@ -3,7 +3,7 @@
 use crate::error::TransportError;
 use crate::mvcc::transfer::SnapshotSink;
 use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
-use crate::raft::engine::types::{LogId, TypeConfig};
+use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::replica::Replica;
 use crate::runtime;
 use crate::runtime::codec;
@@ -23,7 +23,7 @@ pub(crate) async fn receive(
     mut channel: Channel,
 ) -> Result<(), TransportError> {
     let reply = match receive_and_install(replica, leader, &mut channel).await {
-        Ok(response) => SnapshotReply::Installed(response),
+        Ok(response) => SnapshotReply::Installed(response.vote.into()),
         Err(error) => {
             tracing::warn!("a snapshot was not installed: {error}");
             SnapshotReply::Failed(error.to_string())
@@ -39,27 +39,35 @@ async fn receive_and_install(
     leader: Option<NodeId>,
     channel: &mut Channel,
 ) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
-    let (begun, mut bytes) = (runtime::now(), 0);
+    let begun = runtime::now();
     let first = next(replica, leader, channel).await?;
     let SnapshotHeader { vote, position } = codec::decode(&first).map_err(failed)?;
+    let vote = Vote::from(vote);
     let meta = meta(&position).map_err(failed)?;
     replica.known().check(leader, &vote, &meta.last_log_id).map_err(failed)?;
+
     let last = meta.last_log_id;
     let install = async |snapshot| {
         let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
         replica.raft.install_full_snapshot(vote, snapshot).await.map_err(failed)
     };
-    // The leader repeats a snapshot until it is acknowledged, for instance after a lost reply. openraft checks the vote.
-    if committed(replica) >= last && replica.reader.checkpoint_position().covers(&position) {
+
+    // The leader repeats a snapshot until it is acknowledged, for instance after a lost reply.
+    // openraft checks the vote, and replies once the entries are durable here.
+    if committed(replica) >= last {
         return install(SnapshotData::Covered).await;
     }
-    check_newer(replica, last)?;
-    let (store, cluster_id) = (replica.state_store.clone(), replica.peers.myself().cluster_id);
+    check_consistent(replica, last)?;
     check_disk_space(replica)?;
+
     let permit = within(replica.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
+    let store = replica.state_store.clone();
+    let cluster_id = replica.peers.myself().cluster_id;
     let open = move || SnapshotSink::begin(&*store, Some(cluster_id)).map(|sink| (sink, permit));
     let (mut sink, mut permit) = runtime::blocking(open).await.map_err(failed)?;
+
+    let mut bytes = 0;
     loop {
         let chunk = tokio::select! {
             biased;
@@ -74,12 +82,14 @@ async fn receive_and_install(
         let take = move || sink.take_chunk(&chunk).map(|()| (sink, permit));
         (sink, permit) = runtime::paced(take).await.map_err(failed)?;
     }
+
     let verify = move || sink.verify().map(|verified| (verified, permit));
     let (verified, permit) = runtime::blocking(verify).await.map_err(failed)?;
     if *verified.position() != position {
         return Err(failed("the snapshot's log position does not match its header"));
     }
-    check_newer(replica, last)?;
+    check_consistent(replica, last)?;
+
     let installed = install(SnapshotData::Verified(Box::new(verified), Some(permit))).await?;
     replica.snapshots.received(bytes, begun.elapsed());
     Ok(installed)
@@ -95,12 +105,15 @@ fn committed(replica: &Replica) -> Option<LogId> {
     replica.raft.metrics().borrow_watched().local_committed
 }
 
-/// Fails unless a snapshot that ends at `last` is ahead of the commit index. Otherwise openraft would acknowledge entries
-/// that may not be durable here, or panic.
-fn check_newer(replica: &Replica, last: Option<LogId>) -> Result<(), TransportError> {
+/// Fails if a snapshot that ends at `last` contradicts the committed log: openraft would panic.
+fn check_consistent(replica: &Replica, last: Option<LogId>) -> Result<(), TransportError> {
     let committed = committed(replica);
-    let is_newer = last > committed && last.map(|id| id.index) > committed.map(|id| id.index);
-    if is_newer { Ok(()) } else { Err(failed("the snapshot is older than the commit index")) }
+    let is_newer = last > committed;
+    let is_longer = last.map(|id| id.index) > committed.map(|id| id.index);
+    if is_newer && !is_longer {
+        return Err(failed("the snapshot contradicts the committed log"));
+    }
+    Ok(())
 }
 
 /// Returns the next frame, unless its sender was removed from the cluster meanwhile.

@@ -86,7 +86,7 @@ async fn start_tasks(
     let raft_config = Arc::new(openraft_config(&config));
     let raft = Raft::new(myself.id.0, raft_config, network, log.clone(), machine)
         .await
-        .map_err(|fatal| halted(&fatal))?;
+        .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
     let is_alone = election::is_only_voter(&raft, myself.id).await?;
     let leader_client = Arc::new(LeaderClient {
         raft: raft.clone(),
@@ -157,11 +157,11 @@ fn openraft_config(config: &Config) -> openraft::Config {
     openraft::Config {
         cluster_name: "axon".into(),
         enable_tick: false,
+        enable_elect: false,
         heartbeat_interval: longest,
         election_timeout_min: longest + 1,
         election_timeout_max: longest + 2,
-        // A restarted leader must win an election first: it could serve reads older than what it
-        // acknowledged.
+        // A restarted leader would campaign without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
         max_payload_entries: 1024,
         max_append_entries: Some(4096),

@@ -21,7 +21,7 @@ impl Replica {
         let metrics = self.metrics();
         let members = metrics.membership_config.membership();
         let voters: Vec<NodeId> = members.voter_ids().map(NodeId).collect();
-        let learners: Vec<NodeId> = members.learner_ids().map(NodeId).collect();
+        let learners: Vec<NodeId> = members.non_write_voter_ids().map(NodeId).collect();
         let (id, view, vote) = (self.id(), self.reader.view(), &metrics.vote.leader_id);
         let lost = self.peers.quorum().lost;
         let acked = metrics.last_quorum_acked.as_ref();

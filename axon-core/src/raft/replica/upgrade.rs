@@ -49,7 +49,8 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::machine::commands::CLUSTER_VERSION;
-    use crate::raft::replica::change::{ChangeMembers, change_membership};
+    use crate::raft::engine::types::ChangeMembers;
+    use crate::raft::replica::change::change_membership;
     use crate::types::Member;
 
     const TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,6 +7,7 @@
 
 pub(crate) mod incoming;
 
+use super::encoding::EncodedVote;
 use super::position::decode_position;
 use super::types::{TypeConfig, Vote};
 use crate::error::{StorageError, TransportError};
@@ -36,7 +37,7 @@ pub(crate) enum SnapshotData {
     Source(Box<SnapshotSource>),
     /// Received and verified, to be installed. Holds its permit until then.
     Verified(Box<VerifiedSnapshot>, Option<ReceivePermit>),
-    /// Not received, because the follower's last checkpoint covers it.
+    /// Not received, because the follower has committed all of its entries.
     Covered,
 }
 
@@ -115,14 +116,15 @@ pub(crate) fn meta(position: &Position) -> Result<SnapshotMetaOf<TypeConfig>, St
 /// The first frame of a transfer.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
-    pub(crate) vote: Vote,
+    pub(crate) vote: EncodedVote,
     pub(crate) position: Position,
 }
 
 /// The follower's reply.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum SnapshotReply {
-    Installed(SnapshotResponse<TypeConfig>),
+    /// With the follower's vote.
+    Installed(EncodedVote),
     Failed(String),
 }
 
@@ -136,11 +138,12 @@ pub(crate) async fn send(
     let SnapshotData::Source(mut source) = snapshot.snapshot else {
         return Err(failed("a received snapshot cannot be forwarded"));
     };
-    let position = source.position().clone();
+    let header = SnapshotHeader { vote: vote.into(), position: source.position().clone() };
     let Channel { mut sink, mut stream, .. } = channel;
+
     let mut bytes = 0;
     let sending = async {
-        within(sink.send(codec::encode(&SnapshotHeader { vote, position }))).await??;
+        within(sink.send(codec::encode(&header))).await??;
         loop {
             let (returned, chunk) = runtime::paced(move || {
                 let chunk = source.next_chunk();
@@ -154,6 +157,8 @@ pub(crate) async fn send(
         }
         within(sink.send(Bytes::new())).await?
     };
+
+    // The follower may reply before it has all chunks.
     let reply = tokio::select! {
         biased;
         reply = stream.next() => reply,
@@ -162,9 +167,10 @@ pub(crate) async fn send(
             within(stream.next()).await?
         }
     };
+
     let reply = reply.ok_or_else(|| failed("the follower closed the channel"))??;
     match codec::decode(&reply).map_err(failed)? {
-        SnapshotReply::Installed(response) => Ok((response, bytes)),
+        SnapshotReply::Installed(vote) => Ok((SnapshotResponse::new(vote.into()), bytes)),
         SnapshotReply::Failed(reason) => Err(failed(reason)),
     }
 }

@@ -1,0 +1,79 @@
+//! Votes, log ids and memberships as Axon stores and sends them.
+//!
+//! openraft's types are never serialized, so a new release of it cannot change a file or a message.
+
+use super::types::{LogId, Membership, Vote};
+use crate::runtime::codec::DecodeError;
+use crate::types::Member;
+use openraft::vote::leader_id_std::CommittedLeaderId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The serialized form of a [`LogId`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct EncodedLogId {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+}
+
+impl From<LogId> for EncodedLogId {
+    fn from(id: LogId) -> Self {
+        Self { term: id.leader_id.term, index: id.index }
+    }
+}
+
+impl From<EncodedLogId> for LogId {
+    fn from(id: EncodedLogId) -> Self {
+        Self::new(CommittedLeaderId::new(id.term), id.index)
+    }
+}
+
+/// The serialized form of a [`Vote`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct EncodedVote {
+    term: u64,
+    voted_for: Option<u64>,
+    /// Whether a quorum has granted the vote.
+    committed: bool,
+}
+
+impl From<Vote> for EncodedVote {
+    fn from(Vote { leader_id, committed }: Vote) -> Self {
+        Self { term: leader_id.term, voted_for: Some(leader_id.voted_for), committed }
+    }
+}
+
+impl From<EncodedVote> for Vote {
+    fn from(vote: EncodedVote) -> Self {
+        // openraft has no vote for nobody, and no member has the id 0.
+        let voted_for = vote.voted_for.unwrap_or(0);
+        Self { committed: vote.committed, ..Self::new(vote.term, voted_for) }
+    }
+}
+
+/// The serialized form of a [`Membership`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct EncodedMembership {
+    /// One set of voters, or two in a joint configuration.
+    voters: Vec<BTreeSet<u64>>,
+    /// The voters and the learners.
+    members: BTreeMap<u64, Member>,
+}
+
+impl From<&Membership> for EncodedMembership {
+    fn from(membership: &Membership) -> Self {
+        Self {
+            voters: membership.get_joint_config().clone(),
+            members: membership.nodes().map(|(id, member)| (*id, member.clone())).collect(),
+        }
+    }
+}
+
+impl TryFrom<EncodedMembership> for Membership {
+    type Error = DecodeError;
+
+    fn try_from(encoded: EncodedMembership) -> Result<Self, DecodeError> {
+        Self::new(encoded.voters, encoded.members)
+            .map_err(|error| DecodeError::Malformed(error.to_string()))
+    }
+}
