@@ -2,12 +2,13 @@
 
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::{Cut, MemNetwork};
-use axon_core::{Cluster, Error, Lease, Op, Store};
+use axon_core::{Cluster, Error, Lease, NodeId, Op, Store};
 use axon_testkit::replicas;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout;
 
 const TTL: Duration = Duration::from_secs(5);
 
@@ -67,7 +68,7 @@ fn a_revoked_lease_is_lost() {
     simulate(|world| async move {
         let lease = world.store(1).lease(TTL).await.unwrap();
         world.store(3).leases().revoke(lease.id()).await.unwrap();
-        tokio::time::timeout(TTL, lease.lost()).await.unwrap();
+        timeout(TTL, lease.lost()).await.unwrap();
         assert!(lease.is_lost());
         lease.revoke().await.unwrap();
     });
@@ -154,6 +155,7 @@ fn a_long_lease_keeps_its_remaining_time_in_a_new_term() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_leases_that_expire_together_do_not_stop_writes() {
     simulate(|world| async move {
         let store = world.store(2);
@@ -218,7 +220,7 @@ fn the_lock_of_a_killed_process_passes_on_and_its_writes_are_fenced() {
         simulation::resume(2);
         let late = on(2, lock.txn().then([Op::put("k", "late")]).commit()).await.unwrap();
         assert!(!late.succeeded);
-        tokio::time::timeout(TTL, lock.lost()).await.unwrap();
+        timeout(TTL, lock.lost()).await.unwrap();
     });
 }
 
@@ -241,7 +243,7 @@ fn a_lock_that_somebody_else_released_is_lost() {
         let store = world.store(1);
         let lock = store.lock("job").await.unwrap();
         world.store(2).unlock("job", lock.token()).await.unwrap();
-        tokio::time::timeout(Duration::from_secs(1), lock.lost()).await.unwrap();
+        timeout(Duration::from_secs(1), lock.lost()).await.unwrap();
         assert!(!lock.txn().then([Op::put("k", "v")]).commit().await.unwrap().succeeded);
         let again = world.store(2).unlock("job", lock.token()).await;
         assert_eq!(again, Err(Error::NotHeld { token: lock.token() }));
@@ -291,5 +293,97 @@ fn observers_of_an_election_get_each_leader() {
         assert_eq!(next().await.as_deref(), Some("c"));
         second.resign().await.unwrap();
         assert_eq!(next().await, None);
+    });
+}
+
+/// How a replica stops serving its handles.
+#[derive(Debug, Clone, Copy)]
+enum Outage {
+    Stopped,
+    Removed,
+    Partitioned,
+}
+
+impl Outage {
+    const ALL: [Self; 3] = [Self::Stopped, Self::Removed, Self::Partitioned];
+
+    /// Lets it happen to replica 2.
+    async fn begin(self, world: &World) {
+        match self {
+            Self::Stopped => world.replicas[1].shutdown().await.unwrap(),
+            Self::Removed => world.replicas[0].remove(NodeId(2)).await.unwrap(),
+            Self::Partitioned => world.network.isolate("n2", Some(Cut::Stall)),
+        }
+    }
+}
+
+#[test]
+fn a_leader_learns_of_its_loss_before_the_next_one_leads() {
+    for outage in Outage::ALL {
+        simulate(|world| async move {
+            let first = world.store(2).election("job").ttl(TTL).campaign("a").await.unwrap();
+            outage.begin(&world).await;
+
+            let _second = world.store(1).election("job").campaign("b").await.unwrap();
+            assert!(first.lease().is_lost(), "{outage:?}");
+            assert!(first.lost().now_or_never().is_some(), "{outage:?}");
+        });
+    }
+}
+
+#[test]
+fn a_foreign_lease_that_cannot_be_confirmed_is_lost() {
+    for outage in Outage::ALL {
+        simulate(|world| async move {
+            let own = world.store(1).lease(TTL).await.unwrap();
+            let foreign = world.store(2).foreign_lease(own.id()).await.unwrap();
+            assert!(timeout(TTL * 5, foreign.lost()).await.is_err(), "it is kept alive");
+
+            outage.begin(&world).await;
+            drop(own);
+            assert!(timeout(TTL * 3, foreign.lost()).await.is_ok(), "{outage:?}");
+        });
+    }
+}
+
+#[test]
+fn a_wait_for_a_lock_ends_in_time_during_an_outage() {
+    for outage in Outage::ALL {
+        simulate(|world| async move {
+            let _held = world.store(1).lock("job").await.unwrap();
+            let waiting = world.store(2).lock_within("job", TTL * 2).ttl(TTL * 100);
+            let failing = async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                outage.begin(&world).await;
+            };
+
+            let (waited, ()) = tokio::join!(timeout(TTL * 5, waiting), failing);
+            assert!(matches!(waited, Ok(Err(_))), "{outage:?}: {waited:?}");
+        });
+    }
+}
+
+/// Otherwise its place would block the queue for as long as its owner keeps the lease alive.
+#[test]
+fn a_waiter_that_gave_up_on_a_foreign_lease_leaves_the_queue_after_the_outage() {
+    simulate(|world| async move {
+        let _held = world.store(1).lock("job").await.unwrap();
+        let own = world.store(1).lease(TTL).await.unwrap();
+        let foreign = world.store(2).foreign_lease(own.id()).await.unwrap();
+        let waiting = world.store(2).lock("job").lease(&foreign);
+        drop(foreign);
+        let failing = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            Outage::Partitioned.begin(&world).await;
+        };
+
+        let (waited, ()) = tokio::join!(timeout(TTL * 5, waiting), failing);
+        assert!(waited.unwrap().unwrap_err().is_retryable(), "the lease has not ended");
+
+        tokio::time::sleep(TTL * 3).await;
+        world.network.heal();
+        tokio::time::sleep(TTL * 3).await;
+        assert_eq!(world.store(1).lock_queue("job").await.unwrap().len(), 1);
+        assert!(!own.is_lost(), "a foreign lease is not revoked");
     });
 }

@@ -1,5 +1,5 @@
-//! Membership changes that a leader leaves half done, and how the next leader completes them; in memory and
-//! simulated time.
+//! Tests that reach into replicas, in memory and simulated time. Most are about membership changes
+//! that a leader leaves half done, and how the next leader completes them.
 //!
 //! A change is stopped exactly between its two steps: its first half is appended to the log, and its leader
 //! is killed, or left alone, before it checks again.
@@ -349,6 +349,34 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
                 let served = !matches!(reply, Ok(Reply::Removed | Reply::Unsupported(_)));
                 assert_eq!(served, allowed.contains(&sender), "{sender}: {name}: {reply:?}");
             }
+        }
+    });
+}
+
+/// An old base keeps the engine from reusing any page, so the state file would grow with each write.
+#[test]
+fn waiting_handles_do_not_pin_the_state() {
+    simulated(async |mut cluster| {
+        cluster.start_voters(1).await;
+        let replica = cluster.replica(1);
+        let store = cluster.replicas[&1].store();
+        let base = Arc::downgrade(&replica.reader().view().moment.base);
+
+        let lock = store.lock("job").await.unwrap();
+        let watcher = store.prefix("").watch().with_initial_state().start().await.unwrap();
+        let _view = store.prefix("n/").live::<u32>().await.unwrap();
+        let checkpoint = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            replica.checkpointer().checkpoint_now().await.unwrap();
+            cluster.until("the old base is dropped", |_| base.strong_count() == 0).await;
+        };
+
+        tokio::select! {
+            () = lock.lost() => panic!("the lock is lost"),
+            _ = store.lock("job") => panic!("the waiter has ended"),
+            _ = store.election("job").observe().count() => panic!("the observer has ended"),
+            _ = watcher.count() => panic!("the watch has ended"),
+            () = checkpoint => {}
         }
     });
 }

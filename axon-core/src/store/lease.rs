@@ -1,6 +1,6 @@
 //! A lease that keeps itself alive.
 
-use super::Store;
+use super::{LeaseStatus, Store};
 use crate::error::Error;
 use crate::runtime::{self, AbortOnDrop};
 use crate::types::LeaseId;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 /// A lease is kept alive this many times in its time to live.
 const RENEWALS: u32 = 3;
@@ -42,6 +42,8 @@ struct LeaseInner {
     ttl: Duration,
     /// Until when the cluster is known to keep it. The channel is closed when it is lost.
     expiry: watch::Receiver<Instant>,
+    /// Whether somebody else keeps it alive.
+    is_foreign: bool,
     /// Whether dropping it revokes the lease.
     owned: AtomicBool,
     _keeper: AbortOnDrop,
@@ -71,16 +73,26 @@ impl Store {
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let granted = self.runtime().poll(runtime::now);
         let id = self.leases().grant(None, ttl).await?;
+
         let (sender, expiry) = watch::channel(granted + ttl);
         let store = self.plain();
         let keeper = self.runtime().spawn(keep_alive(store.clone(), id, ttl, sender));
-        let owned = AtomicBool::new(true);
-        let inner = LeaseInner { store, id, ttl, expiry, owned, _keeper: AbortOnDrop(keeper) };
-        Ok(Lease(Arc::new(inner)))
+        Ok(Lease(Arc::new(LeaseInner {
+            store,
+            id,
+            ttl,
+            expiry,
+            is_foreign: false,
+            owned: AtomicBool::new(true),
+            _keeper: AbortOnDrop(keeper),
+        })))
     }
 
-    /// Returns a handle on a lease that somebody else keeps alive, such as a client of this process. The handle
-    /// only reports that the lease [is lost](Lease::lost), soon after its end.
+    /// Returns a handle on a lease that somebody else keeps alive, such as a client of this process.
+    ///
+    /// The handle asks for the lease whenever it is due to expire. It is [lost](Lease::lost) if the
+    /// lease has ended, or if there is no answer within this store's [timeout](Self::with_timeout).
+    /// So it reports a loss after the end of the lease, not before.
     ///
     /// Cancel safe.
     ///
@@ -99,11 +111,18 @@ impl Store {
     pub async fn foreign_lease(&self, id: LeaseId) -> Result<Lease, Error> {
         let asked = self.runtime().poll(runtime::now);
         let status = self.leases().get(id).await?;
+
         let (sender, expiry) = watch::channel(asked + status.remaining);
         let observer = self.runtime().spawn(observe(self.clone(), id, sender));
-        let (store, ttl, owned) = (self.clone(), status.ttl, AtomicBool::new(false));
-        let inner = LeaseInner { store, id, ttl, expiry, owned, _keeper: AbortOnDrop(observer) };
-        Ok(Lease(Arc::new(inner)))
+        Ok(Lease(Arc::new(LeaseInner {
+            store: self.clone(),
+            id,
+            ttl: status.ttl,
+            expiry,
+            is_foreign: true,
+            owned: AtomicBool::new(false),
+            _keeper: AbortOnDrop(observer),
+        })))
     }
 }
 
@@ -123,14 +142,24 @@ impl Lease {
     /// Reports whether it is lost.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        self.0.expiry.has_changed().is_err()
+        // The clock decides as well, because a busy runtime may not have run the keeper.
+        let has_expired = !self.0.is_foreign && self.remaining().is_zero();
+        has_expired || self.0.expiry.has_changed().is_err()
     }
 
     /// Returns how long it lasts at least, unless it is revoked. Each keepalive extends that.
     #[must_use]
     pub fn remaining(&self) -> Duration {
+        if self.0.expiry.has_changed().is_err() {
+            return Duration::ZERO;
+        }
         let now = self.0.store.runtime().poll(runtime::now);
-        if self.is_lost() { Duration::ZERO } else { self.0.expiry.borrow().duration_since(now) }
+        self.0.expiry.borrow().duration_since(now)
+    }
+
+    /// Reports whether somebody else keeps it alive, so that it may outlive its loss.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.0.is_foreign
     }
 
     /// Reports whether there are other clones.
@@ -180,36 +209,57 @@ impl Drop for LeaseInner {
     }
 }
 
-/// Updates the `expiry` of a lease until it has ended.
+/// Updates the `expiry` of a foreign lease, until it is lost.
 async fn observe(store: Store, id: LeaseId, expiry: watch::Sender<Instant>) {
+    let leases = store.leases();
     loop {
-        let next = (runtime::now() + RETRY_INTERVAL).max(*expiry.borrow());
-        tokio::time::sleep_until(next).await;
-        match store.leases().get(id).await {
-            Ok(status) => drop(expiry.send_replace(next + status.remaining)),
-            Err(Error::LeaseNotFound { .. }) => return,
-            Err(_) => {}
-        }
+        let due = (runtime::now() + RETRY_INTERVAL).max(*expiry.borrow());
+        sleep_until(due).await;
+
+        let deadline = sleep(store.timeout);
+        let Some((asked, status)) = confirm(deadline, || leases.get(id)).await else { return };
+        expiry.send_replace(asked + status.remaining);
     }
 }
 
-/// Keeps a lease alive and updates its `expiry`, until that has passed.
+/// Keeps a lease alive and updates its `expiry`, until it is lost.
 async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sender<Instant>) {
     // What is left of the TTL when a renewal is due.
     let margin = ttl / RENEWALS * (RENEWALS - 1);
     // A client tries another node after a part of its timeout.
     let leases = store.with_timeout(store.timeout.min(margin)).leases();
-    let mut next = *expiry.borrow() - margin;
+
     loop {
-        tokio::time::sleep_until(next).await;
-        let (begun, deadline) = (runtime::now(), *expiry.borrow());
-        match tokio::time::timeout_at(deadline, leases.keep_alive(id)).await {
-            Ok(Ok(_)) => {
-                expiry.send_replace(begun + ttl);
-                next = begun + ttl / RENEWALS;
+        let expires = *expiry.borrow();
+        sleep_until(expires - margin).await;
+
+        let deadline = sleep_until(expires);
+        let Some((asked, _)) = confirm(deadline, || leases.keep_alive(id)).await else { return };
+        expiry.send_replace(asked + ttl);
+    }
+}
+
+/// Repeats `request` until it finds the lease, and returns when that attempt began, with its result.
+/// Returns `None` if the lease has ended, and at `deadline`.
+async fn confirm<F>(deadline: Sleep, request: impl Fn() -> F) -> Option<(Instant, LeaseStatus)>
+where
+    F: Future<Output = Result<LeaseStatus, Error>>,
+{
+    let attempts = async {
+        loop {
+            let asked = runtime::now();
+            match request().await {
+                Ok(status) => return Some((asked, status)),
+                Err(Error::LeaseNotFound { .. }) => return None,
+                Err(_) => sleep(RETRY_INTERVAL).await,
             }
-            Ok(Err(Error::LeaseNotFound { .. })) | Err(_) => return,
-            Ok(Err(_)) => next = runtime::now() + RETRY_INTERVAL,
         }
+    };
+
+    // The deadline comes first: a late answer must not revive a lease that was reported as lost.
+    tokio::select! {
+        biased;
+        () = deadline => None,
+        confirmed = attempts => confirmed,
     }
 }

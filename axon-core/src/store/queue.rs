@@ -11,7 +11,7 @@ use super::{Lease, OpResult, Store, Transaction, TxnRequest};
 use crate::error::Error;
 use crate::runtime;
 use crate::txn::{Compare, KeyLease, Op, Relation};
-use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
+use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -156,40 +156,50 @@ impl Place {
     /// Waits until it is the first one.
     ///
     /// # Errors
-    /// [`Error::Held`] at the deadline; [`Error::LeaseNotFound`] once the place is lost.
+    /// [`Error::Held`] at the deadline; [`Error::LeaseNotFound`] once the place is lost. If the queue
+    /// cannot be read at either moment, the error of that read.
     async fn wait(&self, deadline: Option<Instant>) -> Result<(), Error> {
-        let lost = Error::LeaseNotFound { lease: self.lease.id() };
+        let time_left = || deadline.map_or(Duration::MAX, |at| at - runtime::now());
+        let may_wait = || !time_left().is_zero() && !self.lease.is_lost();
+
         loop {
             let (revision, places) = match places(&self.store, &self.name).await {
-                Err(error) if error.is_retryable() && !self.lease.is_lost() => {
+                Err(error) if error.is_retryable() && may_wait() => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     continue;
                 }
                 read => read?,
             };
-            let mine = places.iter().position(|place| place.key == self.key);
-            let mine = mine
-                .filter(|at| places[*at].create_revision == self.token)
-                .ok_or_else(|| lost.clone())?;
+
+            let mine = match places.iter().position(|place| self.is(place)) {
+                Some(mine) if !self.lease.is_lost() => mine,
+                _ => return Err(Error::LeaseNotFound { lease: self.lease.id() }),
+            };
             let Some(before) = mine.checked_sub(1) else { return Ok(()) };
-            let left =
-                deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(runtime::now()));
+
+            if time_left().is_zero() {
+                let holder = &places[0];
+                let lease = holder.lease.unwrap_or(self.lease.id());
+                return Err(Error::Held { lease, token: holder.create_revision });
+            }
+
+            // Whatever ends this wait, the next read of the queue decides.
             tokio::select! {
                 biased;
-                () = self.lease.lost() => return Err(lost),
+                () = self.lease.lost() => {}
+                () = tokio::time::sleep(time_left()) => {}
                 gone = deleted(&self.store, &places[before].key, revision.next()) => {
-                    // In any case, the queue is read again.
                     if gone.is_err() {
                         tokio::time::sleep(RETRY_INTERVAL).await;
                     }
                 }
-                () = tokio::time::sleep(left) => {
-                    let holder = &places[0];
-                    let lease = holder.lease.unwrap_or(self.lease.id());
-                    return Err(Error::Held { lease, token: holder.create_revision });
-                }
             }
         }
+    }
+
+    /// Reports whether `stored` is this place, and not a later one with the same key.
+    fn is(&self, stored: &KeyValue) -> bool {
+        stored.key == self.key && stored.create_revision == self.token
     }
 
     /// Returns a transaction that is applied only while the place exists. Otherwise its `or_else` is applied.
@@ -200,7 +210,7 @@ impl Place {
     /// Lets `transaction` commit only while the place exists.
     pub(super) async fn fence(&self, transaction: &Transaction) -> Result<(), Error> {
         match transaction.get(&self.key).await? {
-            Some(place) if place.create_revision == self.token => Ok(()),
+            Some(place) if self.is(&place) => Ok(()),
             _ => Err(Error::NotHeld { token: self.token }),
         }
     }
@@ -236,18 +246,22 @@ impl Place {
 
     /// Waits until the key may have been deleted, and reports whether it was.
     async fn is_removed(&self) -> Result<bool, Error> {
-        let snapshot = self.store.snapshot().await?;
-        let is_mine = |found: &KeyValue| found.create_revision == self.token;
-        if !snapshot.get(&self.key).await?.is_some_and(|found| is_mine(&found)) {
+        // A page has the revision too, and unlike a snapshot it pins nothing during the wait.
+        let page = self.store.range(KeyRange::key(&self.key)).keys_only().page().await?;
+        if !page.items.iter().any(|stored| self.is(stored)) {
             return Ok(true);
         }
-        deleted(&self.store, &self.key, snapshot.revision().next()).await
+        deleted(&self.store, &self.key, page.revision.next()).await
+    }
+
+    /// Reports whether the lease must outlive the place, because others may have keys attached to it.
+    fn lease_stays(&self) -> bool {
+        self.lease.is_shared() || self.lease.is_foreign()
     }
 
     /// Leaves the queue.
     pub(super) async fn leave(mut self) -> Result<(), Error> {
-        // A lease that has other clones may have other keys, which must stay.
-        if self.lease.is_shared() {
+        if self.lease_stays() {
             remove(&self.store, &self.key, self.token).await?;
         } else {
             self.lease.clone().revoke().await?;
@@ -265,20 +279,27 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // Otherwise the lease is revoked now.
-        if self.lease.is_shared() && !self.left {
-            let (store, key, token) = (self.store.clone(), self.key.clone(), self.token);
-            let lease = self.lease.clone();
-            // A place that stays would block the queue for as long as the lease is kept alive.
-            let removing = async move {
-                while remove(&store, &key, token).await.is_err_and(|error| error.is_retryable())
-                    && !lease.is_lost()
-                {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-            };
-            drop(self.store.runtime().spawn(removing));
+        // A lease of its own is revoked now, which removes the key.
+        if self.left || !self.lease_stays() {
+            return;
         }
+
+        let store = self.store.clone();
+        let key = self.key.clone();
+        let token = self.token;
+        let lease = self.lease.clone();
+
+        // A place that stays would block the queue for as long as the lease is kept alive.
+        let removing = async move {
+            while let Err(error) = remove(&store, &key, token).await {
+                let is_kept_alive = lease.is_foreign() || !lease.is_lost();
+                if !error.is_retryable() || !is_kept_alive {
+                    break;
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        };
+        drop(self.store.runtime().spawn(removing));
     }
 }
 
