@@ -14,10 +14,9 @@ use std::path::PathBuf;
 /// Adds what `client` has found to `context`: the cluster's id, and further members for when a node is down.
 async fn learn(client: &Client, context: &mut Context) -> Result {
     let found: Endpoints = get(client, "/v1/endpoints").await?;
-    let scheme = if client.endpoint().starts_with("https") { "https" } else { "http" };
     for member in found.members {
         if context.endpoint(&member).is_none() {
-            context.endpoints.push(format!("{scheme}://{member}"));
+            context.endpoints.push(client.member(&member)?.endpoint());
         }
     }
     context.cluster_id = Some(found.cluster_id);

@@ -24,7 +24,7 @@ impl Store {
     ///
     /// An endpoint is `HOST:PORT`, `http://HOST:PORT` or `https://HOST:PORT`; the port is 9000 by default. Without a
     /// scheme, it uses HTTPS unless the host is this machine and no [CA](Connect::ca) is set. One endpoint that answers is
-    /// enough: the client learns the others.
+    /// enough: the client learns the others, and uses HTTPS for those on other machines.
     ///
     /// The client runs on the caller's tokio runtime, or on a thread of its own if there is none.
     ///
@@ -138,28 +138,29 @@ impl Connect {
         if endpoints.is_empty() {
             return Err(invalid("endpoints", "at least one is required"));
         }
-        let tls = self.tls(endpoints.iter().any(Endpoint::is_https))?;
-        let http = Http::new(tls, self.token.as_deref(), self.password.clone())?;
+
+        let http = Http::new(self.tls()?, self.token.as_deref(), self.password.clone())?;
         self.cluster_id.inspect(|id| http.pin(*id));
         Nodes::connect(Arc::new(http), endpoints, self.discovers, self.timeout).await
     }
 
-    /// Reading the system's CAs takes milliseconds, so it is left out unless TLS `is_used`.
-    fn tls(&self, is_used: bool) -> Result<ClientConfig, Error> {
+    fn tls(&self) -> Result<ClientConfig, Error> {
         let mut roots = RootCertStore::empty();
         if let Some(pem) = &self.ca {
             for certificate in certificates("ca", pem)? {
                 roots.add(certificate).map_err(|error| invalid("ca", error.to_string()))?;
             }
-        } else if is_used {
+        } else {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
+
         #[allow(deprecated, reason = "the provider with post-quantum algorithms needs cmake")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")
             .with_root_certificates(roots);
+
         let Some((chain, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
         let key = PrivateKeyDer::from_pem_slice(key);
         let key =

@@ -64,12 +64,20 @@ impl Endpoint {
         parse().ok_or_else(|| invalid("endpoint", format!("{text:?} is not {expected}")))
     }
 
-    /// Returns the endpoint of another member at `address`, with the scheme of this one.
+    /// Returns the endpoint of the member that advertises `address`.
+    ///
+    /// It has TLS if this one has, or if it is on another machine: credentials cross the network in
+    /// plain text only to an endpoint that the user has written with `http://`.
     pub(super) fn sibling(&self, address: &str) -> Result<Self, Error> {
-        Self::parse(&format!("{}://{address}", self.scheme), false)
+        if address.contains('/') {
+            return Err(invalid("endpoint", format!("{address:?} is not HOST:PORT")));
+        }
+
+        let sibling = Self::parse(address, self.is_https())?;
+        Ok(if sibling.authority == self.authority { self.clone() } else { sibling })
     }
 
-    pub(super) fn is_https(&self) -> bool {
+    fn is_https(&self) -> bool {
         self.scheme == Scheme::HTTPS
     }
 
@@ -331,6 +339,22 @@ mod tests {
         ] {
             let parsed = Endpoint::parse(text, wants_tls).ok().map(|it| it.to_string());
             assert_eq!(parsed.as_deref(), url, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_discovered_member_has_tls_unless_it_is_on_this_machine() {
+        for (given, advertised, url) in [
+            ("127.0.0.1:1", "127.0.0.1:2", Some("http://127.0.0.1:2")),
+            ("127.0.0.1:1", "db.example:2", Some("https://db.example:2")),
+            ("127.0.0.1:1", "http://db.example:2", None),
+            ("https://127.0.0.1:1", "127.0.0.1:2", Some("https://127.0.0.1:2")),
+            ("http://proxy.example:1", "db.example:2", Some("https://db.example:2")),
+            ("http://db.example:1", "db.example:1", Some("http://db.example:1")),
+        ] {
+            let sibling = Endpoint::parse(given, false).and_then(|given| given.sibling(advertised));
+            let found = sibling.ok().map(|endpoint| endpoint.to_string());
+            assert_eq!(found.as_deref(), url, "{advertised} through {given}");
         }
     }
 }

@@ -9,6 +9,7 @@ use futures_util::StreamExt;
 use futures_util::future::{join_all, try_join_all};
 use serde_json::{Value, json};
 use std::time::Duration;
+use tokio::io::AsyncReadExt;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_connection_names_its_stage() {
@@ -104,4 +105,22 @@ async fn writes_and_watches_survive_lost_responses() {
     let error = store.with_timeout(Duration::from_secs(2)).add("n", 1).await.unwrap_err();
     assert_eq!(error.outcome(), ErrorOutcome::Unknown, "{error}");
     assert_eq!(connect(&server).await.add("n", 0).await, Ok(ADDS + 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_on_another_machine_gets_no_token_in_plain_text() {
+    const TLS_HANDSHAKE: u8 = 22;
+
+    let server = Server::start().await;
+    let client = request(&server).client().await.unwrap();
+    assert!(client.endpoint().starts_with("http://"));
+
+    // This is not a loopback address, but a connection to it stays on this machine.
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("0.0.0.0:{}", listener.local_addr().unwrap().port());
+    let member = client.member(&address).unwrap();
+
+    let first_byte = async { listener.accept().await.unwrap().0.read_u8().await.unwrap() };
+    let (_, first_byte) = tokio::join!(member.request("GET", "/v1/status", None), first_byte);
+    assert_eq!(first_byte, TLS_HANDSHAKE);
 }
