@@ -148,9 +148,9 @@ pub use runtime::trace::Trace;
 pub use store::{
     Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Expect, Json, KeyValueStream,
     KeyVersion, Leadership, Lease, LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest,
-    OpResult, Page, PendingPut, PutRequest, Query, ReadConsistency, Restore, SkipReason, Skipped,
-    Snapshot, Store, Swap, Transaction, TxnRequest, TxnResult, Typed, TypedTransaction, Undo,
-    UndoPlan, Watch, Watcher, Written,
+    OpResult, Page, PendingPut, PutRequest, Query, ReadConsistency, ReadOnly, Restore, SkipReason,
+    Skipped, Snapshot, Store, Swap, Transaction, TxnRequest, TxnResult, Typed, TypedTransaction,
+    Undo, UndoPlan, Watch, Watcher, WholeRange, Written,
 };
 pub use txn::{Compare, KeyLease, Op, Relation, Target, Txn};
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};

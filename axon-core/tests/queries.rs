@@ -18,6 +18,8 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_mins(1);
 /// Writes in flight while a store is filled.
 const IN_FLIGHT: usize = 1_000;
+/// Four folders, each with one more key than a listing counts.
+const KEYS: u32 = 4 * (Child::COUNT_MAX as u32 + 1);
 
 /// A single replica in memory.
 async fn alone() -> (Cluster, Store) {
@@ -61,7 +63,7 @@ async fn pages(query: Query, limit: usize) -> (Revision, Vec<KeyValue>) {
     }
 }
 
-async fn streamed(query: Query) -> Vec<KeyValue> {
+async fn streamed<S>(query: Query<S>) -> Vec<KeyValue> {
     query.stream().await.unwrap().try_collect().await.unwrap()
 }
 
@@ -75,7 +77,7 @@ async fn disturb(store: Store, stop: Arc<AtomicBool>) -> u32 {
     while !stop.load(Ordering::Relaxed) {
         let wave = (0..64).map(|_| {
             writes += 1;
-            let number = writes.wrapping_mul(7_919) % 100_000;
+            let number = writes.wrapping_mul(7_919) % KEYS;
             let (store, which) = (store.clone(), writes % 3);
             async move {
                 match which {
@@ -93,8 +95,8 @@ async fn disturb(store: Store, stop: Arc<AtomicBool>) -> u32 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_pages_show_the_revision_of_the_first_during_writes() {
     let (cluster, store) = alone().await;
-    fill(&store, (0..100_000).map(key)).await;
-    let expected: BTreeSet<String> = (0..100_000).map(key).collect();
+    fill(&store, (0..KEYS).map(key)).await;
+    let expected: BTreeSet<String> = (0..KEYS).map(key).collect();
     let check = |pairs: &[KeyValue], reverse: bool| {
         let keys: Vec<_> = pairs.iter().map(|key_value| key_value.key.as_ref()).collect();
         if reverse {
@@ -120,7 +122,7 @@ async fn all_pages_show_the_revision_of_the_first_during_writes() {
     let back = pages(store.range(KeyRange::all()).at(at).reverse(), 10_000).await.1;
     check(&back, true);
     assert!(streamed(store.range(KeyRange::all()).at(at).reverse()).await == back);
-    assert_eq!(store.range(KeyRange::all()).at(at).count().await.unwrap().count, 100_000);
+    assert_eq!(store.range(KeyRange::all()).at(at).count().await.unwrap().count, u64::from(KEYS));
     // One more key than a child counts.
     let folders = store.prefix("").at(at).list("/").await.unwrap();
     assert_eq!(folders.children.len(), 4);
@@ -211,7 +213,7 @@ fn a_compacted_listing_fails_and_open_streams_continue() {
         let all = || store.range(KeyRange::all()).limit(10);
         let page = all().page().await.unwrap();
         let snapshot = store.snapshot().await.unwrap();
-        let mut begun = all().stream().await.unwrap();
+        let mut begun = store.range(KeyRange::all()).stream().await.unwrap();
         let first = begun.next().await.unwrap().unwrap();
         fill(&store, (0..3_000).map(|number| format!("{number:04}"))).await;
         let newest = store.delete("0000").await.unwrap().revision;

@@ -81,7 +81,7 @@ impl Remove {
         let prefix = self.prefix.unwrap_or_default();
         check_scope(&prefix, self.all)?;
         let query = axon.store.prefix(&prefix);
-        let count = survey(query.clone(), &prefix, |key| escaped(key)).await?;
+        let count = survey(query.clone().read_only(), &prefix, |key| escaped(key)).await?;
         if !self.consent.allows(axon, format_args!("delete {}", counted(count, "key")))? {
             return Ok(());
         }

@@ -38,7 +38,10 @@ pub use leases::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
 pub use live::Live;
 pub use lock::{LockGuard, LockRequest};
 pub use put::PutRequest;
-pub use query::{Child, Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query};
+pub use query::{
+    Child, Counted, LIMIT_DEFAULT, LIMIT_MAX, Listing, PAGE_BYTES_MAX, Page, Query, ReadOnly,
+    WholeRange,
+};
 pub use snapshot::{KeyVersion, Snapshot};
 pub use stream::KeyValueStream;
 pub(crate) use transact::Contention;
@@ -268,7 +271,7 @@ impl Store {
     /// assert_eq!((users.items.len(), users.next), (1, None));
     /// # Ok(()) }
     /// ```
-    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Query {
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Query<WholeRange> {
         self.range(KeyRange::prefix(prefix))
     }
 
@@ -284,7 +287,7 @@ impl Store {
     /// assert_eq!(store.range(KeyRange::all()).count().await?.count, 1);
     /// # Ok(()) }
     /// ```
-    pub fn range(&self, range: KeyRange) -> Query {
+    pub fn range(&self, range: KeyRange) -> Query<WholeRange> {
         Query::new(self.clone(), range)
     }
 

@@ -5,12 +5,15 @@
 //! content of a revision never changes, so that any replica that has applied it can serve the later
 //! pages.
 
+use super::stream::ReadLimits;
 use super::typed::decode;
 use super::{Cursor, DeletedRange, Json, KeyValueStream, Live, RangeRead, Store, Watch};
 use crate::error::{ConfigError, Error};
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
+use futures_util::TryStreamExt;
 use serde::de::DeserializeOwned;
+use std::marker::PhantomData;
 
 /// The default number of items in a page.
 pub const LIMIT_DEFAULT: usize = 100;
@@ -19,13 +22,42 @@ pub const LIMIT_MAX: usize = 10_000;
 /// Bytes of keys and values after which a page ends early. It has at least one item.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// A builder of reads of a range. Created by [`Store::prefix`] and [`Store::range`].
+/// A range of keys, and how to read it. Created by [`Store::prefix`] and [`Store::range`].
+///
+/// Every read obeys every setting. [`delete`](Query::delete), [`watch`](Query::watch) and
+/// [`live`](Query::live) act on the whole range as it is now, so a query has them only until its
+/// first setting, and the query of a [`Snapshot`](super::Snapshot) never has them. These do not compile:
+///
+/// ```compile_fail,E0599
+/// # fn example(store: axon_core::Store) {
+/// store.prefix("log/").limit(10).delete();
+/// # }
+/// ```
+///
+/// ```compile_fail,E0599
+/// # fn example(snapshot: axon_core::Snapshot) {
+/// snapshot.prefix("log/").delete();
+/// # }
+/// ```
+///
+/// To delete a part of a range, read its keys and delete them in a [transaction](Store::transact).
 #[derive(Debug, Clone)]
-pub struct Query {
+#[must_use = "a query does nothing until it is read"]
+pub struct Query<S = ReadOnly> {
     store: Store,
     at: Option<Revision>,
     read: RangeRead,
+    limits: ReadLimits,
+    state: PhantomData<S>,
 }
+
+/// Marks a [`Query`] without settings, which can also delete or watch its range.
+#[derive(Debug, Clone, Copy)]
+pub enum WholeRange {}
+
+/// Marks a [`Query`] that may have settings, and can only be read.
+#[derive(Debug, Clone, Copy)]
+pub enum ReadOnly {}
 
 /// A page of the key-values of a range, at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,15 +109,16 @@ impl Child {
     pub const COUNT_MAX: u64 = 10_000;
 }
 
-impl Query {
-    pub(super) fn new(store: Store, range: KeyRange) -> Self {
-        let (limit, bytes_max) = (LIMIT_DEFAULT, PAGE_BYTES_MAX);
-        let (reverse, keys_only) = (false, false);
-        let read = RangeRead { range, limit, bytes_max, reverse, keys_only, cursor: None };
-        Self { store, at: None, read }
+impl<S> Query<S> {
+    /// Returns the same query with the type that it has after any setting, for code that applies
+    /// settings conditionally or in a loop.
+    pub fn read_only(self) -> Query {
+        let Self { store, at, read, limits, .. } = self;
+        Query { store, at, read, limits, state: PhantomData }
     }
 
-    /// Limits a page to `items` key-values: 1 to [`LIMIT_MAX`], default [`LIMIT_DEFAULT`].
+    /// Reads at most `items` key-values. A page takes 1 to [`LIMIT_MAX`], and has [`LIMIT_DEFAULT`]
+    /// by default. A stream and a count have no limit by default.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -96,13 +129,13 @@ impl Query {
     /// assert_eq!(store.prefix("").limit(1).page().await?.items.len(), 1);
     /// # Ok(()) }
     /// ```
-    pub fn limit(mut self, items: usize) -> Self {
-        self.read.limit = items;
-        self
+    pub fn limit(mut self, items: usize) -> Query {
+        self.limits.items = Some(items);
+        self.read_only()
     }
 
-    /// Ends a page before its keys and values exceed `bytes`, though not before the first key-value.
-    /// Default, and at most, [`PAGE_BYTES_MAX`].
+    /// Ends a read before its keys and values exceed `bytes`, though not before the first key-value.
+    /// A page also ends at [`PAGE_BYTES_MAX`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -113,9 +146,9 @@ impl Query {
     /// assert_eq!(store.prefix("").bytes_max(1500).page().await?.items.len(), 1);
     /// # Ok(()) }
     /// ```
-    pub fn bytes_max(mut self, bytes: usize) -> Self {
-        self.read.bytes_max = bytes.min(PAGE_BYTES_MAX);
-        self
+    pub fn bytes_max(mut self, bytes: usize) -> Query {
+        self.limits.bytes = Some(bytes);
+        self.read_only()
     }
 
     /// Reads in descending order of keys.
@@ -129,9 +162,9 @@ impl Query {
     /// assert_eq!(store.prefix("").reverse().page().await?.items[0].key, "b");
     /// # Ok(()) }
     /// ```
-    pub fn reverse(mut self) -> Self {
+    pub fn reverse(mut self) -> Query {
         self.read.reverse = true;
-        self
+        self.read_only()
     }
 
     /// Omits the values: they are empty in the result.
@@ -144,9 +177,9 @@ impl Query {
     /// assert_eq!(store.prefix("").keys_only().page().await?.items[0].value, "");
     /// # Ok(()) }
     /// ```
-    pub fn keys_only(mut self) -> Self {
+    pub fn keys_only(mut self) -> Query {
         self.read.keys_only = true;
-        self
+        self.read_only()
     }
 
     /// Reads the range at `revision`.
@@ -160,9 +193,9 @@ impl Query {
     /// assert_eq!(store.prefix("").at(first.revision).page().await?.items[0].value, "1");
     /// # Ok(()) }
     /// ```
-    pub fn at(mut self, revision: Revision) -> Self {
+    pub fn at(mut self, revision: Revision) -> Query {
         self.at = Some(revision);
-        self
+        self.read_only()
     }
 
     /// Continues after the page that returned `cursor`, at the same revision. The rest of the query
@@ -180,9 +213,9 @@ impl Query {
     /// assert_eq!(second.items[0].key, "b", "as it was when the first page was read");
     /// # Ok(()) }
     /// ```
-    pub fn cursor(mut self, cursor: Cursor) -> Self {
+    pub fn cursor(mut self, cursor: Cursor) -> Query {
         self.read.cursor = Some(cursor);
-        self
+        self.read_only()
     }
 
     /// Reads a page.
@@ -216,8 +249,7 @@ impl Query {
         Ok(Page { items, next, revision })
     }
 
-    /// Counts the keys. The limits do not apply; with a [`cursor`](Self::cursor), it counts the keys
-    /// after it.
+    /// Counts the keys that [`stream`](Self::stream) would return.
     ///
     /// Cancel safe. Reads the whole range: many millions of keys may need a longer
     /// [timeout](Store::with_timeout). Only the count of all keys at the newest revision is free.
@@ -234,8 +266,17 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub async fn count(self) -> Result<Counted, Error> {
-        let Self { store, at, read } = self;
-        store.runtime().run(store.backend.count(store.reading(at), &read)).await
+        if self.limits == ReadLimits::default() {
+            let Self { store, at, read, .. } = self;
+            return store.runtime().run(store.backend.count(store.reading(at), &read)).await;
+        }
+
+        let mut stream = self.stream().await?;
+        let mut count = 0;
+        while stream.try_next().await?.is_some() {
+            count += 1;
+        }
+        Ok(Counted { count, revision: stream.revision() })
     }
 
     /// Lists the range as a folder: keys with a `delimiter` after the range's prefix are grouped into
@@ -271,7 +312,7 @@ impl Query {
         self.read_listing(key_bytes(delimiter)).await
     }
 
-    /// Streams all key-values at one revision, in bounded memory. The limits do not apply; with a
+    /// Streams the key-values at one revision, in bounded memory. With a
     /// [`cursor`](Self::cursor), it returns the key-values after it.
     ///
     /// The stream holds a view of the store until it is dropped, as a [`Snapshot`](super::Snapshot) does.
@@ -298,12 +339,41 @@ impl Query {
     /// # Ok(()) }
     /// ```
     pub async fn stream(self) -> Result<KeyValueStream, Error> {
-        let Self { store, at, read } = self;
-        store.runtime().run(store.backend.clone().stream(store.reading(at), read)).await
+        let Self { store, at, read, limits, .. } = self;
+        let opening = store.backend.clone().stream(store.reading(at), read);
+        Ok(store.runtime().run(opening).await?.limited(limits))
     }
 
-    /// Removes all keys of the range atomically; other settings of the query do not apply. See
-    /// [`Store::delete_range`].
+    async fn read_listing(self, delimiter: Bytes) -> Result<Listing, Error> {
+        let Self { store, at, mut read, limits, .. } = self;
+        read.limit = limits.items.unwrap_or(LIMIT_DEFAULT);
+        read.bytes_max = limits.bytes.map_or(PAGE_BYTES_MAX, |bytes| bytes.min(PAGE_BYTES_MAX));
+
+        if read.limit == 0 {
+            return Err(invalid("limit", "must be at least 1"));
+        }
+        if read.limit > LIMIT_MAX {
+            return Err(Error::TooMany { what: "items in a page".into(), limit: LIMIT_MAX as u64 });
+        }
+
+        store.runtime().run(store.backend.list(store.reading(at), &read, delimiter)).await
+    }
+}
+
+impl Query<WholeRange> {
+    pub(super) fn new(store: Store, range: KeyRange) -> Self {
+        let read = RangeRead {
+            range,
+            limit: LIMIT_DEFAULT,
+            bytes_max: PAGE_BYTES_MAX,
+            reverse: false,
+            keys_only: false,
+            cursor: None,
+        };
+        Self { store, at: None, read, limits: ReadLimits::default(), state: PhantomData }
+    }
+
+    /// Removes all keys of the range atomically. See [`Store::delete_range`].
     ///
     /// Not cancel safe: if the future is dropped, the keys may still be removed.
     ///
@@ -325,7 +395,6 @@ impl Query {
 
     /// Reads all key-values of the range into a map in memory that follows the store; see [`Live`]. Values are JSON
     /// ([`Typed::live`](super::Typed::live) uses another codec), and keys are without the query's prefix.
-    /// Other settings of the query do not apply.
     ///
     /// Cancel safe.
     ///
@@ -353,7 +422,7 @@ impl Query {
         Live::start(self.store, self.read.range, prefix, decode::<T, Json>).await
     }
 
-    /// Creates a watch of the range. Other settings of the query, as a limit or an order, do not apply.
+    /// Creates a watch of the range.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -373,17 +442,6 @@ impl Query {
     /// ```
     pub fn watch(self) -> Watch {
         Watch::new(self.store, self.read.range)
-    }
-
-    async fn read_listing(self, delimiter: Bytes) -> Result<Listing, Error> {
-        let Self { store, at, read } = self;
-        if read.limit == 0 {
-            return Err(invalid("limit", "must be at least 1"));
-        }
-        if read.limit > LIMIT_MAX {
-            return Err(Error::TooMany { what: "items in a page".into(), limit: LIMIT_MAX as u64 });
-        }
-        store.runtime().run(store.backend.list(store.reading(at), &read, delimiter)).await
     }
 }
 

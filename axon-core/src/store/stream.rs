@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::runtime::TaskRuntime;
 use crate::types::{KeyValue, Revision};
 use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt, TryStreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt, future};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -17,6 +17,14 @@ pub struct KeyValueStream {
     key_values: BoxStream<'static, Result<KeyValue, Error>>,
     /// Dropped last: the key-values are read on it.
     runtime: TaskRuntime,
+}
+
+/// The limits that the caller has set on a query.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct ReadLimits {
+    pub(super) items: Option<usize>,
+    /// Bytes of keys and values.
+    pub(super) bytes: Option<usize>,
 }
 
 impl fmt::Debug for KeyValueStream {
@@ -33,6 +41,24 @@ impl KeyValueStream {
     ) -> Self {
         let key_values = chunks.map_ok(|chunk| stream::iter(chunk).map(Ok)).try_flatten().boxed();
         Self { revision, key_values, runtime }
+    }
+
+    /// Ends the stream where `limits` would end a page.
+    pub(super) fn limited(mut self, limits: ReadLimits) -> Self {
+        if let Some(items) = limits.items {
+            self.key_values = self.key_values.take(items).boxed();
+        }
+
+        if let Some(bytes_max) = limits.bytes {
+            let mut bytes = 0;
+            let fits = move |item: &KeyValue| {
+                let is_first = bytes == 0;
+                bytes += item.key.len() + item.value.len();
+                future::ok(is_first || bytes <= bytes_max)
+            };
+            self.key_values = self.key_values.try_take_while(fits).boxed();
+        }
+        self
     }
 
     /// Returns the revision of the key-values.

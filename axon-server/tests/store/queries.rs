@@ -10,6 +10,7 @@ on_both_backends! {
     a_folder_is_listed_in_pages_of_any_size_in_both_directions,
     a_page_respects_its_limits,
     a_cursor_is_valid_for_its_own_query_only,
+    every_read_obeys_the_limits,
     past_revisions_are_readable_and_future_ones_are_rejected,
 }
 
@@ -149,12 +150,12 @@ async fn a_cursor_is_valid_for_its_own_query_only(store: Store) {
     let page = store.prefix("a/").limit(1).page().await.unwrap();
     let cursor = page.next.unwrap();
     let with = |query: Query| query.cursor(cursor.clone());
-    let next = with(store.prefix("a/")).limit(5).page().await.unwrap();
+    let next = with(store.prefix("a/").read_only()).limit(5).page().await.unwrap();
     assert_eq!(next.items.len(), 2, "limits may change");
     assert_eq!(with(store.prefix("a/").at(page.revision)).count().await.unwrap().count, 2);
     for query in [
-        other.prefix("a/"),
-        store.prefix("a"),
+        other.prefix("a/").read_only(),
+        store.prefix("a").read_only(),
         store.prefix("a/").reverse(),
         store.prefix("a/").keys_only(),
         store.prefix("a/").at(Revision(page.revision.0 - 1)),
@@ -162,7 +163,7 @@ async fn a_cursor_is_valid_for_its_own_query_only(store: Store) {
         let error = with(query).page().await.unwrap_err();
         assert!(matches!(error, Error::BadCursor { .. }), "{error}");
     }
-    let error = with(store.prefix("a/")).list("/").await.unwrap_err();
+    let error = with(store.prefix("a/").read_only()).list("/").await.unwrap_err();
     assert!(matches!(error, Error::BadCursor { .. }), "{error}");
     let listing = store.prefix("a/").limit(1).list("/").await.unwrap();
     let error = store.prefix("a/").cursor(listing.next.unwrap()).page().await.unwrap_err();
@@ -211,4 +212,29 @@ async fn fill(store: &Store, keys: impl IntoIterator<Item = String>) {
         }
     });
     stream::iter(puts).buffer_unordered(1_000).try_collect::<()>().await.unwrap();
+}
+
+async fn every_read_obeys_the_limits(store: Store) {
+    for key in ["a", "b", "c", "d"] {
+        store.put(key, "123456789").await.unwrap();
+    }
+
+    let all = || store.prefix("");
+    for (query, expected) in [
+        (all().limit(3), 3),
+        (all().limit(9), 4),
+        (all().limit(1).reverse(), 1),
+        (all().bytes_max(20), 2),
+        (all().bytes_max(1), 1),
+        (all().bytes_max(3).keys_only(), 3),
+        (all().bytes_max(39).limit(2), 2),
+    ] {
+        let page = query.clone().page().await.unwrap().items;
+        assert_eq!(page.len(), expected, "{query:?}");
+
+        let stream = query.clone().stream().await.unwrap();
+        assert_eq!(stream.try_collect::<Vec<_>>().await.unwrap(), page, "{query:?}");
+        assert_eq!(query.clone().list("/").await.unwrap().items, page, "{query:?}");
+        assert_eq!(query.clone().count().await.unwrap().count, expected as u64, "{query:?}");
+    }
 }

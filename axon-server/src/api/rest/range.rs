@@ -11,7 +11,7 @@ use crate::service::Call;
 use crate::wire::key;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, kv};
-use axon_core::limits::{LIMIT_DEFAULT, LIMIT_MAX};
+use axon_core::limits::LIMIT_MAX;
 use axon_core::{Counted, Cursor, KeyRange, KeyValue, Query};
 use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_TYPE, VARY};
@@ -191,10 +191,15 @@ impl ListParams {
     }
 
     fn query(&self, call: &Call) -> Result<Query, Problem> {
-        let mut query =
-            call.store.with_consistency(self.freshness.consistency()).range(self.keys.range()?);
-        query = query.limit(self.limit.unwrap_or(LIMIT_DEFAULT));
-        query = self.limit_bytes.into_iter().fold(query, Query::bytes_max);
+        let store = call.store.with_consistency(self.freshness.consistency());
+        let mut query = store.range(self.keys.range()?).read_only();
+
+        if let Some(items) = self.limit {
+            query = query.limit(items);
+        }
+        if let Some(bytes) = self.limit_bytes {
+            query = query.bytes_max(bytes);
+        }
         if let Some(cursor) = &self.cursor {
             query = query.cursor(cursor.clone());
         }
