@@ -284,7 +284,7 @@ pub enum Error {
     WouldLoseQuorum {
         /// How many voters would be left, and how many are needed.
         reason: String,
-        /// Reachable voters with disk space that would be left.
+        /// Reachable voters that would be left. Full disks do not count where they cause the rejection.
         alive: usize,
         /// Voters that would be needed for a decision.
         needed: usize,
@@ -518,6 +518,16 @@ pub enum StorageError {
         found: u32,
         /// The newest supported format.
         supported: u32,
+    },
+    /// An earlier build of Axon wrote this data directory or archive. It was left unchanged.
+    #[error(
+        "an earlier build of Axon wrote {path} in a format that is not supported; nothing was changed. \
+         To keep the data, run or restore it with that build, take a backup (`axon backup save FILE`), \
+         and restore the backup with this build (`axon-server restore`)"
+    )]
+    OlderFormat {
+        /// The directory, or the object in the archive.
+        path: String,
     },
     /// The parts of a data directory do not belong together, or it is not what was requested.
     #[error("{path}: {reason}")]

@@ -1,12 +1,16 @@
 //! Data directories, backups and archives in `fixtures`: those of format 1 are read, those of earlier builds are refused.
+//!
+//! The backups of format 1 must restore in every later build. Never regenerate them.
 
-use axon_core::archive::{Archive, Key, RestorePoint, Selection};
+use axon_core::access::Permission;
+use axon_core::archive::{Archive, Decryptor, Key, RestorePoint, Selection};
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
-use axon_core::{Cluster, Config, Error, KeyRange, Revision, recovery};
+use axon_core::{Cluster, Config, Error, KeyRange, LeaseId, Revision, recovery};
 use axon_testkit::{ARCHIVE_KEY, fill};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
@@ -32,7 +36,7 @@ fn contents(path: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime, Permissions)
     entries.flat_map(|entry| contents(&entry.unwrap().path())).chain([own]).collect()
 }
 
-fn restore(file: &[u8], path: &Path) -> Result<(), Error> {
+fn restore(file: impl Read, path: &Path) -> Result<(), Error> {
     let options = RestoreOptions {
         data_dir: path.into(),
         name: "node1".into(),
@@ -72,6 +76,28 @@ async fn a_directory_of_format_1_keeps_its_history_and_continues_it() {
     }
 }
 
+#[tokio::test]
+async fn an_encrypted_backup_of_format_1_restores_its_keys_leases_and_users() {
+    let dir = tempfile::tempdir().unwrap();
+    let file: &[u8] = include_bytes!("fixtures/backup-1-encrypted.axon");
+    restore(Decryptor::new(Key::new(ARCHIVE_KEY).unwrap(), file), dir.path()).unwrap();
+
+    let cluster = Cluster::open(dir.path()).await.unwrap();
+    let store = cluster.store();
+    let [large, leased, small] = store.prefix("").page().await.unwrap().items.try_into().unwrap();
+    assert_eq!(large.value, "x".repeat(20_000));
+    assert_eq!(small.value, "2");
+    assert_eq!((small.version, small.mod_revision), (2, Revision(3)));
+
+    let lease = store.leases().get(LeaseId(0x2a)).await.unwrap();
+    assert_eq!(lease.ttl.as_secs(), 3_600);
+    assert_eq!(leased.lease, Some(lease.id));
+
+    let access = cluster.access().unwrap();
+    assert!(access.is_enforced() && access.allows("ada", &Permission::Admin));
+    cluster.shutdown().await.unwrap();
+}
+
 /// In the fixture, revision N stored N under `key`. The base has the revisions up to 5, and the log 5 more.
 #[tokio::test]
 async fn an_archive_of_format_1_is_replayed() {
@@ -88,10 +114,49 @@ async fn an_archive_of_format_1_is_replayed() {
     }
 }
 
+/// Lowers the format at `offset` of a file that ends with its checksum.
+fn lower_format(file: &Path, offset: usize) {
+    let mut bytes = fs::read(file).unwrap();
+    bytes.truncate(bytes.len() - 4);
+    bytes[offset] -= 1;
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    fs::write(file, bytes).unwrap();
+}
+
+#[tokio::test]
+async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
+    let dir = unpack("archive-1.tar.gz");
+    for object in contents(dir.path()).keys().filter(|path| path.is_file()) {
+        lower_format(object, "AXAR".len());
+    }
+    let before = contents(dir.path());
+
+    let key = Key::new(ARCHIVE_KEY).unwrap();
+    let archive = Archive::open(dir.path().to_str().unwrap(), key).unwrap();
+    let latest = Selection { cluster_id: None, at: RestorePoint::Latest };
+    let scratch = tempfile::tempdir().unwrap();
+    let error = archive.read(latest, scratch.path(), drop).await.map(drop).unwrap_err();
+
+    assert!(error.to_string().contains("axon backup save"), "{error}");
+    assert!(contents(dir.path()) == before, "the archive has changed");
+}
+
+#[tokio::test]
+async fn a_directory_of_an_older_format_is_refused_with_the_way_out() {
+    let dir = unpack("data-1.tar.gz");
+    lower_format(&dir.path().join("identity"), "AXONIDEN".len());
+    assert_refused_untouched(dir.path()).await;
+
+    let error = Cluster::check_data_dir(dir.path()).unwrap_err();
+    assert!(error.to_string().contains("axon backup save"), "{error}");
+}
+
 #[tokio::test]
 async fn a_directory_of_an_earlier_build_is_refused_untouched() {
-    let dir = unpack("data-earlier-build.tar.gz");
-    let path = dir.path();
+    assert_refused_untouched(unpack("data-earlier-build.tar.gz").path()).await;
+}
+
+async fn assert_refused_untouched(path: &Path) {
     for has_lock in [true, false] {
         if !has_lock {
             fs::remove_file(path.join("lock")).unwrap();

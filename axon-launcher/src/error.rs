@@ -45,6 +45,9 @@ pub enum FileError {
          that build, or choose another --data-dir", path.display()
     )]
     EarlierBuild { path: PathBuf },
+    /// A node would refuse its data directory.
+    #[error(transparent)]
+    Replica(#[from] axon_core::Error),
 }
 
 /// Adds the path to an I/O error.

@@ -15,8 +15,11 @@ use bytes::{BufMut, Bytes};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
+use std::cmp::Ordering;
 
 const MAGIC: &[u8; 4] = b"AXAR";
+/// The format of an archive. Encrypted backups share the envelope, and must stay readable when this
+/// is raised: `tests/formats.rs` has one.
 const FORMAT: u8 = 1;
 const NO_KEY: [u8; 8] = [0; 8];
 /// More than the envelope adds.
@@ -97,11 +100,10 @@ impl Encryption {
         let checked = object.split_last_chunk_mut();
         let checked = checked.filter(|(rest, crc)| crc32c::crc32c(rest).to_le_bytes() == **crc);
         let (checked, _) = checked.ok_or_else(|| damaged("checksum mismatch"))?;
+
         let header = Header::parse(checked).ok_or_else(|| damaged("invalid header"))?;
-        if header.format > FORMAT {
-            let (found, supported) = (header.format.into(), FORMAT.into());
-            return Err(StorageError::NewerFormat { path: path.into(), found, supported }.into());
-        }
+        check_format(path, header.format)?;
+
         let (authenticated, content) = checked.split_at_mut(header.bytes);
         let content_bytes = match (self, header.key_id) {
             (Self::Plaintext, NO_KEY) => content.len(),
@@ -114,10 +116,23 @@ impl Encryption {
                 opened.map_err(|_| damaged("authentication failed"))?.len()
             }
         };
+
         if header.path != path {
             return Err(ArchiveError::Swapped { path: path.into(), found: header.path });
         }
         Ok(Bytes::from(object).slice(header.bytes..header.bytes + content_bytes))
+    }
+}
+
+fn check_format(path: &str, found: u8) -> Result<(), StorageError> {
+    match found.cmp(&FORMAT) {
+        Ordering::Equal => Ok(()),
+        Ordering::Less => Err(StorageError::OlderFormat { path: path.into() }),
+        Ordering::Greater => Err(StorageError::NewerFormat {
+            path: path.into(),
+            found: found.into(),
+            supported: FORMAT.into(),
+        }),
     }
 }
 

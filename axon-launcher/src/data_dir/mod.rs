@@ -56,15 +56,26 @@ struct Marker {
     cluster_id: ClusterId,
 }
 
+/// Rejects a directory that an earlier build wrote. Changes nothing.
+fn check_format(root: &Path) -> Result<(), FileError> {
+    if let Err(FileError::EarlierBuild { .. }) = Manifest::load(&root.join("cluster.json")) {
+        return Err(FileError::EarlierBuild { path: root.to_path_buf() });
+    }
+    Cluster::check_data_dir(root)?;
+
+    // Other errors are reported when the nodes are needed.
+    let Ok(nodes) = fs::read_dir(root.join("nodes")) else { return Ok(()) };
+    for node in nodes.flatten() {
+        Cluster::check_data_dir(&node.path().join("data"))?;
+    }
+    Ok(())
+}
+
 impl DataDir {
     /// Creates the directory if needed, and locks it for this process. That of an earlier build stays untouched.
     pub fn open(root: &Path) -> Result<Self, FileError> {
-        let manifest = Manifest::load(&root.join("cluster.json"));
-        if matches!(manifest, Err(FileError::EarlierBuild { .. }))
-            || Cluster::check_data_dir(root).is_err()
-        {
-            return Err(FileError::EarlierBuild { path: root.to_path_buf() });
-        }
+        check_format(root)?;
+
         private_directory(root).map_err(at(root))?;
         let root = root.canonicalize().map_err(at(root))?;
         let path = root.join("launcher.lock");
@@ -316,8 +327,13 @@ mod tests {
     fn a_directory_of_an_earlier_build_is_refused_untouched() {
         let manifest = r#"{"format":1,"cluster_id":"0123456789abcdef0123456789abcdef","formed":true,"base_port":9000,
             "nodes":[{"name":"node1","api_port":9000,"peer_port":9001,"desired":"running"}]}"#;
-        for (file, earlier) in [("cluster.json", manifest), ("identity", "AXONIDv1")] {
+        for (file, earlier) in [
+            ("cluster.json", manifest),
+            ("identity", "AXONIDv1"),
+            ("nodes/node1/data/identity", "AXONIDv1"),
+        ] {
             let directory = tempfile::tempdir().unwrap();
+            fs::create_dir_all(directory.path().join(file).parent().unwrap()).unwrap();
             fs::write(directory.path().join(file), earlier).unwrap();
             let error = DataDir::open(directory.path()).unwrap_err();
             assert!(error.to_string().contains("an earlier build of Axon"), "{error}");

@@ -21,7 +21,7 @@
 //! * empty;
 //! * not Axon's: it is rejected and left unchanged.
 //!
-//! A directory of a build before format 1 is rejected before it is locked, and left unchanged.
+//! A directory of an older format is rejected before it is locked, and left unchanged.
 
 pub(crate) mod quarantine;
 
@@ -69,7 +69,8 @@ const VACANT_FILES: [&str; 12] = [
 ];
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
-/// The newest format of these files.
+/// The format of a data directory, stored in each of these files. Raise it with any change to the
+/// log or the state, so that older directories are refused before they are touched.
 const FORMAT: u32 = 1;
 
 /// How a replica got into its cluster.
@@ -121,16 +122,21 @@ impl DataDir {
         path.join("identity").exists()
     }
 
-    /// Rejects a directory of a build before format 1. Changes nothing.
+    /// Rejects a directory of an older format. Changes nothing.
     pub(crate) fn check_build(path: &Path) -> Result<(), StorageError> {
-        // Other errors are reported when the file is needed.
-        let begins = |name, magic: &[u8; 8]| {
-            fs::read(path.join(name)).is_ok_and(|bytes| bytes.starts_with(magic))
-        };
-        if EARLIER_BUILD.into_iter().any(|(name, magic)| begins(name, magic)) {
-            let reason = "an earlier build of Axon wrote this directory in a format that is not \
-                          supported; nothing was changed: use that build, or an empty directory";
-            return Err(StorageError::mismatch(path, reason));
+        for (name, earlier_magic) in EARLIER_BUILD {
+            // Other errors are reported when the file is needed.
+            let Ok(bytes) = fs::read(path.join(name)) else { continue };
+
+            // No later build reads the backups of these builds, so the usual advice does not apply.
+            if bytes.starts_with(earlier_magic) {
+                let reason = "an earlier build of Axon wrote this directory in a format that is not \
+                              supported; nothing was changed: use that build, or an empty directory";
+                return Err(StorageError::mismatch(path, reason));
+            }
+            if Envelope::parse(&bytes).is_ok_and(|file| file.format < FORMAT) {
+                return Err(StorageError::OlderFormat { path: path.display().to_string() });
+            }
         }
         Ok(())
     }
@@ -323,7 +329,29 @@ impl DataDir {
     }
 }
 
-/// Parses a file: magic, format, encoded value, and a checksum of all of them.
+/// The layout of each file: these fields, and a checksum of all of them.
+struct Envelope<'a> {
+    magic: [u8; 8],
+    format: u32,
+    /// The encoded value.
+    body: &'a [u8],
+}
+
+impl<'a> Envelope<'a> {
+    fn parse(bytes: &'a [u8]) -> Result<Self, &'static str> {
+        let truncated = "file is truncated";
+        let (checked, checksum) = bytes.split_last_chunk().ok_or(truncated)?;
+        let (magic, rest) = checked.split_first_chunk().ok_or(truncated)?;
+        let (format, body) = rest.split_first_chunk().ok_or(truncated)?;
+
+        if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
+            return Err("checksum mismatch");
+        }
+        Ok(Self { magic: *magic, format: u32::from_le_bytes(*format), body })
+    }
+}
+
+/// Decodes the value in a file.
 fn parse<T>(bytes: &[u8], magic: [u8; 8], path: &Path) -> Result<T, StorageError>
 where
     T: for<'de> Deserialize<'de>,
@@ -334,19 +362,16 @@ where
         found,
         supported: FORMAT,
     };
-    let (head, body) = bytes.split_at_checked(12).ok_or_else(|| corrupt("file is truncated"))?;
-    let (body, sum) = body.split_last_chunk::<4>().ok_or_else(|| corrupt("file is truncated"))?;
-    if crc32c::crc32c(&bytes[..bytes.len() - 4]) != u32::from_le_bytes(*sum) {
-        return Err(corrupt("checksum mismatch"));
-    }
-    if !head.starts_with(&magic) {
+
+    let file = Envelope::parse(bytes).map_err(corrupt)?;
+    if file.magic != magic {
         return Err(corrupt("wrong magic number"));
     }
-    let format = head.last_chunk::<4>().map_or(0, |format| u32::from_le_bytes(*format));
-    if format > FORMAT {
-        return Err(newer(format));
+    if file.format > FORMAT {
+        return Err(newer(file.format));
     }
-    codec::decode(body).map_err(|error| match error {
+
+    codec::decode(file.body).map_err(|error| match error {
         DecodeError::Newer { found } => newer(u32::from(found)),
         DecodeError::Malformed(reason) => corrupt(&reason),
     })
