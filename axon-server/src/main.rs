@@ -104,7 +104,25 @@ impl From<ArchiveError> for Failure {
     }
 }
 
+/// Makes glibc's allocator return large blocks to the system. By default it keeps blocks of up to
+/// 32 MiB in its heaps, where those of password hashes pile up to hundreds of megabytes.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn configure_malloc() {
+    use std::ffi::c_int;
+
+    const M_MMAP_THRESHOLD: c_int = -3;
+
+    #[allow(unsafe_code, reason = "mallopt(3) takes only integers, and no other thread runs yet")]
+    unsafe extern "C" {
+        safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
+    }
+    mallopt(M_MMAP_THRESHOLD, 1 << 20);
+}
+
 fn main() -> ExitCode {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    configure_malloc();
+
     let command = match args::parse(std::env::args_os(), &|name| std::env::var_os(name)) {
         Ok(command) => command,
         Err(ArgsError::Text(text)) => {
