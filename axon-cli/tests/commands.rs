@@ -170,3 +170,11 @@ async fn no_value_controls_a_terminal() {
     let (code, printed) = Shell::new(server.address).start_in_terminal(all).end().await;
     assert!(code == 0 && !printed.contains(['\u{7}', '\u{9b}', '\u{202e}']), "{printed:?}");
 }
+
+#[cfg(debug_assertions)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_benchmark_warns_of_an_unoptimised_server() {
+    let server = Server::start().await;
+    let bench = "axon bench --tasks 1 --duration 10ms --yes";
+    Shell::new(server.address).expect(bench, 0, "the server is an unoptimised build").await;
+}

@@ -132,9 +132,14 @@ fn print_nodes(manifest: &Manifest, address: SocketAddr) {
         };
         print(&format!("  {:<14} http://127.0.0.1:{}{stopped}", node.name.as_str(), node.api_port));
     }
+
     let cli = std::env::current_exe().map(|launcher| launcher.with_file_name("axon"));
     if let (Some(cli), Some(node)) = (cli.ok().filter(|cli| cli.exists()), manifest.nodes.first()) {
         print(&format!("  {:<14} {} -e 127.0.0.1:{} status", "try", cli.display(), node.api_port));
+    }
+
+    if cfg!(debug_assertions) {
+        print("This build is unoptimised and slow. For full speed: make run BUILD=release");
     }
 }
 

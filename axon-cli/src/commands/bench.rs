@@ -40,10 +40,13 @@ impl Bench {
         if !self.consent.allows(axon, action)? {
             return Ok(());
         }
+        warn_of_debug_build(axon).await?;
+
         let lease = axon.store.lease(Duration::from_secs(30)).await?;
         interrupt::set_state("the keys below axon-bench/ expire within 30 s");
         let value = Bytes::from(vec![b'v'; self.size as usize]);
         let key = |task| format!("axon-bench/{}/{task}", lease.id());
+
         let puts = self
             .measure(async |task| {
                 axon.store.put(key(task), value.clone()).lease(&lease).await.map(drop)
@@ -51,6 +54,7 @@ impl Bench {
             .await?;
         let gets = self.measure(async |task| axon.store.get(key(task)).await.map(drop)).await?;
         lease.revoke().await?;
+
         let mut results = [("put", puts), ("get", gets)].into_iter();
         if axon.json {
             return results.try_for_each(|(call, [rate, p50, p99])| {
@@ -82,4 +86,21 @@ impl Bench {
         let millis = |quantile| micros.value_at_quantile(quantile) as f64 / 1e3;
         Ok([micros.len() as f64 / begun.elapsed().as_secs_f64(), millis(0.5), millis(0.99)])
     }
+}
+
+/// Warns if the figures will understate Axon, because the server or this program is unoptimised.
+async fn warn_of_debug_build(axon: &Axon) -> Result {
+    let version: serde_json::Value = axon.get("/version").await?;
+    let program = if version["debug_build"] == true {
+        "the server"
+    } else if cfg!(debug_assertions) {
+        "this program"
+    } else {
+        return Ok(());
+    };
+
+    terminal::say(format_args!(
+        "{program} is an unoptimised build, and slow; to measure, use `make run BUILD=release` and its `axon`"
+    ));
+    Ok(())
 }

@@ -423,6 +423,8 @@ pub struct Version {
     pub version: &'static str,
     /// The newest cluster version that it supports.
     pub cluster_version: u16,
+    /// Whether this is an unoptimised build, which is several times slower.
+    pub debug_build: bool,
     /// The version of etcd whose API it serves, for etcd's clients.
     pub etcdserver: &'static str,
     /// The same.

@@ -134,7 +134,11 @@ pub(crate) async fn usage(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The version.", body = wire::Version), Problems),
 )]
 pub(crate) async fn version(_: Arc<Call>, _: Request) -> Answer {
-    let cluster_version = axon_core::CLUSTER_VERSION;
-    let (etcdserver, etcdcluster) = (wire::ETCD_VERSION, wire::ETCD_VERSION);
-    Ok(json(&Version { version: wire::VERSION, cluster_version, etcdserver, etcdcluster }))
+    Ok(json(&Version {
+        version: wire::VERSION,
+        cluster_version: axon_core::CLUSTER_VERSION,
+        debug_build: cfg!(debug_assertions),
+        etcdserver: wire::ETCD_VERSION,
+        etcdcluster: wire::ETCD_VERSION,
+    }))
 }
