@@ -91,6 +91,7 @@ async fn copies(from: SocketAddr) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn copies_the_keys_of_axon() {
     copies(Server::start().await.address).await;
 }

@@ -16,17 +16,9 @@ use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-fn log() {
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter("axon_core=debug,openraft=error")
-        .with_ansi(false)
-        .with_test_writer()
-        .try_init();
-}
-
 /// Starts three replicas; the first one creates the cluster.
 async fn start_three(root: &Path) -> Vec<Cluster> {
-    log();
+    crate::capture_log();
     replicas::start(3, |number| replicas::on_disk(root, number)).await
 }
 
@@ -134,7 +126,7 @@ async fn a_cluster_recovers_everything_after_all_replicas_crashed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joining_node_catches_up_by_snapshot_during_writes() {
     let dir = tempfile::tempdir().unwrap();
-    log();
+    crate::capture_log();
     let small = |name: &str, origin| {
         fill!(Config {
             log_retention_bytes: 4 << 20,
@@ -211,7 +203,7 @@ async fn a_joining_node_catches_up_by_snapshot_during_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_replica_can_be_extended_to_a_cluster() {
-    log();
+    crate::capture_log();
     let dir = tempfile::tempdir().unwrap();
     let alone = Cluster::open(dir.path().join("node1")).await.unwrap();
     alone.store().put("since", "the first day").await.unwrap();

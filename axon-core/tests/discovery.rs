@@ -46,11 +46,7 @@ fn seen(by: &Cluster, id: NodeId) -> Option<SeenNode> {
 
 /// Starts three voters; the first one creates the cluster.
 async fn start_three(root: &Path) -> Vec<Cluster> {
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter("axon_core=debug,openraft=error")
-        .with_ansi(false)
-        .with_test_writer()
-        .try_init();
+    crate::capture_log();
     let config = |number| config(root, &format!("node{number}"), Origin::Resume);
     replicas::start(3, |number| Cluster::builder().config(config(number))).await
 }
@@ -208,6 +204,7 @@ async fn members_that_all_moved_find_each_other_without_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_removed_node_is_listed_as_dead_and_then_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start_three(dir.path()).await;

@@ -95,11 +95,7 @@ impl Node {
 }
 
 async fn start_three(root: &Path) -> Vec<Node> {
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter("axon_core=info,openraft=off")
-        .with_ansi(false)
-        .with_test_writer()
-        .try_init();
+    crate::capture_log();
     Node::start(root, 3).await
 }
 

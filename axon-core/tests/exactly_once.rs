@@ -174,11 +174,11 @@ fn two_keys_that_change_together_are_always_equal() {
 
 #[test]
 fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
-    const PUTS: u64 = 1_000;
+    let puts = axon_testkit::size(300, 1_000);
     simulate(3, async |world| {
         world.break_channels(100.0);
         let stores = [1, 2, 3].map(|number| world.store(number));
-        for put in 0..PUTS {
+        for put in 0..puts {
             // Three independent clients on three replicas.
             let sent = stores.iter().map(|store| {
                 let store = store.with_idempotency_key(format!("put {put}")).unwrap();
@@ -188,8 +188,12 @@ fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
             assert!(written.iter().all(|one| *one == written[0]), "{written:?}");
             assert_eq!(written[0].revision, Revision(put + 2));
         }
-        assert!(world.applied() > 3 * PUTS + 20, "{}: nothing was sent again", world.applied());
-        assert_eq!(world.converge().await.revision, Revision(PUTS + 1));
+        assert!(
+            world.applied() > 3 * puts + puts / 50,
+            "{}: nothing was sent again",
+            world.applied()
+        );
+        assert_eq!(world.converge().await.revision, Revision(puts + 1));
         let key = stores[0].with_idempotency_key("put 0").unwrap();
         assert_eq!(key.put("key 0", "other").await, Err(Error::IdempotencyMismatch));
         assert_eq!(key.delete("key 0").await, Err(Error::IdempotencyMismatch));

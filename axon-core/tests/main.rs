@@ -24,3 +24,11 @@ mod transactions;
 mod transport;
 mod views;
 mod watch;
+
+/// Shows the log of each test that fails from now on. `RUST_LOG=axon_core=debug` shows more.
+fn capture_log() {
+    let filter = std::env::var("RUST_LOG").unwrap_or("axon_core=info".into());
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    // Another test may have been first.
+    let _ = subscriber.with_test_writer().try_init();
+}

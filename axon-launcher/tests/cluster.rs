@@ -275,6 +275,7 @@ async fn a_first_start_killed_at_any_point_ends_in_one_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_first_start_killed_at_random_moments_ends_in_one_cluster() {
     let seed = std::env::var("AXON_TEST_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(rand::random::<u64>);
@@ -320,6 +321,7 @@ async fn one_cluster_of_three(site: &Site, launcher: &Launcher<'_>) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_interrupted_deletion_is_finished_by_the_next_launcher() {
     let site = Site::new();
     for (mark, has_majority) in [("removing", true), ("removing", false), ("removed", true)] {

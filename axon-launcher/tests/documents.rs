@@ -157,7 +157,7 @@ async fn check(text: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs curl, jq, openssl and etcdctl"]
+#[ignore = "needs etcdctl, curl, jq and openssl"]
 async fn the_shell_examples_work_as_shown() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let pages = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());

@@ -1,8 +1,7 @@
 //! Tests a cluster of processes whose disks run full.
 //!
 //! The directory of each node is a small file system in memory, mounted in a namespace that ends with the
-//! test. This needs Linux, and root or the permission to create user namespaces. Otherwise the test fails and
-//! explains why.
+//! test. This needs Linux, and root or the permission to create user namespaces.
 #![cfg(target_os = "linux")]
 
 use crate::cluster::Node;
@@ -14,7 +13,6 @@ use serde_json::Value;
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -22,28 +20,14 @@ use std::time::Duration;
 
 /// Enough for a few log segments and the state.
 const SIZE_MIB: usize = 160;
-const INSIDE: &str = "AXON_TEST_NAMESPACE";
 
 /// Runs the test at the path `test` again in a namespace where it may mount. Returns `true` inside it.
 fn may_mount(test: &str) -> bool {
-    if std::env::var_os(INSIDE).is_some() {
-        return true;
-    }
-    let mut command = Command::new("unshare");
-    command.arg("--mount");
+    let mut unshare = vec!["unshare", "--mount"];
     if !rustix::process::geteuid().is_root() {
-        command.args(["--user", "--map-root-user"]);
+        unshare.extend(["--user", "--map-root-user"]);
     }
-    let myself = std::env::current_exe().unwrap();
-    command.arg(myself).args([test, "--exact", "--nocapture"]).env(INSIDE, "1");
-    let output =
-        command.stderr(Stdio::inherit()).output().expect("this test needs the program `unshare`");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        printed.contains("ok. 1 passed"),
-        "the test failed or may not mount: run it as root, or where user namespaces are allowed\n{printed}"
-    );
-    false
+    axon_testkit::is_isolated(test, &unshare)
 }
 
 /// Mounts a small file system over the directory of `node`, and moves the node's data into a directory on it.
@@ -141,6 +125,7 @@ fn all_answer(nodes: &[Node], method: &str, key: &str, status: u16) -> String {
 }
 
 #[test]
+#[ignore = "needs root, or user namespaces"]
 fn full_disks_stop_only_writes_until_there_is_space_again() {
     if !may_mount("disk::full_disks_stop_only_writes_until_there_is_space_again") {
         return;

@@ -6,6 +6,7 @@ use axon_server::Options;
 use axon_server::net::Timeouts;
 use axon_server::net::tls::{Certificates, Tls, TlsVersion};
 use axon_testkit::server::{Server, WAIT_MAX};
+use axon_testkit::until;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -241,15 +242,11 @@ async fn a_client_that_reads_nothing_is_disconnected() {
     let mut stalled = server.client().await;
     stalled.send(b"GET /kv HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
     let mut other = server.client().await;
-    let only_the_other = async {
-        while !other
-            .call("GET", "/metrics", "")
-            .await
-            .text()
-            .contains("\naxon_http_connections 1\n")
-        {}
-    };
-    timeout(WAIT_MAX, only_the_other).await.expect("the stalled client is disconnected");
+    until("the stalled client is disconnected", async || {
+        let metrics = other.call("GET", "/metrics", "").await;
+        metrics.text().contains("\naxon_http_connections 1\n").then_some(())
+    })
+    .await;
     let received = stalled.closed().await;
     assert!(!received.ends_with(b"0\r\n\r\n"), "the response is recognizably incomplete");
 }

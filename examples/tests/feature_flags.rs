@@ -64,8 +64,9 @@ impl Service {
 
     /// Sends SIGTERM, and returns whether the process ends without an error.
     fn terminate(mut self) -> bool {
-        let pid = self.process.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+        // The built-in of the shell, because the program `kill` may not be installed.
+        let kill = format!("kill -TERM {}", self.process.id());
+        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
         self.process.wait().unwrap().success()
     }
 }

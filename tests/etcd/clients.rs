@@ -1,6 +1,6 @@
 //! etcd's clients keep working while the leader is killed: locks and elections are not lost, and watches miss nothing.
 //!
-//! `make etcd-clients etcd-rust` builds the clients. Each gets the addresses of the nodes, and asks
+//! The scripts in `clients/` build the clients. Each gets the addresses of the nodes, and asks
 //! for the leader's end with a line on its standard output. A line on its standard input reports it. Then it checks what
 //! the library promises, and exits with 0.
 
@@ -19,7 +19,7 @@ async fn works_without_the_first_leader(client: &str) {
     let program = profile_directory().with_file_name("etcd-clients").join(client);
     assert!(
         program.is_file(),
-        "{} does not exist: run `make etcd-clients etcd-rust`",
+        "{} does not exist: build it with the scripts in tests/etcd/clients",
         program.display()
     );
     let server = binary(None, "axon-server").unwrap();
@@ -55,19 +55,19 @@ async fn etcdctl_works_without_the_first_leader() {
 }
 
 #[tokio::test]
-#[ignore = "needs the Go client"]
+#[ignore = "needs etcd's Go client"]
 async fn the_go_client_works_without_the_first_leader() {
     works_without_the_first_leader("go/client").await;
 }
 
 #[tokio::test]
-#[ignore = "needs the Node client"]
+#[ignore = "needs etcd's Node client"]
 async fn the_node_client_works_without_the_first_leader() {
     works_without_the_first_leader("node/client.js").await;
 }
 
 #[tokio::test]
-#[ignore = "needs the Rust client"]
+#[ignore = "slow to build: etcd's Rust client"]
 async fn the_rust_client_works_without_the_first_leader() {
     works_without_the_first_leader("rust/debug/etcd-client-test").await;
 }

@@ -31,13 +31,7 @@ pub fn names() -> Vec<String> {
 
 /// Runs the script `name` with each seed.
 pub fn run(name: &str) {
-    // `RUST_LOG=axon_core=debug` shows the log.
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
-        .with_test_writer()
-        .with_ansi(false)
-        .without_time()
-        .try_init();
+    crate::capture_log();
     let path = directory().join(name);
     let text = fs::read_to_string(&path).unwrap();
     let seeds = std::env::var("SEEDS")

@@ -195,8 +195,8 @@ impl Session<'_> {
                 _ => self.rng.below(100),
             };
             let name = format!("{} state {} ", self.history.name, self.rng.next_u64());
-            let payload: Bytes =
-                name.bytes().cycle().take(name.len() + bytes as usize).collect::<Vec<_>>().into();
+            let len = name.len() + bytes as usize;
+            let payload = Bytes::from(name.repeat(len.div_ceil(name.len()))).slice(..len);
             records.push(LogRecord { index: LogIndex(index), payload: payload.clone() });
             state.entries.insert(index, payload);
             state.next = Some(index + 1);

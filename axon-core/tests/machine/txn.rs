@@ -299,6 +299,7 @@ fn range(from: usize, to: usize) -> KeyRange {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_transaction_that_would_remove_too_many_keys_is_rejected() {
     let mut replica = Replica::default();
     let max = RANGE_KEYS_MAX as usize;

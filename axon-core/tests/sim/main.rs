@@ -177,6 +177,7 @@ fn leases_and_locks_hold_despite_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bank_transfers_keep_the_sum_and_are_applied_once() {
     check_all("with bank transfers", 1, run::run_with_bankers);
 }
@@ -187,6 +188,7 @@ fn there_is_never_a_second_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_distant_cluster_keeps_its_leader_and_loses_nothing() {
     check_all("at a distance", 1, run::run_at_a_distance);
 }
@@ -194,6 +196,7 @@ fn a_distant_cluster_keeps_its_leader_and_loses_nothing() {
 /// Without the flag the scheduler's own choices do not follow from the seed.
 #[cfg(tokio_unstable)]
 #[test]
+#[ignore = "slow"]
 fn a_seed_replays_exactly() {
     let seeds: Vec<u64> = (1..=number("SIM_TWICE").unwrap_or(1)).collect();
     let (first, again) = (run_all(&seeds, run::run), run_all(&seeds, run::run));

@@ -174,6 +174,12 @@ fn peak_resident_bytes() -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_unauthenticated_connections_uses_little_memory_and_blocks_nobody() {
+    // The memory of other tests would count, too.
+    let test = "transport::unauthenticated::a_flood_of_unauthenticated_connections_uses_little_memory_and_blocks_nobody";
+    if !axon_testkit::is_isolated(test, &[]) {
+        return;
+    }
+
     let root = tempfile::tempdir().unwrap();
     let (cluster, address) = start_two(root.path()).await;
     let before = (peak_resident_bytes(), cluster[0].status().unwrap());

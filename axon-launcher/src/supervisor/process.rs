@@ -387,10 +387,8 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn a_process_of_another_user_is_not_adopted() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
         let directory = tempfile::tempdir().unwrap();
         let launch = script(directory.path(), "while :; do :; done");
         let mut other = launch.command().uid(65_534).kill_on_drop(true).spawn().unwrap();

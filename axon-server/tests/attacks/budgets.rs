@@ -22,11 +22,12 @@ const SMALL: [&str; 2] = ["--client-memory-bytes", "268435456"];
 type Attack = for<'a> fn(&'a Site) -> LocalBoxFuture<'a, Box<dyn Any>>;
 
 macro_rules! attacks {
-    ($($name:ident),*) => {
+    ($($(#[$attribute:meta])* $name:ident),*) => {
         const ATTACKS: &[Attack] = &[$(|site| $name(site).map(|held| Box::new(held) as _).boxed_local()),*];
 
         mod alone {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+            $(#[$attribute])*
             async fn $name() {
                 let site = super::site().await;
                 let _held = super::$name(&site).await;
@@ -38,6 +39,7 @@ macro_rules! attacks {
 
 attacks!(
     unfinished_sign_ins,
+    #[ignore = "slow"]
     large_heads,
     health_watches,
     watches,

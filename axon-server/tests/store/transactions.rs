@@ -1,7 +1,7 @@
 //! Transactions as closures, adds, and typed values.
 
 use axon_core::{Error, ErrorOutcome, Expect, KeyRange, KeyValue, Op, Store, Swap, Transaction};
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -91,9 +91,9 @@ async fn a_transaction_that_fails_changes_nothing_and_leaves_its_idempotency_key
                 2 => (0..512).for_each(|key| tx.delete(key.to_string())),
                 3 => return Ok("x".repeat(5_000)),
                 _ => {
-                    for key in 0..=10_000 {
-                        tx.get(key.to_string()).await?;
-                    }
+                    // Together, so that a client sends them in batches.
+                    let gets = stream::iter(0..=10_000).map(|key| tx.get(key.to_string()));
+                    gets.buffered(500).try_collect::<Vec<_>>().await?;
                 }
             }
             Ok(String::new())

@@ -68,7 +68,7 @@ async fn a_large_undo_takes_several_transactions(store: Store) {
         store.txn().then(puts).commit().await.unwrap();
     }
     for key in 0..18 {
-        store.put(format!("large/{key}"), vec![0; 1 << 20]).await.unwrap();
+        store.put(format!("large/{key}"), vec![b'v'; 1 << 20]).await.unwrap();
     }
     let since = moment().await;
     store.prefix("").delete().await.unwrap();

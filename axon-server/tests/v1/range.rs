@@ -199,8 +199,9 @@ async fn the_number_of_concurrent_streams_is_limited() {
     for number in 0..16 {
         server.cluster.store().put(format!("k{number}"), value.clone()).await.unwrap();
     }
+    // As many as this much memory has permits for.
     let mut stalled = Vec::new();
-    for number in 0..8 {
+    for number in 0..4 {
         let mut client = server.client().await;
         let path = if number % 2 == 0 { "/v1/kv" } else { "/kv" };
         let head = format!(
@@ -208,7 +209,7 @@ async fn the_number_of_concurrent_streams_is_limited() {
         );
         client.send(head.as_bytes()).await;
         // It has a permit once the response begins.
-        client.stream.readable().await.unwrap();
+        timeout(WAIT_MAX, client.stream.readable()).await.unwrap().unwrap();
         stalled.push(client);
     }
     let mut client = server.client().await;

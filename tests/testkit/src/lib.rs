@@ -25,6 +25,8 @@ mod wait;
 
 pub use wait::{DEADLINE, try_until, until, within};
 
+use std::process::{Command, Stdio};
+
 /// The key of all archives in tests.
 pub const ARCHIVE_KEY: &str = "5e1b09c4d7a2f38686a3f7d0c1e95b24d1e0937ab5c2f8460c7d19e4b8a35f62";
 
@@ -48,6 +50,23 @@ pub fn simulate<F: Future>(seed: u64, test: F) -> F::Output {
 /// Returns the size of a randomised test: `quick`, or `deep` if `AXON_DEEP` is set, as in `make test-deep`.
 pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
+}
+
+/// Runs the test at the path `test` again, alone in a process that the command `wrapper` starts, if any.
+/// Returns `true` in that process, and `false` once it has passed.
+pub fn is_isolated(test: &str, wrapper: &[&str]) -> bool {
+    if std::env::var_os("AXON_TEST_ISOLATED").is_some() {
+        return true;
+    }
+
+    let mut command = Command::new("env");
+    command.arg("AXON_TEST_ISOLATED=1").args(wrapper).arg(std::env::current_exe().unwrap());
+    command.args([test, "--exact", "--include-ignored", "--nocapture"]);
+    let output = command.stderr(Stdio::inherit()).output().unwrap();
+
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("ok. 1 passed"), "{command:?} failed:\n{printed}");
+    false
 }
 
 /// Checks that the file at `path` in the repository contains `text`. With `UPDATE` set, writes the file instead.

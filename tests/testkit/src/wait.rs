@@ -5,7 +5,11 @@ use tokio::time::Instant;
 
 /// How long a test waits for a condition. It allows for a busy machine: a test that waits longer is stuck.
 pub const DEADLINE: Duration = Duration::from_mins(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Returns the pause before the next poll. It grows, because polls take CPU from what they wait for.
+fn pause(waited: Duration) -> Duration {
+    (waited / 10).clamp(Duration::from_millis(10), Duration::from_millis(50))
+}
 
 /// Polls `probe` until it returns a value. Uses tokio's clock, so it also works in paused time.
 ///
@@ -25,15 +29,15 @@ pub async fn try_until<T>(
     limit: Duration,
     mut probe: impl AsyncFnMut() -> Result<Option<T>, String>,
 ) -> Result<T, String> {
-    let deadline = Instant::now() + limit;
+    let begun = Instant::now();
     let mut reason = String::new();
-    while Instant::now() < deadline {
+    while begun.elapsed() < limit {
         match probe().await {
             Ok(Some(value)) => return Ok(value),
             Ok(None) => {}
             Err(error) => reason = format!(": {error}"),
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(pause(begun.elapsed())).await;
     }
     Err(format!("not within {limit:?}: {what}{reason}"))
 }
@@ -51,6 +55,6 @@ pub fn within<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<
         if let Some(value) = found {
             return value;
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(pause(begun.elapsed()));
     }
 }
