@@ -1,177 +1,229 @@
-# Axon's commands; `make` lists them. They need Rust, Node and make.
+# Axon's commands; `make` lists them. They need Rust, Node, a C compiler and make.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile)
-# Cargo chooses its own number of jobs, and these builds are not repeated after each edit.
-unexport MAKEFLAGS MFLAGS
-export CARGO_INCREMENTAL ?= 0
-# Many tests mostly wait.
-export NEXTEST_TEST_THREADS ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
-export CHROMIUM ?= $(or $(shell command -v chromium),/usr/bin/chromium)
 
-BUILD ?= quick
+# Cargo chooses its own number of jobs.
+unexport MAKEFLAGS MFLAGS
+
+BUILD ?= debug
 DATA  ?= ./axon-data
 NODES ?= 3
 SEEDS ?= 200
+
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
-PROGRAMS := -p axon-server -p axon-launcher -p axon-cli
-# With `--workspace`, all commands enable the same features and share what they have built.
-TEST := cargo test --workspace
-CLIPPY := cargo clippy --workspace --all-targets -- -D warnings
-NPM := AXON_LAUNCHER_BIN=$(TARGET)/debug/axon-launcher npm --prefix ui-svelte run
-CLIENT := -p axon-core --no-default-features --features client
-TOOLS := PATH="$$PATH:$(TARGET)/tools/bin:$(TARGET)/deploy/bin"
-PARALLEL = $(MAKE) $(MFLAGS) -j2
-# These take long and find little, so only `test-deep` runs them.
-SLOW := a_seed_replays remove_too_many_keys an_interrupted_deletion bank_transfers copies_the_keys_of_axon large_heads listed_as_dead \
-	ten_thousand_leases the_rust_client distant_cluster killed_at_random_moments
-IGNORED = --skip planted_bugs $(if $(wildcard $(TARGET)/etcd-clients/ready),--include-ignored)
-SKIP := { echo 'Tests that need a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
-SIM := --test sim --config profile.dev.package.axon-core.opt-level=1 --config profile.dev.package.validit.debug-assertions=true
 
-help: ## List the targets
-	@awk -F ':.*## ' 'NF == 2 && /^[a-z]/ { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
+export CHROMIUM ?= $(or $(shell command -v chromium),/usr/bin/chromium)
+export AXON_LAUNCHER_BIN ?= $(TARGET)/debug/axon-launcher
 
-run: ui ## Start a cluster of three nodes with its dashboard (DATA=./axon-data NODES=5 BUILD=release)
-	cargo build --profile $(BUILD) $(PROGRAMS) $(if $(filter quick,$(BUILD)),--no-default-features)
+# Many tests mostly wait.
+CORES := $(shell getconf _NPROCESSORS_ONLN)
+export RUST_TEST_THREADS ?= $(shell echo $$(( $(CORES) + 3 )))
+
+NPM       := npm --prefix ui-svelte run
+PROGRAMS  := -p axon-server -p axon-launcher -p axon-cli --features axon-server/jemalloc
+CLIENT    := -p axon-core --no-default-features --features client
+SIM       := cargo test --profile sim -p axon-core --test sim -- --nocapture --test-threads 1
+SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
+SKIP      := { echo 'Tests that need root or a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
+
+help:
+	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z]/ && NF == 2 { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
+
+
+## Every day
+
+run: tools ## Start three nodes and the dashboard (BUILD=release NODES=5 DATA=./axon-data)
+	$(if $(filter debug release,$(BUILD)),,$(error BUILD must be debug or release))
+	@node scripts/check-ports.mjs --data-dir $(DATA) --nodes $(NODES) $(ARGS)
+	@$(SUBMAKE) -j2 ui $(BUILD)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
-test: tools ## Run the tests and checks
+check: build ## Check an edit: the format, the layers, and the tests whose names contain TEST (TEST=leases::)
 	cargo fmt --all --check
-	@$(PARALLEL) build ui etcd-clients
-	@$(PARALLEL) tests lints
-	$(NPM) test:unit
+	cargo test --quiet --test tidy
+	$(if $(TEST),scripts/test.sh --tests -- $(TEST))
 
-test-deep: tools ## Run what takes long: all browser tests, simulations, fault tests
-	@$(PARALLEL) build ui etcd-rust
-	@$(PARALLEL) deep-tests deep-builds
-	@$(MAKE) $(MFLAGS) faults ARGS="hostile paused removed processes network"
-	@$(MAKE) $(MFLAGS) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join names proxies client doctor alerts cli"
-	@$(MAKE) $(MFLAGS) etcd-suite kubernetes s3
-	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher npm --prefix ui-svelte run test:e2e:deep
-	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_DEEP=1 $(TEST) --test integration -- all_attacks_at_once
+test: tools ## Run the tests that need no other program
+	@$(SUBMAKE) -j2 ui build
+	@$(SUBMAKE) -j2 integration-tests other-tests
 
-check: doc ## Run the quick checks: format, lints, documentation, layers
-	cargo fmt --all --check
-	$(CLIPPY)
-	$(TEST) --test tidy
+lint: tools ui ## Check the format, the lints and the documentation of all code
+	@{ cargo fmt --version && cargo clippy --version; } &>/dev/null || rustup component add rustfmt clippy
+	@$(SUBMAKE) -j2 rust-lints ui-lints
 
-bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
-	cargo bench -p axon-benches -- $(ARGS)
-bench-etcd: ## Compare puts and gets with etcd (ARGS=lists, ARGS=size: large lists and stores; ARGS=scale, ARGS=tail: Axon alone)
-	cargo build --release -p axon-server -p axon-cli -p axon-benches --bins
-	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
-bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client
-	tests/need.sh protoc=protobuf-compiler
-	cargo build --release --manifest-path tests/etcd/clients/rust/Cargo.toml --target-dir $(TARGET)/etcd-clients/rust --bin throughput
-	@$(MAKE) $(MFLAGS) bench-etcd ARGS="--targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
+test-e2e: tools build examples ui browser etcd-clients ## Run the examples, and the tests that need a browser, etcd or root
+	scripts/run-examples.sh $(TARGET)
+	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --bin faults --bin load
+	if [ -e $(TARGET)/etcd-clients/ready ]; then scripts/test-ignored.sh 'needs etcd'; fi
+	if [ $$EUID = 0 ]; then scripts/test-ignored.sh 'needs root'; else $(SKIP); fi
+	if [ -x $(CHROMIUM) ]; then $(NPM) test:e2e -- --grep @smoke; fi
 
-faults: release ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
-	@tests/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
-	$(TARGET)/release/faults $(ARGS)
-sim: ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
-	$(if $(SEED),SIM_SEED=$(SEED) SIM_VERBOSE=1,SIM_SEEDS=$(SEEDS)) $(TEST) $(SIM) -- --nocapture nothing_is_lost leases_and_locks second_cluster distant_cluster bank_transfers the_archive
-	$(if $(SEED),,SIM_TWICE=20 $(TEST) $(SIM) -- --nocapture replays)
-mutants: ## Plant known bugs in a copy of the source, and check that the simulation finds each
-	$(TEST) --test sim every_bug_can_be_planted
-	rm -rf $(TARGET)/mutants/source && mkdir -p $(TARGET)/mutants/source
-	git ls-files -co --exclude-standard | tar -cf - -T - | tar -xf - -C $(TARGET)/mutants/source
-	cp -R $(TARGET)/tmp/planted/. $(TARGET)/mutants/source/axon-core/src
-	cd $(TARGET)/mutants/source && SIM_MUTANTS=$(SEEDS) cargo test -p axon-core $(SIM) --target-dir .. -- --ignored --nocapture planted_bugs
-torture: ## Cut the power at every disk operation, and damage every file (AXON_FLIP_STEP=1 AXON_POWER_CUT_SEEDS=60: all)
-	AXON_DEEP=1 AXON_FLIP_STEP=$${AXON_FLIP_STEP-97} AXON_POWER_CUT_SEEDS=$${AXON_POWER_CUT_SEEDS-6} \
-		$(TEST) --test integration -- log::corruption:: log::power_cuts:: state::
-fuzz: build ## Test a running server against its /openapi.json; needs Python (FUZZ_SEED=2 FUZZ_EXAMPLES=100)
-	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
-etcd-diff: release etcd-clients ## Compare Axon's responses with those of a real etcd (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
-	AXON_SERVER_BIN=$(TARGET)/release/axon-server AXON_ETCD_SEQUENCES=$${AXON_ETCD_SEQUENCES-10000} \
-		$(TEST) --test etcd -- --ignored --nocapture answers_are_those_of_etcd
-etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
-	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
-kubernetes: release ## Run a real Kubernetes on Axon; installs it from conda-forge if micromamba is there
-	command -v kube-apiserver >/dev/null || [ -d $(TARGET)/kubernetes ] || \
-		micromamba create -qy -p $(TARGET)/kubernetes -c conda-forge kubernetes-server kubernetes-client || $(SKIP)
-	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) kubernetes
-s3: release ## Test the archive on a real S3 server; installs SeaweedFS from conda-forge if micromamba is there
-	command -v weed >/dev/null || [ -d $(TARGET)/s3 ] || micromamba create -qy -p $(TARGET)/s3 -c conda-forge seaweedfs || $(SKIP)
-	PATH="$$PATH:$(TARGET)/s3/bin" $(TARGET)/release/faults $(or $(ARGS),archive hanging-bucket)
-
-dist: ui ## Build an archive and a Debian package in target/dist; builds cargo-deb if it is missing
-	cargo build --release $(PROGRAMS)
-	$(TOOLS) command -v cargo-deb >/dev/null || cargo install --locked cargo-deb@3.8.0 --root $(TARGET)/tools
-	$(TOOLS) deploy/dist.sh $(TARGET)
-deploy-test: dist newer-server ## Test the package, the image, the chart and the alerts; needs root, Debian and micromamba
-	tests/need.sh debootstrap systemd-nspawn=systemd-container buildah promtool=prometheus ip=iproute2 curl jq openssl
-	[ -d $(TARGET)/deploy ] || micromamba create -qy -p $(TARGET)/deploy -c conda-forge actionlint docker-compose kubernetes-{server,client,helm}
-	[ -d $(TARGET)/debian-root ] || \
-		debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,adduser,ca-certificates bookworm $(TARGET)/debian-root
-	$(TOOLS) actionlint
-	promtool test rules tests/deploy/alerts.yaml
-	tests/deploy/package.sh $(TARGET) $(TARGET)/newer/quick/axon-server
-	tests/deploy/image.sh $(TARGET)
-	$(TOOLS) tests/deploy/pods.sh $(TARGET) $(TARGET)/image.tar
-
-screenshots: tools build ui ## Update the screenshots in docs/
-	$(NPM) screenshots
-cross: ## Check that the library compiles for macOS and Windows; nothing is linked, so `true` replaces the C compiler
-	for system in x86_64-apple-darwin x86_64-pc-windows-gnu; do rustup target add $$system; \
-		TARGET_CC=true TARGET_AR=true cargo check -p axon-core --features tcp --target $$system; done
-deny: ## Check the licences and advisories of dependencies; needs cargo-deny
-	cargo deny check
 clean: ## Remove everything that was built; ./axon-data stays
 	cargo clean
 	rm -rf $(addprefix ui-svelte/,build node_modules .svelte-kit test-results)
 
-# The parts. Those that run beside tests with deadlines get only the time that the tests leave.
+
+## Reliability
+
+test-deep: test test-e2e ## Run all tests, also those that take long
+	@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz sim mutants
+	@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
+	@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
+	@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client doctor alerts cli"
+	@$(SUBMAKE) etcd-suite kubernetes s3
+
+sim: ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
+ifdef SEED
+	SIM_SEED=$(SEED) SIM_VERBOSE=1 $(SIM) --include-ignored --skip mutants::
+else
+	SIM_SEEDS=$(SEEDS) SIM_TWICE=20 $(SIM) --include-ignored --skip mutants::
+endif
+
+mutants: ## Plant known bugs in a copy of the source, and check that the simulation finds each
+	SIM_MUTANTS=$(SEEDS) scripts/mutants.sh $(TARGET)
+
+torture: export AXON_FLIP_STEP ?= 97
+torture: export AXON_POWER_CUT_SEEDS ?= 6
+torture: ## Cut the power at every disk operation, and damage every file (AXON_FLIP_STEP=1 AXON_POWER_CUT_SEEDS=60: all)
+	AXON_DEEP=1 cargo test --test integration -- log::corruption:: log::power_cuts:: state::
+
+faults: release-tools ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
+	@scripts/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
+	$(TARGET)/release/faults $(ARGS)
+
+fuzz: debug ## Test a running server against its /openapi.json; needs Python (FUZZ_SEED=2 FUZZ_EXAMPLES=100)
+	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
+
+s3: release-tools ## Test the archive on a real S3 server; installs SeaweedFS with micromamba
+	@scripts/need-conda.sh $(TARGET)/s3 weed seaweedfs || $(SKIP)
+	PATH="$$PATH:$(TARGET)/s3/bin" $(TARGET)/release/faults $(or $(ARGS),archive hanging-bucket)
+
+
+## Compatibility with etcd
+
+etcd-diff: export AXON_ETCD_SEQUENCES ?= 10000
+etcd-diff: release etcd-clients ## Compare Axon's responses with those of a real etcd (AXON_ETCD_SEQUENCES=10000 AXON_ETCD_SEED=1)
+	AXON_SERVER_BIN=$(TARGET)/release/axon-server cargo test --test etcd -- --ignored --nocapture differential::
+
+etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
+	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
+
+kubernetes: release-tools ## Run a real Kubernetes on Axon; installs it with micromamba
+	@scripts/need-conda.sh $(TARGET)/kubernetes kube-apiserver kubernetes-server kubernetes-client || $(SKIP)
+	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) kubernetes
+
+
+## Performance
+
+bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
+	cargo bench -p axon-benches -- $(ARGS)
+
+bench-etcd: release-tools ## Compare puts and gets with etcd (ARGS=lists, ARGS=size: large lists and stores; ARGS=scale, ARGS=tail: Axon alone)
+	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
+
+bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client
+	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients --release --bin throughput
+	@$(SUBMAKE) bench-etcd ARGS="--targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
+
+
+## Releases
+
+# Optimised programs contain the dashboard's pages; the others read them from disk.
+release: tools ui ## Build optimised programs in target/release
+	cargo build --release $(PROGRAMS)
+
+dist: tools ui ## Build an archive and a Debian package in target/dist; builds cargo-deb if it is missing
+	cargo build --profile lto $(PROGRAMS)
+	deploy/dist.sh $(TARGET)
+
+deploy-test: dist ## Test the package, the image, the chart and the alerts; needs root, Debian and micromamba
+	tests/deploy/run.sh $(TARGET)
+
+screenshots: release browser ## Update the screenshots in docs/
+	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher $(NPM) screenshots -- $(ARGS)
+
+# Nothing is linked, so `true` replaces the C compiler.
+cross: SYSTEMS := x86_64-apple-darwin x86_64-pc-windows-gnu
+cross: ## Check that the library compiles for macOS and Windows
+	rustup target add $(SYSTEMS)
+	TARGET_CC=true TARGET_AR=true cargo check -p axon-core --features tcp $(addprefix --target ,$(SYSTEMS))
+
+deny: ## Check the licences and advisories of dependencies; needs cargo-deny
+	cargo deny check
+
+
+# What the targets above need
 
 tools:
-	@cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 || rustup component add rustfmt clippy
-	@tests/need.sh $(CHROMIUM)=chromium iptables || $(SKIP)
-build:
-	cargo build --workspace --lib --bins --tests --examples
-release: ui
-	cargo build --release $(PROGRAMS) -p axon-tests
-newer-server: # this source with the next cluster version
-	rm -rf $(TARGET)/newer/source && mkdir -p $(TARGET)/newer/source
-	git ls-files -co --exclude-standard | tar -cf - -T - | tar -xf - -C $(TARGET)/newer/source
-	cd $(TARGET)/newer/source && sed -i 's/const CLUSTER_VERSION: u16 =/& 1 +/' axon-core/src/machine/commands/mod.rs && \
-		cargo build --profile quick -p axon-server --no-default-features --target-dir ..
-doc:
-	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps
+	@scripts/check-tools.sh
+
+browser:
+	@scripts/need.sh $(CHROMIUM)=chromium iptables || $(SKIP)
+
 etcd-clients:
-	@rm -f $(TARGET)/etcd-clients/ready
-	tests/need.sh curl jq openssl etcd=etcd-server etcdctl=etcd-client go=golang-go \
-		/usr/share/gocode/src/go.etcd.io/etcd/clientv3=golang-etcd-server-dev && tests/etcd/clients/build.sh $(TARGET)/etcd-clients || $(SKIP)
-etcd-rust: etcd-clients
-	tests/need.sh protoc=protobuf-compiler
-	cargo build --manifest-path tests/etcd/clients/rust/Cargo.toml --target-dir $(TARGET)/etcd-clients/rust
-tests:
-	$(TEST) --doc
-	$(if $(shell command -v cargo-nextest),cargo nextest run --workspace,$(TEST) --tests) -- $(IGNORED) $(addprefix --skip ,$(SLOW))
-	for example in $(filter-out lib client dashboard feature_flags,$(basename $(notdir $(wildcard examples/*.rs)))); do \
-		data=$$(mktemp -d); timeout 120 $(TARGET)/debug/examples/$$example $$data/data; rm -r $$data; done
-	$(if $(wildcard $(CHROMIUM)),$(NPM) test:e2e -- --grep @smoke,@$(SKIP))
-lints:
-	for script in check lint size; do nice -n 19 npm --prefix ui-svelte run $$script; done
-	nice -n 19 $(CLIPPY)
-	nice -n 19 cargo check -p axon-core # without the features that the workspace enables
+	tests/etcd/clients/build.sh $(TARGET)/etcd-clients || $(SKIP)
+
+# With a test among the targets, cargo enables the features that tests need, so `make test` reuses this build.
+debug:
+	cargo build --bin axon-server --bin axon-launcher --bin axon --test tidy
+
+build:
+	cargo build --tests
+
+examples:
+	cargo build --workspace --examples
+
+release-tools: ui
+	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults
+
+ui: ui-svelte/build/index.html
+
+ui-svelte/build/index.html: ui-svelte/node_modules/.package-lock.json $(shell find ui-svelte/{src,static,*.config.*} | sed 's/[][]/?/g')
+	$(NPM) build
+
+ui-svelte/node_modules/.package-lock.json: ui-svelte/package-lock.json
+	npm --prefix ui-svelte ci
+
+
+# The parts of `test`, `lint` and `test-deep`
+
+integration-tests:
+	scripts/test.sh --test integration
+
+# They use the time in which the integration tests wait.
+other-tests: RUST_TEST_THREADS := $(shell echo $$(( ($(CORES) + 1) / 2 )))
+other-tests:
+	scripts/test.sh --lib --test '[!i]*'
+	scripts/test.sh --doc
+	$(NPM) test:unit -- --reporter dot
+
+rust-lints:
+	cargo fmt --all --check
+	cargo clippy --workspace --all-targets --all-features -- -D warnings
+	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --all-features
+	cargo check -p axon-core
 	! cargo tree $(CLIENT) --edges normal | grep -E 'openraft|redb'
-deep-tests:
-	$(TEST) --tests -- $(IGNORED) $(SLOW)
-	AXON_DEEP=1 $(TEST) --lib --test integration -- golden:: exactly_once:: history::tests::
-	PROPTEST_CASES=20000 $(TEST) --lib -- any_
-	@$(MAKE) $(MFLAGS) -j1 torture fuzz
+
+ui-lints:
+	$(NPM) check
+	$(NPM) lint
+	$(NPM) size
+
+slow-tests: build release
+	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients
+	scripts/test-ignored.sh slow
+	AXON_DEEP=1 cargo test --lib --test integration -- golden:: exactly_once:: history::tests::
+	PROPTEST_CASES=20000 cargo test --lib -- any_
+	AXON_DEEP=1 AXON_SERVER_BIN=$(TARGET)/release/axon-server cargo test --test integration -- all_attacks_at_once
+
+browser-tests: build examples release browser
 	$(NPM) test:e2e
-deep-builds:
-	@nice -n 19 $(MAKE) $(MFLAGS) -j1 release doc downstream sim mutants
+	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher $(NPM) test:e2e:deep
+
 downstream:
 	cargo check $(CLIENT)
 	cargo check -p axon-server --no-default-features
-	data=$$(mktemp -d); cargo run --manifest-path tests/downstream/Cargo.toml --target-dir $(TARGET)/downstream -- $$data/data; rm -r $$data
-
-ui: ui-svelte/build/index.html
-ui-svelte/build/index.html: ui-svelte/node_modules/.package-lock.json $(shell find ui-svelte/{src,static,*.config.*} | sed 's/[][]/?/g')
-	$(NPM) build
-ui-svelte/node_modules/.package-lock.json: ui-svelte/package-lock.json
-	npm --prefix ui-svelte ci
+	rm -rf $(TARGET)/downstream/data
+	cargo run --manifest-path tests/downstream/Cargo.toml --target-dir $(TARGET)/downstream -- $(TARGET)/downstream/data

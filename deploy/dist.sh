@@ -8,7 +8,7 @@ umask 022
 target=$1
 stage=$target/release/dist
 share=$stage/share
-version=$("$target/release/axon" --version | cut -d ' ' -f 2)
+version=$("$target/lto/axon" --version | cut -d ' ' -f 2)
 name=axon-$version-$(uname -m)-linux
 
 # Prints the help of a command and of all below it, each as a section of a manual page.
@@ -21,10 +21,13 @@ sections() {
     done
 }
 
+PATH=$PATH:$target/tools/bin
+command -v cargo-deb >/dev/null || cargo install --locked cargo-deb@3.8.0 --root "$target/tools"
+
 rm -rf "$stage" "$target/dist"
 mkdir -p "$target/dist" "$stage/bin" "$share"/{man/man1,doc/axon,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
 for program in axon axon-server axon-launcher; do
-    strip -o "$stage/bin/$program" "$target/release/$program"
+    strip -o "$stage/bin/$program" "$target/lto/$program"
     summary=$("$stage/bin/$program" --help | sed -n 1p)
     { printf '.TH %s 1 "" "Axon %s"\n.SH NAME\n%s \\- %s\n' "${program^^}" "$version" "$program" "$summary"; sections "$program"; } |
         gzip -9n >"$share/man/man1/$program.1.gz"

@@ -23,9 +23,9 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 22
-      - run: git config --global --add safe.directory "$PWD" && make test
+      - run: git config --global --add safe.directory "$PWD" && .ci/run
       - if: github.ref_type == 'tag'
-        run: make dist && test "axon ${GITHUB_REF_NAME#v}" = "$(target/release/axon --version)"
+        run: make dist && test "axon ${GITHUB_REF_NAME#v}" = "$(target/lto/axon --version)"
       - if: github.ref_type == 'tag'
         uses: actions/upload-artifact@v4
         with:

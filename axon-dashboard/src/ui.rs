@@ -28,7 +28,7 @@ Then build this program again.
 ";
 
 #[derive(RustEmbed)]
-#[folder = "$CARGO_MANIFEST_DIR/../ui-svelte/build"]
+#[folder = "../ui-svelte/build"]
 #[allow_missing = true]
 struct Built;
 

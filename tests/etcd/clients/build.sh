@@ -1,8 +1,12 @@
 #!/usr/bin/env bash
-# Builds the clients in this folder, except the Rust one, into DIRECTORY, and creates DIRECTORY/ready. Needs Go with etcd's client.
+# Builds the clients in this folder, except the Rust one, into DIRECTORY, and creates DIRECTORY/ready.
 #
 #   usage: build.sh DIRECTORY
 set -euo pipefail
+
+rm -f "$1/ready"
+scripts/need.sh curl jq openssl etcd=etcd-server etcdctl=etcd-client go=golang-go \
+    /usr/share/gocode/src/go.etcd.io/etcd/clientv3=golang-etcd-server-dev
 
 mkdir -p "$1"
 directory=$(realpath "$1")

@@ -60,7 +60,7 @@ const ONLY_IN: [(&str, &str); 10] = [
 const FILE_LINES_MAX: usize = 500;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Returns the paths and texts of all Rust files under `directory`.
@@ -262,5 +262,18 @@ fn monitoring_names_only_what_exists() {
         );
         assert!(runbook.contains(&format!("## {name}\n")), "{name} is not in the runbook");
         assert!(tests.contains(&format!("alertname=\"{name}\"")), "{name} has no test");
+    }
+}
+
+#[test]
+fn the_deep_tests_include_each_fault_test_that_the_documentation_cites() {
+    let makefile = fs::read_to_string(root().join("Makefile")).unwrap();
+    let (_, recipe) = makefile.split_once("\ntest-deep:").unwrap();
+    let (recipe, _) = recipe.split_once("\n\n").unwrap();
+
+    let document = fs::read_to_string(root().join("docs/reliability.md")).unwrap();
+    for citation in document.split("**`").skip(1) {
+        let (name, _) = citation.split_once('`').unwrap();
+        assert!(recipe.split([' ', '"']).any(|word| word == name), "test-deep omits {name}");
     }
 }

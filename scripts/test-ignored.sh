@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Runs the Rust tests that are marked `#[ignore = "REASON..."]`. Cargo cannot select tests by their reason.
+#
+#   usage: test-ignored.sh REASON
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+# The line after the attribute has the name.
+names=$(grep -rhF -A1 --include '*.rs' "#[ignore = \"$1" axon-*/src axon-*/tests benches examples tests |
+    sed -En 's/^ *(async )?(fn )?([a-z0-9_]+)[(,].*/\3/p')
+
+# shellcheck disable=SC2086 # one word for each name
+scripts/test.sh --tests -- --ignored $names

@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Tests what `make dist` has built, and the rest of deploy/. `make deploy-test` runs it.
+#
+#   usage: run.sh TARGET
+set -euo pipefail
+
+target=$1
+
+scripts/need.sh debootstrap systemd-nspawn=systemd-container buildah promtool=prometheus ip=iproute2 curl jq openssl
+[ -d "$target/deploy" ] ||
+    micromamba create -qy -p "$target/deploy" -c conda-forge actionlint docker-compose kubernetes-{server,client,helm}
+[ -d "$target/debian-root" ] ||
+    debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,adduser,ca-certificates bookworm "$target/debian-root"
+PATH=$PATH:$target/deploy/bin
+
+# The rolling upgrade needs a server with the next cluster version.
+scripts/copy-source.sh "$target/newer/source"
+(
+    cd "$target/newer/source"
+    sed -i 's/const CLUSTER_VERSION: u16 =/& 1 +/' axon-core/src/machine/commands/mod.rs
+    cargo build -p axon-server --no-default-features --target-dir ..
+)
+
+actionlint
+promtool test rules tests/deploy/alerts.yaml
+tests/deploy/package.sh "$target" "$target/newer/debug/axon-server"
+tests/deploy/image.sh "$target"
+tests/deploy/pods.sh "$target" "$target/image.tar"
