@@ -26,7 +26,9 @@ PROGRAMS  := -p axon-server -p axon-launcher -p axon-cli --features axon-server/
 CLIENT    := -p axon-core --no-default-features --features client
 SIM       := cargo test --profile sim -p axon-core --test sim -- --nocapture --test-threads 1
 SUBMAKE    = $(MAKE) --no-print-directory $(MFLAGS)
-SKIP      := { echo 'Tests that need root or a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
+
+# For what cannot run on this machine. That is an error where CI is set.
+SKIP := { echo 'Tests that need root or a missing program are skipped.' >&2; [ -z "$${CI-}" ]; }
 
 help:
 	@awk -F ':.*## ' '/^## / { print "\n" substr($$0, 4) } /^[a-z]/ && NF == 2 { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
@@ -37,26 +39,27 @@ help:
 run: tools ## Start three nodes and the dashboard (BUILD=release NODES=5 DATA=./axon-data)
 	$(if $(filter debug release,$(BUILD)),,$(error BUILD must be debug or release))
 	@node scripts/check-ports.mjs --data-dir $(DATA) --nodes $(NODES) $(ARGS)
-	@$(SUBMAKE) -j2 ui $(BUILD)
+	+@$(SUBMAKE) -j2 ui $(BUILD)
 	$(TARGET)/$(BUILD)/axon-launcher --data-dir $(DATA) --nodes $(NODES) $(ARGS)
 
-check: build ## Check an edit: the format, the layers, and the tests whose names contain TEST (TEST=leases::)
+check: test-programs ## Check an edit: the format, the layers, and the tests whose names contain TEST (TEST=leases::)
 	cargo fmt --all --check
 	cargo test --quiet --test tidy
 	$(if $(TEST),scripts/test.sh --tests -- $(TEST))
 
 test: tools ## Run the tests that need no other program
-	@$(SUBMAKE) -j2 ui build
-	@$(SUBMAKE) -j2 integration-tests other-tests
+	+@$(SUBMAKE) -j2 ui test-programs
+	+@$(SUBMAKE) -j2 integration-tests other-tests
 
 lint: tools ui ## Check the format, the lints and the documentation of all code
 	@{ cargo fmt --version && cargo clippy --version; } &>/dev/null || rustup component add rustfmt clippy
-	@$(SUBMAKE) -j2 rust-lints ui-lints
+	+@$(SUBMAKE) -j2 rust-lints ui-lints
 
-test-e2e: tools build examples ui browser etcd-clients ## Run the examples, and the tests that need a browser, etcd or root
+test-e2e: test-programs examples ui browser etcd-clients ## Run the examples, and the tests that need a browser, etcd or root
 	scripts/run-examples.sh $(TARGET)
 	scripts/test.sh --workspace --features axon-tests/faults --test feature_flags --bin faults --bin load
 	if [ -e $(TARGET)/etcd-clients/ready ]; then scripts/test-ignored.sh 'needs etcd'; fi
+	if unshare --mount true 2>/dev/null || unshare --mount -r true; then scripts/test-ignored.sh 'needs mounts'; else $(SKIP); fi
 	if [ $$EUID = 0 ]; then scripts/test-ignored.sh 'needs root'; else $(SKIP); fi
 	if [ -x $(CHROMIUM) ]; then $(NPM) test:e2e -- --grep @smoke; fi
 
@@ -68,20 +71,20 @@ clean: ## Remove everything that was built; ./axon-data stays
 ## Reliability
 
 test-deep: test test-e2e ## Run all tests, also those that take long
-	@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz sim mutants
-	@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
-	@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
-	@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client doctor alerts cli"
-	@$(SUBMAKE) etcd-suite kubernetes s3
+	+@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz sim mutants
+	+@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
+	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
+	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client doctor alerts cli"
+	+@$(SUBMAKE) etcd-suite kubernetes s3
 
-sim: ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
+sim: tools ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)
 ifdef SEED
-	SIM_SEED=$(SEED) SIM_VERBOSE=1 $(SIM) --include-ignored --skip mutants::
+	SIM_SEED=$(SEED) SIM_VERBOSE=1 $(SIM) --include-ignored --skip mutants:: --skip a_seed_replays
 else
 	SIM_SEEDS=$(SEEDS) SIM_TWICE=20 $(SIM) --include-ignored --skip mutants::
 endif
 
-mutants: ## Plant known bugs in a copy of the source, and check that the simulation finds each
+mutants: tools ## Plant known bugs in a copy of the source, and check that the simulation finds each
 	SIM_MUTANTS=$(SEEDS) scripts/mutants.sh $(TARGET)
 
 torture: export AXON_FLIP_STEP ?= 97
@@ -89,14 +92,14 @@ torture: export AXON_POWER_CUT_SEEDS ?= 6
 torture: ## Cut the power at every disk operation, and damage every file (AXON_FLIP_STEP=1 AXON_POWER_CUT_SEEDS=60: all)
 	AXON_DEEP=1 cargo test --test integration -- log::corruption:: log::power_cuts:: state::
 
-faults: release-tools ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
+faults: release-harness ## Run the fault tests on real processes (ARGS="processes --seconds 600"; ARGS=--help)
 	@scripts/need.sh ip=iproute2 iptables strace faketime nginx=nginx-light haproxy prometheus curl etcdctl=etcd-client || $(SKIP)
 	$(TARGET)/release/faults $(ARGS)
 
 fuzz: debug ## Test a running server against its /openapi.json; needs Python (FUZZ_SEED=2 FUZZ_EXAMPLES=100)
 	axon-server/tests/fuzz/run.sh $(TARGET)/debug/axon-server $(TARGET)
 
-s3: release-tools ## Test the archive on a real S3 server; installs SeaweedFS with micromamba
+s3: release-harness ## Test the archive on a real S3 server; installs SeaweedFS with micromamba
 	@scripts/need-conda.sh $(TARGET)/s3 weed seaweedfs || $(SKIP)
 	PATH="$$PATH:$(TARGET)/s3/bin" $(TARGET)/release/faults $(or $(ARGS),archive hanging-bucket)
 
@@ -110,7 +113,7 @@ etcd-diff: release etcd-clients ## Compare Axon's responses with those of a real
 etcd-suite: release etcd-clients ## Run etcd's own client tests against Axon (ARGS=TestWatch)
 	tests/etcd/suite/run.sh $(TARGET)/release/axon-server $(TARGET)/etcd-suite $(ARGS)
 
-kubernetes: release-tools ## Run a real Kubernetes on Axon; installs it with micromamba
+kubernetes: release-harness ## Run a real Kubernetes on Axon; installs it with micromamba
 	@scripts/need-conda.sh $(TARGET)/kubernetes kube-apiserver kubernetes-server kubernetes-client || $(SKIP)
 	PATH="$$PATH:$(TARGET)/kubernetes/bin" $(TARGET)/release/faults $(ARGS) kubernetes
 
@@ -120,12 +123,12 @@ kubernetes: release-tools ## Run a real Kubernetes on Axon; installs it with mic
 bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
 	cargo bench -p axon-benches -- $(ARGS)
 
-bench-etcd: release-tools ## Compare puts and gets with etcd (ARGS=lists, ARGS=size: large lists and stores; ARGS=scale, ARGS=tail: Axon alone)
+bench-etcd: release-harness ## Compare puts and gets with etcd (ARGS=lists, ARGS=size: large lists and stores; ARGS=scale, ARGS=tail: Axon alone)
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
 bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client
 	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients --release --bin throughput
-	@$(SUBMAKE) bench-etcd ARGS="--targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
+	+@$(SUBMAKE) bench-etcd ARGS="--targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
 
 
 ## Releases
@@ -169,13 +172,14 @@ etcd-clients:
 debug:
 	cargo build --bin axon-server --bin axon-launcher --bin axon --test tidy
 
-build:
+test-programs: tools
 	cargo build --tests
 
 examples:
 	cargo build --workspace --examples
 
-release-tools: ui
+# The optimised programs, with `faults` and `load`.
+release-harness: tools ui
 	cargo build --release $(PROGRAMS) -p axon-benches -p axon-tests --features axon-tests/faults
 
 ui: ui-svelte/build/index.html
@@ -192,10 +196,10 @@ ui-svelte/node_modules/.package-lock.json: ui-svelte/package-lock.json
 integration-tests:
 	scripts/test.sh --test integration
 
-# They use the time in which the integration tests wait.
+# These use the time in which the integration tests wait. '[!i]*' is every other test program.
 other-tests: RUST_TEST_THREADS := $(shell echo $$(( ($(CORES) + 1) / 2 )))
 other-tests:
-	scripts/test.sh --lib --test '[!i]*'
+	scripts/test.sh --lib --bin 'axon-*' --test '[!i]*'
 	scripts/test.sh --doc
 	$(NPM) test:unit -- --reporter dot
 
@@ -211,14 +215,14 @@ ui-lints:
 	$(NPM) lint
 	$(NPM) size
 
-slow-tests: build release
+slow-tests: test-programs release
 	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients
 	scripts/test-ignored.sh slow
-	AXON_DEEP=1 cargo test --lib --test integration -- golden:: exactly_once:: history::tests::
+	AXON_DEEP=1 scripts/test.sh --tests
 	PROPTEST_CASES=20000 cargo test --lib -- any_
-	AXON_DEEP=1 AXON_SERVER_BIN=$(TARGET)/release/axon-server cargo test --test integration -- all_attacks_at_once
+	AXON_TEST_ALONE=1 AXON_SERVER_BIN=$(TARGET)/release/axon-server cargo test --test integration -- all_attacks_at_once
 
-browser-tests: build examples release browser
+browser-tests: test-programs examples release browser
 	$(NPM) test:e2e
 	AXON_LAUNCHER_BIN=$(TARGET)/release/axon-launcher $(NPM) test:e2e:deep
 

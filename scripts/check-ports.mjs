@@ -1,4 +1,5 @@
-// Checks that the ports of `make run` are free, so that nobody waits for a build to learn it.
+// Checks that the ports of `make run` are free, so that nobody waits for a build to learn it. The
+// defaults are those of axon-launcher/src/args.rs, which cannot be asked before it is built.
 //
 //   usage: node check-ports.mjs ARGUMENTS_OF_THE_LAUNCHER...
 
@@ -18,30 +19,38 @@ const { values: args } = parseArgs({
 	}
 });
 
-/** Exits if the port is taken. The launcher reports any other error, such as an invalid address. */
-async function check(host, port, alternative) {
+/** The launcher reports any other error, such as an invalid address. */
+async function isTaken(host, port) {
 	try {
 		const server = createServer().listen({ host, port });
 		await once(server, 'listening');
 		server.close();
+		return false;
 	} catch (error) {
-		if (error.code !== 'EADDRINUSE') return;
-		console.error(`Port ${port} is in use: free it, or try make run ARGS="${alternative}"`);
-		process.exit(1);
+		return error.code === 'EADDRINUSE';
 	}
 }
 
-const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(args.listen) ?? [];
-await check(host, Number(port), `--listen 127.0.0.1:${Number(port) + 1}`);
+const [, host, portText] = /^\[?(.*?)\]?:(\d+)$/.exec(args.listen) ?? [];
+const dashboardPort = Number(portText);
+const basePort = Number(args['base-port']);
+
+async function check(host, port) {
+	if (!(await isTaken(host, port))) return;
+
+	// Both flags, because the usual cause is another cluster, which has all of these ports.
+	const flags = `--listen 127.0.0.1:${dashboardPort + 1} --base-port ${basePort + 100}`;
+	console.error(`Port ${port} is in use: free it, or try make run ARGS="${flags}"`);
+	process.exit(1);
+}
+
+await check(host, dashboardPort);
 
 // The nodes of an existing cluster may still be running, and the launcher adopts them.
 if (!existsSync(`${args['data-dir']}/cluster.json`)) {
-	const base = Number(args['base-port']);
-	const alternative = `--base-port ${base + 1000}`;
-
 	for (let node = 0; node < Number(args.nodes); node++) {
-		const apiPort = base + 10 * node;
-		await check('127.0.0.1', apiPort, alternative);
-		await check('127.0.0.1', apiPort + 1, alternative);
+		const apiPort = basePort + 10 * node;
+		await check('127.0.0.1', apiPort);
+		await check('127.0.0.1', apiPort + 1);
 	}
 }

@@ -6,4 +6,4 @@ set -euo pipefail
 
 rm -rf "$1"
 mkdir -p "$1"
-git ls-files --cached --others --exclude-standard | tar -cf - -T - | tar -xf - -C "$1"
+git ls-files --cached --others --exclude-standard | tar --ignore-failed-read -cf - -T - | tar -xf - -C "$1"

@@ -46,7 +46,9 @@ pub enum FileError {
     )]
     EarlierBuild { path: PathBuf },
     /// A node would refuse its data directory.
-    #[error(transparent)]
+    #[error(
+        "{0}. For a new cluster, choose another --data-dir; `axon export` and `axon import` copy keys into it"
+    )]
     Replica(#[from] axon_core::Error),
 }
 

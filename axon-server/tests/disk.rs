@@ -27,7 +27,7 @@ fn may_mount(test: &str) -> bool {
     if !rustix::process::geteuid().is_root() {
         unshare.extend(["--user", "--map-root-user"]);
     }
-    axon_testkit::is_isolated(test, &unshare)
+    axon_testkit::rerun_isolated(test, &unshare)
 }
 
 /// Mounts a small file system over the directory of `node`, and moves the node's data into a directory on it.
@@ -125,7 +125,7 @@ fn all_answer(nodes: &[Node], method: &str, key: &str, status: u16) -> String {
 }
 
 #[test]
-#[ignore = "needs root, or user namespaces"]
+#[ignore = "needs mounts: root, or user namespaces"]
 fn full_disks_stop_only_writes_until_there_is_space_again() {
     if !may_mount("disk::full_disks_stop_only_writes_until_there_is_space_again") {
         return;

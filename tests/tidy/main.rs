@@ -277,3 +277,22 @@ fn the_deep_tests_include_each_fault_test_that_the_documentation_cites() {
         assert!(recipe.split([' ', '"']).any(|word| word == name), "test-deep omits {name}");
     }
 }
+
+/// `scripts/test-ignored.sh` finds a test by its reason, and takes its name from the next line.
+#[test]
+fn every_ignored_test_is_run_by_some_target() {
+    const REASONS: [&str; 5] =
+        ["slow", "needs mounts", "needs etcd", "needs root", "needs the source with planted"];
+
+    for (path, text) in sources(&root()) {
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        for [line, next] in lines.array_windows() {
+            let Some(rest) = line.strip_prefix("#[ignore") else { continue };
+            let reason = rest.trim_start_matches([' ', '=', '"']);
+
+            let is_known = REASONS.iter().any(|known| reason.starts_with(known));
+            assert!(is_known, "{path}: {line} must begin with one of {REASONS:?}");
+            assert!(!next.starts_with(['#', '/']), "{path}: {line} must precede the name");
+        }
+    }
+}

@@ -15,6 +15,8 @@ use bytes::{BufMut, Bytes};
 use std::io::{self, BufRead, Read};
 
 const BLOCK_BYTES_MAX: usize = 1 << 20;
+/// Unlike an archive, a single backup stays readable when the format is raised.
+const FORMAT_MIN: u32 = 1;
 
 #[derive(Debug)]
 struct Blocks {
@@ -94,7 +96,10 @@ impl<R: BufRead> Decryptor<R> {
         }
         let mut sealed = vec![0; bytes];
         self.source.read_exact(&mut sealed)?;
-        self.blocks.encryption.unseal(&name, sealed.into()).map_err(io::Error::other)
+        self.blocks
+            .encryption
+            .unseal_since(FORMAT_MIN, &name, sealed.into())
+            .map_err(io::Error::other)
     }
 }
 

@@ -11,16 +11,13 @@
 
 use super::error::{ArchiveError, Result};
 use crate::error::{ConfigError, StorageError};
+use crate::storage::identity::FORMAT;
 use bytes::{BufMut, Bytes};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
-use std::cmp::Ordering;
 
 const MAGIC: &[u8; 4] = b"AXAR";
-/// The format of an archive. Encrypted backups share the envelope, and must stay readable when this
-/// is raised: `tests/formats.rs` has one.
-const FORMAT: u8 = 1;
 const NO_KEY: [u8; 8] = [0; 8];
 /// More than the envelope adds.
 const OVERHEAD_BYTES: usize = 512;
@@ -80,7 +77,7 @@ impl Encryption {
             SystemRandom::new().fill(&mut salt).expect("the system has random numbers");
         }
         let length = u8::try_from(path.len()).expect("paths are short");
-        let header = [&MAGIC[..], &[FORMAT], &id, &salt, &[length], path.as_bytes()].concat();
+        let header = [&MAGIC[..], &[FORMAT as u8], &id, &salt, &[length], path.as_bytes()].concat();
         let mut object = Vec::with_capacity(content.len() + OVERHEAD_BYTES);
         object.put_slice(&header);
         object.put_slice(content);
@@ -95,6 +92,11 @@ impl Encryption {
 
     /// Verifies the object that was found at `path`, and returns its content.
     pub(super) fn unseal(&self, path: &str, object: Bytes) -> Result<Bytes> {
+        self.unseal_since(FORMAT, path, object)
+    }
+
+    /// Like [`unseal`](Self::unseal), but also accepts older formats, from `format_min` on.
+    pub(super) fn unseal_since(&self, format_min: u32, path: &str, object: Bytes) -> Result<Bytes> {
         let damaged = |reason| ArchiveError::damaged(path, reason);
         let mut object = Vec::from(object);
         let checked = object.split_last_chunk_mut();
@@ -102,7 +104,7 @@ impl Encryption {
         let (checked, _) = checked.ok_or_else(|| damaged("checksum mismatch"))?;
 
         let header = Header::parse(checked).ok_or_else(|| damaged("invalid header"))?;
-        check_format(path, header.format)?;
+        check_format(path, header.format.into(), format_min)?;
 
         let (authenticated, content) = checked.split_at_mut(header.bytes);
         let content_bytes = match (self, header.key_id) {
@@ -124,16 +126,14 @@ impl Encryption {
     }
 }
 
-fn check_format(path: &str, found: u8) -> Result<(), StorageError> {
-    match found.cmp(&FORMAT) {
-        Ordering::Equal => Ok(()),
-        Ordering::Less => Err(StorageError::OlderFormat { path: path.into() }),
-        Ordering::Greater => Err(StorageError::NewerFormat {
-            path: path.into(),
-            found: found.into(),
-            supported: FORMAT.into(),
-        }),
+fn check_format(path: &str, found: u32, format_min: u32) -> Result<(), StorageError> {
+    if found < format_min {
+        return Err(StorageError::OlderFormat { path: path.into() });
     }
+    if found > FORMAT {
+        return Err(StorageError::NewerFormat { path: path.into(), found, supported: FORMAT });
+    }
+    Ok(())
 }
 
 struct Header {

@@ -253,7 +253,7 @@ impl List {
             gauge "axon_quorum_alive", status.quorum.alive, "Voters that this replica can reach.";
             gauge "axon_quorum_needed", status.quorum.needed, "Voters needed for a quorum.";
             gauge "axon_quorum_lost", status.quorum.lost, "1 if too few voters are reachable.";
-            gauge "axon_raft_joint", status.joint, "1 during a membership change.";
+            gauge "axon_raft_joint", status.joint, "1 while a voter is replaced (joint consensus).";
         }
         if let Some(age) = status.quorum_ack_age {
             let name = "axon_raft_quorum_ack_age_seconds";

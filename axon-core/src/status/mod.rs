@@ -105,7 +105,7 @@ pub struct Status {
     pub vote: Option<NodeId>,
     /// How long ago a quorum last answered it, if it is the leader.
     pub quorum_ack_age: Option<Duration>,
-    /// Whether a membership change is in progress.
+    /// Whether a voter is being replaced (joint consensus).
     pub joint: bool,
     /// How many voters are reachable from here.
     pub quorum: Quorum,

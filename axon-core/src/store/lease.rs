@@ -44,8 +44,7 @@ struct LeaseInner {
     expiry: watch::Receiver<Instant>,
     /// Whether somebody else keeps it alive.
     is_foreign: bool,
-    /// Whether dropping it revokes the lease.
-    owned: AtomicBool,
+    revokes_on_drop: AtomicBool,
     _keeper: AbortOnDrop,
 }
 
@@ -83,7 +82,7 @@ impl Store {
             ttl,
             expiry,
             is_foreign: false,
-            owned: AtomicBool::new(true),
+            revokes_on_drop: AtomicBool::new(true),
             _keeper: AbortOnDrop(keeper),
         })))
     }
@@ -120,7 +119,7 @@ impl Store {
             ttl: status.ttl,
             expiry,
             is_foreign: true,
-            owned: AtomicBool::new(false),
+            revokes_on_drop: AtomicBool::new(false),
             _keeper: AbortOnDrop(observer),
         })))
     }
@@ -157,7 +156,7 @@ impl Lease {
         self.0.expiry.borrow().duration_since(now)
     }
 
-    /// Reports whether somebody else keeps it alive, so that it may outlive its loss.
+    /// Reports whether somebody else keeps it alive. Then it may still exist after this handle is lost.
     pub(super) fn is_foreign(&self) -> bool {
         self.0.is_foreign
     }
@@ -183,7 +182,7 @@ impl Lease {
     pub async fn revoke(self) -> Result<(), Error> {
         match self.0.store.leases().revoke(self.0.id).await {
             Ok(_) | Err(Error::LeaseNotFound { .. }) => {
-                self.0.owned.store(false, Ordering::Relaxed);
+                self.0.revokes_on_drop.store(false, Ordering::Relaxed);
                 Ok(())
             }
             Err(error) => Err(error),
@@ -194,14 +193,14 @@ impl Lease {
     /// alive from here on.
     #[must_use]
     pub fn detach(self) -> LeaseId {
-        self.0.owned.store(false, Ordering::Relaxed);
+        self.0.revokes_on_drop.store(false, Ordering::Relaxed);
         self.0.id
     }
 }
 
 impl Drop for LeaseInner {
     fn drop(&mut self) {
-        if *self.owned.get_mut() {
+        if *self.revokes_on_drop.get_mut() {
             let (store, id) = (self.store.clone(), self.id);
             // After an error, the lease ends by itself.
             drop(self.store.runtime().spawn(async move { drop(store.leases().revoke(id).await) }));

@@ -89,51 +89,40 @@ async fn undamaged(parts: &[Vec<LoggedCommand>]) -> (Moment, Map) {
 
 #[test]
 fn a_flipped_bit_is_detected_or_harmless() {
-    // The engine may panic here, which is caught. Silence the messages.
-    std::panic::set_hook(Box::new(|_| {}));
-    let sweep = std::panic::catch_unwind(|| {
-        simulate(async {
-            let parts = parts();
-            let mut expected = Vec::new();
-            for count in 0..=parts.len() {
-                expected.push(undamaged(&parts[..count]).await);
-            }
-            let disk = disk();
-            let mut replica = Replica::open(create(&disk).unwrap()).unwrap();
-            for part in &parts {
-                replica.apply(part);
-                replica.checkpoint().await;
-            }
-            drop(replica);
-            let bytes = disk.contents(&file()).unwrap();
-            let (mut flips, mut detected) = (0, 0);
-            // Skip sectors that were never written.
-            let written =
-                (0..bytes.len()).filter(|at| bytes[at & !511..][..512].iter().any(|b| *b > 0));
-            for at in written.step_by(step()) {
-                let damaged = disk.fork();
-                damaged.flip(&file(), at as u64, (at / step() % 8) as u8);
-                flips += 1;
-                match read_and_write(&damaged, u64::MAX).await {
-                    Ok(found) if expected.contains(&found) => {}
-                    Ok((found, _)) => {
-                        return Err(format!(
-                            "byte {at}: served {:?}, not what was stored",
-                            found.0
-                        ));
-                    }
-                    Err(_) => detected += 1,
+    let sweep = simulate(async {
+        let parts = parts();
+        let mut expected = Vec::new();
+        for count in 0..=parts.len() {
+            expected.push(undamaged(&parts[..count]).await);
+        }
+        let disk = disk();
+        let mut replica = Replica::open(create(&disk).unwrap()).unwrap();
+        for part in &parts {
+            replica.apply(part);
+            replica.checkpoint().await;
+        }
+        drop(replica);
+        let bytes = disk.contents(&file()).unwrap();
+        let (mut flips, mut detected) = (0, 0);
+        // Skip sectors that were never written.
+        let written =
+            (0..bytes.len()).filter(|at| bytes[at & !511..][..512].iter().any(|b| *b > 0));
+        for at in written.step_by(step()) {
+            let damaged = disk.fork();
+            damaged.flip(&file(), at as u64, (at / step() % 8) as u8);
+            flips += 1;
+            match read_and_write(&damaged, u64::MAX).await {
+                Ok(found) if expected.contains(&found) => {}
+                Ok((found, _)) => {
+                    return Err(format!("byte {at}: served {:?}, not what was stored", found.0));
                 }
+                Err(_) => detected += 1,
             }
-            println!(
-                "state: {flips} flips in {} bytes: {detected} detected, 0 served",
-                bytes.len()
-            );
-            if detected * 20 > flips { Ok(()) } else { Err("hardly any flip was detected".into()) }
-        })
+        }
+        println!("state: {flips} flips in {} bytes: {detected} detected, 0 served", bytes.len());
+        if detected * 20 > flips { Ok(()) } else { Err("hardly any flip was detected".into()) }
     });
-    drop(std::panic::take_hook());
-    sweep.expect("no panic reaches a caller").unwrap();
+    sweep.unwrap();
 }
 
 /// The distance of the flipped bits in bytes: `AXON_FLIP_STEP`, or 97.
@@ -144,38 +133,34 @@ fn step() -> usize {
 
 #[test]
 fn a_truncated_or_zeroed_file_is_detected_or_harmless() {
-    std::panic::set_hook(Box::new(|_| {}));
-    let sweep = std::panic::catch_unwind(|| {
-        simulate(async {
-            let expected = undamaged(&parts()).await;
-            let disk = disk();
-            let mut replica = Replica::open(create(&disk).unwrap()).unwrap();
-            for part in parts() {
-                replica.apply(&part);
-                replica.checkpoint().await;
-            }
-            drop(replica);
-            let len = disk.contents(&file()).unwrap().len() as u64;
-            let mut damages = 0;
-            for at in (0..len).step_by(512 * 5) {
-                let cut = disk.fork();
-                cut.truncate(&file(), at);
-                let zeroed = disk.fork();
-                zeroed.zero(&file(), at..(at + 512).min(len));
-                for (damaged, how) in [(cut, "cut"), (zeroed, "zeroed")] {
-                    let found = read_and_write(&damaged, u64::MAX).await;
-                    damages += 1;
-                    if found.is_ok_and(|found| found != expected) {
-                        return Err(format!("{how} at {at}: served what was not stored"));
-                    }
+    let sweep = simulate(async {
+        let expected = undamaged(&parts()).await;
+        let disk = disk();
+        let mut replica = Replica::open(create(&disk).unwrap()).unwrap();
+        for part in parts() {
+            replica.apply(&part);
+            replica.checkpoint().await;
+        }
+        drop(replica);
+        let len = disk.contents(&file()).unwrap().len() as u64;
+        let mut damages = 0;
+        for at in (0..len).step_by(512 * 5) {
+            let cut = disk.fork();
+            cut.truncate(&file(), at);
+            let zeroed = disk.fork();
+            zeroed.zero(&file(), at..(at + 512).min(len));
+            for (damaged, how) in [(cut, "cut"), (zeroed, "zeroed")] {
+                let found = read_and_write(&damaged, u64::MAX).await;
+                damages += 1;
+                if found.is_ok_and(|found| found != expected) {
+                    return Err(format!("{how} at {at}: served what was not stored"));
                 }
             }
-            println!("state: {damages} files cut, or with a zeroed sector: 0 served");
-            Ok(())
-        })
+        }
+        println!("state: {damages} files cut, or with a zeroed sector: 0 served");
+        Ok(())
     });
-    drop(std::panic::take_hook());
-    sweep.expect("no panic reaches a caller").unwrap();
+    sweep.unwrap();
 }
 
 /// Creates a state and writes checkpoints until the power cut; counts the completed ones.

@@ -176,7 +176,7 @@ fn peak_resident_bytes() -> usize {
 async fn a_flood_of_unauthenticated_connections_uses_little_memory_and_blocks_nobody() {
     // The memory of other tests would count, too.
     let test = "transport::unauthenticated::a_flood_of_unauthenticated_connections_uses_little_memory_and_blocks_nobody";
-    if !axon_testkit::is_isolated(test, &[]) {
+    if !axon_testkit::rerun_isolated(test, &[]) {
         return;
     }
 

@@ -81,7 +81,7 @@ pub struct Status {
     pub quorum_ack_age_ms: Option<u64>,
     /// The 99th percentile of the duration of recent log syncs.
     pub sync_p99_ms: f64,
-    /// Whether a membership change is in progress.
+    /// Whether a voter is being replaced (joint consensus).
     pub joint: bool,
     /// The reachable voters.
     pub quorum: Quorum,

@@ -54,7 +54,7 @@ pub fn size<T>(quick: T, deep: T) -> T {
 
 /// Runs the test at the path `test` again, alone in a process that the command `wrapper` starts, if any.
 /// Returns `true` in that process, and `false` once it has passed.
-pub fn is_isolated(test: &str, wrapper: &[&str]) -> bool {
+pub fn rerun_isolated(test: &str, wrapper: &[&str]) -> bool {
     if std::env::var_os("AXON_TEST_ISOLATED").is_some() {
         return true;
     }

@@ -96,7 +96,7 @@ export class Cluster {
 
 	static async start(options: StartOptions = {}): Promise<Cluster> {
 		for (const [file, make] of [
-			[LAUNCHER, 'run make build, or set AXON_LAUNCHER_BIN'],
+			[LAUNCHER, 'run make debug, or set AXON_LAUNCHER_BIN'],
 			[join(UI, 'index.html'), 'run npm run build']
 		] as const) {
 			if (!existsSync(file)) throw new Error(`${file} does not exist: ${make}`);

@@ -42,8 +42,8 @@ const IDENTITY_MAGIC: [u8; 8] = *b"AXONIDEN";
 const JOINING_MAGIC: [u8; 8] = *b"AXONJOIN";
 const CLUSTERS_MAGIC: [u8; 8] = *b"AXONCLUS";
 const RECOVERY_MAGIC: [u8; 8] = *b"AXONRECO";
-/// How these files began in builds before format 1, whose data this Axon cannot read.
-const EARLIER_BUILD: [(&str, &[u8; 8]); 4] = [
+/// The files that show a directory's format, each with its magic number in builds before format 1.
+const FORMAT_FILES: [(&str, &[u8; 8]); 4] = [
     ("identity", b"AXONIDv1"),
     ("joining", b"AXONJOv1"),
     ("recovery", b"AXONREv1"),
@@ -69,9 +69,9 @@ const VACANT_FILES: [&str; 12] = [
 ];
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
-/// The format of a data directory, stored in each of these files. Raise it with any change to the
-/// log or the state, so that older directories are refused before they are touched.
-const FORMAT: u32 = 1;
+/// The format of data directories and archives. Raise it with any change to the log or the state, so
+/// that older ones are refused before they are touched.
+pub(crate) const FORMAT: u32 = 1;
 
 /// How a replica got into its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,7 +124,7 @@ impl DataDir {
 
     /// Rejects a directory of an older format. Changes nothing.
     pub(crate) fn check_build(path: &Path) -> Result<(), StorageError> {
-        for (name, earlier_magic) in EARLIER_BUILD {
+        for (name, earlier_magic) in FORMAT_FILES {
             // Other errors are reported when the file is needed.
             let Ok(bytes) = fs::read(path.join(name)) else { continue };
 
@@ -501,7 +501,7 @@ mod tests {
 
     #[test]
     fn each_file_of_an_earlier_build_keeps_the_directory_unlocked() {
-        for (name, magic) in EARLIER_BUILD {
+        for (name, magic) in FORMAT_FILES {
             let dir = tempfile::tempdir().unwrap();
             fs::write(dir.path().join(name), magic).unwrap();
             let vacant = DataDir::check_vacant(dir.path(), &DiskEngine::new(1 << 20));
