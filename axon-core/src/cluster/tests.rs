@@ -9,11 +9,13 @@ use super::*;
 use crate::config::Config;
 use crate::config::{Origin, Promotion};
 use crate::error::{RefusalCode, TransportError};
+use crate::raft::engine::types::ChangeMembers;
 use crate::raft::peers::ask_address;
 use crate::raft::peers::message::{self, Announcement, Claim, JoinRequest, Reply, Request};
 use crate::raft::replica::Replica;
+use crate::raft::replica::change::change_membership;
 use crate::runtime::{self, simulation};
-use crate::transport::memory::MemNetwork;
+use crate::transport::memory::{Cut, MemNetwork};
 use crate::transport::rpc::{Handler, Hello};
 use crate::transport::{Lane, rpc};
 use crate::types::{LogIndex, Member, NodeId};
@@ -225,6 +227,24 @@ fn a_leader_that_is_removed_hands_over_before_the_second_half() {
 }
 
 #[test]
+fn a_member_whose_removal_was_never_committed_is_accepted_as_leader() {
+    simulated(async |mut cluster| {
+        cluster.start_voters(3).await;
+        let deposed = cluster.replica(1);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+
+        cluster.network.isolate("n1", Some(Cut::Break));
+        let removal = change_membership(&deposed, ChangeMembers::ReplaceAllVoters(set(&[1, 3])));
+        assert!(tokio::time::timeout(Duration::from_secs(3), removal).await.is_err());
+        assert_eq!(cluster.members(1), [1, 3]);
+        assert!(cluster.replica(2).is_leader());
+
+        cluster.network.heal();
+        cluster.until_voters(1, &[1, 2, 3]).await;
+    });
+}
+
+#[test]
 fn a_removed_member_can_only_learn_that_it_is_removed() {
     simulated(async |mut cluster| {
         cluster.start_voters(4).await;
@@ -237,7 +257,7 @@ fn a_removed_member_can_only_learn_that_it_is_removed() {
         let hello = myself.hello(Lane::Snapshot);
         let (_, mut open) = rpc::dial(&*transport, "n2", &hello, None, DEADLINE).await.unwrap();
         simulation::on_node(1, cluster.replicas[&1].remove(NodeId(4))).await.unwrap();
-        cluster.until_voters(2, &[1, 2, 3]).await;
+        cluster.until("2 knows it", |cluster| cluster.replica(2).is_removed(NodeId(4))).await;
         open.sink.send("a part of a snapshot".into()).await.unwrap();
         let reply = open.stream.next().await.unwrap().unwrap();
         assert!(String::from_utf8_lossy(&reply).contains("was removed"), "{reply:?}");
@@ -353,7 +373,8 @@ fn every_peer_message_is_served_to_exactly_those_who_may_send_it() {
     });
 }
 
-/// An old base keeps the engine from reusing any page, so the state file would grow with each write.
+/// An old base keeps the engine from reusing any page, so the state file would grow with each
+/// write.
 #[test]
 fn waiting_handles_do_not_pin_the_state() {
     simulated(async |mut cluster| {

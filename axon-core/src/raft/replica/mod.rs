@@ -396,9 +396,14 @@ impl Replica {
         let is_member = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
-            let membership = metrics.membership_config.membership();
+            // A removal counts once it is committed. Until then the member may be elected, and must
+            // be able to overwrite that entry.
+            let latest = &metrics.membership_config;
+            let committed = &metrics.committed_membership_config;
+            let is_listed = latest.get_node(&id.0).is_some() || committed.get_node(&id.0).is_some();
+
             // Without any member, the membership is not known yet.
-            membership.get_node(&id.0).is_some() || membership.nodes().next().is_none()
+            is_listed || latest.nodes().next().is_none()
         };
         !is_member && id <= self.reader.metadata().last_node_id && !self.reader.is_joining(id)
     }
