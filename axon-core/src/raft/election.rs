@@ -12,6 +12,7 @@
 //!   keep followers from electing another one. It continues to send them, so it resumes as soon as a quorum answers.
 
 use super::engine::apply::Raft;
+use super::engine::role::RoleWatch;
 use super::engine::types::{StoredMembership, TypeConfig, Vote, without_log};
 use super::leader::{LeaderClient, halted};
 use super::peers::is_majority;
@@ -53,15 +54,17 @@ pub(crate) async fn run(
     if starts_alone && without_log(leader_client.raft.trigger().elect(false)).await.is_err() {
         return;
     }
-    let mut server = leader_client.raft.server_metrics();
+
+    let mut role = RoleWatch::new(&leader_client.raft);
     loop {
-        let now = server.borrow_watched().clone();
+        let now = role.current().clone();
         let is_voter = |stored: &StoredMembership| {
             stored.membership().voter_ids().any(|voter| voter == now.id)
         };
         let is_leader = now.state == ServerState::Leader;
         let is_alone = now.membership_config.voter_ids().eq([now.id]);
         leader_client.peers.contact().set_leads_alone(is_leader && is_alone);
+
         let timer = async {
             if is_leader {
                 if now.membership_config.nodes().any(|(id, _)| *id != now.id) {
@@ -75,9 +78,10 @@ pub(crate) async fn run(
             }
             std::future::pending::<()>().await;
         };
+
         tokio::select! {
             biased;
-            changed = server.changed() => if changed.is_err() { break },
+            changed = role.changed() => if changed.is_err() { break },
             () = timer => {}
         }
     }

@@ -4,6 +4,7 @@
 //! * A replica without peers has nobody to watch. While its log does not change, it ticks every [`TICK_AT_REST`].
 
 use super::engine::apply::Raft;
+use super::engine::role::RoleWatch;
 use crate::runtime;
 use crate::storage::LogStore;
 use openraft::rt::WatchReceiver;
@@ -47,14 +48,14 @@ pub(crate) fn ticker(
     log: Arc<dyn LogStore>,
 ) -> (Ticks, impl Future<Output = ()> + use<>) {
     let (sender, due) = watch::channel(runtime::now());
-    let (mut role, mut data) = (raft.server_metrics(), raft.data_metrics());
+    let mut role = RoleWatch::new(raft);
+    let mut data = raft.data_metrics();
+
     let ticking = async move {
         let mut due = runtime::now() + TICK;
         loop {
-            let is_alone = {
-                let role = role.borrow_watched();
-                role.membership_config.nodes().map(|(id, _)| *id).eq([role.id])
-            };
+            let members = role.current().membership_config.nodes().map(|(id, _)| *id);
+            let is_alone = members.eq([role.current().id]);
             let periodic = async {
                 if is_alone && log.metrics().pending_micros == 0 {
                     let _ = timeout(TICK_AT_REST, data.changed()).await;
@@ -64,6 +65,7 @@ pub(crate) fn ticker(
                     sleep_until(due).await;
                 }
             };
+
             tokio::select! {
                 biased;
                 () = periodic => {

@@ -41,6 +41,7 @@ scripts! {
     a_leader_removed_while_it_is_cut_off_is_notified
     a_leader_with_a_different_state_steps_down_and_halts
     a_leader_without_a_quorum_does_not_hold_its_followers
+    a_leader_without_a_quorum_is_replaced_by_its_last_follower
     a_learner_is_promoted_when_it_has_caught_up
     a_learner_removed_before_its_promotion_is_notified
     a_lease_takes_its_keys_with_it

@@ -8,6 +8,7 @@ pub(crate) mod log;
 pub(crate) mod offline;
 pub(crate) mod plausible;
 pub(crate) mod position;
+pub(crate) mod role;
 pub(crate) mod snapshot;
 #[cfg(test)]
 mod suite;

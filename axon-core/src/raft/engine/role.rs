@@ -1,0 +1,52 @@
+//! Watches a replica's vote, role and membership.
+//!
+//! openraft publishes them together with the time of the leader's last message. So its own channel
+//! changes with every heartbeat, and a timer that restarts on each change would never fire.
+
+use super::apply::Raft;
+use super::types::TypeConfig;
+use openraft::alias::WatchReceiverOf;
+use openraft::metrics::RaftServerMetrics;
+use openraft::rt::{RecvError, WatchReceiver};
+
+type Metrics = RaftServerMetrics<TypeConfig>;
+
+/// See the module documentation.
+pub(crate) struct RoleWatch {
+    receiver: WatchReceiverOf<TypeConfig, Metrics>,
+    current: Metrics,
+}
+
+impl RoleWatch {
+    pub(crate) fn new(raft: &Raft) -> Self {
+        let receiver = raft.server_metrics();
+        let current = receiver.borrow_watched().clone();
+        Self { receiver, current }
+    }
+
+    /// Returns the metrics as of the last change that was awaited.
+    pub(crate) fn current(&self) -> &Metrics {
+        &self.current
+    }
+
+    /// Waits for a change. Fails once the Raft core has stopped. Cancel safe.
+    pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
+        loop {
+            self.receiver.changed().await?;
+
+            let latest = self.receiver.borrow_watched();
+            if !is_same_role(&latest, &self.current) {
+                self.current = latest.clone();
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn is_same_role(one: &Metrics, other: &Metrics) -> bool {
+    one.vote == other.vote
+        && one.state == other.state
+        && one.current_leader == other.current_leader
+        && one.membership_config == other.membership_config
+        && one.committed_membership_config == other.committed_membership_config
+}
