@@ -387,3 +387,36 @@ fn a_waiter_that_gave_up_on_a_foreign_lease_leaves_the_queue_after_the_outage() 
         assert!(!own.is_lost(), "a foreign lease is not revoked");
     });
 }
+
+/// As a client of etcd's API does: its request fails on one node, and it tries the next one.
+#[test]
+fn an_abandoned_request_does_not_release_the_lock_that_its_retry_took() {
+    simulate(|world| async move {
+        let held = world.store(1).lock("job").await.unwrap();
+        let own = world.store(1).lease(TTL).await.unwrap();
+        let foreign = world.store(2).foreign_lease(own.id()).await.unwrap();
+        let failing = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            Outage::Partitioned.begin(&world).await;
+        };
+        let (abandoned, ()) = tokio::join!(world.store(2).lock("job").reentrant(&foreign), failing);
+        abandoned.unwrap_err();
+
+        held.release().await.unwrap();
+        let retried = world.store(1).lock("job").reentrant(&own).await.unwrap();
+        world.network.heal();
+        assert!(timeout(TTL * 3, retried.lost()).await.is_err(), "the lock is lost");
+
+        let error = world.store(2).lock("free").lease(&foreign).await.unwrap_err();
+        assert!(matches!(error, Error::Timeout { .. }), "the lease exists: {error}");
+    });
+}
+
+#[test]
+fn revoking_a_lease_loses_its_clones_at_once() {
+    simulate(|world| async move {
+        let lease = world.store(1).lease(TTL).await.unwrap();
+        lease.clone().revoke().await.unwrap();
+        assert!(lease.is_lost());
+    });
+}

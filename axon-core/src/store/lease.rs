@@ -45,7 +45,7 @@ struct LeaseInner {
     /// Whether somebody else keeps it alive.
     is_foreign: bool,
     revokes_on_drop: AtomicBool,
-    _keeper: AbortOnDrop,
+    keeper: AbortOnDrop,
 }
 
 impl Store {
@@ -83,11 +83,12 @@ impl Store {
             expiry,
             is_foreign: false,
             revokes_on_drop: AtomicBool::new(true),
-            _keeper: AbortOnDrop(keeper),
+            keeper: AbortOnDrop(keeper),
         })))
     }
 
-    /// Returns a handle on a lease that somebody else keeps alive, such as a client of this process.
+    /// Returns a handle on a lease that somebody else keeps alive, such as a client of this
+    /// process.
     ///
     /// The handle asks for the lease whenever it is due to expire. It is [lost](Lease::lost) if the
     /// lease has ended, or if there is no answer within this store's [timeout](Self::with_timeout).
@@ -120,7 +121,7 @@ impl Store {
             expiry,
             is_foreign: true,
             revokes_on_drop: AtomicBool::new(false),
-            _keeper: AbortOnDrop(observer),
+            keeper: AbortOnDrop(observer),
         })))
     }
 }
@@ -156,7 +157,8 @@ impl Lease {
         self.0.expiry.borrow().duration_since(now)
     }
 
-    /// Reports whether somebody else keeps it alive. Then it may still exist after this handle is lost.
+    /// Reports whether somebody else keeps it alive. Then it may still exist after this handle is
+    /// lost.
     pub(super) fn is_foreign(&self) -> bool {
         self.0.is_foreign
     }
@@ -183,6 +185,10 @@ impl Lease {
         match self.0.store.leases().revoke(self.0.id).await {
             Ok(_) | Err(Error::LeaseNotFound { .. }) => {
                 self.0.revokes_on_drop.store(false, Ordering::Relaxed);
+
+                // The end of the keeper tells the other clones.
+                self.0.keeper.0.abort();
+                self.lost().await;
                 Ok(())
             }
             Err(error) => Err(error),
@@ -238,8 +244,8 @@ async fn keep_alive(store: Store, id: LeaseId, ttl: Duration, expiry: watch::Sen
     }
 }
 
-/// Repeats `request` until it finds the lease, and returns when that attempt began, with its result.
-/// Returns `None` if the lease has ended, and at `deadline`.
+/// Repeats `request` until it finds the lease, and returns when that attempt began, with its
+/// result. Returns `None` if the lease has ended, and at `deadline`.
 async fn confirm<F>(deadline: Sleep, request: impl Fn() -> F) -> Option<(Instant, LeaseStatus)>
 where
     F: Future<Output = Result<LeaseStatus, Error>>,

@@ -26,7 +26,8 @@ pub const PAGE_BYTES_MAX: usize = 4 << 20;
 ///
 /// Every read obeys every setting. [`delete`](Query::delete), [`watch`](Query::watch) and
 /// [`live`](Query::live) act on the whole range as it is now, so a query has them only until its
-/// first setting, and the query of a [`Snapshot`](super::Snapshot) never has them. These do not compile:
+/// first setting, and the query of a [`Snapshot`](super::Snapshot) never has them. These do not
+/// compile:
 ///
 /// ```compile_fail,E0599
 /// # fn example(store: axon_core::Store) {
@@ -134,8 +135,8 @@ impl<S> Query<S> {
         self.read_only()
     }
 
-    /// Ends a read before its keys and values exceed `bytes`, though not before the first key-value.
-    /// A page also ends at [`PAGE_BYTES_MAX`].
+    /// Ends a read before its keys and values exceed `bytes`, though not before the first
+    /// key-value. A page also ends at [`PAGE_BYTES_MAX`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

@@ -8,7 +8,7 @@
 //! * A place ends with its lease, or when its key is deleted.
 
 use super::{Lease, OpResult, Store, Transaction, TxnRequest};
-use crate::error::Error;
+use crate::error::{Error, ErrorOutcome};
 use crate::runtime;
 use crate::txn::{Compare, KeyLease, Op, Relation};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
@@ -94,9 +94,13 @@ impl QueueRequest {
 
     async fn enter_and_wait(self, value: Bytes, wait: Option<Duration>) -> Result<Place, Error> {
         let deadline = wait.map(|wait| runtime::now() + wait);
-        let place = self.enter(value).await?;
+        let mut place = self.enter(value).await?;
+
         match place.wait(deadline).await {
-            Ok(()) => Ok(place),
+            Ok(()) => {
+                place.remove_if = Some(place.exists());
+                Ok(place)
+            }
             Err(error) => {
                 // Before it returns, because the caller may look at the queue next. If this fails, the place ends
                 // with its lease.
@@ -112,30 +116,42 @@ impl QueueRequest {
         if name.is_empty() {
             return Err(Error::EmptyKey);
         }
+
         let suffix = (lease.is_some() && !reentrant).then(|| runtime::random_u128() as u64);
         store.check_key(&key_of(&name, LeaseId(i64::MAX as u64), suffix))?;
         let lease = match lease {
             Some(lease) => lease,
             None => store.lease(ttl).await?,
         };
+
+        // The place exists before the write: if that is cancelled or fails, dropping it removes the
+        // key. A reentrant place may belong to an earlier request, and stays.
         let key = key_of(&name, lease.id(), suffix);
-        let put = Op::put_leased(key.clone(), value.clone(), lease.id());
-        let entering = store.txn().when([Compare::absent(key.clone())]).then([put]);
-        let entering = entering.or_else([Op::get(key.clone())]);
-        // It exists before the write: if that is cancelled or fails, dropping it removes the key. A reentrant place may
-        // belong to an earlier request, and stays.
-        let mut place = Place { store, name, key, token: Revision(0), lease, left: reentrant };
-        let mut done = entering.commit().await?;
+        let mut place = Place {
+            store,
+            name,
+            key: key.clone(),
+            token: Revision(0),
+            lease,
+            remove_if: None,
+            left: reentrant,
+        };
+
+        let put = Op::put_leased(key.clone(), value, place.lease.id());
+        let done = place.store.txn().then([Op::get(key.clone()), put]).commit().await?;
+        place.token = match done.results.first() {
+            Some(OpResult::Get(Some(earlier))) => earlier.create_revision,
+            _ => done.revision,
+        };
+
+        // If a reentrant request gives up, a retry may take its place and get the lock. That put
+        // keeps this request from removing the key, however late that happens.
+        place.remove_if = Some(if reentrant {
+            Compare::mod_revision(key, Relation::Equal, done.revision)
+        } else {
+            place.exists()
+        });
         place.left = false;
-        match done.results.pop() {
-            Some(OpResult::Get(Some(known))) => {
-                place.token = known.create_revision;
-                if known.value != value {
-                    place.set_value(value).await?;
-                }
-            }
-            _ => place.token = done.revision,
-        }
         Ok(place)
     }
 }
@@ -149,6 +165,8 @@ pub(super) struct Place {
     /// 0 until the queue is entered.
     pub(super) token: Revision,
     pub(super) lease: Lease,
+    /// The condition under which leaving removes the key.
+    remove_if: Option<Compare>,
     left: bool,
 }
 
@@ -156,8 +174,8 @@ impl Place {
     /// Waits until it is the first one.
     ///
     /// # Errors
-    /// [`Error::Held`] at the deadline; [`Error::LeaseNotFound`] once the place is lost. If the queue
-    /// cannot be read at either moment, the error of that read.
+    /// [`Error::Held`] at the deadline; [`Error::LeaseNotFound`] once the place is lost. If the
+    /// queue cannot be read at either moment, the error of that read.
     async fn wait(&self, deadline: Option<Instant>) -> Result<(), Error> {
         let time_left = || deadline.map_or(Duration::MAX, |at| at - runtime::now());
         let may_wait = || !time_left().is_zero() && !self.lease.is_lost();
@@ -173,6 +191,13 @@ impl Place {
 
             let mine = match places.iter().position(|place| self.is(place)) {
                 Some(mine) if !self.lease.is_lost() => mine,
+                // The lease exists, but could not be confirmed in time.
+                Some(_) if self.lease.is_foreign() => {
+                    return Err(Error::Timeout {
+                        waited: self.store.timeout,
+                        outcome: ErrorOutcome::NotApplied,
+                    });
+                }
                 _ => return Err(Error::LeaseNotFound { lease: self.lease.id() }),
             };
             let Some(before) = mine.checked_sub(1) else { return Ok(()) };
@@ -254,7 +279,8 @@ impl Place {
         deleted(&self.store, &self.key, page.revision.next()).await
     }
 
-    /// Reports whether the lease must outlive the place, because others may have keys attached to it.
+    /// Reports whether the lease must outlive the place, because others may have keys attached to
+    /// it.
     fn lease_stays(&self) -> bool {
         self.lease.is_shared() || self.lease.is_foreign()
     }
@@ -262,7 +288,7 @@ impl Place {
     /// Leaves the queue.
     pub(super) async fn leave(mut self) -> Result<(), Error> {
         if self.lease_stays() {
-            remove(&self.store, &self.key, self.token).await?;
+            remove(&self.store, &self.key, self.remove_if.clone()).await?;
         } else {
             self.lease.clone().revoke().await?;
         }
@@ -286,12 +312,12 @@ impl Drop for Place {
 
         let store = self.store.clone();
         let key = self.key.clone();
-        let token = self.token;
+        let condition = self.remove_if.take();
         let lease = self.lease.clone();
 
         // A place that stays would block the queue for as long as the lease is kept alive.
         let removing = async move {
-            while let Err(error) = remove(&store, &key, token).await {
+            while let Err(error) = remove(&store, &key, condition.clone()).await {
                 let is_kept_alive = lease.is_foreign() || !lease.is_lost();
                 if !error.is_retryable() || !is_kept_alive {
                     break;
@@ -322,9 +348,8 @@ pub(super) async fn change(
     if done.succeeded { Ok(done.revision) } else { Err(Error::NotHeld { token }) }
 }
 
-async fn remove(store: &Store, key: &Bytes, token: Revision) -> Result<(), Error> {
-    let mine = (token.0 > 0).then(|| Compare::create_revision(key, Relation::Equal, token));
-    store.txn().when(mine).then([Op::delete(key)]).commit().await.map(drop)
+async fn remove(store: &Store, key: &Bytes, condition: Option<Compare>) -> Result<(), Error> {
+    store.txn().when(condition).then([Op::delete(key)]).commit().await.map(drop)
 }
 
 /// Waits until `key` is deleted at `from` or later. Returns `false` if that is not certain, because the history
