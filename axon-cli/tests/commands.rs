@@ -10,6 +10,11 @@ use rustix::process::Signal;
 /// A command, its exit code, and a part of what it prints. Each builds on those before.
 const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon get k", 3, "no key k"),
+    (
+        "axon import-etcd --from 0.0.0.0:1 --etcd-user root --etcd-password-file <(echo x) --once",
+        2,
+        "in plain text",
+    ),
     ("printf 'a\\0\\033\\n' > v; axon put k -f v && axon get k | cmp - v", 0, "revision 2"),
     ("axon put k v --if-absent", 4, "was last changed at revision 2"),
     ("axon put k v --if-revision 2 --json", 0, r#"{"revision":3,"previous_revision":2}"#),

@@ -116,6 +116,19 @@ pub async fn status(axon: &Axon) -> Result {
     });
     Table::new(["ID", "NAME", "ADDRESS", "ROLE", "STATE", "REVISION", "FREE", "VERSION"], rows)
         .print()?;
+
+    // The cluster hears from these members, so the cause is on this side.
+    for (member, status) in &survey.members {
+        if let Err(failure) = status
+            && survey.is_alive(member)
+        {
+            terminal::say(format_args!("{}: {}", member.name, failure.message));
+            if let Some(hint) = &failure.hint {
+                terminal::say(format_args!("hint: {hint}"));
+            }
+        }
+    }
+
     if !survey.view.warnings.is_empty() || survey.members.iter().any(|(it, _)| !survey.is_alive(it))
     {
         terminal::say("something is wrong: `axon doctor` says what to do");

@@ -48,14 +48,14 @@ pub(super) enum Effect {
 pub(super) struct Node {
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) batcher: Batcher,
-    /// Whether the user has named it. Then it stays in the list, member or not.
-    is_given: bool,
 }
 
 /// The nodes that a client knows.
 #[derive(Debug)]
 pub(super) struct Nodes {
     http: Arc<Http>,
+    /// The endpoints that the user has named. They stay in the list, members or not.
+    given: Vec<Endpoint>,
     state: Mutex<State>,
     /// Whether calls are retried.
     retries: bool,
@@ -72,9 +72,9 @@ struct State {
 
 impl Nodes {
     fn new(http: Arc<Http>, endpoints: Vec<Endpoint>, discovers: bool, retries: bool) -> Arc<Self> {
-        let list = endpoints.into_iter().map(|endpoint| node(&http, endpoint, true)).collect();
+        let list = endpoints.iter().map(|endpoint| node(&http, endpoint.clone())).collect();
         let state = State { list, leader: None, refresh: discovers.then(runtime::now) };
-        Arc::new(Self { http, state: Mutex::new(state), retries })
+        Arc::new(Self { http, given: endpoints, state: Mutex::new(state), retries })
     }
 
     /// Asks `endpoints` for their cluster, in their order and without waiting long for any, and pins the first answer.
@@ -109,7 +109,7 @@ impl Nodes {
 
     /// Returns a list of only the member at `address`, whose calls are not retried.
     pub(super) fn only(&self, address: &str) -> Result<Arc<Self>, Error> {
-        let endpoint = self.choose(Effect::None).endpoint.sibling(address)?;
+        let endpoint = self.choose(Effect::None).endpoint.sibling(address, &self.given)?;
         Ok(Self::new(self.http.clone(), vec![endpoint], false, false))
     }
 
@@ -299,13 +299,15 @@ impl Nodes {
 
     /// Updates the list with what `node` has reported. Returns the leader, if it has yet to answer.
     fn learn(&self, node: &Arc<Node>, found: &Endpoints) -> Option<Arc<Node>> {
-        let sibling = |address: &String| node.endpoint.sibling(address).ok();
+        let sibling = |address: &String| node.endpoint.sibling(address, &self.given).ok();
         let members: Vec<Endpoint> = found.members.iter().filter_map(sibling).collect();
         let mut state = lock(&self.state);
-        state.list.retain(|known| known.is_given || members.contains(&known.endpoint));
+        state.list.retain(|known| {
+            self.given.contains(&known.endpoint) || members.contains(&known.endpoint)
+        });
         for member in members {
             if state.list.iter().all(|known| *known.endpoint != member) {
-                state.list.push_back(self::node(&self.http, member, false));
+                state.list.push_back(self::node(&self.http, member));
             }
         }
         if found.leader.as_ref() == Some(&found.address) {
@@ -319,9 +321,9 @@ impl Nodes {
     }
 }
 
-fn node(http: &Arc<Http>, endpoint: Endpoint, is_given: bool) -> Arc<Node> {
+fn node(http: &Arc<Http>, endpoint: Endpoint) -> Arc<Node> {
     let endpoint = Arc::new(endpoint);
-    Arc::new(Node { batcher: Batcher::start(http.clone(), endpoint.clone()), endpoint, is_given })
+    Arc::new(Node { batcher: Batcher::start(http.clone(), endpoint.clone()), endpoint })
 }
 
 /// The end of a call.

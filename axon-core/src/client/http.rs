@@ -67,14 +67,15 @@ impl Endpoint {
     /// Returns the endpoint of the member that advertises `address`.
     ///
     /// It has TLS if this one has, or if it is on another machine: credentials cross the network in
-    /// plain text only to an endpoint that the user has written with `http://`.
-    pub(super) fn sibling(&self, address: &str) -> Result<Self, Error> {
+    /// plain text only to an endpoint that the user has `given` with `http://`.
+    pub(super) fn sibling(&self, address: &str, given: &[Self]) -> Result<Self, Error> {
         if address.contains('/') {
             return Err(invalid("endpoint", format!("{address:?} is not HOST:PORT")));
         }
 
         let sibling = Self::parse(address, self.is_https())?;
-        Ok(if sibling.authority == self.authority { self.clone() } else { sibling })
+        let named = given.iter().find(|given| given.authority == sibling.authority);
+        Ok(named.cloned().unwrap_or(sibling))
     }
 
     fn is_https(&self) -> bool {
@@ -352,7 +353,8 @@ mod tests {
             ("http://proxy.example:1", "db.example:2", Some("https://db.example:2")),
             ("http://db.example:1", "db.example:1", Some("http://db.example:1")),
         ] {
-            let sibling = Endpoint::parse(given, false).and_then(|given| given.sibling(advertised));
+            let sibling = Endpoint::parse(given, false)
+                .and_then(|given| given.sibling(advertised, std::slice::from_ref(&given)));
             let found = sibling.ok().map(|endpoint| endpoint.to_string());
             assert_eq!(found.as_deref(), url, "{advertised} through {given}");
         }

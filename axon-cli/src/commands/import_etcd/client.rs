@@ -6,6 +6,7 @@ use axon_server::etcd::{
     AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse, WatchCreateRequest,
     WatchRequest, WatchResponse,
 };
+use axon_server::wire::HostPort;
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use std::error::Error;
@@ -67,6 +68,12 @@ impl Client {
         tls: Option<&ClientTlsConfig>,
         login: Option<AuthenticateRequest>,
     ) -> Result<Self> {
+        if login.is_some() && tls.is_none() {
+            for endpoint in endpoints {
+                check_plain_text(endpoint)?;
+            }
+        }
+
         let mut metadata = MetadataMap::new();
         // A member without a leader returns an error.
         metadata.insert("hasleader", MetadataValue::from_static("true"));
@@ -203,6 +210,17 @@ impl Client {
 fn cause(status: &Status) -> String {
     let last = std::iter::successors(status.source(), |cause| (*cause).source()).last();
     last.map_or_else(|| status.message().to_owned(), ToString::to_string)
+}
+
+/// Fails if a password would cross the network in plain text, although `endpoint` does not say so.
+fn check_plain_text(endpoint: &str) -> Result {
+    let is_local = endpoint.parse::<HostPort>().is_ok_and(|address| address.is_loopback());
+    if is_local || endpoint.contains("://") {
+        return Ok(());
+    }
+
+    let message = format!("--from {endpoint}: the password would be sent in plain text");
+    Err(Exit::Usage.because(message).hint("pass --etcd-ca, or write http://HOST:PORT to allow it"))
 }
 
 /// Prepares a connection, which is opened when it is needed.
