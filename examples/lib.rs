@@ -1,5 +1,5 @@
-//! Axon's examples, one file each. `make test-e2e` runs all but `client`. The README and the guide quote
-//! them literally.
+//! Axon's examples, one file each. `make test-e2e` runs all but `client`. The README and the guide
+//! quote them literally.
 //!
 //! This library starts several processes of one example, each with a replica of the same cluster.
 

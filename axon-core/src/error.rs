@@ -284,7 +284,8 @@ pub enum Error {
     WouldLoseQuorum {
         /// How many voters would be left, and how many are needed.
         reason: String,
-        /// Reachable voters that would be left. Full disks do not count where they cause the rejection.
+        /// Reachable voters that would be left. Full disks do not count where they cause the
+        /// rejection.
         alive: usize,
         /// Voters that would be needed for a decision.
         needed: usize,

@@ -18,8 +18,8 @@
 //! * A removal that would leave fewer reachable voters than a quorum is rejected. So is a change that would make the
 //!   quorum depend on a full disk: that replica has paused replication, and would never learn that it is needed.
 //!
-//! Adding or removing one voter takes one log entry (Raft thesis, section 4.1). A replacement goes through
-//! a joint configuration.
+//! Adding or removing one voter takes one log entry (Raft thesis, section 4.1). A replacement goes
+//! through a joint configuration.
 //!
 //! A leader may die, or give up, between any two steps. Each change is ordered so that it leaves one of these
 //! states, which the next leader handles ([`MembershipRepair`]):

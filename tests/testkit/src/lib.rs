@@ -52,8 +52,8 @@ pub fn size<T>(quick: T, deep: T) -> T {
     if std::env::var_os("AXON_DEEP").is_some() { deep } else { quick }
 }
 
-/// Runs the test at the path `test` again, alone in a process that the command `wrapper` starts, if any.
-/// Returns `true` in that process, and `false` once it has passed.
+/// Runs the test at the path `test` again, alone in a process that the command `wrapper` starts, if
+/// any. Returns `true` in that process, and `false` once it has passed.
 pub fn rerun_isolated(test: &str, wrapper: &[&str]) -> bool {
     if std::env::var_os("AXON_TEST_ISOLATED").is_some() {
         return true;

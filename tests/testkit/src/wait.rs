@@ -6,7 +6,8 @@ use tokio::time::Instant;
 /// How long a test waits for a condition. It allows for a busy machine: a test that waits longer is stuck.
 pub const DEADLINE: Duration = Duration::from_mins(1);
 
-/// Returns the pause before the next poll. It grows, because polls take CPU from what they wait for.
+/// Returns the pause before the next poll. It grows, because polls take CPU from what they wait
+/// for.
 fn pause(waited: Duration) -> Duration {
     (waited / 10).clamp(Duration::from_millis(10), Duration::from_millis(50))
 }

@@ -69,8 +69,8 @@ const VACANT_FILES: [&str; 12] = [
 ];
 /// The directory of a temporary state, into which the archive is restored.
 pub(crate) const SCRATCH: &str = "scratch";
-/// The format of data directories and archives. Raise it with any change to the log or the state, so
-/// that older ones are refused before they are touched.
+/// The format of data directories and archives. Raise it with any change to the log or the state,
+/// so that older ones are refused before they are touched.
 pub(crate) const FORMAT: u32 = 1;
 
 /// How a replica got into its cluster.
