@@ -49,7 +49,7 @@ check: test-programs ## Check an edit: the format, the layers, and the tests who
 
 test: tools ## Run the tests that need no other program
 	+@$(SUBMAKE) -j2 ui test-programs
-	+@$(SUBMAKE) -j2 integration-tests other-tests
+	+@$(SUBMAKE) -j3 integration-tests other-tests ui-tests
 
 lint: tools ui ## Check the format, the lints and the documentation of all code
 	@{ cargo fmt --version && cargo clippy --version; } &>/dev/null || rustup component add rustfmt clippy
@@ -70,7 +70,7 @@ clean: ## Remove everything that was built; ./axon-data stays
 
 ## Reliability
 
-test-deep: test test-e2e ## Run all tests, also those that take long
+test-deep: test test-e2e ## Also run the tests that take long
 	+@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz sim mutants
 	+@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
@@ -201,6 +201,8 @@ other-tests: RUST_TEST_THREADS := $(shell echo $$(( ($(CORES) + 1) / 2 )))
 other-tests:
 	scripts/test.sh --lib --bin 'axon-*' --test '[!i]*'
 	scripts/test.sh --doc
+
+ui-tests:
 	$(NPM) test:unit -- --reporter dot
 
 rust-lints:
