@@ -14,6 +14,5 @@ cp -R "$target/tmp/planted/." "$copy/axon-core/src"
 
 # The copy shares the dependencies of `make sim`. Cargo keeps the two builds of core apart only because
 # their settings differ.
-cd "$copy"
 cargo test --profile sim --config profile.sim.package.axon-core.opt-level=1 --target-dir "$target" \
-    -p axon-core --test sim -- --ignored --nocapture mutants::
+    --manifest-path "$copy/Cargo.toml" -p axon-core --test sim -- --ignored --nocapture mutants::
