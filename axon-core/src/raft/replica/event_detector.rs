@@ -53,6 +53,8 @@ struct Observation {
     quorum: Quorum,
     /// The committed membership; `None` while a change of it is in progress.
     membership: Option<MemberSet>,
+    /// The membership at the end of the log. The first leader is elected before any is committed.
+    latest_membership: Option<MemberSet>,
     /// The members that have answered since the start, each with whether it is alive.
     answered: BTreeMap<u64, bool>,
     /// How far their wall clocks are ahead, in milliseconds.
@@ -134,6 +136,7 @@ fn observe(replica: &Replica) -> Observation {
         leader: replica.leader_client.leader_and_term(&metrics),
         quorum: peers.quorum(),
         membership,
+        latest_membership: member_set(&metrics.membership_config),
         answered: clock_offsets.keys().map(|id| (*id, peers.is_alive(NodeId(*id)))).collect(),
         clock_offsets,
         purged: metrics.purged.as_ref().map(|purged| purged.index),
@@ -178,8 +181,9 @@ impl EventDetector {
     }
 
     fn name(&self, now: &Observation, id: u64) -> String {
-        let memberships = [&now.membership, &self.last.membership].into_iter().flatten();
-        let mut members = memberships.filter_map(|membership| membership.members.get(&id));
+        let memberships = [&now.membership, &self.last.membership, &now.latest_membership];
+        let mut members =
+            memberships.into_iter().flatten().filter_map(|membership| membership.members.get(&id));
         members.next().map_or_else(|| format!("id {id}"), |member| name_and_id(id, member))
     }
 
@@ -346,6 +350,7 @@ mod tests {
             leader: None,
             quorum: Quorum { alive: 2, needed: 2, voters: 3, lost: false },
             membership: Some(member_set(&[(1, "a"), (2, "b"), (3, "c")], &[1, 2, 3])),
+            latest_membership: None,
             answered: BTreeMap::from([(2, true)]),
             clock_offsets: BTreeMap::new(),
             purged: Some(7),
@@ -373,6 +378,16 @@ mod tests {
             "leader_elected: b (id 2) became leader in term 6",
         ];
         assert_eq!(texts(event_detector.compare(lost)), deposed);
+    }
+
+    #[test]
+    fn the_first_leader_is_named_before_a_membership_is_committed() {
+        let new =
+            Observation { membership: None, latest_membership: start().membership, ..start() };
+        let mut event_detector = EventDetector::new(new.clone());
+
+        let events = event_detector.compare(Observation { leader: Some((1, 4)), ..new });
+        assert_eq!(texts(events), ["leader_elected: a (id 1) became leader in term 4"]);
     }
 
     #[test]
