@@ -123,7 +123,7 @@ kubernetes: release-harness ## Run a real Kubernetes on Axon; installs it with m
 bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
 	cargo bench -p axon-benches -- $(ARGS)
 
-bench-etcd: release-harness ## Compare puts and gets with etcd (ARGS=lists, ARGS=size: large lists and stores; ARGS=scale, ARGS=tail: Axon alone)
+bench-etcd: release-harness $(if $(filter scale tail,$(firstword $(ARGS))),,$(TARGET)/etcd/etcd) ## Compare puts and gets with etcd (ARGS=lists, ARGS=size: large lists and stores; ARGS=scale, ARGS=tail: Axon alone)
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
 bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client
@@ -167,6 +167,12 @@ browser:
 
 etcd-clients:
 	tests/etcd/clients/build.sh $(TARGET)/etcd-clients || $(SKIP)
+
+# The etcd that `load` runs. The server comes last, so an interrupted build is resumed.
+$(TARGET)/etcd/etcd: benches/etcd/go.mod benches/etcd/go.sum
+	@command -v go >/dev/null || { echo 'Building etcd needs Go 1.26 or later: get it from https://go.dev' >&2; false; }
+	go build -C benches/etcd -o $(@D)/ go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3
+	go build -C benches/etcd -o $@ go.etcd.io/etcd/server/v3
 
 # With a test among the targets, cargo enables the features that tests need, so `make test` reuses this build.
 debug:

@@ -8,7 +8,7 @@
 use crate::report::{Figures, Output, Results};
 use crate::system::{Api, System};
 use crate::work::{Op, Work, name};
-use crate::{Check, drive, seconds, watch};
+use crate::{Check, drive, etcd_cluster, seconds, watch};
 use axon_benches::Replicas;
 use axon_testkit::harness::cluster::NODES;
 use clap::ValueEnum;
@@ -99,10 +99,7 @@ pub struct Args {
 pub async fn run(args: &Args) -> Check {
     axon_testkit::harness::proc::raise_open_files();
     if args.targets.contains(&Target::Etcd) && args.etcd_endpoints.is_empty() {
-        let version = std::process::Command::new("etcd").arg("--version").output();
-        let hint = "apt-get install -y etcd-server, or leave it out: --targets axon";
-        let version = version.map_err(|error| format!("etcd: {error}; {hint}"))?;
-        print!("{}", String::from_utf8_lossy(&version.stdout));
+        etcd_cluster::print_version()?;
     }
     let measure = args.output.report(true, async |directory, results| {
         for op in &args.op {

@@ -1,17 +1,34 @@
-//! Three `etcd` processes.
+//! Three `etcd` processes, of the version that `benches/etcd/go.mod` pins.
 
 use crate::Check;
 use axon_testkit::harness::cluster::NODES;
 use axon_testkit::harness::http::{Call, Http};
 use axon_testkit::harness::node::clear_settings;
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{WAIT_MAX, command, ports};
+use axon_testkit::harness::{WAIT_MAX, command, ports, profile_directory};
 use axon_testkit::{ensure, try_until};
 use hyper::Method;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
+
+/// Returns the path of `etcd`, `etcdctl` or `etcdutl` in the target directory.
+pub fn program(name: &str) -> Check<String> {
+    let path = profile_directory().with_file_name("etcd").join(name);
+    ensure!(path.exists(), "{} is missing; `make bench-etcd` builds it", path.display());
+    Ok(path.to_string_lossy().into_owned())
+}
+
+/// Prints the version of etcd.
+pub fn print_version() -> Check {
+    let output = Command::new(program("etcd")?).arg("--version").output();
+    let output = output.map_err(|error| format!("cannot run etcd: {error}"))?;
+
+    let text = String::from_utf8_lossy(&output.stdout);
+    println!("{}", text.lines().next().unwrap_or_default());
+    Ok(())
+}
 
 /// Dropping it kills the processes, and removes their data.
 pub struct EtcdCluster {
@@ -62,7 +79,7 @@ impl EtcdCluster {
             (format!("etcd{at}"), format!("http://{}", self.addresses[at]), self.peer_url(at));
         let members: Vec<_> =
             (0..NODES).map(|at| format!("etcd{at}={}", self.peer_url(at))).collect();
-        let mut run = Command::new("etcd");
+        let mut run = Command::new(program("etcd")?);
         clear_settings(&mut run);
         run.args(["--name", &name]).arg("--data-dir").arg(self.directory(at));
         run.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
@@ -77,13 +94,14 @@ impl EtcdCluster {
         let status = Http::default().send(self.addresses[at], status).await?.json()?;
         let id = status["header"]["member_id"].as_str().and_then(|id| id.parse::<u64>().ok());
         let (id, other) = (id.ok_or("no member id")?, self.addresses[(at + 1) % NODES]);
+        let etcdctl = program("etcdctl")?;
         for change in
             [format!("remove {id:x}"), format!("add etcd{at} --peer-urls={}", self.peer_url(at))]
         {
             let line = format!("--endpoints={other} member {change}");
             let words: Vec<_> = line.split(' ').collect();
             // etcd refuses until its members have been connected for some seconds.
-            try_until(&line, WAIT_MAX, async || command("etcdctl", &words).map(Some)).await?;
+            try_until(&line, WAIT_MAX, async || command(&etcdctl, &words).map(Some)).await?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use crate::drive::Load;
 use crate::etcd::Etcd;
-use crate::etcd_cluster::EtcdCluster;
+use crate::etcd_cluster::{EtcdCluster, program};
 use crate::grpc::Channel;
 use crate::lists::Target;
 use crate::report::{Figures, Output};
@@ -186,7 +186,9 @@ impl Nodes {
                 &binary(None, "axon")?.to_string_lossy(),
                 &[&endpoints, "backup", "save", &file],
             ),
-            Self::Etcd(_) => command("etcdctl", &[&endpoints, "snapshot", "save", &file]),
+            Self::Etcd(_) => {
+                command(&program("etcdctl")?, &[&endpoints, "snapshot", "save", &file])
+            }
         }
     }
 
@@ -201,7 +203,9 @@ impl Nodes {
                     &["restore", "--name=new", "--from", &file, &directory],
                 )
             }
-            Self::Etcd(_) => command("etcdctl", &["snapshot", "restore", &file, &directory]),
+            Self::Etcd(_) => {
+                command(&program("etcdutl")?, &["snapshot", "restore", &file, &directory])
+            }
         }
     }
 }
