@@ -9,9 +9,13 @@
 
 use crate::Check;
 use crate::client::Client;
+use crate::etcd::Etcd;
 use crate::report::Figures;
 use crate::system::System;
 use crate::work::{Op, Request, Work};
+use axon_testkit::harness::WAIT_MAX;
+use axon_testkit::try_until;
+use futures_util::{TryStreamExt, stream};
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -24,6 +28,13 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// How often a request is repeated while the store is filled.
 const FILL_TRIES: usize = 100;
+
+/// The size of a transaction that fills the store, within the default limits of etcd.
+const BATCH_KEYS: usize = 128;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// How many of these transactions are in flight.
+const BATCHES_IN_FLIGHT: usize = 8;
 
 /// Clients share tallies, because ten thousand histograms would take a gigabyte.
 const TALLIES: usize = 32;
@@ -270,6 +281,20 @@ pub async fn fill(system: &System, work: &Work, fillers: usize) -> Check {
         retry(client, &work.get(work.keys, true)).await?;
     }
     Ok(())
+}
+
+/// Puts every key in order, in transactions of many puts.
+pub async fn fill_in_batches(client: &Etcd, work: &Work) -> Check {
+    let batch_keys = (BATCH_BYTES / work.value_bytes.max(1)).clamp(1, BATCH_KEYS);
+    let put_batch = async |first: u64| {
+        let numbers = (first..work.keys).take(batch_keys);
+        let pairs = numbers.map(|number| (Work::key(number), work.value(number)));
+        let put = async || client.put_all(pairs.clone()).await.map(Some);
+        try_until("keys are stored", WAIT_MAX, put).await
+    };
+
+    let firsts = stream::iter((0..work.keys).step_by(batch_keys).map(Ok));
+    firsts.try_for_each_concurrent(BATCHES_IN_FLIGHT, put_batch).await
 }
 
 /// Repeats a request until it succeeds, at most [`FILL_TRIES`] times.

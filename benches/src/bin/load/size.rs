@@ -1,8 +1,8 @@
 //! `load size`: fills three nodes in the order of the keys, and measures what grows with the store.
 
-use crate::drive::Load;
+use crate::drive::{Load, fill_in_batches};
 use crate::etcd::Etcd;
-use crate::etcd_cluster::{EtcdCluster, program};
+use crate::etcd_cluster::{EtcdCluster, LARGE_QUOTA, program};
 use crate::grpc::Channel;
 use crate::lists::Target;
 use crate::report::{Figures, Output};
@@ -13,21 +13,14 @@ use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::process::Process;
 use axon_testkit::harness::{WAIT_MAX, binary, command, proc};
 use axon_testkit::try_until;
-use futures_util::{TryStreamExt, stream};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// The size of a transaction that fills the store, within the default limits of etcd.
-const BATCH_KEYS: usize = 128;
-const BATCH_BYTES: usize = 1 << 20;
-const FILLERS: usize = 8;
 const CLIENTS: usize = 64;
 const SETTLING: Duration = Duration::from_secs(10);
 const JOIN_MAX: Duration = Duration::from_mins(30);
-/// The default is 2 GiB.
-const ETCD_QUOTA: &str = "--quota-backend-bytes=64000000000";
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -82,7 +75,8 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
         let get = async || connect(at).send(work.get(0, false)).await.map(Some);
         try_until("the node serves a linearizable get", JOIN_MAX, get).await
     };
-    figures.push(timed("fill", fill(connect(find_leader().await?), work, args.value_bytes)).await?);
+    let filler = connect(find_leader().await?);
+    figures.push(timed("fill", fill_in_batches(&filler, work)).await?);
     for at in 0..NODES {
         serves(at).await?;
     }
@@ -115,18 +109,6 @@ async fn measure(nodes: &mut Nodes, work: &Work, args: &Args, figures: &mut Figu
     Ok(())
 }
 
-async fn fill(client: Etcd, work: &Work, value_bytes: usize) -> Check {
-    let batch = (BATCH_BYTES / value_bytes.max(1)).clamp(1, BATCH_KEYS);
-    let put = async |first: u64| {
-        let pairs = (first..work.keys).take(batch).map(|key| (Work::key(key), work.value(key)));
-        try_until("keys are stored", WAIT_MAX, async || {
-            client.put_all(pairs.clone()).await.map(Some)
-        })
-        .await
-    };
-    stream::iter((0..work.keys).step_by(batch).map(Ok)).try_for_each_concurrent(FILLERS, put).await
-}
-
 enum Nodes {
     Axon(Box<Cluster>),
     Etcd(EtcdCluster),
@@ -139,7 +121,7 @@ impl Nodes {
                 let server = binary(None, "axon-server")?;
                 Self::Axon(Cluster::start(&server, parent, &Setup::default()).await?.into())
             }
-            Target::Etcd => Self::Etcd(EtcdCluster::start(parent, &[ETCD_QUOTA.into()]).await?),
+            Target::Etcd => Self::Etcd(EtcdCluster::start(parent, &[LARGE_QUOTA.into()]).await?),
         })
     }
 

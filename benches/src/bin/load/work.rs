@@ -53,7 +53,7 @@ pub enum Request {
 #[derive(Debug, Clone)]
 pub struct Work {
     pub keys: u64,
-    value_bytes: usize,
+    pub value_bytes: usize,
     /// The percentage of puts in [`Op::Mixed`].
     put_percent: u32,
     pool: Bytes,
