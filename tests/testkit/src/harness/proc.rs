@@ -1,13 +1,17 @@
-//! CPU time, memory and limits of processes, from `/proc`.
+//! CPU time, memory and limits of processes, and writes to disks, from `/proc` and `/sys`.
 
 use super::Check;
 use crate::ensure;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 /// `TMPFS_MAGIC` of statfs(2).
 const TMPFS: u64 = 0x0102_1994;
+
+/// The unit of the statistics of a block device, whatever its own sector size.
+const SECTOR_BYTES: u64 = 512;
 
 /// Returns the CPU time, user and system, of all threads of a process.
 pub fn cpu(pid: u32) -> Check<Duration> {
@@ -29,14 +33,47 @@ fn cpu_of(stat: &str, ticks_per_second: u64) -> Option<Duration> {
 
 /// Returns the resident memory of a process in MiB.
 pub fn memory_mib(pid: u32) -> Check<f64> {
-    let path = format!("/proc/{pid}/status");
-    let status = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-    memory_of(&status).ok_or_else(|| format!("{path}: no VmRSS: the process has exited"))
+    status_mib(pid, "VmRSS:")
 }
 
-fn memory_of(status: &str) -> Option<f64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+/// Returns the peak resident memory of a process in MiB, since [`reset_peak_memory`] or its start.
+pub fn peak_memory_mib(pid: u32) -> Check<f64> {
+    status_mib(pid, "VmHWM:")
+}
+
+/// Sets the peak resident memory of a process to its current one.
+pub fn reset_peak_memory(pid: u32) -> Check {
+    // See proc_pid_clear_refs(5).
+    let path = format!("/proc/{pid}/clear_refs");
+    fs::write(&path, "5").map_err(|error| format!("{path}: {error}"))
+}
+
+fn status_mib(pid: u32, label: &str) -> Check<f64> {
+    let path = format!("/proc/{pid}/status");
+    let status = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
+    memory_of(&status, label).ok_or_else(|| format!("{path}: no {label} the process has exited"))
+}
+
+fn memory_of(status: &str, label: &str) -> Option<f64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(label))?;
     Some(line.trim().strip_suffix("kB")?.trim().parse::<f64>().ok()? / 1024.0)
+}
+
+/// Returns the bytes that all processes have written to the block device that holds `path`, if it
+/// is on one. A process's own counter is too high, because it counts whole folios.
+pub fn device_written_bytes(path: &Path) -> Option<u64> {
+    let device = fs::metadata(path).ok()?.dev();
+    let major = rustix::fs::major(device);
+    let minor = rustix::fs::minor(device);
+
+    let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+    written_bytes_of(&stat)
+}
+
+/// Reads the sectors written, field 7 in the kernel's `Documentation/block/stat.rst`.
+fn written_bytes_of(stat: &str) -> Option<u64> {
+    let sectors: u64 = stat.split_whitespace().nth(6)?.parse().ok()?;
+    Some(sectors * SECTOR_BYTES)
 }
 
 /// Returns the size of a file, or of all files in a directory, in MiB. A file that disappears meanwhile counts
@@ -88,7 +125,13 @@ mod tests {
 
     #[test]
     fn memory_is_in_mib() {
-        assert_eq!(memory_of("Name:\taxon\nVmRSS:\t    2048 kB\n"), Some(2.0));
-        assert_eq!(memory_of("Name:\taxon\n"), None);
+        assert_eq!(memory_of("Name:\taxon\nVmRSS:\t    2048 kB\n", "VmRSS:"), Some(2.0));
+        assert_eq!(memory_of("Name:\taxon\n", "VmRSS:"), None);
+    }
+
+    #[test]
+    fn a_device_counts_written_sectors() {
+        assert_eq!(written_bytes_of("  10 20 30 40  50 60 70 80 0 90 100"), Some(70 * 512));
+        assert_eq!(written_bytes_of("10 20"), None);
     }
 }
