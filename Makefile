@@ -123,12 +123,12 @@ kubernetes: release-harness ## Run a real Kubernetes on Axon; installs it with m
 bench: ## Run the criterion benchmarks (ARGS="put/3 --save-baseline main")
 	cargo bench -p axon-benches -- $(ARGS)
 
-bench-etcd: release-harness $(if $(filter scale tail,$(firstword $(ARGS))),,$(TARGET)/etcd/etcd) ## Compare puts and gets with etcd (ARGS=lists, ARGS=size: large lists and stores; ARGS=scale, ARGS=tail: Axon alone)
+bench-etcd: release-harness $(if $(filter scale tail,$(firstword $(ARGS))),,$(TARGET)/etcd/etcd) ## Compare four workloads with etcd 3.7; needs Go (ARGS="--workloads 4k --op put,get"; ARGS=--help: other measurements)
 	$(TARGET)/release/load $(ARGS) --json $(TARGET)/load.json --plot $(TARGET)/load.svg
 
 bench-client: ## Compare the Rust client with a replica, with plain HTTP, and with etcd's Rust client
 	tests/etcd/clients/build-rust.sh $(TARGET)/etcd-clients --release --bin throughput
-	+@$(SUBMAKE) bench-etcd ARGS="--targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
+	+@$(SUBMAKE) bench-etcd ARGS="clients --targets axon-client,embedded,axon,etcd-client --clients 1,256 --seconds 4 --warmup 1"
 
 
 ## Releases

@@ -9,7 +9,7 @@ use futures_util::TryStreamExt;
 use std::time::Duration;
 
 /// How long a request may take.
-const DEADLINE: Duration = Duration::from_secs(30);
+pub const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A client of one node.
 pub enum Client {
@@ -83,6 +83,7 @@ impl Embedded {
                 let counted = pairs.try_fold(0, async |count, _| Ok(count + 1));
                 check_count(counted.await.map_err(kind)?, keys)
             }
+            Request::Page { .. } | Request::CompareAndPut { .. } => Err("needs gRPC".into()),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Compares Axon and etcd: three nodes of one target at a time under a closed loop of clients, which are
-//! spread over all nodes.
+//! `load clients`: compares kinds and numbers of clients. Three nodes of one target at a time run
+//! under a closed loop of clients, which are spread over all nodes.
 //!
 //! Targets alternate (A B A B ...), because other programs influence the figures: the result is the ratio
 //! within each pair. All targets get the same requests. The load generator shares the machine with the

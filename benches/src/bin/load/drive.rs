@@ -77,6 +77,45 @@ impl Tally {
         }
     }
 
+    /// Counts a failure outside the loop of the clients.
+    pub fn record_failure(&mut self, kind: String) {
+        *self.errors.entry(kind).or_default() += 1;
+    }
+
+    /// Returns the number of failures of each kind.
+    pub fn failures(&self) -> &BTreeMap<String, u64> {
+        &self.errors
+    }
+
+    pub fn operations(&self) -> u64 {
+        self.operations
+    }
+
+    /// Returns the number of successful puts.
+    pub fn puts(&self) -> u64 {
+        self.puts.len()
+    }
+
+    /// Returns the same figures for any operation: throughput, latencies and all failures.
+    pub fn summary(&self, elapsed: Duration) -> Figures {
+        let mut latencies = self.puts.clone();
+        latencies.add(&self.gets).expect("all histograms have the same bounds");
+
+        let mut figures = vec![("op/s".to_owned(), self.operations as f64 / elapsed.as_secs_f64())];
+        for (name, share) in [("p50 ms", 0.5), ("p99 ms", 0.99), ("p99.9 ms", 0.999)] {
+            let nanos = if latencies.is_empty() {
+                f64::NAN
+            } else {
+                latencies.value_at_quantile(share) as f64
+            };
+            figures.push((name.to_owned(), nanos / 1e6));
+        }
+
+        let failures: u64 = self.errors.values().sum();
+        figures.push(("failures".to_owned(), failures as f64));
+        figures
+    }
+
     /// Returns throughput, latencies, and the number of errors of each kind.
     pub fn figures(&self, elapsed: Duration) -> Figures {
         let mut figures = vec![("op/s".to_owned(), self.operations as f64 / elapsed.as_secs_f64())];
@@ -133,10 +172,17 @@ pub async fn measure(
 /// Measures the CPU time and the memory of `system` for `length`, after a warm-up.
 pub async fn usage(system: &System, warmup: Duration, length: Duration) -> Check<Figures> {
     tokio::time::sleep(warmup).await;
+    let cpu = cpu_percent(system, length).await?;
+    Ok(vec![("CPU %/node".into(), cpu), ("MiB/node".into(), system.memory_mib()?)])
+}
+
+/// Measures for `length` which percentage of a core a node takes on average.
+pub async fn cpu_percent(system: &System, length: Duration) -> Check<f64> {
     let [before, _] = system.cpu_us()?;
     tokio::time::sleep(length).await;
-    let share = (system.cpu_us()?[0] - before) / length.as_micros() as f64 / system.nodes() as f64;
-    Ok(vec![("CPU %/node".into(), 100.0 * share), ("MiB/node".into(), system.memory_mib()?)])
+    let [after, _] = system.cpu_us()?;
+
+    Ok(100.0 * (after - before) / length.as_micros() as f64 / system.nodes() as f64)
 }
 
 /// What the clients of a load share.
@@ -208,7 +254,7 @@ async fn send_all(
             return;
         }
         let before = shared.changes.load(Ordering::Relaxed);
-        let is_put = matches!(request, Request::Put(..));
+        let is_put = request.is_put();
         let answer = client.send(request).await;
         let latency = begun.elapsed();
         let after = shared.changes.load(Ordering::Relaxed);
@@ -222,7 +268,7 @@ async fn send_all(
                     tally.operations += u64::from(after % 2 == 1);
                     tally.record(is_put, latency);
                 }
-                Err(kind) => *tally.errors.entry(kind).or_default() += 1,
+                Err(kind) => tally.record_failure(kind),
             }
         }
         if failed {
@@ -330,6 +376,26 @@ mod tests {
         assert_eq!((figures["op/s"], figures["deadline"]), (2.0, 2.0));
         assert!((figures["put p50 ms"] - 1.0).abs() < 0.01);
         assert!((119_000.0..240_000.0).contains(&figures["get max ms"]));
+    }
+
+    #[test]
+    fn a_summary_has_all_latencies_and_always_the_failures() {
+        let summary = |tally: &Tally| -> BTreeMap<String, f64> {
+            tally.summary(Duration::from_secs(1)).into_iter().collect()
+        };
+        let mut tally = Tally::default();
+        assert_eq!(summary(&tally)["failures"] as u64, 0);
+        assert!(summary(&tally)["p99.9 ms"].is_nan());
+
+        tally.record(true, Duration::from_millis(1));
+        tally.record(false, Duration::from_millis(9));
+        tally.record_failure("deadline".into());
+        tally.record_failure("absent key".into());
+
+        let figures = summary(&tally);
+        assert_eq!(figures["failures"] as u64, 2);
+        assert!((figures["p50 ms"] - 1.0).abs() < 0.01);
+        assert!((figures["p99.9 ms"] - 9.0).abs() < 0.01);
     }
 
     #[tokio::test]

@@ -3,10 +3,12 @@
 use crate::Check;
 use crate::client::{check_count, check_value};
 use crate::grpc::{Channel, Requests, Responses};
-use crate::work::{PREFIX, PREFIX_END, Request};
+use crate::revisions::Revisions;
+use crate::work::{PREFIX, PREFIX_END, Request, Work};
 use axon_server::etcd::{
-    LeaseGrantRequest, LeaseRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
-    TxnRequest, WatchCreateRequest, WatchRequest,
+    CompactionRequest, Compare, CompareResult, CompareTarget, LeaseGrantRequest, LeaseRequest,
+    PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    WatchCreateRequest, WatchRequest,
 };
 use bytes::Bytes;
 use hyper::http::uri::PathAndQuery;
@@ -14,9 +16,13 @@ use hyper::http::uri::PathAndQuery;
 const PUT: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Put");
 const RANGE: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Range");
 const TXN: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Txn");
+const COMPACT: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Compact");
 const WATCH: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
 const GRANT: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseGrant");
 const KEEP_ALIVE: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseKeepAlive");
+
+/// How many keys a request for their revisions lists.
+const REVISIONS_PAGE_KEYS: u64 = 10_000;
 
 /// A client of one member.
 #[derive(Clone)]
@@ -42,6 +48,60 @@ impl Etcd {
                 let found: RangeResponse = self.0.unary(RANGE, message).await?;
                 check_count(found.kvs.len(), keys)
             }
+            Request::Page { first, keys } => {
+                let found: RangeResponse = self.0.unary(RANGE, page(first, keys)).await?;
+                check_count(found.kvs.len(), keys)
+            }
+            Request::CompareAndPut { number, value, revisions } => {
+                // Boxed: the futures of puts and gets stay small.
+                Box::pin(self.compare_and_put(number, value, &revisions)).await
+            }
+        }
+    }
+
+    /// Updates a key as Kubernetes does: a conflict returns the key, and the update is repeated.
+    async fn compare_and_put(&self, number: u64, value: Bytes, revisions: &Revisions) -> Check {
+        let key = Bytes::from(Work::key(number));
+        loop {
+            let request = update(&key, &value, revisions.of(number));
+            let response: TxnResponse = self.0.unary(TXN, request).await?;
+            if response.succeeded {
+                revisions.observe(number, response.header.ok_or("no header")?.revision);
+                return Ok(());
+            }
+
+            let range = response.responses.first().and_then(|op| op.response_range.as_ref());
+            let current = range.and_then(|range| range.kvs.first()).ok_or("absent key")?;
+            revisions.observe(number, current.mod_revision);
+        }
+    }
+
+    /// Lists the revisions of the first `keys` keys.
+    pub async fn revisions(&self, keys: u64) -> Check<Revisions> {
+        let mut revisions = Vec::new();
+        for first in (0..keys).step_by(REVISIONS_PAGE_KEYS as usize) {
+            let page_keys = REVISIONS_PAGE_KEYS.min(keys - first);
+            let request = RangeRequest { keys_only: true, ..page(first, page_keys) };
+            let found: RangeResponse = self.0.unary(RANGE, request).await?;
+
+            check_count(found.kvs.len(), page_keys)?;
+            revisions.extend(found.kvs.iter().map(|pair| pair.mod_revision));
+        }
+        Ok(Revisions::new(revisions))
+    }
+
+    /// Returns the revision of the store, by a linearizable read.
+    pub async fn revision(&self) -> Check<i64> {
+        let request = RangeRequest { key: PREFIX.into(), ..RangeRequest::default() };
+        let found: RangeResponse = self.0.unary(RANGE, request).await?;
+        Ok(found.header.ok_or("no header")?.revision)
+    }
+
+    /// Compacts the history before `revision`. Succeeds also if it is compacted already.
+    pub async fn compact(&self, revision: i64) -> Check {
+        match self.0.unary(COMPACT, CompactionRequest { revision, physical: false }).await {
+            Err(kind) if kind.ends_with("has been compacted") => Ok(()),
+            outcome => outcome,
         }
     }
 
@@ -83,16 +143,48 @@ impl Etcd {
 
     /// Watches the keys from `start` to before `end`. Returns once the watch is created.
     pub async fn watch(&self, start: &'static str, end: &'static str) -> Check<Responses> {
-        let create = Some(WatchCreateRequest {
-            key: start.into(),
-            range_end: end.into(),
-            ..Default::default()
-        });
+        let create =
+            WatchCreateRequest { key: start.into(), range_end: end.into(), ..Default::default() };
+        self.create_watch(create).await
+    }
+
+    /// Returns the responses of a watch, once it is created.
+    pub async fn create_watch(&self, create: WatchCreateRequest) -> Check<Responses> {
         let (_, mut responses) = self
             .0
-            .stream(WATCH, WatchRequest { create_request: create, ..WatchRequest::default() })
+            .stream(WATCH, WatchRequest { create_request: Some(create), ..WatchRequest::default() })
             .await?;
         responses.next::<()>().await?;
         Ok(responses)
+    }
+}
+
+/// Returns the request for so many keys from key `first`. The range ends with the page, because a
+/// server counts all keys of a range, whatever the limit.
+fn page(first: u64, keys: u64) -> RangeRequest {
+    RangeRequest {
+        key: Work::key(first).into(),
+        range_end: Work::key(first + keys).into(),
+        limit: keys.cast_signed(),
+        ..RangeRequest::default()
+    }
+}
+
+/// Returns a transaction that puts `key` if it has `mod_revision`, and gets it otherwise.
+fn update(key: &Bytes, value: &Bytes, mod_revision: i64) -> TxnRequest {
+    let is_unchanged = Compare {
+        result: CompareResult::EQUAL,
+        target: CompareTarget::MOD,
+        key: key.clone(),
+        mod_revision,
+        ..Compare::default()
+    };
+    let put = PutRequest { key: key.clone(), value: value.clone(), ..PutRequest::default() };
+    let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+
+    TxnRequest {
+        compare: vec![is_unchanged],
+        success: vec![RequestOp { request_put: Some(put), ..RequestOp::default() }],
+        failure: vec![RequestOp { request_range: Some(get), ..RequestOp::default() }],
     }
 }

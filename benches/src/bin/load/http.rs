@@ -63,6 +63,7 @@ impl Http {
                 let lines = str::from_utf8(answer.body()).map_err(|_| "invalid text")?.lines();
                 check_count(lines.count(), keys)
             }
+            Request::Page { .. } | Request::CompareAndPut { .. } => Err("needs gRPC".into()),
         }
     }
 

@@ -37,7 +37,7 @@ pub struct Args {
     output: Output,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Target {
     Axon,
     Etcd,

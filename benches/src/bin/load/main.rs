@@ -1,8 +1,9 @@
 //! A load generator that compares Axon with etcd; `docs/performance.md` describes its use.
 //!
-//! `load` alone runs the comparison ([`compare`]). `load scale` measures Axon with more keys, clients or
-//! replicas; `load tail` measures puts during checkpoints, snapshots and restarts. These use the same loop of
-//! requests ([`drive`]). `load lists` compares large lists, and `load size` large stores. All use the same tables ([`report`]).
+//! `load` alone compares both under several [`workloads`]. `load clients` compares kinds and numbers
+//! of clients ([`compare`]), `load lists` large lists, and `load size` large stores. `load scale`
+//! measures Axon with more keys, clients or replicas; `load tail` measures puts during checkpoints,
+//! snapshots and restarts. They share the loop of requests ([`drive`]) and the tables ([`report`]).
 
 mod client;
 mod compare;
@@ -14,12 +15,14 @@ mod http;
 mod lists;
 mod plot;
 mod report;
+mod revisions;
 mod scale;
 mod size;
 mod system;
 mod tail;
 mod watch;
 mod work;
+mod workloads;
 
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
@@ -34,11 +37,13 @@ struct Program {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    args: compare::Args,
+    args: workloads::Args,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Compare HTTP, gRPC, the Rust client, embedded replicas and etcd, by the number of clients
+    Clients(Box<compare::Args>),
     /// Measure Axon with more keys, larger values, more connections, watchers or replicas
     Scale(scale::Args),
     /// Measure puts at a steady rate during checkpoints, compaction, snapshots and restarts
@@ -56,7 +61,8 @@ enum Command {
 async fn main() -> ExitCode {
     let Program { command, args } = Program::parse();
     let ended = match &command {
-        None => compare::run(&args).await,
+        None => Box::pin(workloads::run(&args)).await,
+        Some(Command::Clients(args)) => compare::run(args).await,
         Some(Command::Scale(args)) => scale::run(args).await,
         Some(Command::Tail(args)) => tail::run(args).await,
         Some(Command::Lists(args)) => lists::run(args).await,
@@ -91,10 +97,20 @@ mod tests {
             ["--put-percent", "101"],
             ["--axon-endpoints", "axon"],
         ] {
-            let parsed = Program::try_parse_from(["load"].iter().chain(&wrong));
+            let parsed = Program::try_parse_from(["load", "clients"].iter().chain(&wrong));
             assert!(parsed.is_err(), "{wrong:?}");
         }
-        let right = ["load", "--clients", "1,2", "--op", "local-get,mixed", "--seconds", "0.5"];
+        let right =
+            ["load", "clients", "--clients", "1,2", "--op", "local-get,mixed", "--seconds", "0.5"];
         assert!(Program::try_parse_from(right).is_ok());
+    }
+
+    #[test]
+    fn selects_rows_of_the_comparison() {
+        let parses = |line: &str| Program::try_parse_from(line.split(' ')).is_ok();
+
+        assert!(parses("load --workloads 4k,2m --op put,get --connections shared --seconds 20"));
+        assert!(!parses("load --op watch"));
+        assert!(!parses("load --clients 0"));
     }
 }

@@ -197,10 +197,11 @@ impl Table<'_> {
     /// Formats the medians as Markdown. A ratio is the median of those within each pair of runs, which do not
     /// depend on what slows both.
     fn markdown(&self, ratios: bool) -> String {
+        let width = self.places.iter().map(|at| at.len()).fold(11, usize::max);
         let row = |at: &str, series: &str, cell: &dyn Fn(&str) -> String| {
             let cell = |name: &&str| format!(" {:>1$} |", cell(name), name.len().max(7));
             let cells: String = self.columns.iter().map(cell).collect();
-            format!("| {at:>11} | {series:<16} |{cells}")
+            format!("| {at:>width$} | {series:<16} |{cells}")
         };
         let mut rows = vec![row(self.name, "", &str::to_owned)];
         rows.push(format!("|---|---|{}", "---:|".repeat(self.columns.len())));
@@ -244,6 +245,7 @@ impl Table<'_> {
 fn number(value: Option<f64>) -> String {
     match value {
         None => "-".into(),
+        Some(value) if !value.is_finite() => "-".into(),
         Some(0.0) => "0".into(),
         Some(value) if value < 10.0 => format!("{value:.2}"),
         Some(value) if value < 100.0 => format!("{value:.1}"),

@@ -213,6 +213,23 @@ impl System {
         self.pids.iter().try_fold(f64::NAN, |most, pid| Ok(most.max(proc::memory_mib(*pid)?)))
     }
 
+    /// Returns the highest peak memory of a process with nodes, NaN if they run elsewhere.
+    pub fn peak_memory_mib(&self) -> Check<f64> {
+        let mut highest = f64::NAN;
+        for pid in &self.pids {
+            highest = highest.max(proc::peak_memory_mib(*pid)?);
+        }
+        Ok(highest)
+    }
+
+    /// Forgets the peaks of memory so far.
+    pub fn reset_peak_memory(&self) -> Check {
+        for pid in &self.pids {
+            proc::reset_peak_memory(*pid)?;
+        }
+        Ok(())
+    }
+
     /// Returns the memory of the process of one node.
     pub fn node_memory_mib(&self, node: usize) -> Check<f64> {
         proc::memory_mib(*self.pids.get(node).ok_or("the node runs elsewhere")?)

@@ -1,6 +1,7 @@
 //! The requests of the clients, equal for all targets. Values are slices of one random buffer: they do not
 //! compress, and need neither an allocation nor a copy.
 
+use crate::revisions::Revisions;
 use bytes::Bytes;
 use clap::ValueEnum;
 use rand::rngs::StdRng;
@@ -8,6 +9,10 @@ use rand::{Rng, RngExt, SeedableRng};
 
 /// The range of offsets at which values begin.
 const POOL_BYTES: usize = 1 << 16;
+
+/// The bounds of a page: the number of keys that Kubernetes lists at once, and bytes of values.
+const PAGE_KEYS_MAX: usize = 500;
+const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// The prefix of all keys, and the first key after them.
 pub const PREFIX: &str = "key-";
@@ -28,6 +33,12 @@ pub enum Op {
     Mixed,
     /// Writes, one at a time, of a prefix that all clients watch.
     Watch,
+    /// Linearizable reads of one page from a random key. Needs gRPC.
+    #[value(skip)]
+    Page,
+    /// Writes on the condition that the key is unchanged. Needs gRPC, and [`Work::revisions`].
+    #[value(skip)]
+    CompareAndPut,
 }
 
 /// Returns the name of a value on the command line, for the output.
@@ -47,6 +58,23 @@ pub enum Request {
     },
     /// A read of all keys with the [`PREFIX`], which must be so many.
     List(u64),
+    /// A read of so many consecutive keys, from the key with the number `first`.
+    Page {
+        first: u64,
+        keys: u64,
+    },
+    /// A put of key `number` if it has the revision in `revisions`, repeated after a conflict.
+    CompareAndPut {
+        number: u64,
+        value: Bytes,
+        revisions: Revisions,
+    },
+}
+
+impl Request {
+    pub fn is_put(&self) -> bool {
+        matches!(self, Self::Put(..) | Self::CompareAndPut { .. })
+    }
 }
 
 /// Settings of the requests.
@@ -57,13 +85,24 @@ pub struct Work {
     /// The percentage of puts in [`Op::Mixed`].
     put_percent: u32,
     pool: Bytes,
+    /// Selects the random keys. Runs with one seed repeat their keys, and so find them cached.
+    pub seed: u32,
+    /// The revisions that [`Op::CompareAndPut`] expects.
+    pub revisions: Revisions,
 }
 
 impl Work {
     pub fn new(keys: u64, value_bytes: usize, put_percent: u32) -> Self {
         let mut pool = vec![0; POOL_BYTES + value_bytes];
         StdRng::seed_from_u64(1).fill_bytes(&mut pool);
-        Self { keys, value_bytes, put_percent, pool: Bytes::from(pool) }
+        Self {
+            keys,
+            value_bytes,
+            put_percent,
+            pool: Bytes::from(pool),
+            seed: 0,
+            revisions: Revisions::default(),
+        }
     }
 
     /// Returns a key of 16 bytes by its number.
@@ -86,9 +125,22 @@ impl Work {
         Request::Get { key: Self::key(number), local, value_bytes: self.value_bytes }
     }
 
+    /// Returns the read of a full page that contains key `number`, if possible as its first.
+    fn page(&self, number: u64) -> Request {
+        let keys = (PAGE_BYTES_MAX / self.value_bytes.max(1)).clamp(1, PAGE_KEYS_MAX);
+        let keys = self.keys.min(keys as u64);
+        Request::Page { first: number.min(self.keys - keys), keys }
+    }
+
+    fn compare_and_put(&self, number: u64, value: Bytes) -> Request {
+        Request::CompareAndPut { number, value, revisions: self.revisions.clone() }
+    }
+
     /// Returns an endless sequence of requests, the same for each run of this client.
     pub fn requests(&self, op: Op, client: usize) -> impl Iterator<Item = Request> + use<> {
-        let (work, mut rng) = (self.clone(), StdRng::seed_from_u64(client as u64));
+        let work = self.clone();
+        let mut rng = StdRng::seed_from_u64((u64::from(self.seed) << 32) + client as u64);
+
         std::iter::repeat_with(move || {
             let key = rng.random_range(0..work.keys);
             let put = match op {
@@ -96,6 +148,8 @@ impl Work {
                 Op::Get | Op::LocalGet => false,
                 // Filling the store ends with one more key.
                 Op::List => return Request::List(work.keys + 1),
+                Op::Page => return work.page(key),
+                Op::CompareAndPut => return work.compare_and_put(key, work.value(rng.random())),
                 Op::Mixed => rng.random_range(0..100) < work.put_percent,
             };
             if put {
@@ -123,10 +177,22 @@ mod tests {
                     assert_eq!((key.len(), local, value_bytes), (16, false, 256));
                     gets += 1;
                 }
-                Request::List(_) => unreachable!("it is not part of the mix"),
+                other => unreachable!("{other:?} is not part of the mix"),
             }
         }
         assert!(puts > 400 && gets > 400, "{puts} puts, {gets} gets");
+    }
+
+    #[test]
+    fn a_page_is_bounded_and_ends_within_the_keys() {
+        let page = |keys, value_bytes, number| match Work::new(keys, value_bytes, 0).page(number) {
+            Request::Page { first, keys } => first..first + keys,
+            other => unreachable!("{other:?} is not a page"),
+        };
+
+        assert_eq!(page(50_000, 256, 7), 7..507);
+        assert_eq!(page(2_000, 100_000, 1_999), 1_990..2_000);
+        assert_eq!(page(20, 256, 7), 0..20);
     }
 
     #[test]

@@ -1,0 +1,220 @@
+//! `load` without a subcommand: compares Axon and etcd under several workloads, in one table.
+//!
+//! * Both get the same requests from the same gRPC client, compactions included.
+//! * Both run with their defaults, except for etcd's quota.
+//! * Each workload and target has one cluster, which is filled once. Its runs follow each other,
+//!   and background work ends between them.
+
+mod background;
+mod run;
+
+use self::run::Run;
+use crate::drive::{self, fill_in_batches};
+use crate::etcd::Etcd;
+use crate::etcd_cluster::{self, LARGE_QUOTA};
+use crate::grpc::Channel;
+use crate::lists::Target;
+use crate::report::{Output, Results};
+use crate::system::System;
+use crate::work::{Op, Work, name};
+use crate::{Check, seconds};
+use axon_testkit::harness::{WAIT_MAX, command, proc};
+use axon_testkit::try_until;
+use clap::ValueEnum;
+use std::num::{NonZeroU64, NonZeroUsize};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The percentage of puts in [`Operation::Mixed`].
+const PUT_PERCENT: u32 = 50;
+
+/// A cluster is idle once its nodes take less than this percentage of a core each, for so long.
+const IDLE_CPU_PERCENT: f64 = 5.0;
+const IDLE_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+#[group(id = "comparison")]
+pub struct Args {
+    /// The data in the store
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "256b,4k,100k,2m")]
+    workloads: Vec<Workload>,
+    /// The requests of the clients, in the order of the runs
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "put,get,mixed,list,txn")]
+    op: Vec<Operation>,
+    /// How the clients connect
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "shared,own")]
+    connections: Vec<Connections>,
+    /// What to measure; the ratios are those of the first to the second
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "axon,etcd")]
+    targets: Vec<Target>,
+    /// Seconds of each run
+    #[arg(long, default_value = "60", value_parser = seconds)]
+    seconds: Duration,
+    /// Seconds between compactions; each removes the history from before the previous one
+    #[arg(long, default_value = "10", value_parser = seconds)]
+    compact_seconds: Duration,
+    /// Maximum seconds to wait before a run until the nodes are idle
+    #[arg(long, default_value = "60", value_parser = seconds)]
+    settle_seconds: Duration,
+    /// Number of clients, each with one request in flight
+    #[arg(long, default_value = "64")]
+    clients: NonZeroUsize,
+    /// Number of connections in `shared`; at least one to each node
+    #[arg(long, default_value_t = 3)]
+    shared_connections: usize,
+    /// Number of keys, instead of that of each workload
+    #[arg(long)]
+    keys: Option<NonZeroU64>,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Workload {
+    /// 50,000 keys with values of 256 bytes
+    #[value(name = "256b")]
+    SmallValues,
+    /// 50,000 keys with values of 4 KiB
+    #[value(name = "4k")]
+    MediumValues,
+    /// 2,000 keys with values of 100 kB
+    #[value(name = "100k")]
+    LargeValues,
+    /// Two million keys with values of 256 bytes
+    #[value(name = "2m")]
+    ManyKeys,
+}
+
+impl Workload {
+    fn keys(self) -> u64 {
+        match self {
+            Self::SmallValues | Self::MediumValues => 50_000,
+            Self::LargeValues => 2_000,
+            Self::ManyKeys => 2_000_000,
+        }
+    }
+
+    fn value_bytes(self) -> usize {
+        match self {
+            Self::SmallValues | Self::ManyKeys => 256,
+            Self::MediumValues => 4096,
+            Self::LargeValues => 100_000,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Operation {
+    /// Overwrites of random keys
+    Put,
+    /// Linearizable reads of random keys
+    Get,
+    /// Puts and gets in equal parts
+    Mixed,
+    /// Pages of up to 500 keys and 1 MiB of values, from random keys
+    List,
+    /// Kubernetes' compare-and-put, with one watcher of all keys
+    Txn,
+}
+
+impl From<Operation> for Op {
+    fn from(operation: Operation) -> Self {
+        match operation {
+            Operation::Put => Self::Put,
+            Operation::Get => Self::Get,
+            Operation::Mixed => Self::Mixed,
+            Operation::List => Self::Page,
+            Operation::Txn => Self::CompareAndPut,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Connections {
+    /// All clients share a few connections
+    Shared,
+    /// Each client has its own connection
+    Own,
+}
+
+pub async fn run(args: &Args) -> Check {
+    proc::raise_open_files();
+    if args.targets.contains(&Target::Etcd) {
+        etcd_cluster::print_version()?;
+    }
+
+    let report = args.output.report(true, async |directory, results| {
+        for workload in &args.workloads {
+            for target in &args.targets {
+                let outcome = measure(args, directory, *workload, *target, results).await;
+                outcome.map_err(|error| format!("{} {}: {error}", name(workload), name(target)))?;
+            }
+        }
+        Ok(())
+    });
+    report.await
+}
+
+/// Measures all operations and kinds of connections on one cluster.
+async fn measure(
+    args: &Args,
+    directory: &Path,
+    workload: Workload,
+    target: Target,
+    results: &mut Results,
+) -> Check {
+    let mut system = match target {
+        Target::Axon => System::axon(None, directory, &[]).await?,
+        Target::Etcd => System::etcd(directory, &[LARGE_QUOTA.into()], None).await?,
+    };
+
+    let keys = args.keys.map_or(workload.keys(), NonZeroU64::get);
+    let mut work = Work::new(keys, workload.value_bytes(), PUT_PERCENT);
+    let begun = Instant::now();
+    fill_in_batches(&connect(&system, find_leader(&system).await?), &work).await?;
+    println!("{} stored {keys} keys in {:.1?}", name(&target), begun.elapsed());
+
+    for operation in &args.op {
+        for connections in &args.connections {
+            system = system.over_grpc(match connections {
+                Connections::Shared => Some(args.shared_connections),
+                Connections::Own => None,
+            });
+
+            let op = Op::from(*operation);
+            work.seed += 1;
+            if op == Op::CompareAndPut {
+                work.revisions = connect(&system, 0).revisions(keys).await?;
+            }
+            settle(&system, args.settle_seconds).await?;
+
+            let run = Run { args, system: &system, directory, work: &work, op };
+            let row = format!("{} {} {}", name(&workload), name(operation), name(connections));
+            results.add("workload", &row, &name(&target), run.measure().await?);
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the nodes are idle, at most for `limit`, so that no run pays for an earlier one.
+async fn settle(system: &System, limit: Duration) -> Check {
+    let begun = Instant::now();
+    while drive::cpu_percent(system, IDLE_TIME).await? >= IDLE_CPU_PERCENT {
+        if begun.elapsed() >= limit {
+            println!("the nodes are still busy after {limit:?}; the next run includes that work");
+            break;
+        }
+    }
+
+    // The device would count earlier writes when the kernel flushes them.
+    command("sync", &[])
+}
+
+async fn find_leader(system: &System) -> Check<usize> {
+    try_until("there is a leader", WAIT_MAX, async || system.leader().await).await
+}
+
+/// Returns a client of one node, with a connection of its own.
+fn connect(system: &System, node: usize) -> Etcd {
+    Etcd(Channel::new(system.addresses()[node]))
+}

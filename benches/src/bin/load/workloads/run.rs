@@ -1,0 +1,86 @@
+//! One run of the comparison, and its figures.
+//!
+//! A run has no warm-up, so that it counts every failure.
+
+use super::background::{Compactor, Watcher};
+use super::{Args, connect, find_leader};
+use crate::Check;
+use crate::drive::Load;
+use crate::report::Figures;
+use crate::system::System;
+use crate::work::{Op, Work};
+use axon_testkit::harness::proc;
+use std::path::Path;
+
+/// One operation on a filled cluster.
+pub struct Run<'a> {
+    pub args: &'a Args,
+    pub system: &'a System,
+    /// Where the nodes store their data.
+    pub directory: &'a Path,
+    pub work: &'a Work,
+    pub op: Op,
+}
+
+/// What has been used so far; NaN if unknown.
+struct Usage {
+    /// The CPU time of all nodes.
+    cpu_us: f64,
+    /// The bytes written to the block device.
+    written_bytes: f64,
+}
+
+impl Run<'_> {
+    /// Runs the clients, and returns a row of the table.
+    pub async fn measure(&self) -> Check<Figures> {
+        // The first client, the watcher and the compactor call the leader of either target.
+        let leader = find_leader(self.system).await?;
+        let clients = self.system.clients(self.args.clients.get(), leader);
+        let mut watcher = None;
+        if self.op == Op::CompareAndPut {
+            watcher = Some(Watcher::start(connect(self.system, leader)).await?);
+        }
+
+        self.system.reset_peak_memory()?;
+        let before = self.usage()?;
+        let compactor = Compactor::start(connect(self.system, leader), self.args.compact_seconds);
+        let load = Load::start(clients, self.work, self.op, None);
+        let (elapsed, ()) = load.measure(tokio::time::sleep(self.args.seconds)).await;
+        let after = self.usage()?;
+
+        let (tally, compactor_failures) = tokio::join!(load.end(), compactor.stop());
+        let mut tally = tally?;
+        for kind in compactor_failures {
+            tally.record_failure(format!("compaction: {kind}"));
+        }
+
+        let mut watch_lag = None;
+        if let Some(watcher) = watcher {
+            match watcher.catch_up().await {
+                Ok(lag) => watch_lag = Some(lag),
+                Err(kind) => tally.record_failure(format!("watch: {kind}")),
+            }
+        }
+        for (kind, count) in tally.failures() {
+            println!("{count} failed: {kind}");
+        }
+
+        // Without puts, the bytes for each are not finite, and so are left out.
+        let stored_puts = tally.puts() as f64 * self.system.nodes() as f64;
+        let costs = [
+            ("CPU us/op", (after.cpu_us - before.cpu_us) / tally.operations() as f64),
+            ("peak MiB", self.system.peak_memory_mib()?),
+            ("bytes/put", (after.written_bytes - before.written_bytes) / stored_puts),
+            ("watch lag ms", watch_lag.map_or(f64::NAN, |lag| lag.as_secs_f64() * 1e3)),
+        ];
+        let mut figures = tally.summary(elapsed);
+        figures.extend(costs.map(|(name, value)| (name.to_owned(), value)));
+        Ok(figures)
+    }
+
+    fn usage(&self) -> Check<Usage> {
+        let [cpu_us, _] = self.system.cpu_us()?;
+        let written_bytes = proc::device_written_bytes(self.directory);
+        Ok(Usage { cpu_us, written_bytes: written_bytes.map_or(f64::NAN, |bytes| bytes as f64) })
+    }
+}
