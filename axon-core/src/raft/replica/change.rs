@@ -193,7 +193,7 @@ pub(in crate::raft) mod tests {
         }
     }
 
-    /// Starts the only replica of a cluster, and waits until it is the leader.
+    /// Starts the only replica of a cluster, and waits until it has committed an entry as the leader.
     pub(in crate::raft) async fn start_alone() -> Arc<Replica> {
         let storage = MemoryEngine::new();
         storage.create(Path::new(""), 1).unwrap();
@@ -211,9 +211,7 @@ pub(in crate::raft) mod tests {
         };
         let (replica, _changes) = start(parts).await.unwrap();
         replica.initialize(member("one")).await.unwrap();
-        while !replica.is_leader() {
-            tokio::time::sleep(LIVENESS_INTERVAL).await;
-        }
+        replica.linearize(REQUEST_DEADLINE).await.unwrap();
         replica
     }
 
