@@ -315,6 +315,12 @@ impl Outage {
             Self::Partitioned => world.network.isolate("n2", Some(Cut::Stall)),
         }
     }
+
+    /// Lets it happen once a call that starts now is waiting.
+    async fn begin_later(self, world: &World) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        self.begin(world).await;
+    }
 }
 
 #[test]
@@ -352,10 +358,7 @@ fn a_wait_for_a_lock_ends_in_time_during_an_outage() {
         simulate(|world| async move {
             let _held = world.store(1).lock("job").await.unwrap();
             let waiting = world.store(2).lock_within("job", TTL * 2).ttl(TTL * 100);
-            let failing = async {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                outage.begin(&world).await;
-            };
+            let failing = outage.begin_later(&world);
 
             let (waited, ()) = tokio::join!(timeout(TTL * 5, waiting), failing);
             assert!(matches!(waited, Ok(Err(_))), "{outage:?}: {waited:?}");
@@ -372,10 +375,7 @@ fn a_waiter_that_gave_up_on_a_foreign_lease_leaves_the_queue_after_the_outage() 
         let foreign = world.store(2).foreign_lease(own.id()).await.unwrap();
         let waiting = world.store(2).lock("job").lease(&foreign);
         drop(foreign);
-        let failing = async {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            Outage::Partitioned.begin(&world).await;
-        };
+        let failing = Outage::Partitioned.begin_later(&world);
 
         let (waited, ()) = tokio::join!(timeout(TTL * 5, waiting), failing);
         assert!(waited.unwrap().unwrap_err().is_retryable(), "the lease has not ended");
@@ -395,10 +395,7 @@ fn an_abandoned_request_does_not_release_the_lock_that_its_retry_took() {
         let held = world.store(1).lock("job").await.unwrap();
         let own = world.store(1).lease(TTL).await.unwrap();
         let foreign = world.store(2).foreign_lease(own.id()).await.unwrap();
-        let failing = async {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            Outage::Partitioned.begin(&world).await;
-        };
+        let failing = Outage::Partitioned.begin_later(&world);
         let (abandoned, ()) = tokio::join!(world.store(2).lock("job").reentrant(&foreign), failing);
         abandoned.unwrap_err();
 
