@@ -7,6 +7,7 @@ pub use crate::transport::certificate::Certificate;
 pub use crate::transport::secret::Secret;
 pub use crate::types::Limits;
 
+use crate::sizes::KEY_BYTES_MAX;
 use crate::types::ClusterId;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -363,7 +364,7 @@ impl Config {
         ];
         let command = Limits::COMMAND_BYTES_MAX as u64;
         let sizes = [
-            ("key_bytes_max", self.limits.key_bytes_max as u64, 1, Some(command)),
+            ("key_bytes_max", self.limits.key_bytes_max as u64, 1, Some(KEY_BYTES_MAX as u64)),
             ("value_bytes_max", self.limits.value_bytes_max as u64, 1, Some(command)),
             ("inflight_bytes_max", self.inflight_bytes_max as u64, command, Some(256 << 30)),
             ("memory_bytes", self.memory_bytes.unwrap_or(usize::MAX) as u64, 8 << 10, None),

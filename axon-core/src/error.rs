@@ -141,14 +141,12 @@ pub enum Error {
         /// Why the next step has failed.
         cause: Box<Self>,
     },
-    /// The ranges that a write would remove, or compare, exceed [`RANGE_KEYS_MAX`](crate::limits::RANGE_KEYS_MAX) or
-    /// [`RANGE_BYTES_MAX`](crate::limits::RANGE_BYTES_MAX).
+    /// A write would read, change or return more than [`COST_MAX`](crate::limits::COST_MAX) allows.
     #[error(
-        "the range has more than {limit} {what}, so nothing was changed: split it into smaller ranges"
+        "the write would read, change or return too much (the cost limit is {limit} bytes), so \
+         nothing was changed: split it into smaller writes"
     )]
-    RangeTooLarge {
-        /// `keys` or `bytes`.
-        what: &'static str,
+    TooCostly {
         /// The limit.
         limit: u64,
     },
@@ -396,7 +394,7 @@ impl Error {
             | Self::UpgradeNeeded { .. } => ErrorKind::Unavailable,
             Self::TooLarge { .. }
             | Self::TooMany { .. }
-            | Self::RangeTooLarge { .. }
+            | Self::TooCostly { .. }
             | Self::FutureRevision { .. }
             | Self::BadCursor { .. }
             | Self::DuplicateKey { .. }

@@ -98,6 +98,7 @@ mod error;
 #[allow(clippy::disallowed_methods, reason = "the one place that calls them")]
 mod runtime;
 mod session;
+mod sizes;
 mod store;
 mod txn;
 mod types;
@@ -114,6 +115,7 @@ pub mod config;
 #[cfg(feature = "replica")]
 mod lifecycle;
 #[cfg(feature = "replica")]
+mod limiter;
 mod local;
 #[cfg(feature = "replica")]
 #[allow(missing_debug_implementations, reason = "public only through `internals`")]
@@ -137,7 +139,7 @@ pub use {
     cluster::{Builder, Cluster},
     config::Config,
     lifecycle::recovery,
-    local::LocalSnapshot,
+    local::{LocalSnapshot, PageOptions},
     machine::commands::CLUSTER_VERSION,
 };
 
@@ -158,14 +160,12 @@ pub use watch::{ProgressRequester, Reservation, WatchBudget, WatchChange, WatchE
 
 /// The fixed limits of calls. Those of keys and values are settings: [`config::Limits`].
 pub mod limits {
+    pub use crate::sizes::{COST_MAX, RETURNED_BYTES_MAX};
     pub use crate::store::{
         IDEMPOTENCY_KEY_BYTES_MAX, LEASE_LIMIT_MAX, LIMIT_DEFAULT, LIMIT_MAX, PAGE_BYTES_MAX,
         RESULT_BYTES_MAX, UNDO_BYTES_MAX,
     };
-    pub use crate::txn::{
-        ANSWER_BYTES_MAX, COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX, RANGE_BYTES_MAX, RANGE_KEYS_MAX,
-        READ_BYTES_MAX, READ_KEYS_MAX,
-    };
+    pub use crate::txn::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
 }
 
 /// Writes as data, for a server that applies those of its clients with [`Cluster::write`].

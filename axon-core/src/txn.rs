@@ -25,17 +25,6 @@ pub const OPERATIONS_MAX: usize = 512;
 pub const COMPARES_MAX: usize = 128;
 /// The most levels of transactions, including the outermost.
 pub const DEPTH_MAX: usize = 32;
-/// The most keys that one write removes as ranges, and the most that its [`Target::Each`]s compare. A write with more is
-/// rejected: every replica holds them in memory, and applies nothing else meanwhile.
-pub const RANGE_KEYS_MAX: u64 = 250_000;
-/// The same in bytes of keys and values.
-pub const RANGE_BYTES_MAX: usize = 256 << 20;
-/// The most keys that a [`Transaction`](crate::Transaction) reads.
-pub const READ_KEYS_MAX: u64 = 10_000;
-/// The most bytes of keys and values in a range that it reads.
-pub const READ_BYTES_MAX: usize = 16 << 20;
-/// The most bytes of key-values in a transaction's outcome. Further values are read at its revision.
-pub const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// A condition on one key, or on each key of a range.
 ///
@@ -151,7 +140,7 @@ pub enum Op {
         /// The key.
         key: Bytes,
     },
-    /// Removes every key of `range`; see [`RANGE_KEYS_MAX`].
+    /// Removes every key of `range`; see [`COST_MAX`](crate::limits::COST_MAX).
     DeleteRange {
         /// The keys.
         range: KeyRange,
@@ -281,24 +270,13 @@ impl Txn {
         changed_by(&self.or_else).map(drop)
     }
 
-    /// Returns the ranges that it may compare or remove, whichever branches are chosen. A replica applies nothing else
-    /// while it visits their keys.
-    #[must_use]
-    pub fn ranges(&self) -> Vec<KeyRange> {
-        let mut ranges = Vec::new();
-        for Compare { key, target, .. } in &self.when {
-            if let Target::Each { end, .. } = target {
-                ranges.push(KeyRange { start: Bound::Included(key.clone()), end: end.clone() });
-            }
-        }
-        for op in self.then.iter().chain(&self.or_else) {
-            match op {
-                Op::DeleteRange { range } => ranges.push(range.clone()),
-                Op::Txn(inner) => ranges.extend(inner.ranges()),
-                _ => {}
-            }
-        }
-        ranges
+    /// Counts the compares and operations of all its branches.
+    pub(crate) fn parts(&self) -> usize {
+        let parts = self.then.iter().chain(&self.or_else).map(|op| match op {
+            Op::Txn(inner) => inner.parts(),
+            _ => 1,
+        });
+        self.when.len() + parts.sum::<usize>()
     }
 
     /// Counts the operations of all its branches, up to the limit.
@@ -350,23 +328,6 @@ pub enum Read {
         /// How many keys it had.
         keys: u64,
     },
-}
-
-impl Read {
-    /// Counts the keys that its validation visits.
-    pub(crate) fn cost(&self) -> u64 {
-        match self {
-            Self::Key { .. } => 1,
-            Self::Range { keys, .. } => (*keys).max(1),
-        }
-    }
-
-    /// Checks the total [`cost`](Self::cost) of the reads of a transaction.
-    pub(crate) fn check_cost(cost: u64) -> Result<(), Error> {
-        let error =
-            Error::TooMany { what: "keys read by a transaction".into(), limit: READ_KEYS_MAX };
-        if cost > READ_KEYS_MAX { Err(error) } else { Ok(()) }
-    }
 }
 
 fn at_most(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {

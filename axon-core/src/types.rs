@@ -233,7 +233,7 @@ fn successor(prefix: &[u8]) -> Option<Bytes> {
 /// Size limits of keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The longest key in bytes; the shortest is 1. Default 4 KiB.
+    /// The longest key in bytes; the shortest is 1. Default 4 KiB, at most 1 MiB.
     pub key_bytes_max: usize,
     /// The longest value in bytes. Default 1.5 MiB, etcd's limit for a request.
     pub value_bytes_max: usize,

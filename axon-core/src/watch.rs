@@ -28,6 +28,9 @@ pub enum WatchEvent {
     Progress(Revision),
     /// The revisions `from` to `to`, both included, were compacted before the reader got their changes. The
     /// next event is about a revision after `to`: read the range at `to`, or later, first.
+    ///
+    /// It also replaces the changes of one revision whose keys and values exceed 64 MiB, as the previous values of
+    /// a large range delete may.
     Resync {
         /// The first revision that was not delivered.
         from: Revision,

@@ -1,4 +1,4 @@
-//! Data directories, backups and archives in `fixtures`: those of format 1 are read, those of earlier builds are refused.
+//! Data directories, backups and archives in `fixtures`: those of the current format are read, older ones are refused.
 //!
 //! The backups of format 1 must restore in every later build. Never regenerate them.
 
@@ -52,23 +52,24 @@ fn assert_refused<T>(result: Result<T, Error>) {
     assert!(error.contains("an earlier build of Axon"), "{error}");
 }
 
-/// In the fixture, revision N stored N under `even` or `odd`. The state has the revisions up to 20, and the log 10 more.
+/// In the fixture, revision N stored N under `even`, or N a thousand times under `odd`. The state has the revisions up
+/// to 20, and the log 10 more.
 #[tokio::test]
-async fn a_directory_of_format_1_keeps_its_history_and_continues_it() {
-    let dir = unpack("data-1.tar.gz");
+async fn a_directory_of_format_2_keeps_its_history_and_continues_it() {
+    let dir = unpack("data-2.tar.gz");
+    let value = |revision: u64| {
+        revision.to_string().repeat(if revision.is_multiple_of(2) { 1 } else { 1_000 })
+    };
     let key = |revision: u64| if revision.is_multiple_of(2) { "even" } else { "odd" };
     for known in [30, 60] {
         let cluster = Cluster::open(dir.path()).await.unwrap();
         let store = cluster.store();
         for revision in known + 1..=known + 30 {
-            store.put(key(revision), revision.to_string()).await.unwrap();
+            store.put(key(revision), value(revision)).await.unwrap();
         }
         for revision in 2..=known + 30 {
             let snapshot = store.snapshot_at(Revision(revision)).await.unwrap();
-            assert_eq!(
-                snapshot.get(key(revision)).await.unwrap().unwrap().value,
-                revision.to_string()
-            );
+            assert_eq!(snapshot.get(key(revision)).await.unwrap().unwrap().value, value(revision));
         }
         let member = &cluster.members().unwrap()[0].member;
         assert_eq!(member.cluster_version, axon_core::CLUSTER_VERSION);
@@ -98,10 +99,12 @@ async fn an_encrypted_backup_of_format_1_restores_its_keys_leases_and_users() {
     cluster.shutdown().await.unwrap();
 }
 
-/// In the fixture, revision N stored N under `key`. The base has the revisions up to 5, and the log 5 more.
+/// In the fixture, revision N stored N a thousand times under `key`. The base has the revisions up to 5, and the log
+/// 5 more.
 #[tokio::test]
-async fn an_archive_of_format_1_is_replayed() {
-    let (dir, scratch) = (unpack("archive-1.tar.gz"), tempfile::tempdir().unwrap());
+async fn an_archive_of_format_2_is_replayed() {
+    let dir = unpack("archive-2.tar.gz");
+    let scratch = tempfile::tempdir().unwrap();
     let archive =
         Archive::open(dir.path().to_str().unwrap(), Key::new(ARCHIVE_KEY).unwrap()).unwrap();
     for (at, value) in [(RestorePoint::Revision(Revision(5)), "5"), (RestorePoint::Latest, "10")] {
@@ -109,26 +112,14 @@ async fn an_archive_of_format_1_is_replayed() {
             archive.read(Selection { cluster_id: None, at }, scratch.path(), drop).await.unwrap();
         assert_eq!(
             store.range(&KeyRange::key("key")).unwrap().next().unwrap().unwrap().value,
-            value
+            value.repeat(1_000)
         );
     }
-}
-
-/// Lowers the format at `offset` of a file that ends with its checksum.
-fn lower_format(file: &Path, offset: usize) {
-    let mut bytes = fs::read(file).unwrap();
-    bytes.truncate(bytes.len() - 4);
-    bytes[offset] -= 1;
-    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-    fs::write(file, bytes).unwrap();
 }
 
 #[tokio::test]
 async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
     let dir = unpack("archive-1.tar.gz");
-    for object in contents(dir.path()).keys().filter(|path| path.is_file()) {
-        lower_format(object, "AXAR".len());
-    }
     let before = contents(dir.path());
 
     let key = Key::new(ARCHIVE_KEY).unwrap();
@@ -144,7 +135,6 @@ async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
 #[tokio::test]
 async fn a_directory_of_an_older_format_is_refused_with_the_way_out() {
     let dir = unpack("data-1.tar.gz");
-    lower_format(&dir.path().join("identity"), "AXONIDEN".len());
     assert_refused_untouched(dir.path()).await;
 
     let error = Cluster::check_data_dir(dir.path()).unwrap_err();
@@ -190,7 +180,7 @@ fn a_backup_of_an_earlier_build_is_refused_and_creates_nothing() {
 
 #[test]
 fn a_recovery_does_not_pass_over_a_directory_of_a_newer_axon() {
-    let dirs = ["data-1.tar.gz"; 2].map(unpack);
+    let dirs = ["data-2.tar.gz"; 2].map(unpack);
     let mut identity = [&b"AXONIDEN"[..], &u32::MAX.to_le_bytes()].concat();
     identity.extend(crc32c::crc32c(&identity).to_le_bytes());
     fs::write(dirs[1].path().join("identity"), identity).unwrap();

@@ -11,6 +11,7 @@ mod formats;
 mod golden;
 mod history;
 mod interactions;
+mod large_requests;
 mod leases;
 mod log;
 mod lost_disk;

@@ -177,7 +177,7 @@ async fn an_error_during_a_backup_leaves_the_body_incomplete() {
         cluster.store().put(format!("k{number}"), value).await.unwrap();
     }
     cluster.checkpoint().await.unwrap();
-    let file = dir.path().join("state.redb");
+    let file = fs::read_dir(dir.path().join("values")).unwrap().next().unwrap().unwrap().path();
     let mut bytes = fs::read(&file).unwrap();
     let at = bytes.windows(9).rposition(|part| part == b"NEEDLE-3-").unwrap();
     bytes[at] ^= 1;

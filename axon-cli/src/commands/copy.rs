@@ -43,7 +43,7 @@ pub fn check_scope(prefix: &Raw, all: bool) -> Result {
 
 /// Delete keys
 ///
-/// A prefix is deleted atomically up to 250,000 keys or 256 MiB, and in steps beyond that.
+/// A prefix is deleted atomically up to about 40,000 keys, and in steps beyond that.
 #[derive(Args)]
 pub struct Remove {
     /// The keys
@@ -88,7 +88,7 @@ impl Remove {
         let advice = "the keys may have been deleted: check with `axon ls`";
         let atomic = interrupt::writing(advice, async {
             match query.clone().delete().await {
-                Err(Error::RangeTooLarge { .. }) => Ok(None),
+                Err(Error::TooCostly { .. }) => Ok(None),
                 done => done.map(Some),
             }
         });

@@ -116,7 +116,7 @@ impl ArchivedStore {
         let keys = self.view.walk(range, self.view.revision(), false)?;
         let key_values = keys.map(|found| {
             let (key, version) = found?;
-            Ok(version.map(|version| version.with_key(key)))
+            Ok(version.map(|version| self.view.key_value(key, &version)).transpose()?)
         });
         Ok(key_values.filter_map(Result::transpose))
     }

@@ -174,7 +174,14 @@ impl Cluster {
     #[doc(hidden)]
     pub fn evict(&self, key: &[u8]) {
         if let Ok(running) = self.inner.running() {
-            running.replica.reader().view().moment.base.cache.remove(key);
+            running
+                .replica
+                .reader()
+                .view()
+                .moment
+                .base
+                .cache
+                .remove(crate::storage::Space::Kv, key);
         }
     }
 

@@ -6,6 +6,7 @@ use super::resources::{self, Resources};
 use super::startup::Plugins;
 use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error};
+use crate::limiter::Limiter;
 use crate::mvcc::watch::Hub;
 use crate::raft::peers::host::Responder;
 use crate::raft::replica::Replica;
@@ -29,6 +30,7 @@ const LOOKUP_THREADS: usize = 8;
 pub(crate) struct Handle {
     pub(crate) config: Arc<Config>,
     session: Session,
+    pub(crate) limiter: Limiter,
     scans: ScanPool,
     pub(crate) lookups: ScanPool,
     pub(crate) contention: Contention,
@@ -72,6 +74,7 @@ impl Handle {
             let inner = Self {
                 config: Arc::new(config),
                 session: Session::default(),
+                limiter: Limiter::new(),
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),
                 contention: Contention::default(),

@@ -8,7 +8,7 @@ mod snapshot;
 mod undo;
 mod write;
 
-pub use snapshot::LocalSnapshot;
+pub use snapshot::{LocalSnapshot, PageOptions};
 
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;

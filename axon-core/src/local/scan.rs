@@ -20,8 +20,11 @@ const STEP_BYTES: usize = 1 << 20;
 
 /// Receives the key-values of a scan.
 pub(super) trait Collector: Send + 'static {
-    /// Takes a key-value, and returns how to continue.
-    fn take(&mut self, key: Bytes, version: Version) -> Flow;
+    /// Reports whether it reads no values.
+    fn keys_only(&self) -> bool;
+
+    /// Takes a key of `view`, and returns how to continue.
+    fn take(&mut self, view: &View, key: Bytes, version: &Version) -> storage::Result<Flow>;
 }
 
 /// How a scan continues.
@@ -57,22 +60,30 @@ pub(super) struct Scan {
 impl Scan {
     /// Reads the next step. Blocks on the disk.
     pub(super) fn step(&mut self, collector: &mut impl Collector) -> storage::Result<StepEnd> {
-        let (mut rows, mut bytes) = (0, 0);
+        let keys_only = collector.keys_only();
+        let mut rows = 0;
+        let mut bytes = 0;
+
         loop {
             let mut spent = false;
             let mut left_at = None;
             for found in self.view.walk(&self.rest, self.at, self.reverse)? {
                 let (key, version) = found?;
                 rows += 1;
-                bytes += key.len() + version.as_ref().map_or(0, |version| version.value.len());
+                bytes +=
+                    version.as_ref().map_or(key.len(), |version| size(&key, version, keys_only));
                 spent = rows >= STEP_ROWS || bytes >= STEP_BYTES;
                 let last = spent.then(|| CursorPosition::Key(key.clone()));
-                left_at =
-                    match version.map_or(Flow::Continue, |version| collector.take(key, version)) {
-                        Flow::Continue => last,
-                        Flow::Skip(prefix) => Some(CursorPosition::Child(prefix)),
-                        Flow::Full => return Ok(StepEnd::Full),
-                    };
+
+                let flow = match &version {
+                    Some(version) => collector.take(&self.view, key, version)?,
+                    None => Flow::Continue,
+                };
+                left_at = match flow {
+                    Flow::Continue => last,
+                    Flow::Skip(prefix) => Some(CursorPosition::Child(prefix)),
+                    Flow::Full => return Ok(StepEnd::Full),
+                };
                 if left_at.is_some() {
                     break;
                 }
@@ -127,12 +138,19 @@ impl Capacity {
     }
 }
 
+/// Returns the bytes of a key-value, with or without the value.
+fn size(key: &[u8], version: &Version, keys_only: bool) -> usize {
+    if keys_only { key.len() } else { key.len() + version.value.size() }
+}
+
 /// Combines a key with its version, with or without the value.
-fn key_value(key: Bytes, mut version: Version, keys_only: bool) -> KeyValue {
-    if keys_only {
-        version.value = Bytes::new();
-    }
-    version.with_key(key)
+fn key_value(
+    view: &View,
+    key: Bytes,
+    version: &Version,
+    keys_only: bool,
+) -> storage::Result<KeyValue> {
+    if keys_only { Ok(version.key_value(key, Bytes::new())) } else { view.key_value(key, version) }
 }
 
 /// Collects key-values.
@@ -143,16 +161,16 @@ pub(super) struct KeyValues {
 }
 
 impl Collector for KeyValues {
-    fn take(&mut self, key: Bytes, version: Version) -> Flow {
-        let key_value = key_value(key, version, self.keys_only);
-        if !self
-            .capacity
-            .reserve(key_value.key.len() + key_value.value.len(), self.items.is_empty())
-        {
-            return Flow::Full;
+    fn keys_only(&self) -> bool {
+        self.keys_only
+    }
+
+    fn take(&mut self, view: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
+        if !self.capacity.reserve(size(&key, version, self.keys_only), self.items.is_empty()) {
+            return Ok(Flow::Full);
         }
-        self.items.push(key_value);
-        Flow::Continue
+        self.items.push(key_value(view, key, version, self.keys_only)?);
+        Ok(Flow::Continue)
     }
 }
 
@@ -160,9 +178,13 @@ impl Collector for KeyValues {
 pub(super) struct Count(pub(super) u64);
 
 impl Collector for Count {
-    fn take(&mut self, _: Bytes, _: Version) -> Flow {
+    fn keys_only(&self) -> bool {
+        true
+    }
+
+    fn take(&mut self, _: &View, _: Bytes, _: &Version) -> storage::Result<Flow> {
         self.0 += 1;
-        Flow::Continue
+        Ok(Flow::Continue)
     }
 }
 
@@ -189,31 +211,20 @@ impl Folder {
         let found = rest.windows(len).position(|window| window == self.delimiter)?;
         Some(begin + found + len)
     }
-}
 
-impl Collector for Folder {
-    fn take(&mut self, key: Bytes, version: Version) -> Flow {
-        let is_first = self.last.is_none();
-        let Some(len) = self.child(&key) else {
-            let key_value = key_value(key, version, self.keys_only);
-            if !self.capacity.reserve(key_value.key.len() + key_value.value.len(), is_first) {
-                return Flow::Full;
-            }
-            self.last = Some(CursorPosition::Key(key_value.key.clone()));
-            self.items.push(key_value);
-            return Flow::Continue;
-        };
-        let prefix = &key[..len];
+    /// Counts a key of the child with `prefix`.
+    fn take_in_child(&mut self, prefix: &[u8]) -> Flow {
         // The keys of a child are adjacent.
         let is_last = matches!(&self.last, Some(CursorPosition::Child(last)) if last == prefix);
         if !is_last {
-            if !self.capacity.reserve(len, is_first) {
+            if !self.capacity.reserve(prefix.len(), self.last.is_none()) {
                 return Flow::Full;
             }
             let prefix = Bytes::copy_from_slice(prefix);
             self.last = Some(CursorPosition::Child(prefix.clone()));
             self.children.push(Child { prefix, count: 0 });
         }
+
         let Some(child) = self.children.last_mut() else { return Flow::Continue };
         child.count += 1;
         if child.count >= Child::COUNT_MAX {
@@ -221,5 +232,24 @@ impl Collector for Folder {
         } else {
             Flow::Continue
         }
+    }
+}
+
+impl Collector for Folder {
+    fn keys_only(&self) -> bool {
+        self.keys_only
+    }
+
+    fn take(&mut self, view: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
+        if let Some(len) = self.child(&key) {
+            return Ok(self.take_in_child(&key[..len]));
+        }
+
+        if !self.capacity.reserve(size(&key, version, self.keys_only), self.last.is_none()) {
+            return Ok(Flow::Full);
+        }
+        self.last = Some(CursorPosition::Key(key.clone()));
+        self.items.push(key_value(view, key, version, self.keys_only)?);
+        Ok(Flow::Continue)
     }
 }

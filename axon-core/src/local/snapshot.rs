@@ -4,16 +4,30 @@
 //! one that is not compacted. A view never changes, so that neither writes nor compaction affect a
 //! snapshot.
 
-use super::scan::{Count, Scan, StepEnd};
+use super::scan::{Capacity, Count, KeyValues, Scan, StepEnd};
 use crate::error::Error;
 use crate::machine::leases;
 use crate::machine::rows::Header;
 use crate::mvcc::View;
 use crate::storage::Space;
 use crate::store::KeyVersion;
-use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision};
+use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
+use bytes::Bytes;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
+
+/// What [`LocalSnapshot::page`] reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PageOptions {
+    /// The most key-values.
+    pub items_max: usize,
+    /// The most bytes of keys and values. The first key-value may exceed it.
+    pub bytes_max: usize,
+    /// Whether the keys are in descending order.
+    pub reverse: bool,
+    /// Whether the values are left empty. Large ones are then not read from the disk.
+    pub keys_only: bool,
+}
 
 /// This replica's store at one revision. Created by [`Cluster::snapshot`](crate::Cluster::snapshot) and
 /// [`Cluster::snapshot_at`](crate::Cluster::snapshot_at).
@@ -92,33 +106,36 @@ impl LocalSnapshot {
         Some(self.view.cached_at(key.as_ref(), self.at)?.map_err(Error::from))
     }
 
-    /// Reads the key-values of `range` in key order, at most `items_max` of them and, after the first, none
-    /// that would exceed `bytes_max`. May block on the disk. For the next page, start after the last
-    /// key (`Bound::Excluded`); an empty page is the end.
+    /// Reads the first key-values of `range`. May block on the disk.
+    ///
+    /// For the next page, exclude the last key and those before it from the range. An empty page is the end.
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
-    pub fn page(
-        &self,
-        range: &KeyRange,
-        items_max: usize,
-        bytes_max: usize,
-    ) -> Result<Vec<KeyValue>, Error> {
-        self.view.page_at(range, self.at, false, items_max, bytes_max).map_err(Error::from)
+    pub fn page(&self, range: &KeyRange, options: PageOptions) -> Result<Vec<KeyValue>, Error> {
+        let PageOptions { items_max, bytes_max, reverse, keys_only } = options;
+        let capacity = Capacity { items: items_max, bytes: bytes_max };
+        let mut page = KeyValues { items: Vec::new(), capacity, keys_only };
+
+        let mut scan = self.scan(range.clone(), reverse);
+        while scan.step(&mut page)? == StepEnd::More {}
+        Ok(page.items)
     }
 
-    /// Reads like [`page`](Self::page), but in descending order. For the next page, end before the last
-    /// key.
+    /// Reads the keys of `range` in order, each with the length of its value in bytes. Large values are not
+    /// read. May block on the disk.
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
-    pub fn page_back(
-        &self,
+    pub fn value_sizes<'a>(
+        &'a self,
         range: &KeyRange,
-        items_max: usize,
-        bytes_max: usize,
-    ) -> Result<Vec<KeyValue>, Error> {
-        self.view.page_at(range, self.at, true, items_max, bytes_max).map_err(Error::from)
+    ) -> Result<impl Iterator<Item = Result<(Bytes, usize), Error>> + use<'a>, Error> {
+        let sizes = self.view.walk(range, self.at, false)?.map(|found| {
+            let (key, version) = found?;
+            Ok(version.map(|version| (key, version.value.size())))
+        });
+        Ok(sizes.filter_map(Result::transpose))
     }
 
     /// Counts the keys of `range`. May block on the disk.
@@ -150,10 +167,15 @@ impl LocalSnapshot {
     ) -> Result<Vec<KeyVersion>, Error> {
         let later = self.at.next();
         let below = below.map_or(later, |below| below.min(later));
-        let versions = self.view.history(key.as_ref(), Some(below))?.take(versions_max);
+        let key = key_bytes(key.as_ref());
+
+        let versions = self.view.history(&key, Some(below))?.take(versions_max);
         versions
-            .map(|version| {
-                let (revision, key_value) = version?;
+            .map(|found| {
+                let (revision, version) = found?;
+                let key_value = version.map(|version| self.view.key_value(key.clone(), &version));
+                let key_value = key_value.transpose()?;
+
                 let header = self.view.header(revision)?;
                 let time = header.as_ref().map(Header::time);
                 let user = header.and_then(|header| header.author);

@@ -6,22 +6,26 @@
 use super::{Local, LocalSnapshot};
 use crate::access::NAME_BYTES_MAX;
 use crate::error::Error;
+use crate::limiter::{self, Permit};
 use crate::machine::commands::idempotency::{self, KEY_BYTES_MAX};
 use crate::machine::commands::{
     Authored, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
-    Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, Put, PutOutcome,
-    RangeTooLarge, RevokeLease, RevokeLeaseOutcome, TxnOutcome,
+    Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, OverBudget, Put,
+    PutOutcome, RevokeLease, RevokeLeaseOutcome, TxnOutcome,
 };
+use crate::mvcc::View;
 use crate::raft::replica::Replica;
 use crate::runtime::codec;
+use crate::sizes::{RETURNED_BYTES_MAX, Sizes};
 use crate::storage::Space;
 use crate::store::{
-    Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, OpResult, RESULT_BYTES_MAX, TxnResult, Write,
-    WriteRequest, WriteResult, Written, unexpected,
+    Deadline, Deleted, DeletedRange, IDEMPOTENCY_KEY_BYTES_MAX, OpResult, RESULT_BYTES_MAX,
+    TxnResult, Write, WriteRequest, WriteResult, Written, unexpected,
 };
 use crate::txn::{KeyLease, Op, Txn};
 use crate::types::{KeyValue, RequestId, Revision, SessionId};
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -42,10 +46,11 @@ impl Local {
             let fingerprint = xxh3_128(&codec::encode(&command));
             command = Idempotent { key, fingerprint, command: Box::new(command) }.into();
         }
-        if let Some(user) = user {
-            command = Authored { user: (*user).into(), command: Box::new(command) }.into();
+        if let Some(user) = &user {
+            command = Authored { user: (**user).into(), command: Box::new(command) }.into();
         }
-        match (self.propose(command, id, timeout).await?, txn) {
+
+        match (self.propose_as(user, command, id, timeout).await?, txn) {
             (Outcome::Txn(outcome), Some(txn)) => {
                 Box::pin(self.complete(txn, outcome, timeout)).await.map(WriteResult::Txn)
             }
@@ -60,19 +65,58 @@ impl Local {
         id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
+        self.propose_as(None, command, id, timeout).await
+    }
+
+    /// Like [`propose`](Self::propose), at the expense of `user`.
+    async fn propose_as(
+        &self,
+        user: Option<Arc<str>>,
+        command: Command,
+        id: Option<RequestId>,
+        timeout: Duration,
+    ) -> Result<Outcome, Error> {
         command.check(&self.handle.config().limits)?;
         let (replica, timeout) = self.replica(timeout, timeout).await?;
         replica.check_split_brain()?;
-        let mut command = LoggedCommand { request: id, command };
-        if id.is_some() {
-            return replica.propose(&command, timeout).await;
+
+        let deadline = Deadline::after(timeout);
+        let share = self.handle.limiter.share(user)?;
+        let allowance = limiter::first_allowance(codec::encoded_len(&command), command.parts());
+        let mut command = LoggedCommand { allowance, request: id, command };
+
+        // A command that exceeds its allowance changes nothing, so it can be proposed again.
+        loop {
+            let permit = Arc::new(share.admit(command.allowance, deadline).await?);
+            let timeout = deadline.left();
+            let outcome = match id {
+                Some(_) => replica.propose_admitted(&command, Some(permit), timeout).await?,
+                None => self.propose_in_session(&replica, &mut command, permit, timeout).await?,
+            };
+
+            let Outcome::OverBudget(OverBudget { allowance: exceeded }) = outcome else {
+                return Ok(outcome);
+            };
+            let Some(higher) = limiter::next_allowance(exceeded) else { return Ok(outcome) };
+            command.allowance = higher;
         }
+    }
+
+    /// Applies `command` once, as the next request of this replica's session.
+    async fn propose_in_session(
+        &self,
+        replica: &Replica,
+        command: &mut LoggedCommand,
+        permit: Arc<Permit>,
+        timeout: Duration,
+    ) -> Result<Outcome, Error> {
         let session = self.handle.session();
-        let _permit = session.admit()?;
+        let _in_flight = session.admit()?;
+
         for _ in 0..2 {
-            let ticket = session.ticket(1, timeout, || open_session(&replica, timeout)).await?;
+            let ticket = session.ticket(1, timeout, || open_session(replica, timeout)).await?;
             command.request = Some(ticket.id);
-            match replica.propose(&command, timeout).await {
+            match replica.propose_admitted(command, Some(permit.clone()), timeout).await {
                 Ok(Outcome::Expired) => session.forget(ticket.id.session),
                 Err(Error::RequestExpired) => {
                     session.forget(ticket.id.session);
@@ -94,15 +138,14 @@ impl Local {
         let TxnOutcome { succeeded, revision, results } = outcome;
         let ops = if succeeded { txn.then } else { txn.or_else };
         let Some(latest) = latest_read(&results) else {
-            let results = match_up(&ops, results, &|_, _| Ok(None))?;
+            let results = match_up(&ops, results, &mut |_, _| Ok(None))?;
             return Ok(TxnResult { succeeded, revision, results });
         };
         let reading = async {
             let replica = self.handle.replica()?;
             super::await_revision(&replica, latest, timeout).await?;
             let view = replica.reader().view();
-            let read = move |key: &Bytes, at| LocalSnapshot::of(view.clone(), at)?.get(key);
-            self.scan(move || match_up(&ops, results, &read)).await
+            self.scan(move || match_up(&ops, results, &mut bounded_reads(view))).await
         };
         let results = reading.await.map_err(|error| error.after_write(revision))?;
         Ok(TxnResult { succeeded, revision, results })
@@ -177,9 +220,8 @@ fn result(outcome: Outcome) -> Result<WriteResult, Error> {
         Outcome::LeaseGranted(lease) => WriteResult::LeaseGranted(lease),
         Outcome::Expired => WriteResult::SessionExpired,
         Outcome::KeyReused => WriteResult::Rejected(Error::IdempotencyMismatch),
-        Outcome::RangeTooLarge(RangeTooLarge { limit, bytes }) => {
-            let what = if bytes { "bytes" } else { "keys" };
-            WriteResult::Rejected(Error::RangeTooLarge { what, limit })
+        Outcome::OverBudget(_) => {
+            WriteResult::Rejected(Error::TooCostly { limit: Sizes::current().cost_max })
         }
         Outcome::Refused(reason) => WriteResult::Rejected(Error::Refused { reason }),
         Outcome::LeaseExists(lease) => WriteResult::Rejected(Error::LeaseExists { lease }),
@@ -209,7 +251,18 @@ fn latest_read(results: &[OpOutcome]) -> Option<Revision> {
     revisions.max()
 }
 
-type ReadAt<'a> = &'a dyn Fn(&Bytes, Revision) -> Result<Option<KeyValue>, Error>;
+type ReadAt<'a> = &'a mut dyn FnMut(&Bytes, Revision) -> Result<Option<KeyValue>, Error>;
+
+/// Returns a function that reads keys at revisions, up to what a command may return. A repeated request
+/// id gets the outcome of its first transaction, which may have paid for other keys.
+fn bounded_reads(view: View) -> impl FnMut(&Bytes, Revision) -> Result<Option<KeyValue>, Error> {
+    let mut bytes = 0;
+    move |key, at| {
+        let found = LocalSnapshot::of(view.clone(), at)?.get(key)?;
+        bytes += found.as_ref().map_or(0, |found| found.value.len());
+        if bytes > RETURNED_BYTES_MAX { Err(mismatched()) } else { Ok(found) }
+    }
+}
 
 /// Combines the operations of a branch with their outcomes.
 fn match_up(ops: &[Op], outcomes: Vec<OpOutcome>, read: ReadAt) -> Result<Vec<OpResult>, Error> {

@@ -5,47 +5,28 @@
 use super::commands::Outcome;
 use super::{Batch, Metadata};
 use crate::storage::Space;
-use crate::types::{ClusterId, Revision};
 
-/// The state before a command.
-pub(super) struct Before {
-    revision: Revision,
-    compacted: Revision,
-    swept: Revision,
-    cluster_id: Option<ClusterId>,
-    changes: usize,
-}
+/// Asserts that a command with `outcome` may have led from `before` to `after`, and written `batch`.
+pub(super) fn assert_step(before: &Metadata, after: &Metadata, batch: &Batch, outcome: &Outcome) {
+    // Mostly none or one, but leases that expire together get a revision each.
+    let revisions = after.revision.0.wrapping_sub(before.revision.0);
+    let changes = batch.changes.iter();
+    let rows = changes.filter(|change| change.space == Space::Changes && change.new.is_some());
+    assert_eq!(revisions, rows.count() as u64, "not one row of changes for each revision");
+    assert!(revisions == 0 || !outcome.is_rejection(), "a rejected command changes keys");
 
-impl Before {
-    pub(super) fn new(state: &Metadata, batch: &Batch) -> Self {
-        Self {
-            revision: state.revision,
-            compacted: state.compacted_revision,
-            swept: state.swept_revision,
-            cluster_id: state.cluster_id,
-            changes: batch.changes.len(),
-        }
+    let compacted = after.compacted_revision;
+    if compacted != before.compacted_revision {
+        assert!(compacted > before.compacted_revision, "the compacted revision goes back");
+        assert!(compacted <= after.revision, "a future revision is compacted");
     }
 
-    /// Asserts that a command with `outcome` may have led to `state` and `batch`.
-    pub(super) fn assert_step(self, state: &Metadata, batch: &Batch, outcome: &Outcome) {
-        // Mostly none or one, but leases that expire together get a revision each.
-        let revisions = state.revision.0.wrapping_sub(self.revision.0);
-        let changes = batch.changes[self.changes..].iter();
-        let rows = changes.filter(|change| change.space == Space::Changes && change.new.is_some());
-        assert_eq!(revisions, rows.count() as u64, "not one row of changes for each revision");
-        assert!(revisions == 0 || !outcome.is_rejection(), "a rejected command changes keys");
-
-        let (compacted, swept) = (state.compacted_revision, state.swept_revision);
-        if compacted != self.compacted {
-            assert!(compacted > self.compacted, "the compacted revision goes back");
-            assert!(compacted <= state.revision, "a future revision is compacted");
-        }
-        if swept != self.swept {
-            assert!(swept > self.swept, "the swept revision goes back");
-            assert!(swept <= compacted, "a readable revision is swept");
-        }
-        let same_cluster = self.cluster_id.is_none() || self.cluster_id == state.cluster_id;
-        assert!(same_cluster, "the cluster id changes");
+    let swept = after.swept_revision;
+    if swept != before.swept_revision {
+        assert!(swept > before.swept_revision, "the swept revision goes back");
+        assert!(swept <= compacted, "a readable revision is swept");
     }
+
+    let same_cluster = before.cluster_id.is_none() || before.cluster_id == after.cluster_id;
+    assert!(same_cluster, "the cluster id changes");
 }

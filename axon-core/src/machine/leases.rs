@@ -3,14 +3,16 @@
 //! * The state has the time to live of each lease, and its keys. When a lease ends is decided by the leader
 //!   (`raft/lease/lessor.rs`), which proposes that as a command.
 //! * A key has at most one lease, and that exists.
-//! * All keys of a lease are removed under one revision. Only a lease whose keys exceed the limits of
-//!   [`kv::step`](super::kv::step) takes several steps. After the first one it is ending, and accepts no more keys.
+//! * All keys of a lease are removed under one revision. Only a lease with thousands of keys
+//!   takes several [steps](super::kv::Step). After the first one it is ending, and accepts no more keys.
 //!
 //! The rows, in `sessions`: `fc` and the lease (big endian) to `1`, time to live and remaining time in
 //! milliseconds (varints), and its owner, if it has one; `fd`, the lease and a key to `1`.
 
+use super::abort;
+use super::meter::MeteredRows;
 use super::rows::{Reader, put_varint};
-use super::{Batch, Metadata, ReadRows, corrupt};
+use super::{Batch, Metadata, corrupt};
 use crate::storage::{Result, Space};
 use crate::types::{KeyRange, LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -104,21 +106,22 @@ fn prefixed(kind: u8, lease: LeaseId, rest: &[u8]) -> Bytes {
 }
 
 /// Reads a lease.
-pub fn read(store: &impl ReadRows, lease: LeaseId) -> Result<Option<LeaseRow>> {
-    store.get(Space::Sessions, &row_key(lease))?.as_ref().map(LeaseRow::decode).transpose()
+pub(super) fn read(store: &MeteredRows, lease: LeaseId) -> abort::Result<Option<LeaseRow>> {
+    let row = store.get(Space::Sessions, &row_key(lease))?;
+    Ok(row.as_ref().map(LeaseRow::decode).transpose()?)
 }
 
 /// Chooses the id of the `nth` lease that the command at `position` of the entry at `index` creates.
 ///
 /// It is a hash, so that a cluster with the state of another one does not choose the ids that holders of
 /// the old cluster's leases still use.
-pub fn choose_id(
+pub(super) fn choose_id(
     metadata: &Metadata,
-    store: &impl ReadRows,
+    store: &MeteredRows,
     index: LogIndex,
     position: usize,
     nth: usize,
-) -> Result<LeaseId> {
+) -> abort::Result<LeaseId> {
     let cluster = metadata.cluster_id.unwrap_or_default().0;
     let within_entry = (position as u128) << 64 | nth as u128;
     let numbers = [cluster, u128::from(index.0), within_entry].map(u128::to_be_bytes);
@@ -143,12 +146,12 @@ pub fn grant(metadata: &mut Metadata, batch: &mut Batch, lease: LeaseId, ttl_mil
 
 /// Sets the time that a lease has after a change of leader. Has no effect on one that does not exist or is
 /// ending.
-pub fn set_remaining(
-    store: &impl ReadRows,
+pub(super) fn set_remaining(
+    store: &MeteredRows,
     batch: &mut Batch,
     lease: LeaseId,
     remaining_millis: u64,
-) -> Result<()> {
+) -> abort::Result<()> {
     let key = row_key(lease);
     let Some(row) = store.get(Space::Sessions, &key)? else { return Ok(()) };
     let known = LeaseRow::decode(&row)?;

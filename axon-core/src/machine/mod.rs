@@ -4,14 +4,16 @@
 //! does is in [`commands`](crate::machine::commands). Nothing here knows of Raft or disks. Given
 //! the same rows and commands, every replica makes the same changes:
 //!
-//! * Commands read only through [`ReadRows`] and write only into the [`Batch`].
+//! * Commands read only through the [meter](meter) and write only into the [`Batch`]. One that costs more
+//!   than its allowance is rejected.
 //! * Nothing iterates a hash map, reads a clock or draws a random number.
 //! * The state in memory ([`Metadata`], sessions, joining nodes) is a function of the log alone:
 //!   [`StateMachine::load`] rebuilds an equal one from the rows of a checkpoint.
 //! * What is written depends on the log up to an index, never on how entries were batched.
 //!
-//! Every row begins with the version byte of its layout ([`rows`]).
+//! Every row but a value begins with the version byte of its layout ([`rows`]).
 
+mod abort;
 pub mod access;
 pub mod clock;
 pub mod commands;
@@ -19,21 +21,27 @@ pub mod deletions;
 mod invariants;
 pub mod kv;
 pub mod leases;
+pub mod meter;
 pub mod nodes;
 pub mod revision_times;
 pub mod rows;
 pub mod session;
+pub mod values;
 
 use crate::access::Access;
 use crate::error::StorageError;
-use crate::machine::commands::{CLUSTER_VERSION, Compact, Comparison, LoggedCommand, Outcome};
+use crate::machine::commands::{
+    CLUSTER_VERSION, Command, CommandResult, Compact, Comparison, LoggedCommand, Outcome,
+};
 use crate::runtime::codec;
+use crate::sizes::Sizes;
 use crate::storage::{Result, Row, Space};
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
+use abort::Abort;
 use bytes::{Bytes, BytesMut};
 use clock::{ClusterTime, Stamp};
 use deletions::Deletions;
-use invariants::Before;
+use meter::{MeteredRows, row_cost};
 use nodes::Joiners;
 use revision_times::RevisionTimes;
 use rows::{Reader, put_varint};
@@ -41,6 +49,7 @@ use session::Sessions;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
+use values::ValueChange;
 
 /// The current rows: with every change of earlier batches, and of this one so far.
 pub trait ReadRows {
@@ -75,6 +84,8 @@ pub struct Batch {
     /// The changes, oldest first. The caller drains them after each command, so that the next one
     /// reads them through [`ReadRows`].
     pub changes: Vec<Change>,
+    /// The changes of the space `values`, which the caller drains likewise.
+    pub values: Vec<ValueChange>,
     /// The last command's request about the hash of the state. Taken with the changes.
     pub hash_request: Option<HashRequest>,
     /// The user who makes the changes of this command, if known.
@@ -83,6 +94,8 @@ pub struct Batch {
     pub position: usize,
     /// The revision at which a restore stops. A command that makes several revisions must stop there, too.
     pub(crate) last_revision: Option<Revision>,
+    /// Bytes of key-values that the outcomes of this log entry may still carry.
+    answer_bytes_left: usize,
     chunk: BytesMut,
 }
 
@@ -113,6 +126,14 @@ impl Batch {
         }
         build(&mut self.chunk);
         self.chunk.split().freeze()
+    }
+
+    /// Returns the cost of writing its changes.
+    fn cost(&self) -> u64 {
+        let len = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
+        let rows = self.changes.iter().map(|change| change.key.len() + len(&change.new));
+        let values = self.values.iter().map(|change| len(&change.bytes));
+        rows.chain(values).map(row_cost).sum()
     }
 }
 
@@ -152,9 +173,15 @@ pub struct Metadata {
     pub leases: u64,
     /// The number of keys that are attached to a lease.
     pub leased_keys: u64,
+    /// The id of the next value that is stored apart.
+    pub next_value_id: u64,
+    /// The bytes of the values that are released and not swept yet.
+    pub released_value_bytes: u64,
 }
 
-const METADATA_FORMAT: u8 = 1;
+const METADATA_FORMAT: u8 = 2;
+/// The format in older backups, which has no counters of values.
+const METADATA_FORMAT_WITHOUT_VALUES: u8 = 1;
 
 impl Default for Metadata {
     /// Those of an empty store. Like a restored one, it has no history up to its first revision.
@@ -176,6 +203,8 @@ impl Default for Metadata {
             revision_times: RevisionTimes::default(),
             leases: 0,
             leased_keys: 0,
+            next_value_id: 0,
+            released_value_bytes: 0,
         }
     }
 }
@@ -189,7 +218,9 @@ impl Metadata {
     /// Marks everything before the current revision as compacted and swept. The caller removes the rows.
     pub(crate) fn forget_history(&mut self) {
         Compact { upto: self.revision, is_requested: true }.raise(self);
-        (self.swept_revision, self.swept_millis) = (self.revision, self.wall_millis);
+        self.swept_revision = self.revision;
+        self.swept_millis = self.wall_millis;
+        self.released_value_bytes = 0;
     }
 
     /// Encodes the counters as a row.
@@ -210,6 +241,9 @@ impl Metadata {
         put_varint(&mut out, self.swept_millis);
         put_varint(&mut out, self.requested_compaction.0);
         self.deletions.encode(&mut out);
+        put_varint(&mut out, self.next_value_id);
+        put_varint(&mut out, self.released_value_bytes);
+
         if let Some(ClusterId(id)) = self.cluster_id {
             out.extend_from_slice(&id.to_be_bytes());
             if self.cluster_version > 1 {
@@ -221,7 +255,10 @@ impl Metadata {
 
     /// Decodes the row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("metadata", row, METADATA_FORMAT)?;
+        let has_values = row.first() != Some(&METADATA_FORMAT_WITHOUT_VALUES);
+        let format = if has_values { METADATA_FORMAT } else { METADATA_FORMAT_WITHOUT_VALUES };
+        let mut reader = Reader::new("metadata", row, format)?;
+
         let mut metadata = Self {
             revision: Revision(reader.varint()?),
             compacted_revision: Revision(reader.varint()?),
@@ -237,9 +274,12 @@ impl Metadata {
             swept_millis: reader.varint()?,
             requested_compaction: Revision(reader.varint()?),
             deletions: Deletions::decode(&mut reader)?,
+            next_value_id: if has_values { reader.varint()? } else { 0 },
+            released_value_bytes: if has_values { reader.varint()? } else { 0 },
             cluster_id: None,
             cluster_version: 1,
         };
+
         if reader.remaining() > 0 {
             metadata.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
         }
@@ -247,6 +287,7 @@ impl Metadata {
             metadata.cluster_version = check_cluster_version(reader.varint()?)?;
         }
         reader.end()?;
+
         let Self { swept_revision, compacted_revision, revision, .. } = metadata;
         if swept_revision > compacted_revision || compacted_revision > revision {
             return Err(corrupt("metadata", "revisions out of order"));
@@ -266,7 +307,7 @@ impl Metadata {
 }
 
 /// What a command reads and changes while it is applied.
-pub struct Context<'a, R> {
+pub(crate) struct Context<'a> {
     /// The counters.
     pub metadata: &'a mut Metadata,
     /// The nodes that are joining.
@@ -276,7 +317,7 @@ pub struct Context<'a, R> {
     /// The users, roles and tokens.
     pub access: &'a mut Arc<Access>,
     /// The rows before this command.
-    pub rows: &'a R,
+    pub rows: &'a MeteredRows<'a>,
     /// Where the command writes its changes.
     pub batch: &'a mut Batch,
     /// The index of the command's log entry.
@@ -332,8 +373,8 @@ impl StateMachine {
         self.apply_decoded(rows, batch, index, stamp, command)
     }
 
-    /// Applies one entry of the log; `command` is `None` for a blank or membership entry. After an error the replica
-    /// must halt.
+    /// Applies one command of the log; `None` for a blank or membership entry. `batch` must be drained.
+    /// After an error the replica must halt.
     pub(crate) fn apply_decoded(
         &mut self,
         rows: &impl ReadRows,
@@ -345,26 +386,68 @@ impl StateMachine {
         if batch.last_revision == Some(self.metadata.revision) {
             return Ok(Outcome::Done);
         }
+
+        if batch.position == 0 {
+            batch.answer_bytes_left = Sizes::current().answer_bytes;
+        }
+
         self.metadata.clock.advance(stamp.cluster_millis);
         self.metadata.wall_millis = self.metadata.wall_millis.max(stamp.wall_millis);
-        let Some(LoggedCommand { request, command }) = command else { return Ok(Outcome::Done) };
-        let now = self.metadata.clock;
+        let Some(LoggedCommand { allowance, request, command }) = command else {
+            return Ok(Outcome::Done);
+        };
+
         // Even if the command changes nothing, so that the last revision of an idle store gets a time, too.
+        let now = self.metadata.clock;
         self.metadata.revision_times.record(now, self.metadata.revision);
+
+        let allowance = allowance.min(Sizes::current().cost_max);
         if let Some(request) = request
-            && let Some(outcome) = self.sessions.admit(request, now)
+            && let Some(outcome) = self.sessions.admit(request, allowance, now)
         {
             return Ok(outcome);
         }
-        let before = Before::new(&self.metadata, batch);
-        let Self { metadata, joiners, sessions, access } = self;
-        let context = &mut Context { metadata, joiners, sessions, access, rows, batch, index };
-        let result = command.apply(context)?;
-        before.assert_step(&self.metadata, batch, &result.stored);
+
+        let result = self.execute(command, &MeteredRows::new(rows, allowance), batch, index)?;
         if let Some(request) = request {
             self.sessions.record(request, &result.stored);
         }
         Ok(result.into_first())
+    }
+
+    /// Applies a command completely, or rejects it and changes nothing.
+    fn execute(
+        &mut self,
+        command: Command,
+        rows: &MeteredRows,
+        batch: &mut Batch,
+        index: LogIndex,
+    ) -> Result<CommandResult> {
+        // The commands that change sessions or joiners cost nothing, so they are never rolled back.
+        let metadata_before = self.metadata.clone();
+        let access_before = self.access.clone();
+
+        let Self { metadata, joiners, sessions, access } = self;
+        let context = &mut Context { metadata, joiners, sessions, access, rows, batch, index };
+        let applied = command.apply(context).and_then(|result| {
+            rows.charge(batch.cost())?;
+            Ok(result)
+        });
+
+        match applied {
+            Ok(result) => {
+                invariants::assert_step(&metadata_before, &self.metadata, batch, &result.stored);
+                Ok(result)
+            }
+            Err(Abort::Rejected(rejection)) => {
+                self.metadata = metadata_before;
+                self.access = access_before;
+                batch.changes.clear();
+                batch.values.clear();
+                Ok(Outcome::from(rejection).into())
+            }
+            Err(Abort::Failed(error)) => Err(error),
+        }
     }
 
     /// Counts the rows that `sessions` must have after [`finish`](Self::finish).

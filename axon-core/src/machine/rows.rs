@@ -1,10 +1,11 @@
-//! The layout of rows and their keys. It never changes: a new layout gets a new version byte.
+//! The layout of rows and their keys. A new layout gets a new version byte: backups have the old ones.
 //!
 //! | space | key | row |
 //! |---|---|---|
-//! | kv | the key | version row: `1`, create, mod - create, version, lease or 0 (varints), value |
+//! | kv | the key | version row: `1`, create, mod - create, version, lease or 0 (varints), value; or `2`, the same numbers, and a value reference |
 //! | history | escaped key, mod revision (big endian) | the version row, or only `1` for a tombstone |
-//! | changes | revision (big endian) | `1`, milliseconds since 1970 (varint), the user's name after its length (varint; 0 if unknown); then for each key: kind, revision it superseded or 0, length (varints), key; kind `3` is a put, followed by length (varint) and row of the version that it superseded |
+//! | changes | revision (big endian) | `1`, milliseconds since 1970 (varint), the user's name after its length (varint; 0 if unknown); then for each key: kind, revision it superseded or 0, length (varints), key; with `8` added to the kind, the value reference that it released; with `4` added, length (varint) and row of the version that it superseded |
+//! | values | id (big endian) | the value |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
 //! | sessions | `fb`, kind, name | see [`access`](super::access) |
 //! | sessions | `fc`, lease; `fd`, lease (big endian), key | see [`leases`](super::leases) |
@@ -12,7 +13,8 @@
 //!
 //! Encoded keys sort like the keys that they encode. In a composite key a part is escaped (`00` becomes
 //! `00 FF`) and terminated by `00 00`, so that no part is a prefix of another. A version row moves from
-//! `kv` to `history` or `changes` unchanged.
+//! `kv` to `history` or `changes` unchanged. A value reference is id, length (varints) and digest (8 bytes,
+//! big endian).
 
 use super::corrupt;
 use crate::storage::Result;
@@ -20,10 +22,15 @@ use crate::types::{KeyValue, LeaseId, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const FORMAT: u8 = 1;
-/// Stored instead of [`Kind::Put`] if the superseded version follows.
-const PUT_WITH_SUPERSEDED: u8 = 3;
+/// The format of a version whose value is stored apart.
+const FORMAT_SEPARATE: u8 = 2;
+
+/// Flags in the kind of a change, for the fields that follow its key.
+const HAS_SUPERSEDED: u8 = 4;
+const HAS_RELEASED: u8 = 8;
 
 /// The longest varint.
 const VARINT_BYTES_MAX: usize = 10;
@@ -103,6 +110,56 @@ impl Reader {
     }
 }
 
+/// Refers to a value that is [stored apart](super::values).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ValueRef {
+    /// The key of its row.
+    pub id: u64,
+    /// Its length in bytes.
+    pub len: u64,
+    /// Its share of the hash of the state, so that it can be removed without being read.
+    pub digest: u64,
+}
+
+impl ValueRef {
+    /// Returns the reference to `value` under `id`.
+    pub fn new(id: u64, value: &[u8]) -> Self {
+        Self { id, len: value.len() as u64, digest: xxh3_64_with_seed(value, id) }
+    }
+
+    fn encode(self, out: &mut BytesMut) {
+        put_varint(out, self.id);
+        put_varint(out, self.len);
+        out.put_u64(self.digest);
+    }
+
+    fn decode(reader: &mut Reader) -> Result<Self> {
+        let id = reader.varint()?;
+        let len = reader.varint()?;
+        let digest = u64::from_be_bytes(reader.array()?);
+        Ok(Self { id, len, digest })
+    }
+}
+
+/// The value of a version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Value {
+    /// It is in the row of the version.
+    Inline(Bytes),
+    /// It is a row of `values`.
+    Separate(ValueRef),
+}
+
+impl Value {
+    /// Returns its length in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Inline(bytes) => bytes.len(),
+            Self::Separate(reference) => reference.len as usize,
+        }
+    }
+}
+
 /// A version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
@@ -113,47 +170,64 @@ pub struct Version {
     /// 1 at creation, +1 each change.
     pub version: u64,
     /// The value.
-    pub value: Bytes,
+    pub value: Value,
     /// The lease that the key is attached to.
     pub lease: Option<LeaseId>,
 }
 
 impl Version {
-    /// Returns the version together with its key.
-    pub fn with_key(self, key: Bytes) -> KeyValue {
-        let Self { create_revision, mod_revision, version, value, lease } = self;
+    /// Returns the version together with its key, and with `value` in place of its own.
+    pub fn key_value<V>(&self, key: Bytes, value: V) -> KeyValue<V> {
+        let Self { create_revision, mod_revision, version, lease, .. } = *self;
         KeyValue { key, value, create_revision, mod_revision, version, lease }
     }
 }
 
 /// Encodes a version row. It has its own allocation, which is freed when the version is superseded.
 pub fn encode_version(version: &Version) -> Bytes {
-    let mut row = BytesMut::with_capacity(1 + 4 * VARINT_BYTES_MAX + version.value.len());
-    let out = &mut row;
-    out.put_u8(FORMAT);
-    put_varint(out, version.create_revision.0);
-    put_varint(out, version.mod_revision.0 - version.create_revision.0);
-    put_varint(out, version.version);
-    put_varint(out, version.lease.map_or(0, |lease| lease.0));
-    out.extend_from_slice(&version.value);
+    let (format, value_bytes) = match &version.value {
+        Value::Inline(bytes) => (FORMAT, bytes.len()),
+        Value::Separate(_) => (FORMAT_SEPARATE, size_of::<ValueRef>()),
+    };
+
+    let mut row = BytesMut::with_capacity(1 + 4 * VARINT_BYTES_MAX + value_bytes);
+    row.put_u8(format);
+    put_varint(&mut row, version.create_revision.0);
+    put_varint(&mut row, version.mod_revision.0 - version.create_revision.0);
+    put_varint(&mut row, version.version);
+    put_varint(&mut row, version.lease.map_or(0, |lease| lease.0));
+
+    match &version.value {
+        Value::Inline(bytes) => row.extend_from_slice(bytes),
+        Value::Separate(reference) => reference.encode(&mut row),
+    }
     row.freeze()
 }
 
-/// Decodes a version row; the value shares its bytes.
+/// Decodes a version row; an inline value shares its bytes.
 pub fn version(row: &Bytes) -> Result<Version> {
-    let mut reader = Reader::new("a version", row, FORMAT)?;
+    let is_separate = row.first() == Some(&FORMAT_SEPARATE);
+    let format = if is_separate { FORMAT_SEPARATE } else { FORMAT };
+    let mut reader = Reader::new("a version", row, format)?;
+
     let create_revision = reader.varint()?;
-    let since = reader.varint()?;
+    let mod_revision = create_revision
+        .checked_add(reader.varint()?)
+        .ok_or_else(|| corrupt("a version", "a revision out of range"))?;
     let version = reader.varint()?;
     let lease = Some(reader.varint()?).filter(|lease| *lease > 0).map(LeaseId);
-    let mod_revision = create_revision
-        .checked_add(since)
-        .ok_or_else(|| corrupt("a version", "a revision out of range"))?;
+
+    let value = if is_separate {
+        Value::Separate(ValueRef::decode(&mut reader)?)
+    } else {
+        Value::Inline(reader.rest())
+    };
+
     Ok(Version {
         create_revision: Revision(create_revision),
         mod_revision: Revision(mod_revision),
         version,
-        value: reader.rest(),
+        value,
         lease,
     })
 }
@@ -239,6 +313,8 @@ pub struct KeyChange {
     pub key: Bytes,
     /// The row of the version that it superseded, if that is stored here and not in `history`.
     pub superseded: Option<Bytes>,
+    /// The separate value of the version that it superseded, unless the new version shares it.
+    pub released: Option<ValueRef>,
 }
 
 /// Starts a changes row with the time of its revision, and the user, if known.
@@ -250,19 +326,27 @@ pub fn put_header(out: &mut BytesMut, millis: u64, author: Option<&[u8]>) {
     out.extend_from_slice(author);
 }
 
-/// Appends the fields of a [`KeyChange`] to a changes row. Only a put can have a `superseded` row, which comes last.
-pub fn put_change(
-    out: &mut BytesMut,
-    kind: Kind,
-    previous: Option<Revision>,
-    key: &[u8],
-    superseded: Option<&[u8]>,
-) {
-    out.put_u8(if superseded.is_some() { PUT_WITH_SUPERSEDED } else { kind as u8 });
-    put_varint(out, previous.map_or(0, |revision| revision.0));
-    for bytes in std::iter::once(key).chain(superseded) {
-        put_varint(out, bytes.len() as u64);
-        out.extend_from_slice(bytes);
+/// Appends `change` to a changes row. The row that it superseded comes last.
+pub fn put_change(out: &mut BytesMut, change: &KeyChange) {
+    let mut tag = change.kind as u8;
+    if change.superseded.is_some() {
+        tag |= HAS_SUPERSEDED;
+    }
+    if change.released.is_some() {
+        tag |= HAS_RELEASED;
+    }
+
+    out.put_u8(tag);
+    put_varint(out, change.previous.map_or(0, |revision| revision.0));
+    put_varint(out, change.key.len() as u64);
+    out.extend_from_slice(&change.key);
+
+    if let Some(reference) = change.released {
+        reference.encode(out);
+    }
+    if let Some(row) = &change.superseded {
+        put_varint(out, row.len() as u64);
+        out.extend_from_slice(row);
     }
 }
 
@@ -301,22 +385,36 @@ pub fn changes(row: &Bytes) -> Result<Vec<KeyChange>> {
     let (_, _, mut reader) = split_header(row)?;
     let mut changes = Vec::with_capacity(1);
     while reader.remaining() > 0 {
-        let [tag] = reader.array()?;
-        let kind = match tag {
-            1 | PUT_WITH_SUPERSEDED => Kind::Put,
-            2 => Kind::Delete,
-            other => return Err(corrupt("a changes row", format_args!("kind {other}"))),
-        };
-        let previous = Some(reader.varint()?).filter(|revision| *revision > 0).map(Revision);
-        let mut bytes = || reader.varint().and_then(|len| reader.bytes(len));
-        let key = bytes()?;
-        let superseded = (tag == PUT_WITH_SUPERSEDED).then(bytes).transpose()?;
-        changes.push(KeyChange { kind, previous, key, superseded });
+        changes.push(take_change(&mut reader)?);
     }
     Ok(changes)
 }
 
-/// Encodes the number of a revision or a session as a key: big endian, which sorts like the number.
+/// Reads what [`put_change`] appended.
+fn take_change(reader: &mut Reader) -> Result<KeyChange> {
+    let [tag] = reader.array()?;
+    let kind = match tag & !(HAS_SUPERSEDED | HAS_RELEASED) {
+        1 => Kind::Put,
+        2 => Kind::Delete,
+        other => return Err(corrupt("a changes row", format_args!("kind {other}"))),
+    };
+
+    let previous = Some(reader.varint()?).filter(|revision| *revision > 0).map(Revision);
+    let key_len = reader.varint()?;
+    let key = reader.bytes(key_len)?;
+    let mut change = KeyChange { kind, previous, key, superseded: None, released: None };
+
+    if tag & HAS_RELEASED != 0 {
+        change.released = Some(ValueRef::decode(reader)?);
+    }
+    if tag & HAS_SUPERSEDED != 0 {
+        let row_len = reader.varint()?;
+        change.superseded = Some(reader.bytes(row_len)?);
+    }
+    Ok(change)
+}
+
+/// Encodes the number of a revision, a session or a value as a key: big endian, which sorts like the number.
 pub fn number_key(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }

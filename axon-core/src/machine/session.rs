@@ -2,7 +2,8 @@
 //!
 //! A session stores a window of outcomes by sequence number.
 //!
-//! * A request whose outcome is in the window is answered with it, and not applied again.
+//! * A request whose outcome is in the window is answered with it, and not applied again. Only
+//!   one that exceeded its allowance is tried again, if it comes with a higher one.
 //! * A request below the window, or of an unknown session, is answered with [`Outcome::Expired`] and
 //!   not applied. Whether it was applied before is no longer known.
 //! * A window spans at most [`WINDOW`] sequence numbers, and at most [`SESSIONS_MAX`] sessions of replicas are
@@ -114,7 +115,12 @@ impl Sessions {
 
     /// Returns the outcome of a request that must not be applied. A new one must be applied, and its
     /// outcome [recorded](Self::record). Drops the outcomes that the client has acknowledged.
-    pub fn admit(&mut self, request: RequestId, now: ClusterTime) -> Option<Outcome> {
+    pub fn admit(
+        &mut self,
+        request: RequestId,
+        allowance: u64,
+        now: ClusterTime,
+    ) -> Option<Outcome> {
         let id = request.session;
         let Some(session) = self.open.get_mut(&id) else { return Some(Outcome::Expired) };
         let since = std::mem::replace(&mut session.last_active, now);
@@ -123,12 +129,21 @@ impl Sessions {
             self.kind(id).insert((now, id));
         }
         self.dirty.insert(id);
+
         self.change(id, |session| {
             session.raise_floor(request.lowest_unacknowledged.min(request.sequence));
             if request.sequence < session.floor {
                 return Some(Outcome::Expired);
             }
+
             let known = session.find(request.sequence).ok()?;
+            if let (_, outcome @ Outcome::OverBudget(tried)) = &session.outcomes[known]
+                && allowance > tried.allowance
+            {
+                session.weight -= weight(outcome);
+                session.outcomes.remove(known);
+                return None;
+            }
             Some(session.outcomes[known].1.clone())
         })?
     }

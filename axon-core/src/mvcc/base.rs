@@ -184,21 +184,22 @@ pub(crate) struct Base {
 impl Base {
     /// Reads one row.
     pub(crate) fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
-        if space == Space::Kv
-            && let Some(row) = self.cached(key)
-        {
+        let is_cacheable = matches!(space, Space::Kv | Space::Values);
+        if is_cacheable && let Some(row) = self.cached(space, key) {
             return row;
         }
+
         let sealed = self.view.get(space, key)?;
-        if space == Space::Kv {
-            self.cache.insert(key, sealed.clone());
+        if is_cacheable {
+            self.cache.insert(space, key, sealed.clone());
         }
         sealed.map(|sealed| unseal(space, key, sealed)).transpose()
     }
 
-    /// Reads one row of `kv` if it is cached.
-    pub(crate) fn cached(&self, key: &[u8]) -> Option<Result<Option<Bytes>>> {
-        Some(self.cache.get(key)?.map(|sealed| unseal(Space::Kv, key, sealed)).transpose())
+    /// Reads one row if it is cached.
+    pub(crate) fn cached(&self, space: Space, key: &[u8]) -> Option<Result<Option<Bytes>>> {
+        let sealed = self.cache.get(space, key)?;
+        Some(sealed.map(|sealed| unseal(space, key, sealed)).transpose())
     }
 }
 
@@ -220,7 +221,7 @@ pub(crate) fn load(
         Ok((key, row))
     });
     let machine = StateMachine::load(metadata, joiners, rows)?;
-    if totals.rows[3] != machine.session_rows() {
+    if totals.rows[Space::Sessions.place()] != machine.session_rows() {
         return Err(corrupt("sessions", "rows are missing"));
     }
     Ok((Base { view, cache: RowCache::new(cache_bytes), position, totals }, machine))

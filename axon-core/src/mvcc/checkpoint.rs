@@ -14,6 +14,7 @@
 //!   postponed until there is space, and can be cancelled meanwhile.
 
 use super::base::{Base, Position, Summary};
+use super::gaps::Gaps;
 use super::overlay::Overlay;
 use super::row_checksums::seal;
 use super::{Core, SharedState};
@@ -114,17 +115,24 @@ impl SharedState {
     /// row changes a page of its own, but together never more pages than there are.
     fn has_disk_space_for(&self, overlay: &Overlay) -> bool {
         let Some(free) = self.store.free_bytes() else { return true };
-        let pages = (overlay.rows() as u64 * ROW_BYTES).min(self.store.disk_bytes());
+
+        // Not the size of the store: most of that may be values, which are never written again.
+        let all_pages = 2 * self.moment().base.totals.table_bytes();
+        let pages = (overlay.rows() as u64 * ROW_BYTES).min(all_pages);
         free >= 2 * overlay.bytes() as u64 + pages + COMMIT_BYTES
     }
 }
 
-/// Starts a checkpoint if the overlay is large enough, and paces the running one. Called after each batch.
+/// Starts a checkpoint if the overlay is large enough, and paces the running one and the writes. Called
+/// after each batch.
 pub(crate) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
-    let due = inner.config.memory().checkpoint_bytes;
+    let budget = inner.config.memory();
+    let due = budget.checkpoint_bytes;
     if core.moment.active.bytes() >= due {
         begin(inner, core);
     }
+    lock(&inner.throttle).record(core.moment.active.bytes(), &budget);
+
     // It should end well before the next one is due: until then both overlays take memory.
     let has_time =
         core.dirty_since.is_none_or(|since| since.elapsed() < inner.config.checkpoint_interval);
@@ -155,6 +163,7 @@ pub(crate) fn begin(inner: &Arc<SharedState>, core: &mut Core) {
     };
     core.running = Some(CheckpointPhase::Waits);
     core.dirty_since = None;
+    core.gaps = Gaps::default();
     inner.pacer.set(Pace::Normal);
     inner.publish(core);
     runtime::spawn(wait_for_log(CheckpointJob { inner: inner.clone(), overlay, summary }));
@@ -207,15 +216,24 @@ impl CheckpointJob {
             return;
         }
         core.running = Some(CheckpointPhase::Commits);
+        lock(&inner.throttle).begin(core.moment.active.bytes());
         drop(core);
+
         let began = runtime::now();
         let written = runtime::catch_panic("a checkpoint", || self.write());
         let micros = began.elapsed().as_micros() as u64;
+
         let mut core = inner.core();
+        lock(&inner.throttle).end();
+
         // Dropped after the lock is released: apply must not wait while the engine closes a view.
         let mut obsolete = None;
         match written {
-            Ok(base) => {
+            Ok(Written { base, has_garbage }) => {
+                // Another checkpoint follows, even if nothing is applied any more.
+                if has_garbage {
+                    core.dirty_since.get_or_insert_with(runtime::now);
+                }
                 obsolete = Some(std::mem::replace(&mut core.moment.base, Arc::new(base)));
                 core.moment.frozen = None;
                 core.freed_bytes += self.overlay.bytes();
@@ -231,30 +249,50 @@ impl CheckpointJob {
         inner.ticks.send_replace(());
     }
 
-    fn write(&self) -> Result<Base> {
+    fn write(&self) -> Result<Written> {
         let Self { inner, overlay, summary } = self;
-        let (index, durable) = (summary.position.index, *inner.durable.borrow());
+        let Summary { position, totals, .. } = summary;
+
         // Not an assertion: a faulty leader can make the log go back.
-        if durable < index {
+        let durable = *inner.durable.borrow();
+        if durable < position.index {
+            let index = position.index;
             let reason = format!("checkpoint at entry {index} is ahead of the log at {durable}");
             return Err(StorageError::mismatch("the state", reason));
         }
-        let rows = Space::ALL
-            .into_iter()
-            .flat_map(|space| overlay.newest(space).map(move |(key, row)| (space, key, row)));
+
+        let mut changes = Space::ALL.into_iter().flat_map(|space| self.changes(space));
+        inner.store.commit(&mut changes)?;
+
+        // Before the new base is opened, which would keep the old files.
+        let has_garbage = inner.store.reclaim(totals.table_bytes())?;
+
+        let view = inner.store.view()?;
+        let cache = inner.moment().base.cache.successor(overlay.newest(Space::Kv));
+        let base = Base { view, cache, position: position.clone(), totals: *totals };
+        Ok(Written { base, has_garbage })
+    }
+
+    /// Returns the sealed rows of `space` in key order.
+    fn changes(&self, space: Space) -> Box<dyn Iterator<Item = RowChange> + '_> {
+        if space == Space::Meta {
+            return Box::new(self.summary.rows().into_iter());
+        }
+
         let mut arena = BytesMut::with_capacity(ARENA_BYTES);
-        let changes = rows.map(|(space, key, row)| {
+        Box::new(self.overlay.newest(space).map(move |(key, row)| {
             runtime::throttle();
             let value = row.map(|row| seal(space, &key, &row, &mut arena));
             RowChange { space, key, value }
-        });
-        inner.store.commit(&mut changes.chain(summary.rows()))?;
-        let Summary { position, totals, .. } = summary;
-        // Before the new base is opened, which would keep the old file.
-        inner.store.reclaim(totals.disk_bytes())?;
-        let cache = inner.moment().base.cache.successor(overlay.newest(Space::Kv));
-        Ok(Base { view: inner.store.view()?, cache, position: position.clone(), totals: *totals })
+        }))
     }
+}
+
+/// The result of a checkpoint.
+struct Written {
+    base: Base,
+    /// Whether the engine has more space to return to the disk.
+    has_garbage: bool,
 }
 
 /// Starts a checkpoint whenever the oldest change in memory is old enough, and returns the memory of a load that has ended.

@@ -14,7 +14,7 @@
 use super::merge::Merge;
 use super::view::View;
 use crate::machine::corrupt;
-use crate::machine::rows::{self, Version};
+use crate::machine::rows::{self, Value, Version};
 use crate::storage::{Result, Row, Rows, Space};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::{Bytes, BytesMut};
@@ -38,13 +38,18 @@ impl View {
     /// Reads a key at revision `at`, which must be neither compacted nor in the future.
     pub fn get_at(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>> {
         let key = Bytes::copy_from_slice(key);
+        let version = self.version_at(&key, at)?;
+        version.map(|version| self.key_value(key, &version)).transpose()
+    }
+
+    /// Like [`get_at`](Self::get_at), but reads no separate value.
+    pub(crate) fn version_at(&self, key: &Bytes, at: Revision) -> Result<Option<Version>> {
         let version = if at >= self.revision() {
-            self.row(Space::Kv, &key).and_then(decode_history)
+            self.row(Space::Kv, key).and_then(decode_history)
         } else {
-            self.last_change(&key, at).map(|change| change?.1)
+            self.last_change(key, at).map(|change| change?.1)
         };
-        let version = version.inspect_err(|error| self.faults.latch(error))?;
-        Ok(version.map(|version| version.with_key(key)))
+        version.inspect_err(|error| self.faults.latch(error))
     }
 
     /// Like [`get_at`](Self::get_at), but returns `None` if the read could block on the disk.
@@ -52,9 +57,27 @@ impl View {
         if at < self.revision() {
             return None;
         }
-        let version = self.moment.layers().cached(key)?.and_then(decode_history);
-        let version = version.inspect_err(|error| self.faults.latch(error));
-        Some(version.map(|version| Some(version?.with_key(Bytes::copy_from_slice(key)))))
+
+        let found = self.cached(key)?;
+        Some(found.inspect_err(|error| self.faults.latch(error)))
+    }
+
+    /// Reads the current key-value if its version and its value are in memory.
+    fn cached(&self, key: &[u8]) -> Option<Result<Option<KeyValue>>> {
+        let layers = self.moment.layers();
+        let version = match layers.cached(Space::Kv, key)?.and_then(decode_history) {
+            Ok(Some(version)) => version,
+            Ok(None) => return Some(Ok(None)),
+            Err(error) => return Some(Err(error)),
+        };
+
+        let value = match &version.value {
+            Value::Inline(bytes) => Ok(bytes.clone()),
+            Value::Separate(value) => {
+                layers.cached(Space::Values, &value.id.to_be_bytes())?.transpose()?
+            }
+        };
+        Some(value.map(|value| Some(version.key_value(Bytes::copy_from_slice(key), value))))
     }
 
     /// Reads the last change of `key` up to revision `at`.
@@ -92,22 +115,23 @@ impl View {
         let mut page = Vec::new();
         let mut bytes_left = bytes_max;
         let mut walk = self.walk(range, at, reverse)?;
+
         while page.len() < items_max {
             let Some(next) = walk.next() else { break };
             let (key, Some(version)) = next? else { continue };
-            let key_value = version.with_key(key);
-            let bytes = key_value.key.len() + key_value.value.len();
+
+            let bytes = key.len() + version.value.size();
             if bytes > bytes_left && !page.is_empty() {
                 break;
             }
             bytes_left = bytes_left.saturating_sub(bytes);
-            page.push(key_value);
+            page.push(self.key_value(key, &version)?);
         }
         Ok(page)
     }
 
     /// Reads the versions of `key` that are older than `below` (all of them when `None`), newest first:
-    /// each revision that changed the key, with the key-value after it; `None`: it removed the key.
+    /// each revision that changed the key, with the version after it; `None`: it removed the key.
     ///
     /// These are the changes after the compacted revision, and the version that was current at the
     /// compacted revision. If the key was absent there, its tombstone is omitted.
@@ -115,7 +139,7 @@ impl View {
         &self,
         key: &[u8],
         below: Option<Revision>,
-    ) -> Result<impl Iterator<Item = Result<(Revision, Option<KeyValue>)>> + Send + use<'_>> {
+    ) -> Result<impl Iterator<Item = Result<(Revision, Option<Version>)>> + Send + use<'_>> {
         let (key, compacted) = (Bytes::copy_from_slice(key), self.compacted_revision());
         let below = below.unwrap_or(NEVER);
         // To find the version that was current at the compacted revision, start no lower than there.
@@ -129,7 +153,7 @@ impl View {
             };
             next = (revision > compacted).then(|| Revision(revision.0 - 1));
             let is_shown = revision < below && (next.is_some() || version.is_some());
-            is_shown.then(|| Ok((revision, version.map(|version| version.with_key(key.clone())))))
+            is_shown.then_some(Ok((revision, version)))
         }))
     }
 

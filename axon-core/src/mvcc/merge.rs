@@ -29,10 +29,10 @@ impl<'a> Layers<'a> {
         changed.map_or_else(|| self.base.get(space, key), Ok)
     }
 
-    /// Reads one row of `kv` if it is in memory.
-    pub(crate) fn cached(self, key: &[u8]) -> Option<Result<Option<Bytes>>> {
-        let changed = self.overlays().find_map(|(overlay, at)| overlay.get(Space::Kv, key, at));
-        changed.map(Ok).or_else(|| self.base.cached(key))
+    /// Reads one row if it is in memory.
+    pub(crate) fn cached(self, space: Space, key: &[u8]) -> Option<Result<Option<Bytes>>> {
+        let changed = self.overlays().find_map(|(overlay, at)| overlay.get(space, key, at));
+        changed.map(Ok).or_else(|| self.base.cached(space, key))
     }
 
     /// Reads the rows between two bounds, in ascending or descending order of keys.

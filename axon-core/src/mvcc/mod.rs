@@ -15,6 +15,7 @@
 
 mod base;
 mod checkpoint;
+mod gaps;
 mod history_reads;
 mod merge;
 mod overlay;
@@ -22,6 +23,7 @@ mod renumber;
 mod row_cache;
 mod row_checksums;
 mod scrub;
+mod throttle;
 pub mod transfer;
 mod verify;
 mod view;
@@ -44,16 +46,19 @@ use crate::config::Config;
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::{Comparison, Outcome, packed};
-use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, decode, leases};
+use crate::machine::values::ValueChange;
+use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, decode, leases, rows};
 use crate::runtime::histogram::Histogram;
 use crate::runtime::{self, AbortOnDrop, FaultLatch, Pacer, WorkerQueue, lock};
 use crate::storage::{Result, Space, StateStore, StateView};
 use crate::types::{LeaseId, LogIndex, Revision};
 use bytes::Bytes;
 use checkpoint::{CheckpointJob, CheckpointPhase};
+use gaps::{CommandRows, Gaps};
 use row_checksums::RowHasher;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use throttle::Throttle;
 use tokio::sync::Notify;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::time::Instant;
@@ -86,6 +91,8 @@ pub struct StateMetrics {
 
 /// The time of a scrub depends on the number of rows, too: each counts as at least so many bytes.
 const SCRUB_ROW_BYTES: u64 = 1 << 10;
+/// A command that may cost this much may take longer than a task should run without yielding.
+const LONG_COST: u64 = 4 << 20;
 /// Notes of hashes that are stored. The leader requests them soon after the entry.
 const NOTES_MAX: usize = 16;
 /// Changes of leases that wait for the lessor.
@@ -99,6 +106,8 @@ struct Core {
     machine: StateMachine,
     batch: Batch,
     hasher: RowHasher,
+    /// The gaps that commands have found since the last checkpoint began.
+    gaps: Gaps,
     /// The layers and counters now. They are published after each batch.
     moment: Moment,
     /// The comparison of hashes in this batch.
@@ -132,6 +141,7 @@ impl Core {
             machine,
             batch: Batch::default(),
             hasher: RowHasher::default(),
+            gaps: Gaps::default(),
             comparison: None,
             lease_changes: Vec::new(),
             dirty_since: None,
@@ -160,12 +170,12 @@ impl Core {
         let mut notes_hash = false;
         for (position, command) in commands.chain(blank).enumerate() {
             let command = command.map(|command| decode(*index, command)).transpose()?;
-            let is_long = command.as_ref().is_some_and(|logged| logged.command.may_take_long());
+            let is_long = command.as_ref().is_some_and(|logged| logged.allowance >= LONG_COST);
             let apply = || {
-                let Self { machine, batch, moment, .. } = self;
+                let Self { machine, batch, moment, gaps, .. } = self;
+                let rows = CommandRows { layers: moment.layers(), gaps };
                 batch.position = position;
-                let outcome =
-                    machine.apply_decoded(&moment.layers(), batch, *index, *stamp, command);
+                let outcome = machine.apply_decoded(&rows, batch, *index, *stamp, command);
                 self.take_changes();
                 outcome
             };
@@ -225,7 +235,7 @@ impl Core {
     }
 
     fn take_changes(&mut self) {
-        let Self { batch, hasher, moment, lease_changes, .. } = self;
+        let Self { batch, hasher, gaps, moment, lease_changes, .. } = self;
         for change in batch.changes.drain(..) {
             let Change { space, ref key, ref old, ref new } = change;
             let is_history = matches!(space, Space::History | Space::Changes);
@@ -235,12 +245,25 @@ impl Core {
             }
             if let Some(new) = new {
                 moment.totals.add(hasher, space, key, new);
+                gaps.fill(space, key);
             }
             if space == Space::Sessions
                 && let Some(lease) = leases::lease_of(key)
             {
                 lease_changes.push((lease, new.clone()));
             }
+            moment.sequence += 1;
+            moment.active.insert(change, moment.sequence);
+        }
+
+        for ValueChange { reference, bytes } in batch.values.drain(..) {
+            match bytes {
+                Some(_) => moment.totals.add_value(reference),
+                None => moment.totals.remove_value(reference),
+            }
+
+            let key = rows::number_key(reference.id);
+            let change = Change { space: Space::Values, key, old: None, new: bytes };
             moment.sequence += 1;
             moment.active.insert(change, moment.sequence);
         }
@@ -265,6 +288,7 @@ pub(crate) struct SharedState {
     durable: Receiver<LogIndex>,
     queue: WorkerQueue<CheckpointJob>,
     pacer: Pacer,
+    throttle: Mutex<Throttle>,
     applied_entries: AtomicU64,
     scrubbed_at_open: bool,
     /// A checkpoint waits for disk space.
@@ -369,6 +393,7 @@ impl State {
                 },
             ),
             pacer,
+            throttle: Mutex::default(),
             applied_entries: AtomicU64::new(0),
             scrubbed_at_open: scrub,
             postponed: AtomicBool::new(false),

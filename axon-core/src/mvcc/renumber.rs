@@ -12,6 +12,7 @@
 use super::base::Summary;
 use super::row_checksums::{RowHasher, seal, unseal};
 use crate::machine::rows::{self, Version};
+use crate::machine::values;
 use crate::runtime;
 use crate::storage::{Result, Row, RowChange, Space, StateStore};
 use crate::types::Revision;
@@ -39,6 +40,7 @@ impl Summary {
     pub(super) fn renumber(&mut self, store: &dyn StateStore, certain: Revision) -> Result<()> {
         let metadata = &mut self.metadata;
         let all_certain = metadata.revision <= certain;
+        let swept = metadata.swept_revision;
         let first = first_revision(metadata.revision);
         metadata.revision = first;
         metadata.wall_millis = runtime::wall_clock_millis();
@@ -46,7 +48,9 @@ impl Summary {
 
         let view = store.view()?;
         let mut hasher = RowHasher::default();
+        let mut released = Vec::new();
         let totals = &mut self.totals;
+
         // Returns the change of a row; `None` if it stays as it is.
         let mut rewrite = |space, (key, sealed): Row| -> Result<Option<RowChange>> {
             let row = unseal(space, &key, sealed)?;
@@ -63,9 +67,13 @@ impl Summary {
                 totals.add(&mut hasher, space, &key, &renumbered);
                 value = Some(seal(space, &key, &renumbered, &mut BytesMut::new()));
             }
+            if space == Space::Changes {
+                released.extend(values::released_by(&key, &row, swept)?);
+            }
             totals.remove(&mut hasher, space, &key, &row);
             Ok(Some(RowChange { space, key, value }))
         };
+
         let mut failed = None;
         let spaces = [Space::Kv, Space::History, Space::Changes];
         for space in spaces.into_iter().skip(usize::from(all_certain)) {
@@ -75,6 +83,12 @@ impl Summary {
                 changes.map_while(|change| change.map_err(|error| failed = Some(error)).ok());
             store.commit(&mut changes)?;
         }
-        failed.map_or(Ok(()), Err)
+        failed.map_or(Ok(()), Err)?;
+
+        released.sort_unstable_by_key(|value| value.id);
+        store.commit(&mut released.into_iter().map(|value| {
+            totals.remove_value(value);
+            RowChange { space: Space::Values, key: rows::number_key(value.id), value: None }
+        }))
     }
 }

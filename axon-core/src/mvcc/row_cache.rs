@@ -1,4 +1,4 @@
-//! A cache of the base's rows of `kv`. Unlike an engine, it can answer without the risk of waiting for the disk.
+//! A cache of the base's rows of `kv` and `values`. Unlike an engine, it can answer without the risk of waiting for the disk.
 //!
 //! Successive bases share it, and each has a generation. Older ones may still be read.
 //!
@@ -12,8 +12,8 @@ use super::row_checksums::seal;
 use crate::runtime::{self, read_lock, write_lock};
 use crate::storage::Space;
 use bytes::{Bytes, BytesMut};
-use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
+use quick_cache::{Equivalent, Weighter};
 use std::sync::{Arc, RwLock};
 
 /// A larger row is not cached: it takes longer to verify than to switch threads.
@@ -29,7 +29,20 @@ pub(crate) struct RowCache {
 
 struct CachedRows {
     newest_generation: u64,
-    rows: Cache<Box<[u8]>, CachedRow, BySize>,
+    rows: Cache<RowKey, CachedRow, BySize>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct RowKey(Space, Box<[u8]>);
+
+/// A [`RowKey`] for a lookup, with the same hash.
+#[derive(Hash)]
+struct BorrowedKey<'a>(Space, &'a [u8]);
+
+impl Equivalent<RowKey> for BorrowedKey<'_> {
+    fn equivalent(&self, other: &RowKey) -> bool {
+        self.0 == other.0 && *self.1 == *other.1
+    }
 }
 
 struct CachedRow {
@@ -41,8 +54,8 @@ struct CachedRow {
 #[derive(Clone)]
 struct BySize;
 
-impl Weighter<Box<[u8]>, CachedRow> for BySize {
-    fn weight(&self, key: &Box<[u8]>, row: &CachedRow) -> u64 {
+impl Weighter<RowKey, CachedRow> for BySize {
+    fn weight(&self, RowKey(_, key): &RowKey, row: &CachedRow) -> u64 {
         (ENTRY_OVERHEAD + key.len() + row.sealed.as_ref().map_or(0, Bytes::len)) as u64
     }
 }
@@ -58,30 +71,32 @@ impl RowCache {
 
     /// Returns the sealed row of `key`; `None` if only the engine knows.
     #[allow(clippy::option_option, reason = "the inner one is a row or its absence")]
-    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    pub(crate) fn get(&self, space: Space, key: &[u8]) -> Option<Option<Bytes>> {
         let shared = read_lock(&self.shared);
-        let row = shared.rows.get(key).filter(|row| row.generation <= self.generation)?;
-        Some(row.sealed.clone())
+        let row = shared.rows.get(&BorrowedKey(space, key))?;
+        (row.generation <= self.generation).then(|| row.sealed.clone())
     }
 
     /// Records the sealed row that this base has for `key`.
-    pub(crate) fn insert(&self, key: &[u8], sealed: Option<Bytes>) {
+    pub(crate) fn insert(&self, space: Space, key: &[u8], sealed: Option<Bytes>) {
         let mut shared = write_lock(&self.shared);
         if shared.newest_generation != self.generation {
             return;
         }
         if sealed.as_ref().is_some_and(|sealed| sealed.len() > ROW_BYTES_MAX) {
-            shared.rows.remove(key);
+            shared.rows.remove(&BorrowedKey(space, key));
         } else {
-            shared.rows.insert(key.into(), CachedRow { generation: self.generation, sealed });
+            let row = CachedRow { generation: self.generation, sealed };
+            shared.rows.insert(RowKey(space, key.into()), row);
         }
     }
 
-    pub(crate) fn remove(&self, key: &[u8]) {
-        write_lock(&self.shared).rows.remove(key);
+    pub(crate) fn remove(&self, space: Space, key: &[u8]) {
+        write_lock(&self.shared).rows.remove(&BorrowedKey(space, key));
     }
 
-    /// Returns the cache of the next base, which differs from this one in the rows `changed`.
+    /// Returns the cache of the next base, which differs from this one in the rows `changed` of `kv`.
+    /// A value never changes, and no row refers to one that is removed.
     pub(crate) fn successor(&self, changed: impl Iterator<Item = KeyRow>) -> Self {
         let next = Self { generation: self.generation + 1, shared: self.shared.clone() };
         let newest =
@@ -91,9 +106,10 @@ impl RowCache {
             runtime::throttle();
             match row.filter(|row| row.len() <= ROW_BYTES_MAX) {
                 Some(row) => {
-                    next.insert(&key, Some(seal(Space::Kv, &key, &row, &mut BytesMut::new())));
+                    let sealed = seal(Space::Kv, &key, &row, &mut BytesMut::new());
+                    next.insert(Space::Kv, &key, Some(sealed));
                 }
-                None => self.remove(&key),
+                None => self.remove(Space::Kv, &key),
             }
         }
         next
@@ -118,9 +134,9 @@ mod tests {
                 if let Some(reader) = reader {
                     let (cache, rows) = reader.get(&bases);
                     let stored = rows[usize::from(key)].clone();
-                    match cache.get(&[key]) {
+                    match cache.get(Space::Kv, &[key]) {
                         Some(cached) => prop_assert!(cached == stored),
-                        None => cache.insert(&[key], stored),
+                        None => cache.insert(Space::Kv, &[key], stored),
                     }
                 } else if let Some((cache, rows)) = bases.last() {
                     let (row, mut rows) = ((len > 0).then(|| Bytes::from(vec![number; len])), rows.clone());

@@ -6,9 +6,10 @@
 //! hash of each row, updated with every change.
 
 use crate::machine::corrupt;
-use crate::machine::rows::{Reader, put_varint};
+use crate::machine::rows::{self, Reader, ValueRef, put_varint};
 use crate::storage::{Result, Space};
 use bytes::{BufMut, Bytes, BytesMut};
+use std::ops::Range;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 const CHECKSUM_BYTES: usize = 4;
@@ -55,46 +56,58 @@ pub(crate) fn reseal(
 
 /// Bytes that an engine stores with each row, including its checksum.
 const ROW_OVERHEAD_BYTES: u64 = 16;
+/// The key of a value is its id.
+const VALUE_KEY_BYTES: u64 = size_of::<u64>() as u64;
 
 /// The number of rows, their size, and their hash.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// The sum of the hashes of the rows of `kv`, `history`, `changes` and `sessions`.
+    /// The sum of the hashes of the rows.
     pub hash: u128,
-    /// The number of rows of `kv`, `history`, `changes` and `sessions`.
-    pub rows: [u64; 4],
+    /// The number of rows of each space, in the order of [`Space::ALL`]. Those of `meta` are not counted.
+    pub rows: [u64; Space::ALL.len()],
     /// The bytes of those rows and their keys.
-    pub bytes: [u64; 4],
+    pub bytes: [u64; Space::ALL.len()],
 }
 
 const TOTALS_FORMAT: u8 = 1;
 
-impl Totals {
-    /// Returns the bytes of the history: superseded versions and change records.
-    #[must_use]
-    pub const fn history_bytes(&self) -> u64 {
-        let [_, history, changes, _] = self.bytes;
-        history.saturating_add(changes)
-    }
+/// The positions of the spaces before `meta`, and of the one after it.
+const TABLES: Range<usize> = 0..Space::Meta.place();
+const VALUES: usize = Space::Values.place();
 
+impl Totals {
     /// Returns the bytes of all rows and their keys.
     #[must_use]
     pub fn all_bytes(&self) -> u64 {
         self.bytes.iter().sum()
     }
 
-    /// Estimates the size of the rows in an engine: an overhead for each, and partly filled pages.
-    pub(crate) fn disk_bytes(&self) -> u64 {
+    /// Estimates the size of the rows in an engine, without the bytes of separate values: an overhead
+    /// for each, and partly filled pages.
+    pub(crate) fn table_bytes(&self) -> u64 {
         let rows: u64 = self.rows.iter().sum();
-        (self.all_bytes() + rows * ROW_OVERHEAD_BYTES) * 3 / 2
+        let bytes: u64 = self.bytes[TABLES].iter().sum();
+        (bytes + rows * ROW_OVERHEAD_BYTES) * 3 / 2
     }
 
+    /// Estimates the size of all rows in an engine.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.table_bytes() + self.bytes[VALUES]
+    }
+
+    /// Encodes them as a row. The numbers of `values` come last, and only if it has rows.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(96);
         out.put_u8(TOTALS_FORMAT);
         out.put_u128(self.hash);
-        for number in self.rows.into_iter().chain(self.bytes) {
-            put_varint(&mut out, number);
+        for number in self.rows[TABLES].iter().chain(&self.bytes[TABLES]) {
+            put_varint(&mut out, *number);
+        }
+
+        if self.rows[VALUES] > 0 {
+            put_varint(&mut out, self.rows[VALUES]);
+            put_varint(&mut out, self.bytes[VALUES]);
         }
         out.freeze()
     }
@@ -102,8 +115,13 @@ impl Totals {
     pub(crate) fn decode(row: &Bytes) -> Result<Self> {
         let mut reader = Reader::new("totals", row, TOTALS_FORMAT)?;
         let mut totals = Self { hash: u128::from_be_bytes(reader.array()?), ..Self::default() };
-        for number in totals.rows.iter_mut().chain(&mut totals.bytes) {
+        for number in totals.rows[TABLES].iter_mut().chain(&mut totals.bytes[TABLES]) {
             *number = reader.varint()?;
+        }
+
+        if reader.remaining() > 0 {
+            totals.rows[VALUES] = reader.varint()?;
+            totals.bytes[VALUES] = reader.varint()?;
         }
         reader.end()?;
         Ok(totals)
@@ -111,20 +129,42 @@ impl Totals {
 
     /// Adds a row, unless it is one of `meta`.
     pub(crate) fn add(&mut self, hasher: &mut RowHasher, space: Space, key: &[u8], row: &[u8]) {
-        let place = space.place();
-        if place < self.rows.len() {
-            self.hash = self.hash.wrapping_add(hasher.hash(space, key, row));
-            self.rows[place] += 1;
-            self.bytes[place] += (key.len() + row.len()) as u64;
+        match space {
+            Space::Meta => {}
+            // With a malformed key, the hash differs from the expected one.
+            Space::Values => {
+                self.add_value(ValueRef::new(rows::number(key).unwrap_or(u64::MAX), row));
+            }
+            _ => self.count(space, hasher.hash(space, key, row), (key.len() + row.len()) as u64),
         }
     }
 
-    /// Removes a row, which must not be one of `meta`.
+    /// Removes a row of a space before `meta`.
     pub(crate) fn remove(&mut self, hasher: &mut RowHasher, space: Space, key: &[u8], row: &[u8]) {
+        self.discount(space, hasher.hash(space, key, row), (key.len() + row.len()) as u64);
+    }
+
+    /// Adds the row of a value.
+    pub(crate) fn add_value(&mut self, value: ValueRef) {
+        self.count(Space::Values, value.digest.into(), VALUE_KEY_BYTES + value.len);
+    }
+
+    /// Removes the row of a value.
+    pub(crate) fn remove_value(&mut self, value: ValueRef) {
+        self.discount(Space::Values, value.digest.into(), VALUE_KEY_BYTES + value.len);
+    }
+
+    fn count(&mut self, space: Space, hash: u128, bytes: u64) {
         let place = space.place();
-        self.hash = self.hash.wrapping_sub(hasher.hash(space, key, row));
+        self.hash = self.hash.wrapping_add(hash);
+        self.rows[place] += 1;
+        self.bytes[place] += bytes;
+    }
+
+    fn discount(&mut self, space: Space, hash: u128, bytes: u64) {
+        let place = space.place();
+        self.hash = self.hash.wrapping_sub(hash);
         self.rows[place] = self.rows[place].saturating_sub(1);
-        let bytes = (key.len() + row.len()) as u64;
         self.bytes[place] = self.bytes[place].saturating_sub(bytes);
     }
 }
@@ -191,7 +231,7 @@ mod tests {
         assert_ne!(one, two);
         two.remove(&mut hasher, Space::Kv, b"c", b"3");
         assert_eq!(one, two);
-        assert_eq!(one.bytes, [4, 0, 0, 0]);
+        assert_eq!(one.bytes, [4, 0, 0, 0, 0, 0]);
         assert_eq!(Totals::decode(&one.encode()).unwrap(), one);
     }
 
@@ -200,7 +240,12 @@ mod tests {
         let mut row = vec![1];
         row.extend_from_slice(&7_u128.to_be_bytes());
         row.extend_from_slice(&[3, 0x80, 1, 2, 1, 4, 5, 6, 7]);
-        let expected = Totals { hash: 7, rows: [3, 128, 2, 1], bytes: [4, 5, 6, 7] };
+        let expected = Totals { hash: 7, rows: [3, 128, 2, 1, 0, 0], bytes: [4, 5, 6, 7, 0, 0] };
+        assert_eq!(expected.encode(), row);
+        assert_eq!(Totals::decode(&Bytes::from(row.clone())).unwrap(), expected);
+
+        row.extend_from_slice(&[8, 9]);
+        let expected = Totals { hash: 7, rows: [3, 128, 2, 1, 0, 8], bytes: [4, 5, 6, 7, 0, 9] };
         assert_eq!(expected.encode(), row);
         assert_eq!(Totals::decode(&Bytes::from(row)).unwrap(), expected);
     }

@@ -7,7 +7,8 @@
 //! crc32c u32 | number u32 | kind u8 | bytes u32 | content, compressed (lz4 block)    little endian
 //! 0  header   "AXSN", format u16, cluster id (0 or 1 and u128), index u64,
 //!             length u32 and log id, membership
-//! 1  rows     space u8, key length u32, row length u32, key, sealed row; sorted, no duplicates
+//! 1  rows     space u8, key length u32, row length u32, key, sealed row; sorted, no duplicates;
+//!             a row may continue in the next chunks
 //! 2  trailer  rows in the stream u64
 //! ```
 //!
@@ -21,19 +22,20 @@
 use super::base::{Position, Summary};
 use super::row_checksums::{RowHasher, Totals, unseal};
 use crate::error::StorageError;
+use crate::machine::{rows, values};
 use crate::runtime;
+use crate::sizes::{ROW_BYTES_MAX, Sizes};
 use crate::storage::{Replacement, Result, Rows, Space, StateStore, StateView, all_rows};
 use crate::types::{ClusterId, LogIndex, Revision};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// The newest format written and read here.
-pub const SNAPSHOT_FORMAT: u16 = 1;
-/// A chunk ends once its content has this size. It is compressed and encrypted without a pause.
-pub const CHUNK_BYTES: usize = 64 << 10;
-/// The largest content of a chunk: it may end with the row of the largest command.
-pub const CHUNK_BYTES_MAX: usize = CHUNK_BYTES + (18 << 20);
+pub const SNAPSHOT_FORMAT: u16 = 2;
+/// The largest content of a chunk that is read. In older backups, a chunk may end with a whole row.
+const CHUNK_BYTES_MAX: usize = (64 << 10) + (18 << 20);
 
 /// The longest chunk: its frame, and the overhead of content that cannot be compressed.
 pub const CHUNK_FRAME_BYTES_MAX: usize = FRAME_BYTES + CHUNK_BYTES_MAX + CHUNK_BYTES_MAX / 100 + 64;
@@ -43,6 +45,8 @@ const HEADER: u8 = 0;
 const ROWS: u8 = 1;
 const TRAILER: u8 = 2;
 const FRAME_BYTES: usize = 13;
+/// The space and the two lengths of a row.
+const ROW_HEAD_BYTES: usize = 9;
 /// A chunk also ends once so much history was left out, so that the receiver does not wait long.
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
 
@@ -59,8 +63,44 @@ pub struct SnapshotSource {
     rows: u64,
     /// The last row that was read.
     last: Option<(Space, Bytes)>,
-    has_history: bool,
+    /// Whether all rows were read.
+    is_read: bool,
+    /// The encoded rows that are not sent yet.
+    unsent: BytesMut,
+    /// `None` if the snapshot has the history.
+    omitted: Option<OmittedHistory>,
     ended: bool,
+}
+
+/// What a snapshot without history leaves out.
+struct OmittedHistory {
+    /// The swept revision of the rows.
+    swept: Revision,
+    /// The ids of the values that only the history needs, as far as its rows were read.
+    released: BTreeSet<u64>,
+    hasher: RowHasher,
+}
+
+impl OmittedHistory {
+    /// Reports whether a row is left out, and then removes it from `totals`. Rows must come in order.
+    fn omit(&mut self, totals: &mut Totals, space: Space, key: &[u8], row: &Bytes) -> Result<bool> {
+        if space == Space::Changes {
+            // The totals are sent before the values, so these are removed now.
+            for value in values::released_by(key, row, self.swept)? {
+                totals.remove_value(value);
+                self.released.insert(value.id);
+            }
+        }
+
+        match space {
+            Space::History | Space::Changes => {
+                totals.remove(&mut self.hasher, space, key, row);
+                Ok(true)
+            }
+            Space::Values => Ok(self.released.remove(&rows::number(key)?)),
+            Space::Kv | Space::Sessions | Space::Meta => Ok(false),
+        }
+    }
 }
 
 impl SnapshotSource {
@@ -75,15 +115,21 @@ impl SnapshotSource {
             number: 0,
             rows: 0,
             last: None,
-            has_history: true,
+            is_read: false,
+            unsent: BytesMut::new(),
+            omitted: None,
             ended: false,
         })
     }
 
     /// Leaves the history out, as if it had been compacted. The log of its cluster cannot continue such a state.
     pub(crate) fn without_history(mut self) -> Self {
+        let swept = self.summary.metadata.swept_revision;
+        let omitted =
+            OmittedHistory { swept, released: BTreeSet::new(), hasher: RowHasher::default() };
+
         self.summary.metadata.forget_history();
-        Self { has_history: false, ..self }
+        Self { omitted: Some(omitted), ..self }
     }
 
     /// Returns the counters of the snapshot.
@@ -106,17 +152,20 @@ impl SnapshotSource {
         if self.ended {
             return Ok(None);
         }
+
         let mut content = BytesMut::new();
         let kind = if self.number == 0 {
             self.put_header(&mut content);
             HEADER
-        } else if self.put_rows(&mut content)? {
+        } else if let Some(rows) = self.next_rows()? {
+            content = rows;
             ROWS
         } else {
             self.ended = true;
             content.put_u64_le(self.rows);
             TRAILER
         };
+
         let chunk = frame(self.seed, self.number, kind, &content);
         if kind == HEADER {
             self.seed = crc32c::crc32c(&chunk);
@@ -137,35 +186,54 @@ impl SnapshotSource {
         out.extend_from_slice(membership);
     }
 
-    /// Fills a chunk with the next rows. Returns `false` when there were no more.
-    fn put_rows(&mut self, out: &mut BytesMut) -> Result<bool> {
-        let (mut hasher, mut skipped) = (RowHasher::default(), 0);
+    /// Returns the content of the next chunk of rows; `None` when all are sent.
+    fn next_rows(&mut self) -> Result<Option<BytesMut>> {
+        let chunk_bytes = Sizes::current().chunk_bytes;
+        if self.unsent.len() < chunk_bytes && !self.is_read {
+            self.read_rows(chunk_bytes)?;
+        }
+
+        if self.unsent.is_empty() && self.is_read {
+            return Ok(None);
+        }
+        Ok(Some(self.unsent.split_to(chunk_bytes.min(self.unsent.len()))))
+    }
+
+    /// Reads rows until `bytes` are unsent.
+    fn read_rows(&mut self, bytes: usize) -> Result<()> {
+        let mut skipped = 0;
         for row in all_rows(&*self.view, self.last.take()) {
             let (space, (key, mut sealed)) = row?;
             runtime::throttle();
             let row = unseal(space, &key, sealed.clone())?;
+
             if space == Space::Meta {
-                // These rows come last, so the totals already lack what was left out.
+                // These rows follow the history, so the totals already lack what was left out.
                 let current = self.summary.rows().into_iter().find(|row| row.key == key);
                 sealed = current.and_then(|row| row.value).unwrap_or(sealed);
             }
-            if self.has_history || !matches!(space, Space::History | Space::Changes) {
-                out.put_u8(space as u8);
-                out.put_u32_le(key.len() as u32);
-                out.put_u32_le(sealed.len() as u32);
-                out.extend_from_slice(&key);
-                out.extend_from_slice(&sealed);
-                self.rows += 1;
-            } else {
-                self.summary.totals.remove(&mut hasher, space, &key, &row);
+
+            if let Some(omitted) = &mut self.omitted
+                && omitted.omit(&mut self.summary.totals, space, &key, &row)?
+            {
                 skipped += key.len() + row.len();
+            } else {
+                self.unsent.put_u8(space as u8);
+                self.unsent.put_u32_le(key.len() as u32);
+                self.unsent.put_u32_le(sealed.len() as u32);
+                self.unsent.extend_from_slice(&key);
+                self.unsent.extend_from_slice(&sealed);
+                self.rows += 1;
             }
-            self.last = Some((space, key));
-            if out.len() >= CHUNK_BYTES || skipped >= SKIPPED_BYTES_MAX {
-                break;
+
+            if self.unsent.len() >= bytes || skipped >= SKIPPED_BYTES_MAX {
+                self.last = Some((space, key));
+                return Ok(());
             }
         }
-        Ok(self.last.is_some())
+
+        self.is_read = true;
+        Ok(())
     }
 }
 
@@ -225,6 +293,8 @@ pub struct SnapshotSink {
     hasher: RowHasher,
     rows: u64,
     last: Option<(Space, Bytes)>,
+    /// The start of a row that continues in the next chunk.
+    partial: BytesMut,
     meta: Vec<(Bytes, Bytes)>,
     ended: bool,
 }
@@ -248,6 +318,7 @@ impl SnapshotSink {
             hasher: RowHasher::default(),
             rows: 0,
             last: None,
+            partial: BytesMut::new(),
             meta: Vec::new(),
             ended: false,
         })
@@ -267,15 +338,15 @@ impl SnapshotSink {
     /// Loads the next chunk.
     pub fn take_chunk(&mut self, chunk: &[u8]) -> Result<()> {
         let (kind, content) = unframe(self.seed, self.number, chunk)?;
+        let is_complete = self.partial.is_empty() && content.as_ref() == self.rows.to_le_bytes();
+
         match (kind, &self.header, self.ended) {
             (HEADER, None, false) => {
                 self.header = Some(self.take_header(content)?);
                 self.seed = crc32c::crc32c(chunk);
             }
-            (ROWS, Some(_), false) => self.take_rows(content)?,
-            (TRAILER, Some(_), false) if content.as_ref() == self.rows.to_le_bytes() => {
-                self.ended = true;
-            }
+            (ROWS, Some(_), false) => self.take_rows(&content)?,
+            (TRAILER, Some(_), false) if is_complete => self.ended = true,
             _ => {
                 let (number, rows) = (self.number, self.rows);
                 let reason = format_args!("chunk {number} of kind {kind} after {rows} rows");
@@ -317,19 +388,26 @@ impl SnapshotSink {
         Ok(Header { position: Position { index, log_id, membership: rest }, cluster_id })
     }
 
-    fn take_rows(&mut self, mut rest: Bytes) -> Result<()> {
-        while rest.has_remaining() {
-            if rest.len() < 9 {
-                return Err(broken("a row is truncated"));
-            }
-            let tag = rest.get_u8();
+    fn take_rows(&mut self, content: &[u8]) -> Result<()> {
+        self.partial.extend_from_slice(content);
+
+        while let Some(mut head) = self.partial.get(..ROW_HEAD_BYTES) {
+            let tag = head.get_u8();
             let known = Space::ALL.into_iter().find(|space| *space as u8 == tag);
             let space = known.ok_or_else(|| broken(format_args!("a row of space {tag}")))?;
-            let (key, row) = (rest.get_u32_le() as usize, rest.get_u32_le() as usize);
-            if key.saturating_add(row) > rest.len() {
-                return Err(broken("a row is truncated"));
+
+            let key_bytes = head.get_u32_le() as usize;
+            let bytes = key_bytes.saturating_add(head.get_u32_le() as usize);
+            if bytes > ROW_BYTES_MAX {
+                return Err(broken(format_args!("a row of {bytes} bytes")));
             }
-            let (key, sealed) = (rest.split_to(key), rest.split_to(row));
+            if self.partial.len() < ROW_HEAD_BYTES + bytes {
+                break;
+            }
+
+            self.partial.advance(ROW_HEAD_BYTES);
+            let mut sealed = self.partial.split_to(bytes).freeze();
+            let key = sealed.split_to(key_bytes);
             runtime::throttle();
             self.take_row(space, key, &sealed)?;
         }

@@ -22,7 +22,7 @@ impl Sum {
         for row in all_rows(view, self.last.take()) {
             let (space, (key, sealed)) = row?;
             if space == Space::Meta {
-                break;
+                continue;
             }
             runtime::throttle();
             if view.get(space, &key)?.as_ref() != Some(&sealed) {

@@ -14,8 +14,8 @@ use super::{LeaseChange, SharedState, StateMetrics};
 use crate::access::Access;
 use crate::error::StorageError;
 use crate::machine::commands::Comparison;
-use crate::machine::rows::{self, Header, KeyChange};
-use crate::machine::{Metadata, corrupt};
+use crate::machine::rows::{self, Header, KeyChange, Version};
+use crate::machine::{Metadata, corrupt, values};
 use crate::runtime::{FaultLatch, lock};
 use crate::storage::{Result, Row, Space};
 use crate::types::{KeyRange, KeyValue, LogIndex, NodeId, Revision};
@@ -100,14 +100,23 @@ impl View {
         self.moment.totals
     }
 
+    /// Returns the bytes of the history: superseded versions, their values, and the rows of changes.
+    pub fn history_bytes(&self) -> u64 {
+        let Moment { totals, metadata, .. } = &*self.moment;
+        let bytes = |space: Space| totals.bytes[space.place()];
+        bytes(Space::History) + bytes(Space::Changes) + metadata.released_value_bytes
+    }
+
     /// Reads a key.
     #[cfg(any(test, feature = "testing"))]
     pub fn get(&self, key: &[u8]) -> Result<Option<KeyValue>> {
-        let key = Bytes::copy_from_slice(key);
-        let row = self.row(Space::Kv, &key)?;
-        row.map(|row| Ok(rows::version(&row)?.with_key(key)))
-            .transpose()
-            .inspect_err(|error| self.faults.latch(error))
+        self.get_at(key, self.revision())
+    }
+
+    /// Reads the value of `version`, which must not be swept, and returns both with their key.
+    pub fn key_value(&self, key: Bytes, version: &Version) -> Result<KeyValue> {
+        let value = values::read(&self.moment.layers(), &version.value);
+        Ok(version.key_value(key, value.inspect_err(|error| self.faults.latch(error))?))
     }
 
     /// Reads the changes of each revision in order, from `from` or the first one that still has them. A
@@ -196,24 +205,26 @@ impl View {
         Ok(Some(Revision(low)))
     }
 
-    /// Reads the version that `change` superseded; `None` if the key was absent, or the change is swept.
-    pub fn superseded_by(&self, change: &KeyChange) -> Result<Option<KeyValue>> {
+    /// Reads the version that `change` superseded; `None` if the key was absent. The change must not be
+    /// swept.
+    pub fn superseded_by(&self, change: &KeyChange) -> Result<Option<Version>> {
         let KeyChange { previous: Some(previous), key, superseded, .. } = change else {
             return Ok(None);
         };
+
         let row = match superseded {
             Some(row) => Some(row.clone()),
             None => self.row(Space::History, &rows::encode_history_key(key, *previous))?,
         };
-        let key_value = row.map(|row| Ok(rows::version(&row)?.with_key(key.clone())));
-        key_value.transpose().inspect_err(|error| self.faults.latch(error))
+        let version = row.map(|row| rows::version(&row)).transpose();
+        version.inspect_err(|error| self.faults.latch(error))
     }
 
     /// Reads the version of `key` that `revision` stored according to its changes, which must not be swept. If it
     /// is missing, that is a fault.
-    pub fn stored_by(&self, key: &Bytes, revision: Revision) -> Result<KeyValue> {
-        let key_value = self.get_at(key, revision)?;
-        key_value.filter(|key_value| key_value.mod_revision == revision).ok_or_else(|| {
+    pub fn stored_by(&self, key: &Bytes, revision: Revision) -> Result<Version> {
+        let version = self.version_at(key, revision)?;
+        version.filter(|version| version.mod_revision == revision).ok_or_else(|| {
             let key = key.escape_ascii();
             let error = corrupt("history", format_args!("{key} of revision {revision} is missing"));
             self.faults.latch(&error);
@@ -270,6 +281,14 @@ impl StateReader {
     /// read.
     pub fn applied(&self) -> watch::Receiver<LogIndex> {
         self.inner.applied.subscribe()
+    }
+
+    /// Waits while writes must slow down, so that the running checkpoint ends before the overlay is full.
+    /// Cancel safe.
+    pub(crate) async fn throttle_writes(&self) {
+        let Some(until) = lock(&self.inner.throttle).delayed_until() else { return };
+        let mut checkpoint_ends = self.inner.ticks.subscribe();
+        let _ = tokio::time::timeout_at(until, checkpoint_ends.changed()).await;
     }
 
     /// Returns the users, roles and tokens after the last applied batch.

@@ -18,8 +18,8 @@ use crate::mvcc::StateReader;
 use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
+use crate::sizes::Sizes;
 use crate::status::Counters;
-use crate::txn::ANSWER_BYTES_MAX;
 use crate::types::{Limits, LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -33,9 +33,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of key-values in the reply to a forwarded batch. Any single result fits, and most of the frame remains
-/// for everything else.
-const REPLY_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// How long the leader waits for the results of a forwarded batch.
 const FORWARDED_DEADLINE: Duration = Duration::from_secs(10);
 /// How often a request to the leader checks that it is still the leader.
@@ -142,6 +139,8 @@ impl LeaderClient {
 
     async fn append(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
         let count = commands.len();
+        self.reader.throttle_writes().await;
+
         // Their callers then learn that they were not applied, instead of getting an unknown outcome.
         if !self.peers.is_acknowledged() {
             return vec![Proposed::NotLeader; count];
@@ -286,7 +285,7 @@ fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Pr
 /// Drops the results that would make a reply too large for a frame. The sender sends those commands again,
 /// and results of repeated commands come without key-values (see `machine/commands/outcome.rs`).
 fn drop_large_results(results: &mut [Proposed]) {
-    let mut left = REPLY_BYTES_MAX;
+    let mut left = Sizes::current().reply_bytes;
     for result in results {
         let Proposed::Done(outcome) = result else { continue };
         match left.checked_sub(outcome.key_value_bytes()) {

@@ -11,10 +11,12 @@ use super::leader::{Leader, LeaderClient};
 use super::peers::message::{self, BatchTraces, Proposed};
 use super::peers::timing::Overlap;
 use crate::error::{Error, ErrorOutcome, TransportError};
+use crate::limiter::Permit;
 use crate::machine::commands::Outcome;
 use crate::runtime;
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
+use crate::sizes::Sizes;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,13 +27,14 @@ use tokio::time::Instant;
 
 /// Commands in one batch.
 const BATCH_COMMANDS_MAX: usize = message::FORWARDED_MAX;
-/// Bytes of commands in one batch, unless a single command is larger.
-const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Batches in flight on a fast network. With more, batches are smaller and cost more; with fewer, the next batch waits for a
 /// round trip that it could share.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 /// The pause before a command that found no leader is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a batch counts as in flight although its callers have given up. Otherwise short timeouts would let
+/// any number of commands into the log.
+const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 /// How long a caller should wait after [`Error::Overloaded`].
 const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
 
@@ -54,7 +57,8 @@ struct PendingCommand {
     /// `None` once the caller has its result.
     done: Option<oneshot::Sender<Result<Outcome, Error>>>,
     trace: Option<Trace>,
-    _permit: OwnedSemaphorePermit,
+    _bytes: OwnedSemaphorePermit,
+    _admission: Option<Arc<Permit>>,
 }
 
 impl Proposer {
@@ -84,6 +88,7 @@ impl Proposer {
     pub(crate) async fn propose(
         &self,
         command: Bytes,
+        admission: Option<Arc<Permit>>,
         timeout: Duration,
         trace: Option<Trace>,
     ) -> Result<Outcome, Error> {
@@ -103,7 +108,8 @@ impl Proposer {
             attempted: false,
             done: Some(done),
             trace,
-            _permit: permit,
+            _bytes: permit,
+            _admission: admission,
         };
         self.queue.send(pending).map_err(|_| Error::ShutDown)?;
         let result = result.await.unwrap_or(Err(Error::ShutDown));
@@ -192,11 +198,13 @@ fn drain(queue: &mut mpsc::UnboundedReceiver<PendingCommand>, next: &mut Vec<Pen
 
 fn batches(commands: Vec<PendingCommand>) -> Vec<Vec<PendingCommand>> {
     let mut batches: Vec<Vec<PendingCommand>> = Vec::new();
+    let bytes_max = Sizes::current().batch_bytes;
     let mut bytes = 0;
+
     for pending in commands {
         bytes += pending.command.len();
         match batches.last_mut() {
-            Some(batch) if bytes <= BATCH_BYTES_MAX && batch.len() < BATCH_COMMANDS_MAX => {
+            Some(batch) if bytes <= bytes_max && batch.len() < BATCH_COMMANDS_MAX => {
                 batch.push(pending);
             }
             _ => {
@@ -252,17 +260,23 @@ impl BatchSender {
     async fn send(self, leader: Leader, mut batch: Vec<PendingCommand>) {
         tracing::trace!(target: "axon_steps", commands = batch.len(), "batch formed");
         assert!(batch.len() <= BATCH_COMMANDS_MAX, "the leader would reject so many commands");
-        let deadline = batch.iter().map(|pending| pending.deadline).max();
-        let deadline = deadline.unwrap_or_else(runtime::now);
+        let deadlines = batch.iter().map(|pending| pending.deadline);
+        let deadline = deadlines.fold(runtime::now() + ABANDONED_AFTER, Instant::max);
+
         let commands: Vec<Bytes> = batch.iter().map(|pending| pending.command.clone()).collect();
         let traces = batch.iter().enumerate();
         let traces =
             traces.filter_map(|(position, pending)| Some((position, pending.trace.clone()?)));
         let mut attempt =
             std::pin::pin!(self.attempt(&leader, commands, traces.collect(), deadline));
+
         let results = loop {
             let open = batch.iter().filter(|pending| pending.done.is_some());
-            let Some(next_deadline) = open.map(|pending| pending.deadline).min() else { return };
+            let next_deadline = open.map(|pending| pending.deadline).min();
+            if next_deadline.is_none() && runtime::now() >= deadline {
+                return;
+            }
+
             tokio::select! {
                 biased;
                 results = &mut attempt => break results,
@@ -272,9 +286,10 @@ impl BatchSender {
                 () = self.leader_client.replaced(&leader), if leader != Leader::Here => {
                     break Err(true);
                 }
-                () = tokio::time::sleep_until(next_deadline) => self.expire(&mut batch),
+                () = tokio::time::sleep_until(next_deadline.unwrap_or(deadline)) => self.expire(&mut batch),
             }
         };
+
         let results = match results {
             Ok(results) => results,
             Err(true) => vec![Proposed::Unknown; batch.len()],

@@ -13,7 +13,7 @@ use std::cell::Cell;
 pub const VERSION: u8 = 1;
 
 /// The size limit of decoding: larger than any valid message.
-const DECODE_BYTES_MAX: usize = 64 << 20;
+const DECODE_BYTES_MAX: usize = 4 * crate::types::Limits::COMMAND_BYTES_MAX;
 
 /// The most levels of nested values of the same type: more than any valid value has, and few enough for the
 /// stack.
@@ -43,13 +43,18 @@ const fn config() -> Configuration<LittleEndian, Varint, Limit<DECODE_BYTES_MAX>
 /// Never for the types of this crate, whose derived serializers cannot fail.
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
     // With the exact size, the buffer never grows, and `Bytes` takes it without another allocation.
-    let mut size = SizeWriter::default();
-    bincode::serde::encode_into_writer(value, &mut size, config())
-        .expect("counting does not fail and the derives cover every value");
-    let mut out = Vec::with_capacity(1 + size.bytes_written);
+    let mut out = Vec::with_capacity(1 + encoded_len(value));
     out.push(VERSION);
     encode_into(value, &mut out);
     Bytes::from(out)
+}
+
+/// Returns the number of bytes that [`encode_into`] appends.
+pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
+    let mut size = SizeWriter::default();
+    bincode::serde::encode_into_writer(value, &mut size, config())
+        .expect("counting does not fail and the derives cover every value");
+    size.bytes_written
 }
 
 /// Appends the encoding of `value`, without a version byte, to `out`.
@@ -77,6 +82,13 @@ pub fn decode_from<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> 
         return Err(DecodeError::Malformed(format!("{} trailing bytes", bytes.len() - used)));
     }
     Ok(value)
+}
+
+/// Decodes only the first field of the output of [`encode`].
+pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let fields = bytes.strip_prefix(&[VERSION])?;
+    let (first, _) = bincode::serde::decode_from_slice(fields, config()).ok()?;
+    Some(first)
 }
 
 /// Decodes a value that may contain values of its own type, for `#[serde(deserialize_with)]`. Too many levels
@@ -117,7 +129,7 @@ mod tests {
                 sequence,
                 lowest_unacknowledged,
             });
-            let command = LoggedCommand { request, command: Command::Put(Put { key: key.into(), value: value.into() }) };
+            let command = LoggedCommand { allowance: 1 << 20, request, command: Command::Put(Put { key: key.into(), value: value.into() }) };
             prop_assert_eq!(decode::<LoggedCommand>(&encode(&command)).unwrap(), command);
         }
 

@@ -367,6 +367,7 @@ pub mod simulation {
         static SEED: Cell<Option<u64>> = const { Cell::new(None) };
         static BEGUN: Cell<Option<super::Instant>> = const { Cell::new(None) };
         static NODE: Cell<u64> = const { Cell::new(0) };
+        static SHRINK: Cell<u32> = const { Cell::new(0) };
         static TASKS: RefCell<BTreeMap<u64, Vec<AbortHandle>>> = const { RefCell::new(BTreeMap::new()) };
         static PAUSED: RefCell<BTreeMap<u64, Vec<Waker>>> = const { RefCell::new(BTreeMap::new()) };
         static SLOW: RefCell<BTreeMap<u64, Duration>> = const { RefCell::new(BTreeMap::new()) };
@@ -388,6 +389,18 @@ pub mod simulation {
     /// Ends the simulation on this thread.
     pub fn end() {
         SEED.set(None);
+        SHRINK.set(0);
+    }
+
+    /// Halves the sizes of commands, frames, chunks and costs so many `times`, until [`end`]. Call it
+    /// before any replica starts.
+    pub fn set_shrink(times: u32) {
+        SHRINK.set(times);
+    }
+
+    /// Returns how often the sizes are halved on this thread.
+    pub(crate) fn shrink() -> u32 {
+        SHRINK.get()
     }
 
     /// Reports whether this thread is a simulation.

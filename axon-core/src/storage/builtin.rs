@@ -1,13 +1,15 @@
 //! The built-in engines: one on the disk, and one in memory.
 //!
-//! * [`DiskEngine`] stores its files in `log/` and `state.redb`, and accesses them only through its
-//!   [`Disk`].
+//! * [`DiskEngine`] stores its files in `log/`, `state.redb` and `values/`, and accesses them only
+//!   through its [`Disk`].
 //! * [`MemoryEngine`] opens each created store once. A replica that restarts has lost its log, and is
 //!   rejected as if its disk had been wiped.
 
 use super::disk::{Disk, RealDisk};
 use super::memory::{MemLog, MemState};
-use super::redb::{FILE_NAME as STATE_NAME, NEW_FILE_NAME as NEW_STATE_NAME, RedbState};
+use super::redb::{
+    FILE_NAME as STATE_NAME, NEW_FILE_NAME as NEW_STATE_NAME, RedbState, VALUES_NAME,
+};
 use super::wal::{Wal, WalConfig};
 use super::{Result, Storage, StorageEngine};
 use crate::error::StorageError;
@@ -20,7 +22,7 @@ use std::sync::{Arc, Mutex};
 const LOG_NAME: &str = "log";
 
 /// The files of [`DiskEngine`] in a data directory.
-pub(crate) const FILES: [&str; 3] = [LOG_NAME, STATE_NAME, NEW_STATE_NAME];
+pub(crate) const FILES: [&str; 4] = [LOG_NAME, STATE_NAME, NEW_STATE_NAME, VALUES_NAME];
 
 /// The default: Axon's write-ahead log, and the state in redb.
 pub struct DiskEngine {
@@ -59,7 +61,7 @@ impl DiskEngine {
         let remove =
             |path: &Path| self.disk.remove(path).map_err(StorageError::wrap("cannot remove", path));
         for path in self.existing(directory)? {
-            if path.ends_with(LOG_NAME) {
+            if path.ends_with(LOG_NAME) || path.ends_with(VALUES_NAME) {
                 let names = self.disk.list(&path).map_err(StorageError::wrap("cannot read", &path));
                 names?.iter().try_for_each(|name| remove(&path.join(name)))?;
             } else {

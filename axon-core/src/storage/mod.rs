@@ -205,11 +205,18 @@ pub enum Space {
     Sessions = 4,
     /// Data about the state: applied log id, membership, counters.
     Meta = 5,
+    /// Large values, which hold most of the bytes of many states. An engine may rely on these rules:
+    ///
+    /// * A key is an id of 8 bytes, big endian.
+    /// * A new row has a higher id than every row before it, including removed ones.
+    /// * A row never changes. It is only removed.
+    Values = 6,
 }
 
 impl Space {
     /// All spaces, in order.
-    pub const ALL: [Self; 5] = [Self::Kv, Self::History, Self::Changes, Self::Sessions, Self::Meta];
+    pub const ALL: [Self; 6] =
+        [Self::Kv, Self::History, Self::Changes, Self::Sessions, Self::Meta, Self::Values];
 
     /// Returns its position in [`ALL`](Self::ALL).
     pub(crate) const fn place(self) -> usize {
@@ -264,14 +271,16 @@ pub trait StateStore: Send + Sync + 'static {
     /// Returns the bytes that the state occupies on disk.
     fn disk_bytes(&self) -> u64;
 
-    /// Returns unused space to the disk, as far as that takes little time. Called after commits;
-    /// `live_bytes` is the estimated size of the rows.
+    /// Returns unused space to the disk, as far as that takes little time. Returns `true` if there is more
+    /// to return: it is then called again, even if no row changes.
+    ///
+    /// Called after commits. `live_bytes` is the estimated size of the rows outside of [`Space::Values`].
     ///
     /// # Errors
     /// If the disk fails or is full.
-    fn reclaim(&self, live_bytes: u64) -> Result<()> {
+    fn reclaim(&self, live_bytes: u64) -> Result<bool> {
         let _ = live_bytes;
-        Ok(())
+        Ok(false)
     }
 
     /// Stops writing: the replica has stopped, and another one may open the same files. Views stay readable.

@@ -27,7 +27,7 @@ pub struct LeaseStatus {
 ///
 /// A lease ends when it is revoked, or was not kept alive for its time to live, but never earlier: the time
 /// without a leader does not count. Then the keys that are attached to it are removed under one revision.
-/// (Only a lease with more than 10,000 keys, or 16 MiB of them, takes several.)
+/// (Only a lease with thousands of keys, or 2 MiB of long ones, may take several.)
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -106,11 +106,13 @@ impl Leases {
 
     /// Ends a lease: removes it and its keys.
     ///
+    /// Thousands of keys may be removed in steps. The leader then takes some of the steps, and the result does not
+    /// count their keys.
+    ///
     /// Not cancel safe: if the future is dropped, the lease may still be revoked.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`]; and as [`Store::put`]. More than 10,000 keys are removed in steps: after the first one,
-    /// [`Error::PartlyApplied`].
+    /// [`Error::LeaseNotFound`]; and as [`Store::put`]. After the first step, [`Error::PartlyApplied`].
     pub async fn revoke(&self, id: LeaseId) -> Result<DeletedRange, Error> {
         self.store.runtime().run(self.store.delete_in_steps(Write::RevokeLease(id))).await
     }

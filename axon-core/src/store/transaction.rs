@@ -4,7 +4,8 @@ use super::put::millis;
 use super::{LIMIT_MAX, Snapshot};
 use crate::error::Error;
 use crate::runtime::lock;
-use crate::txn::{Commit, KeyLease, Op, READ_BYTES_MAX, READ_KEYS_MAX, Read, sum};
+use crate::sizes::COST_MAX;
+use crate::txn::{Commit, KeyLease, Op, Read, sum};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +29,6 @@ struct Reads {
     all: Vec<Read>,
     /// The single keys among them.
     keys: BTreeSet<Bytes>,
-    cost: u64,
     /// Whether one has failed because the snapshot is compacted. Only that of a client can be.
     is_compacted: bool,
 }
@@ -59,7 +59,7 @@ impl Transaction {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key_bytes(key);
         let stored = self.snapshot.get(&key).await.inspect_err(|error| self.failed(error))?;
-        self.record(Read::Key { key: key.clone(), existed: stored.is_some() })?;
+        self.record(Read::Key { key: key.clone(), existed: stored.is_some() });
         match lock(&self.writes).get(&key) {
             Some(write) => write.apply(key, stored.as_ref()),
             None => Ok(stored),
@@ -82,7 +82,7 @@ impl Transaction {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::TooMany`] if the transaction has read more than 10,000 keys, or this range has more than 16 MiB.
+    /// [`Error::TooCostly`] if the keys and values take more than [`COST_MAX`] bytes in memory.
     pub async fn range(&self, mut range: KeyRange, limit: usize) -> Result<Vec<KeyValue>, Error> {
         if limit == 0 {
             return Ok(Vec::new());
@@ -90,14 +90,14 @@ impl Transaction {
         let mut writes = lock(&self.writes).clone();
         writes.retain(|key, _| range.contains(key));
         let deletes = writes.values().filter(|write| matches!(write, Write::Delete)).count();
-        let items = limit.saturating_add(deletes).min(READ_KEYS_MAX as usize + 1);
+        let items = limit.saturating_add(deletes);
         let stored = self.read_range(range.clone(), items).await;
         let stored = stored.inspect_err(|error| self.failed(error))?;
         if let Some(last) = stored.last().filter(|_| stored.len() == items) {
             range.end = Bound::Included(last.key.clone());
             writes.retain(|key, _| key <= &last.key);
         }
-        self.record(Read::Range { range, keys: stored.len() as u64 })?;
+        self.record(Read::Range { range, keys: stored.len() as u64 });
         let mut found: BTreeMap<_, _> = stored.into_iter().map(|it| (it.key.clone(), it)).collect();
         for (key, write) in writes {
             let stored = found.remove(&key);
@@ -165,14 +165,20 @@ impl Transaction {
 
     /// Reads `items` key-values of the snapshot; fewer only at the end of `range`.
     async fn read_range(&self, range: KeyRange, items: usize) -> Result<Vec<KeyValue>, Error> {
-        let (mut query, mut found, mut bytes) = (self.snapshot.range(range), Vec::new(), 0);
+        let mut query = self.snapshot.range(range);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+
         loop {
             let page = query.clone().limit((items - found.len()).min(LIMIT_MAX)).page().await?;
-            bytes += page.items.iter().map(|it| it.key.len() + it.value.len()).sum::<usize>();
-            if bytes > READ_BYTES_MAX {
-                let what = "bytes in a range that a transaction reads".into();
-                return Err(Error::TooMany { what, limit: READ_BYTES_MAX as u64 });
+
+            for item in &page.items {
+                bytes += size_of::<KeyValue>() + item.key.len() + item.value.len();
             }
+            if bytes as u64 > COST_MAX {
+                return Err(Error::TooCostly { limit: COST_MAX });
+            }
+
             found.extend(page.items);
             match page.next {
                 Some(next) if found.len() < items => query = query.cursor(next),
@@ -181,18 +187,15 @@ impl Transaction {
         }
     }
 
-    fn record(&self, read: Read) -> Result<(), Error> {
+    fn record(&self, read: Read) {
         let mut reads = lock(&self.reads);
-        if matches!(&read, Read::Key { key, .. } if reads.keys.contains(key)) {
-            return Ok(());
+        let is_new = match &read {
+            Read::Key { key, .. } => reads.keys.insert(key.clone()),
+            Read::Range { .. } => true,
+        };
+        if is_new {
+            reads.all.push(read);
         }
-        Read::check_cost(reads.cost + read.cost())?;
-        reads.cost += read.cost();
-        if let Read::Key { key, .. } = &read {
-            reads.keys.insert(key.clone());
-        }
-        reads.all.push(read);
-        Ok(())
     }
 }
 

@@ -88,7 +88,7 @@ impl TxnRequest {
     /// Not cancel safe: if the future is dropped, the transaction may still be applied.
     ///
     /// # Errors
-    /// [`Error::DuplicateKey`], [`Error::TooMany`], [`Error::RangeTooLarge`], [`Error::TooLarge`], [`Error::EmptyKey`]; and
+    /// [`Error::DuplicateKey`], [`Error::TooMany`], [`Error::TooCostly`], [`Error::TooLarge`], [`Error::EmptyKey`]; and
     /// as [`Store::put`]. [`Error::ResultLost`]: it is applied, but its reads are lost.
     ///
     /// ```
@@ -155,7 +155,7 @@ impl Store {
     /// Not cancel safe: if the future is dropped, the keys may still be removed.
     ///
     /// # Errors
-    /// [`Error::RangeTooLarge`], which changes nothing: use [`delete_range_in_steps`](Self::delete_range_in_steps). And as
+    /// [`Error::TooCostly`], which changes nothing: use [`delete_range_in_steps`](Self::delete_range_in_steps). And as
     /// [`put`](Self::put).
     ///
     /// ```

@@ -67,7 +67,7 @@ pub enum Write {
         /// Its time to live.
         ttl_millis: u64,
     },
-    /// Removes a lease and its keys, or the first 10,000 of them.
+    /// Removes a lease and its keys, or the first few thousand of them.
     RevokeLease(LeaseId),
 }
 

@@ -96,7 +96,7 @@ impl HistoryExtent {
             revision: view.revision(),
             compacted: view.compacted_revision(),
             swept: view.swept_revision(),
-            bytes: view.totals().history_bytes(),
+            bytes: view.history_bytes(),
         }
     }
 

@@ -68,6 +68,7 @@ struct State {
     operations: u64,
     writes: u64,
     syncs: u64,
+    bytes_read: u64,
     /// Calls from this one on fail and have no effect.
     power_ends_at: Option<u64>,
     failing_write: Option<(u64, Fault)>,
@@ -296,6 +297,12 @@ impl FaultyDisk {
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.state().syncs
+    }
+
+    /// Returns the number of bytes read so far.
+    #[must_use]
+    pub fn bytes_read(&self) -> u64 {
+        self.state().bytes_read
     }
 
     /// Cuts the power after `operations` calls in total (see [`operations`](Self::operations)): later calls
@@ -551,6 +558,8 @@ impl DiskFile for FaultyFile {
         let mut state = self.disk.state();
         state.readers.insert(std::thread::current().id());
         state.powered()?;
+        state.bytes_read += buffer.len() as u64;
+
         let begin = offset as usize;
         let bytes = state.files[self.file].now.get(begin..begin + buffer.len());
         buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);

@@ -12,6 +12,7 @@ expose! {
     machine = machine;
     mvcc = mvcc;
     runtime = runtime;
+    sizes = sizes;
     types = types;
 }
 

@@ -23,6 +23,7 @@ pub fn check_state<S: StateStore>(mut empty: impl FnMut() -> S, mut reopen: impl
     rows_are_put_replaced_and_removed(&empty());
     spaces_do_not_share_keys(&empty());
     ranges_keep_their_bounds(&empty());
+    values_are_added_removed_and_scanned_by_id(&empty());
     a_view_never_changes(&empty());
     keys_and_values_may_be_any_bytes(&empty());
     many_commits_agree_with_a_map(&empty());
@@ -42,6 +43,14 @@ fn bytes(text: &str) -> Bytes {
 
 fn put(space: Space, key: &str, value: &str) -> RowChange {
     RowChange { space, key: bytes(key), value: Some(bytes(value)) }
+}
+
+/// Returns the key of a row of `space` with a number.
+fn numbered(space: Space, number: u64) -> Bytes {
+    match space {
+        Space::Values => Bytes::copy_from_slice(&number.to_be_bytes()),
+        _ => bytes(&format!("key-{number:04}")),
+    }
 }
 
 fn remove(space: Space, key: &str) -> RowChange {
@@ -95,13 +104,22 @@ fn fill(store: &impl StateStore, rounds: u64) -> Model {
             random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (random >> 33) % sides
     };
+    let mut next_id = 0;
+
     for round in 0..rounds {
         let mut batch = BTreeMap::new();
         for _ in 0..=below(6) {
-            let space = Space::ALL[below(5) as usize];
-            let key = bytes(&format!("key-{:04}", below(900)));
+            let space = Space::ALL[below(Space::ALL.len() as u64) as usize];
             let value = (below(4) > 0).then(|| bytes(&"v".repeat(below(40) as usize)));
-            batch.insert((space, key), value);
+            let number = match (space, &value) {
+                (Space::Values, Some(_)) => {
+                    next_id += 1;
+                    next_id
+                }
+                (Space::Values, None) => below(next_id + 1),
+                _ => below(900),
+            };
+            batch.insert((space, numbered(space, number)), value);
         }
         let changes: Vec<_> = batch
             .into_iter()
@@ -141,10 +159,10 @@ fn rows_are_put_replaced_and_removed(store: &impl StateStore) {
 
 fn spaces_do_not_share_keys(store: &impl StateStore) {
     let changes: Vec<_> =
-        Space::ALL.iter().map(|space| put(*space, "k", &format!("{space:?}"))).collect();
+        Space::ALL.iter().map(|space| put(*space, "same key", &format!("{space:?}"))).collect();
     commit(store, &changes);
     for space in Space::ALL {
-        assert_eq!(get(&*view(store), space, b"k"), Some(bytes(&format!("{space:?}"))));
+        assert_eq!(get(&*view(store), space, b"same key"), Some(bytes(&format!("{space:?}"))));
     }
 }
 
@@ -167,6 +185,37 @@ fn ranges_keep_their_bounds(store: &impl StateStore) {
     assert_eq!(keys(Bound::Included(c), Bound::Included(b), false), "", "end before start");
     assert_eq!(keys(Bound::Excluded(b), Bound::Excluded(b), false), "", "nothing between");
     assert_eq!(keys(Bound::Included(b), Bound::Included(b), false), "b");
+}
+
+fn values_are_added_removed_and_scanned_by_id(store: &impl StateStore) {
+    let space = Space::Values;
+    let key = |id| numbered(space, id);
+    let added = |id| RowChange { space, key: key(id), value: Some(vec![id as u8; 5_000].into()) };
+    let removed = |id| RowChange { space, key: key(id), value: None };
+
+    commit(store, &(10..110).map(added).collect::<Vec<_>>());
+    commit(store, &[removed(3), removed(10), removed(60), removed(110), added(111)]);
+
+    let view = view(store);
+    assert_eq!(get(&*view, space, &key(61)), added(61).value);
+    assert_eq!(get(&*view, space, &key(60)), None);
+
+    let ids = |start: Bound<u64>, end: Bound<u64>, reverse| {
+        let start = start.map(key);
+        let end = end.map(key);
+        let rows = scan(
+            &*view,
+            space,
+            start.as_ref().map(AsRef::as_ref),
+            end.as_ref().map(AsRef::as_ref),
+            reverse,
+        );
+        rows.iter().map(|(key, _)| key[7]).collect::<Vec<_>>()
+    };
+    assert_eq!(ids(Bound::Unbounded, Bound::Included(12), false), [11, 12]);
+    assert_eq!(ids(Bound::Excluded(58), Bound::Excluded(63), false), [59, 61, 62]);
+    assert_eq!(ids(Bound::Included(108), Bound::Unbounded, true), [111, 109, 108]);
+    assert_eq!(ids(Bound::Included(30), Bound::Included(20), false), [0; 0], "end before start");
 }
 
 fn a_view_never_changes(store: &impl StateStore) {
@@ -219,9 +268,10 @@ fn a_replacement_replaces_all_rows(store: &impl StateStore) {
     let mut model = Model::new();
     for space in Space::ALL {
         for number in 0..1_000 {
-            let (key, value) = (format!("new-{number:04}"), "x".repeat(number % 900));
-            replacement.put(space, key.as_bytes(), value.as_bytes()).expect("a row is loaded");
-            model.insert((space, bytes(&key)), bytes(&value));
+            let key = numbered(space, 1_000 + number);
+            let value = bytes(&"x".repeat(number as usize % 900));
+            replacement.put(space, &key, &value).expect("a row is loaded");
+            model.insert((space, key), value);
         }
     }
     replacement.finish().expect("a replacement finishes");

@@ -30,6 +30,7 @@ pub(crate) mod unauthenticated;
 
 pub use crate::error::{RefusalCode, TransportError};
 
+use crate::sizes::Sizes;
 use crate::transport::certificate::Certificate;
 #[cfg(feature = "tcp")]
 use crate::transport::secret::Secret;
@@ -41,8 +42,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The longest frame in bytes: the largest command, with space for its envelope.
-pub const FRAME_BYTES_MAX: usize = crate::types::Limits::COMMAND_BYTES_MAX + (1 << 20);
+pub use crate::sizes::FRAME_BYTES_MAX;
 
 /// How long a frame may take on a slow link, and a replica to install a snapshot.
 const STEP_DEADLINE: Duration = Duration::from_mins(1);
@@ -55,8 +55,9 @@ pub(crate) async fn within<T>(step: impl Future<Output = T>) -> Result<T, Transp
 
 /// Rejects a frame that exceeds the limit; for sinks.
 fn check_length(frame: &Bytes) -> Result<(), TransportError> {
-    if frame.len() > FRAME_BYTES_MAX {
-        return Err(TransportError::FrameTooLarge { limit: FRAME_BYTES_MAX, got: frame.len() });
+    let limit = Sizes::current().frame_bytes_max;
+    if frame.len() > limit {
+        return Err(TransportError::FrameTooLarge { limit, got: frame.len() });
     }
     Ok(())
 }

@@ -142,7 +142,7 @@ enum ActionRequest {
     DeleteStep(Strict<RangeRequest>),
     /// Creates a lease. By default the cluster chooses its id.
     Grant { ttl_ms: u64, id: Option<String> },
-    /// Revokes a lease, and deletes its first 10,000 keys.
+    /// Revokes a lease, and deletes its first few thousand keys.
     Revoke { id: String },
     /// Renews a lease for its TTL.
     KeepAlive { id: String },
@@ -263,7 +263,7 @@ struct CommitRequest {
     /// The revision at which it has read.
     #[schema(value_type = u64)]
     revision: Revision,
-    /// What it has read: at most 10,000 keys.
+    /// What it has read.
     reads: Vec<ReadRequest>,
     /// Puts, adds and deletes, each of another key.
     #[serde(deserialize_with = "items")]

@@ -99,8 +99,8 @@ impl ProblemDocument<'_> {
         let mut errors = vec![Error::EmptyKey, Error::InvalidTtl, Error::KeyNotFound];
         errors.extend(self.detail("reason").map(|reason| Error::Refused { reason }));
         errors.extend(self.detail("member").map(|member| Error::UnknownMember { member }));
+        errors.extend(self.detail("limit").map(|limit| Error::TooCostly { limit }));
         if let (Some(what), Some(limit)) = (self.detail::<Cow<str>>("what"), self.detail("limit")) {
-            errors.extend(["keys", "bytes"].map(|what| Error::RangeTooLarge { what, limit }));
             errors.push(match self.detail("got") {
                 Some(got) => Error::TooLarge { what, limit: limit as usize, got },
                 None => Error::TooMany { what, limit },

@@ -5,6 +5,7 @@ use axon_core::internals::machine::commands::{
     AllocateNode, CheckpointLeases, Command, Compact, Delete, DeleteRange, ExpireLeases,
     GrantLease, Idempotent, LoggedCommand, OpenSession, Put, RevokeLease, SettleNode, Sweep,
 };
+use axon_core::internals::sizes::Sizes;
 use axon_core::internals::types::{RequestId, SessionId};
 use axon_core::status::Member;
 use axon_core::{
@@ -46,7 +47,9 @@ pub fn any_range() -> impl Strategy<Value = KeyRange> {
 }
 
 fn any_value() -> impl Strategy<Value = Bytes> {
-    vec(b'x'..=b'z', 0..2).prop_map(Bytes::from)
+    // Some are stored apart.
+    let len = prop::sample::select(&[0, 1, 1, Sizes::DEFAULT.inline_value_bytes_max + 1][..]);
+    (b'x'..=b'z', len).prop_map(|(byte, len)| vec![byte; len].into())
 }
 
 fn any_compare() -> impl Strategy<Value = Compare> {
@@ -175,6 +178,7 @@ pub fn any_command() -> impl Strategy<Value = LoggedCommand> {
         sequence: numbers.1,
         lowest_unacknowledged: numbers.2,
     });
-    (proptest::option::of(request), op)
-        .prop_map(|(request, op)| LoggedCommand { request, command: op })
+    let allowance = prop_oneof![0_u64..3_000, Just(u64::MAX), Just(u64::MAX)];
+    (allowance, proptest::option::of(request), op)
+        .prop_map(|(allowance, request, command)| LoggedCommand { allowance, request, command })
 }

@@ -3,17 +3,17 @@
 use super::Replica;
 use axon_core::internals::machine::clock::ClusterTime;
 use axon_core::internals::machine::commands::{
-    Command, Compact, Delete, DeleteRange, LoggedCommand, Outcome, Put, SWEEP_BYTES_MAX,
-    SWEEP_REVISIONS_MAX, SWEEP_ROWS_MAX, Sweep, SweepOutcome,
+    Command, Compact, Delete, LoggedCommand, Outcome, Put, SWEEP_REVISIONS_MAX, Sweep, SweepOutcome,
 };
-use axon_core::internals::runtime::codec;
+use axon_core::internals::runtime::{codec, simulation};
+use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::storage::{Result, Space};
-use axon_core::{KeyRange, Revision};
+use axon_core::{KeyLease, KeyRange, Op, Revision, Txn};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A superseded value of this size gets a row in `history`.
-const NOT_INLINED_BYTES: usize = 3_000;
+/// A value of this size is stored apart.
+const LARGE_BYTES: usize = 3_000;
 
 impl Replica {
     fn try_apply(&mut self, op: Command) -> Result<Outcome> {
@@ -36,7 +36,7 @@ impl Replica {
         }
     }
 
-    fn count(&self, space: Space) -> usize {
+    pub(super) fn count(&self, space: Space) -> usize {
         self.store.0.keys().filter(|(found, _)| *found == space).count()
     }
 }
@@ -59,7 +59,7 @@ fn a_sweep_deletes_what_the_oldest_revisions_superseded() {
     let mut replica = Replica::default();
     assert_eq!(replica.sweep(9), (1, false), "the store is empty");
     for value in ["1", "2", "3", "4"] {
-        replica.put("k", value.repeat(NOT_INLINED_BYTES));
+        replica.put("k", value.repeat(LARGE_BYTES));
     }
     replica.apply(None, Command::Delete(Delete { key: "k".into() }));
     replica.put("k", "6");
@@ -67,10 +67,11 @@ fn a_sweep_deletes_what_the_oldest_revisions_superseded() {
     replica.compact(6);
     assert_eq!(replica.sweep(0), (1, true));
     assert_eq!(replica.sweep(3), (4, true));
-    assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (4, 3));
+    assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (4, 2));
+    assert_eq!(replica.count(Space::Values), 2);
     assert_eq!(replica.sweep(u64::MAX), (6, false));
     assert_eq!((replica.count(Space::Changes), replica.count(Space::History)), (2, 0));
-    assert_eq!(replica.count(Space::Kv), 1);
+    assert_eq!((replica.count(Space::Kv), replica.count(Space::Values)), (1, 0));
     assert_eq!(replica.sweep(9), (6, false), "another sweep is harmless");
 }
 
@@ -84,31 +85,44 @@ fn a_sweep_is_bounded_but_completes_its_first_revision() {
     assert_eq!(replica.sweep(u64::MAX), (SWEEP_REVISIONS_MAX + 1, true));
     assert_eq!(replica.sweep(u64::MAX), (SWEEP_REVISIONS_MAX + 6, false));
 
+    // One revision that changed more keys than a step may read.
     let mut replica = Replica::default();
-    for _ in 0..10 {
-        replica.put("large", vec![7; SWEEP_BYTES_MAX / 2]);
+    for number in 0..100 {
+        replica
+            .apply(None, Command::Put(Put { key: number.to_string().into(), value: Bytes::new() }));
     }
+    replica.apply(
+        None,
+        Command::Txn(Txn { then: vec![Op::delete_range(KeyRange::all())], ..Txn::default() }),
+    );
+    replica.put("last", "");
     replica.compact(u64::MAX);
-    assert_eq!(replica.sweep(9), (4, true), "two superseded values fit the limit");
-    assert_eq!(replica.sweep(9), (6, true));
 
-    // One revision that changed more keys than a step has rows.
-    let mut replica = Replica::default();
-    let keys = SWEEP_ROWS_MAX as u64;
-    for number in 0..keys {
-        let key = Bytes::from(number.to_string());
-        replica.apply(None, Command::Put(Put { key, value: Bytes::new() }));
-    }
-    replica
-        .apply(None, Command::DeleteRange(DeleteRange { range: KeyRange::all(), limit: u64::MAX }));
-    assert_eq!(replica.count(Space::Kv), 0, "under one revision");
-    replica.compact(u64::MAX);
-    while replica.machine.metadata.swept_revision <= Revision(keys) {
-        replica.sweep(u64::MAX);
-    }
-    assert_eq!(replica.count(Space::History), 2 * SWEEP_ROWS_MAX);
-    assert_eq!(replica.sweep(1), (keys + 2, false));
+    simulation::set_shrink(SHRINK_MAX);
+    let (swept, _) = replica.sweep(u64::MAX);
+    assert!(swept < 50, "the step ends at revision {swept}");
+    while replica.sweep(1).0 < 101 {}
+    assert_eq!(replica.count(Space::History), 200);
+    assert_eq!(replica.sweep(9), (102, true));
     assert_eq!(replica.count(Space::History), 0);
+}
+
+#[test]
+fn a_shared_value_is_removed_with_its_last_version() {
+    let mut replica = Replica::default();
+    replica.put("k", vec![7; LARGE_BYTES]);
+    let keep = Op::PutLeased { key: "k".into(), value: None, lease: KeyLease::Keep };
+    replica.apply(None, Command::Txn(Txn { then: vec![keep], ..Txn::default() }));
+    replica.put("k", "small");
+    replica.compact(u64::MAX);
+
+    assert_eq!(replica.sweep(2), (3, true));
+    assert_eq!(replica.count(Space::Values), 1);
+    assert_eq!(replica.machine.metadata.released_value_bytes, LARGE_BYTES as u64);
+
+    assert_eq!(replica.sweep(1), (4, false));
+    assert_eq!(replica.count(Space::Values), 0);
+    assert_eq!(replica.machine.metadata.released_value_bytes, 0);
 }
 
 #[test]
@@ -116,9 +130,10 @@ fn a_missing_row_halts_the_replica() {
     for space in [Space::Changes, Space::History] {
         let mut replica = Replica::default();
         for value in ["1", "2", "3"] {
-            replica.put("k", value.repeat(NOT_INLINED_BYTES));
+            replica.put("k", value.repeat(LARGE_BYTES));
         }
-        replica.compact(4);
+        replica.apply(None, Command::Delete(Delete { key: "k".into() }));
+        replica.compact(5);
         let lost = replica.store.0.keys().find(|(found, _)| *found == space).unwrap().clone();
         replica.store.0.remove(&lost);
         let error = replica.try_apply(Command::Sweep(Sweep { limit: 9 })).unwrap_err();

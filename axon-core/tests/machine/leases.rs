@@ -6,9 +6,10 @@ use axon_core::internals::machine::commands::{
     CheckpointLeases, Command, ExpireLeases, GrantLease, Outcome, RevokeLease, RevokeLeaseOutcome,
     TxnOutcome,
 };
-use axon_core::internals::machine::kv::STEP_KEYS_MAX;
 use axon_core::internals::machine::leases::{self, LeaseRow};
-use axon_core::internals::machine::rows;
+use axon_core::internals::machine::rows::{self, Value};
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::storage::Space;
 use axon_core::{KeyLease, LeaseId, Op as TxnOp, Revision, Txn};
 use bytes::Bytes;
@@ -147,7 +148,7 @@ fn a_put_detaches_its_key_and_the_lease_or_the_value_can_be_kept() {
     replica.apply(None, txn(vec![keep_value, TxnOp::get("k")]));
     assert_eq!(lease(&replica), Some(B));
     let row = &replica.store.0[&(Space::Kv, Bytes::from("k"))];
-    assert_eq!(rows::version(row).unwrap().value, "v");
+    assert_eq!(rows::version(row).unwrap().value, Value::Inline("v".into()));
     replica.apply(None, put(b"k", b"w"));
     assert_eq!(lease(&replica), None);
     assert_eq!(replica.apply(None, revoke(B)), revoked(5, 0, false), "it has no keys any more");
@@ -172,14 +173,12 @@ fn a_lease_with_very_many_keys_ends_in_steps_and_accepts_no_more() {
     let mut replica = Replica::default();
     replica.apply(None, grant(A));
     replica.apply(None, grant(B));
-    let keys = STEP_KEYS_MAX + 7;
-    for first in (0..keys).step_by(100) {
-        let keys = first..(first + 100).min(keys);
-        let puts = keys.map(|number| TxnOp::put_leased(format!("{number:06}"), "v", A));
-        replica.apply(None, txn(puts.collect()));
-    }
-    let revision = replica.machine.metadata.revision.0;
-    assert_eq!(replica.apply(None, revoke(A)), revoked(revision + 1, STEP_KEYS_MAX, true));
+    let puts = (0..20).map(|number| TxnOp::put_leased(format!("{number:06}"), "v", A));
+    replica.apply(None, txn(puts.collect()));
+
+    simulation::set_shrink(SHRINK_MAX);
+    let first_step = replica.apply(None, revoke(A));
+    assert!(matches!(first_step, Outcome::LeaseRevoked(RevokeLeaseOutcome { more: true, .. })));
     assert_eq!(replica.apply(None, attach("k", A)), Outcome::LeaseNotFound(A));
     assert_eq!(replica.lease_rows().0[&A].remaining_millis, 0);
     assert_eq!(replica.apply(None, expire(&[A, B])), Outcome::Done);

@@ -5,6 +5,7 @@ mod commands;
 mod compact;
 mod idempotency_keys;
 mod leases;
+mod meter;
 mod model;
 mod txn;
 
@@ -15,8 +16,9 @@ use axon_core::internals::machine::commands::{
 };
 use axon_core::internals::machine::leases::{LeaseRow, ROWS_FROM};
 use axon_core::internals::machine::nodes::Joiners;
-use axon_core::internals::machine::rows::{self, Version};
+use axon_core::internals::machine::rows::{self, Value, ValueRef, Version};
 use axon_core::internals::machine::session::{CLIENTS_WEIGHT_MAX, IDLE_MAX, SESSIONS_MAX, WINDOW};
+use axon_core::internals::machine::values::ValueChange;
 use axon_core::internals::machine::{Batch, Change, Metadata, ReadRows, StateMachine};
 use axon_core::internals::runtime::codec;
 use axon_core::internals::types::{RequestId, SessionId};
@@ -90,6 +92,16 @@ impl Replica {
             };
             assert_eq!(before, old, "a change has the row that it replaces");
         }
+
+        for ValueChange { reference, bytes } in self.batch.values.drain(..) {
+            let place = (Space::Values, rows::number_key(reference.id));
+            if let Some(bytes) = bytes {
+                assert_eq!(self.store.0.insert(place, bytes), None, "a value is written once");
+            } else {
+                let removed = self.store.0.remove(&place).expect("a value is removed once");
+                assert_eq!(ValueRef::new(reference.id, &removed), reference);
+            }
+        }
     }
 
     fn apply_bytes(&mut self, command: Option<&[u8]>) -> Result<Outcome> {
@@ -103,7 +115,7 @@ impl Replica {
 
     fn apply(&mut self, request: impl Into<Option<RequestId>>, op: Command) -> Outcome {
         let request = request.into();
-        let command = codec::encode(&LoggedCommand { request, command: op });
+        let command = codec::encode(&LoggedCommand { request, ..LoggedCommand::repeatable(op) });
         self.apply_bytes(Some(&command)).unwrap()
     }
 
@@ -234,11 +246,13 @@ proptest! {
         revisions in any::<(u64, u64)>(),
         version in any::<u64>(),
         value in vec(any::<u8>(), 0..40),
+        id in any::<Option<u64>>(),
         lease in prop::option::of(1..=u64::MAX),
     ) {
         let (created, modified) = (revisions.0.min(revisions.1), revisions.0.max(revisions.1));
         let (create_revision, mod_revision) = (Revision(created), Revision(modified));
-        let (value, lease) = (value.into(), lease.map(LeaseId));
+        let value = id.map_or(Value::Inline(value.clone().into()), |id| Value::Separate(ValueRef::new(id, &value)));
+        let lease = lease.map(LeaseId);
         let version = Version { create_revision, mod_revision, version, value, lease };
         prop_assert_eq!(rows::version(&rows::encode_version(&version)).unwrap(), version);
     }

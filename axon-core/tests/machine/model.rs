@@ -1,11 +1,12 @@
 //! The model: a map of the current pairs, and every version that ever existed.
 
-use super::{Map, history_key};
+use super::{Map, Store, history_key};
 use axon_core::internals::machine::commands::{
     Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, OpOutcome, Outcome, Put,
     PutOutcome, TxnOutcome,
 };
 use axon_core::internals::machine::rows::{self, Kind};
+use axon_core::internals::machine::values;
 use axon_core::storage::Space;
 use axon_core::{Compare, KeyValue, Op as TxnOp, Revision, Target, Txn};
 use bytes::Bytes;
@@ -166,6 +167,7 @@ impl Model {
                 assert_eq!(versions.insert((Space::History, key), row), None);
             }
         }
+        let readable = Store(store.clone());
         let found: BTreeMap<_, _> = versions
             .iter()
             .map(|((space, key), row)| {
@@ -173,7 +175,9 @@ impl Model {
                     Space::Kv => key.clone(),
                     _ => rows::history_key(key).unwrap().0,
                 };
-                let pair = rows::history(row).unwrap().map(|found| found.with_key(name.clone()));
+                let pair = rows::history(row).unwrap().map(|found| {
+                    found.key_value(name.clone(), values::read(&readable, &found.value).unwrap())
+                });
                 ((*space, key.clone()), (name, pair))
             })
             .collect();

@@ -4,15 +4,13 @@ use super::commands::{any_command, any_txn, any_write};
 use super::model::Model;
 use super::{Replica, hex, history_key, put, request};
 use axon_core::internals::machine::commands::{
-    Command, DeleteRange, DeleteRangeOutcome, Idempotent, OpOutcome, OpenSession, Outcome, Put,
-    RangeTooLarge, TxnOutcome,
+    Command, DeleteRange, Idempotent, OpOutcome, OpenSession, Outcome, Put, TxnOutcome,
 };
 use axon_core::internals::machine::rows;
 use axon_core::internals::runtime::codec;
+use axon_core::internals::sizes::Sizes;
 use axon_core::internals::types::SessionId;
-use axon_core::limits::{
-    ANSWER_BYTES_MAX, COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX, RANGE_BYTES_MAX, RANGE_KEYS_MAX,
-};
+use axon_core::limits::{COMPARES_MAX, DEPTH_MAX, OPERATIONS_MAX};
 use axon_core::storage::Space;
 use axon_core::{Compare, Error, KeyRange, KeyValue, Op as TxnOp, Relation, Revision, Target, Txn};
 use bytes::Bytes;
@@ -165,7 +163,7 @@ proptest! {
     }
 }
 
-fn key(number: usize) -> Bytes {
+pub fn key(number: usize) -> Bytes {
     Bytes::from(format!("{number:06}"))
 }
 
@@ -282,66 +280,17 @@ fn a_compare_of_a_range_holds_if_it_holds_for_each_key() {
 }
 
 /// Puts `count` keys with values of `bytes` each.
-fn fill(replica: &mut Replica, count: usize, bytes: usize) {
+pub fn fill(replica: &mut Replica, count: usize, bytes: usize) {
     let value = Bytes::from(vec![b'x'; bytes]);
     for at in 0..count {
         replica.apply(None, Command::Put(Put { key: key(at), value: value.clone() }));
     }
 }
 
-fn ranges(ranges: impl IntoIterator<Item = KeyRange>) -> Command {
-    let then = ranges.into_iter().map(TxnOp::delete_range).collect();
-    Command::Txn(Txn { then, ..Txn::default() })
-}
-
-fn range(from: usize, to: usize) -> KeyRange {
-    KeyRange { start: Bound::Included(key(from)), end: Bound::Excluded(key(to)) }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_transaction_that_would_remove_too_many_keys_is_rejected() {
-    let mut replica = Replica::default();
-    let max = RANGE_KEYS_MAX as usize;
-    fill(&mut replica, max + 1, 0);
-    let (before, machine) = (replica.store.0.clone(), replica.reload());
-    let too_large = Outcome::RangeTooLarge(RangeTooLarge { limit: RANGE_KEYS_MAX, bytes: false });
-    // A put before the range, and two ranges that are too large together.
-    let Command::Txn(mut with_put) = ranges([range(0, max + 1)]) else { unreachable!() };
-    with_put.then.insert(0, TxnOp::put("other", "v"));
-    assert_eq!(replica.apply(None, Command::Txn(with_put)), too_large);
-    assert_eq!(replica.apply(None, ranges([range(0, 5), range(5, max + 1)])), too_large);
-    assert_eq!((&replica.store.0, &replica.machine), (&before, &machine), "nothing is changed");
-
-    let outcome = replica.apply(None, ranges([range(0, 5), range(5, max)]));
-    let Outcome::Txn(done) = outcome else { panic!("{outcome:?}") };
-    assert_eq!(done.revision, machine.metadata.revision.next());
-    let row = &replica.store.0[&(Space::Changes, rows::number_key(done.revision.0))];
-    assert_eq!(rows::changes(row).unwrap().len(), max);
-}
-
-#[test]
-fn removals_are_bounded_in_bytes() {
-    let mut replica = Replica::default();
-    fill(&mut replica, 17, 1 << 20);
-    // Each visit of a key counts.
-    let limit = RANGE_BYTES_MAX as u64;
-    let too_large = Outcome::RangeTooLarge(RangeTooLarge { limit, bytes: true });
-    assert_eq!(replica.apply(None, ranges([(); 16].map(|()| KeyRange::all()))), too_large);
-    let step = |limit| Command::DeleteRange(DeleteRange { range: KeyRange::all(), limit });
-    let deleted = |revision, deleted, more| {
-        Outcome::DeletedRange(DeleteRangeOutcome { revision: Revision(revision), deleted, more })
-    };
-    assert_eq!(replica.apply(None, step(u64::MAX)), deleted(19, 15, true));
-    assert_eq!(replica.apply(None, step(0)), deleted(20, 1, true));
-    assert_eq!(replica.apply(None, step(1)), deleted(21, 1, false));
-    assert_eq!(replica.apply(None, step(1)), deleted(21, 0, false));
-}
-
 #[test]
 fn an_answer_is_bounded_and_has_revisions_in_place_of_further_values() {
     let mut replica = Replica::default();
-    fill(&mut replica, 5, ANSWER_BYTES_MAX / 4);
+    fill(&mut replica, 5, Sizes::DEFAULT.answer_bytes / 4);
     let then = (0..5).map(|at| TxnOp::get(key(at))).chain([TxnOp::get("absent")]).collect();
     let session = replica.open_session();
     let id = request(session, 1, 1);

@@ -61,7 +61,7 @@ pub const BUGS: [Bug; 16] = [
         edits: &[
             Edit {
                 file: "raft/engine/log.rs",
-                code: "drop(tail);",
+                code: "tail.mark_bytes(last, size as u64);",
                 with: "$CODE
                     let callback = if $BUG { callback.io_completed(Ok(())); None } else { Some(callback) };",
             },

@@ -10,6 +10,7 @@ use axon_core::internals::machine::commands::{
 use axon_core::internals::machine::rows::{history_key, number};
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::mvcc::{Totals, View, scrub};
+use axon_core::internals::sizes::Sizes;
 use axon_core::internals::storage::memory::MemState;
 use axon_core::storage::{Space, StateStore};
 use bytes::Bytes;
@@ -110,6 +111,15 @@ impl Model {
             );
         }
         assert_eq!(found, history);
+
+        // Each large version that is left has a value of its own.
+        let current = self.keys.keys().filter_map(|key| self.at(key, self.revision));
+        let old = history.iter().filter_map(|(key, revision)| self.at(key, revision.0));
+        let large = current
+            .chain(old)
+            .filter(|(_, value)| value.len() > Sizes::DEFAULT.inline_value_bytes_max);
+        assert_eq!(keys_of(Space::Values).count(), large.count());
+
         let changes: Vec<_> = keys_of(Space::Changes).map(|key| number(key).unwrap()).collect();
         assert_eq!(changes, (self.swept.max(2)..=self.revision).collect::<Vec<_>>());
         assert_eq!(view.totals().bytes, bytes_of(&rows));
@@ -117,8 +127,8 @@ impl Model {
 }
 
 /// Bytes of keys and rows in each space.
-fn bytes_of(rows: &Map) -> [u64; 4] {
-    [Space::Kv, Space::History, Space::Changes, Space::Sessions].map(|space| {
+fn bytes_of(rows: &Map) -> [u64; Space::ALL.len()] {
+    Space::ALL.map(|space| {
         let rows = rows.iter().filter(|((of, _), _)| *of == space);
         rows.map(|((_, key), row)| (key.len() + row.len()) as u64).sum()
     })
@@ -127,7 +137,7 @@ fn bytes_of(rows: &Map) -> [u64; 4] {
 fn any_op() -> impl Strategy<Value = Command> {
     let key = || (0_u8..6).prop_map(|key| Bytes::from(vec![b'k', key, 0]));
     prop_oneof![
-        6 => (key(), 0_usize..40).prop_map(|(key, len)| {
+        6 => (key(), prop_oneof![0_usize..40, 500_usize..530]).prop_map(|(key, len)| {
             Command::Put(Put { key, value: vec![7; len].into() })
         }),
         3 => key().prop_map(|key| Command::Delete(Delete { key })),
@@ -224,7 +234,7 @@ fn the_bytes_of_history_survive_checkpoints_restarts_and_snapshots() {
         replica.apply(&commands_with_history());
         replica.checkpoint().await;
         let before = expect(&replica, &store);
-        assert!(before.history_bytes() > 1_000);
+        assert!(replica.reader().view().history_bytes() > 1_000);
         drop(replica);
         let mut replica = Replica::open(store.clone()).unwrap();
         assert_eq!(expect(&replica, &store), before);
@@ -262,7 +272,14 @@ fn registers_keep_their_layout() {
     assert_eq!((metadata.wall_millis, metadata.swept_millis), (12, 11));
     assert_eq!(metadata.requested_compaction, Revision(3));
     assert_eq!(metadata.cluster_id.unwrap().0, 10);
+
+    // That was the format of older backups. The current one has two counters of values.
+    row[0] = 2;
+    row.splice(19..19, [20, 21]);
+    let metadata = Metadata { next_value_id: 20, released_value_bytes: 21, ..metadata };
     assert_eq!(metadata.encode(), row);
+    assert_eq!(Metadata::decode(&row.into()).unwrap(), metadata);
+
     let impossible = Metadata { swept_revision: Revision(5), ..metadata };
     assert!(Metadata::decode(&impossible.encode()).is_err(), "swept, but not compacted");
 }

@@ -1,4 +1,4 @@
-//! Corruption of the engine's file, and power cuts: detected or harmless, never served.
+//! Corruption of the engine's files, and power cuts: detected or harmless, never served.
 
 use super::support::{Map, Replica, config, put, rows, sample_commands, simulate};
 use axon_core::Config;
@@ -102,24 +102,29 @@ fn a_flipped_bit_is_detected_or_harmless() {
             replica.checkpoint().await;
         }
         drop(replica);
-        let bytes = disk.contents(&file()).unwrap();
-        let (mut flips, mut detected) = (0, 0);
-        // Skip sectors that were never written.
-        let written =
-            (0..bytes.len()).filter(|at| bytes[at & !511..][..512].iter().any(|b| *b > 0));
-        for at in written.step_by(step()) {
-            let damaged = disk.fork();
-            damaged.flip(&file(), at as u64, (at / step() % 8) as u8);
-            flips += 1;
-            match read_and_write(&damaged, u64::MAX).await {
-                Ok(found) if expected.contains(&found) => {}
-                Ok((found, _)) => {
-                    return Err(format!("byte {at}: served {:?}, not what was stored", found.0));
+
+        let mut flips = 0;
+        let mut detected = 0;
+        for path in disk.paths() {
+            // Skip sectors that were never written.
+            let bytes = disk.contents(&path).unwrap();
+            let is_written = |at: &usize| bytes[at & !511..].iter().take(512).any(|byte| *byte > 0);
+
+            for at in (0..bytes.len()).filter(is_written).step_by(step()) {
+                let damaged = disk.fork();
+                damaged.flip(&path, at as u64, (at / step() % 8) as u8);
+                flips += 1;
+                match read_and_write(&damaged, u64::MAX).await {
+                    Ok(found) if expected.contains(&found) => {}
+                    Ok((found, _)) => {
+                        return Err(format!("{} at {at}: served {:?}", path.display(), found.0));
+                    }
+                    Err(_) => detected += 1,
                 }
-                Err(_) => detected += 1,
             }
         }
-        println!("state: {flips} flips in {} bytes: {detected} detected, 0 served", bytes.len());
+
+        println!("state: {flips} flips: {detected} detected, 0 served");
         if detected * 20 > flips { Ok(()) } else { Err("hardly any flip was detected".into()) }
     });
     sweep.unwrap();
@@ -244,7 +249,8 @@ fn a_power_cut_during_an_install_leaves_the_old_state_or_the_new_one() {
         let old = moment(&replica).unwrap();
         drop(replica);
 
-        let (mut cut, mut outcomes) = (0, [0, 0]);
+        let mut cut = 0;
+        let mut outcomes = [0, 0];
         loop {
             let disk = before.fork();
             let store = Arc::new(open(&disk).unwrap());

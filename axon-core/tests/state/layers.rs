@@ -183,7 +183,7 @@ fn any_command() -> impl Strategy<Value = LoggedCommand> {
             sequence,
             lowest_unacknowledged: sequence.saturating_sub(10),
         });
-        LoggedCommand { request, command: op }
+        LoggedCommand { request, ..LoggedCommand::repeatable(op) }
     })
 }
 

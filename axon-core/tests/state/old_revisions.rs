@@ -211,8 +211,12 @@ fn check(view: &View, model: &Model, (range, at, reverse, limit): &Query) {
 fn check_history(view: &View, model: &Model, below: prop::sample::Index) {
     let below = Revision(below.index(view.revision().0 as usize + 2) as u64);
     for key in KEYS {
-        let read =
-            |below| view.history(key, below).unwrap().map(Result::unwrap).collect::<Vec<_>>();
+        let with_value = |version| view.key_value(Bytes::copy_from_slice(key), &version).unwrap();
+        let read = |below| {
+            let versions = view.history(key, below).unwrap().map(Result::unwrap);
+            versions.map(|(made, version)| (made, version.map(with_value))).collect::<Vec<_>>()
+        };
+
         let expected = model.history(key, view);
         assert_eq!(read(None), expected, "{key:?}");
         let older: Vec<_> = expected.into_iter().filter(|(made, _)| *made < below).collect();
@@ -325,7 +329,7 @@ fn few_versions_are_read_however_many_a_key_has() {
 }
 
 #[test]
-fn most_small_versions_are_stored_with_the_revision_that_superseded_them() {
+fn most_versions_are_stored_with_the_revision_that_superseded_them() {
     simulate(async {
         let mut replica = Replica::open(MemState::new()).unwrap();
         let mut rows_of_history_after = |key: &str, value: &str| {
@@ -333,6 +337,6 @@ fn most_small_versions_are_stored_with_the_revision_that_superseded_them() {
             replica.reader().view().totals().rows[1]
         };
         assert_eq!(rows_of_history_after("small", "v"), 10);
-        assert_eq!(rows_of_history_after("large", &"v".repeat(3_000)), 10 + 80);
+        assert_eq!(rows_of_history_after("large", &"v".repeat(3_000)), 10 + 10);
     });
 }

@@ -1,12 +1,14 @@
 //! Snapshot transfer: complete snapshots are installed, all others are rejected.
 
-use super::support::{CLUSTER, Replica, config, put, rows, sample_commands, settle, simulate};
+use super::support::{
+    CLUSTER, Replica, bootstrap, config, logged, put, rows, sample_commands, settle, simulate,
+};
 use axon_core::internals::mvcc::transfer::{SnapshotSink, SnapshotSource};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::storage::redb::RedbState;
 use axon_core::storage::disk::RealDisk;
 use axon_core::storage::{StateStore, StorageError};
-use axon_core::{ClusterId, KeyRange, LogIndex};
+use axon_core::{ClusterId, KeyRange, LogIndex, Op, Txn};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -40,6 +42,27 @@ fn load(store: &dyn StateStore, chunks: &[Bytes]) -> Result<SnapshotSink, Storag
         sink.take_chunk(chunk)?;
     }
     Ok(sink)
+}
+
+#[test]
+fn a_revision_that_is_larger_than_a_frame_is_sent_in_small_chunks() {
+    simulate(async {
+        let store = MemState::new();
+        let mut replica = Replica::open(store.clone()).unwrap();
+        let keys = (0..100).map(|number| put(&format!("{number:08000}"), ""));
+        replica.apply(&[bootstrap()].into_iter().chain(keys).collect::<Vec<_>>());
+        replica.apply(&[logged(Txn {
+            then: vec![Op::delete_range(KeyRange::all())],
+            ..Txn::default()
+        })]);
+        assert_eq!(replica.reader().view().totals().rows[0], 0);
+        replica.checkpoint().await;
+
+        let chunks = chunks(&store);
+        let content_bytes = |chunk: &Bytes| u32::from_le_bytes(chunk[9..13].try_into().unwrap());
+        assert_eq!(chunks.iter().map(content_bytes).max(), Some(64 << 10));
+        load(&MemState::new(), &chunks).unwrap().verify().unwrap();
+    });
 }
 
 #[test]

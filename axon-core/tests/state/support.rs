@@ -163,6 +163,8 @@ pub fn sample_commands(rounds: u64) -> Vec<LoggedCommand> {
     for round in 0..rounds {
         let mut command = match round % 7 {
             6 => delete(&format!("key-{}", round % 11)),
+            // Stored apart.
+            3 => put(&format!("key-{}", round % 11), &format!("{round}").repeat(600)),
             _ => put(&format!("key-{}", round % 23), &format!("{round}").repeat(20)),
         };
         let lowest_unacknowledged = (round + 1).saturating_sub(20);
@@ -178,7 +180,7 @@ pub type Map = BTreeMap<(Space, Bytes), Bytes>;
 /// Returns every row of a view.
 pub fn rows(view: &View) -> Result<Map> {
     let mut map = Map::new();
-    for space in [Space::Kv, Space::History, Space::Changes, Space::Sessions] {
+    for space in [Space::Kv, Space::History, Space::Changes, Space::Sessions, Space::Values] {
         for row in view.rows(space, Bound::Unbounded, Bound::Unbounded)? {
             let (key, row) = row?;
             let found = view.row(space, &key)?;

@@ -8,6 +8,7 @@ use crate::wire;
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Author, Edit, NewToken, Permission, reason};
 use axon_core::limits::LEASE_LIMIT_MAX;
+use axon_core::limits::RETURNED_BYTES_MAX;
 use axon_core::{Error, KeyLease, KeyRange, LeaseId, Op, ReadConsistency, Txn};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -93,7 +94,7 @@ impl Call {
         for lease in leases {
             self.authorize_lease_of_put(lease).await?;
         }
-        Ok(values.saturating_mul(self.options.limits.value_bytes_max))
+        Ok(values.saturating_mul(self.options.limits.value_bytes_max).min(RETURNED_BYTES_MAX))
     }
 
     /// Checks the leases of a transaction, and reserves memory for the values that it may return and `more_bytes`.

@@ -368,7 +368,7 @@ impl Call {
     }
 
     /// Returns how long a request waits its turn: longer than it takes to disconnect clients that do not read.
-    pub(super) fn turn_timeout(&self) -> Duration {
+    fn turn_timeout(&self) -> Duration {
         (2 * self.options.timeouts.stall).max(TURN_TIMEOUT_MIN)
     }
 

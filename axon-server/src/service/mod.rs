@@ -20,7 +20,6 @@ pub(crate) mod metrics;
 mod monitor;
 mod node;
 mod options;
-mod range_writes;
 mod request_id;
 mod route;
 mod usage;

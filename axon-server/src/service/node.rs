@@ -1,7 +1,6 @@
 //! What all requests share: the replica, the options, the budgets and the counters.
 
 use super::metrics::Metrics;
-use super::range_writes::RangeWrites;
 use super::usage::Usage;
 use super::{Options, Router};
 use crate::auth::audit::Audit;
@@ -51,7 +50,6 @@ pub(crate) struct Node {
     /// For [`continue_scan`](Self::continue_scan).
     range_threads: Semaphore,
     lookups: Semaphore,
-    pub(super) range_writes: RangeWrites,
     pub(crate) passwords: Passwords,
     pub(crate) metrics: Metrics,
     pub(crate) usage: Usage,
@@ -129,7 +127,6 @@ impl Node {
             downloads: StreamPermits::new((memory.responses.capacity() / DOWNLOAD_BYTES).max(2)),
             lookups: Semaphore::new(LOOKUPS_MAX),
             range_threads: Semaphore::new(cores.min(RANGE_THREADS_MAX)),
-            range_writes: RangeWrites::default(),
             passwords: Passwords::default(),
             metrics: Metrics::new(),
             usage: Usage::default(),

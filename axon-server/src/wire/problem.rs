@@ -327,7 +327,7 @@ impl From<Error> for Problem {
             Compacted => Compacted requested oldest;
             ResultLost => ResultLost revision;
             PartlyApplied => PartlyApplied revision;
-            RangeTooLarge => TooLarge what limit;
+            TooCostly => TooLarge limit;
             FutureRevision => FutureRevision requested newest;
             BadCursor => BadCursor reason;
             DuplicateKey => DuplicateKey;

@@ -14,9 +14,7 @@ use axon_server::net::Timeouts;
 use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::until;
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use http_body_util::Full;
 use prost::Message;
 use serde_json::json;
@@ -153,24 +151,6 @@ async fn a_paused_watcher_holds_up_no_list() {
     let listing = call::<RangeResponse>(&server, "Range", all());
     assert_eq!(timeout(WAIT_MAX, listing).await.expect("in time").unwrap().count, 0);
     assert_eq!(server.cluster.metrics().watch_events, 14, "one for each key");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_put_passes_writes_with_large_ranges() {
-    let server = Server::start().await;
-    let store = server.cluster.store();
-    fill(&store, 4_000, 8).await;
-    let writes = (0..8).map(async |number| {
-        let success = vec![put(format!("done/{number}"))];
-        let txn = TxnRequest { compare: vec![all_exist(); 2], success, ..TxnRequest::default() };
-        call::<TxnResponse>(&server, "Txn", txn).await.unwrap().header.unwrap().revision
-    });
-    let mut writes: FuturesUnordered<_> = writes.collect();
-    writes.next().await.unwrap();
-    let (rest, put) = tokio::join!(writes.collect::<Vec<_>>(), store.put("small", "1"));
-    let put = put.unwrap().revision.0.cast_signed();
-    let overtaken = rest.iter().filter(|revision| **revision > put).count();
-    assert!(overtaken >= 4, "the put has revision {put}, and the others {rest:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,7 @@
 //! Transactions as closures, adds, and typed values.
 
 use axon_core::{Error, ErrorOutcome, Expect, KeyRange, KeyValue, Op, Store, Swap, Transaction};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::StreamExt;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -89,18 +89,13 @@ async fn a_transaction_that_fails_changes_nothing_and_leaves_its_idempotency_key
                 0 => return Err(Error::KeyNotFound),
                 1 => tx.add("text", 1)?,
                 2 => (0..512).for_each(|key| tx.delete(key.to_string())),
-                3 => return Ok("x".repeat(5_000)),
-                _ => {
-                    // Together, so that a client sends them in batches.
-                    let gets = stream::iter(0..=10_000).map(|key| tx.get(key.to_string()));
-                    gets.buffered(500).try_collect::<Vec<_>>().await?;
-                }
+                _ => return Ok("x".repeat(5_000)),
             }
             Ok(String::new())
         };
         once.transact(body).await.unwrap_err().to_string()
     };
-    let causes = ["key not found", "not a decimal", "512 operations", "result has", "10000 keys"];
+    let causes = ["key not found", "not a decimal", "512 operations", "result has"];
     for (case, cause) in causes.into_iter().enumerate() {
         assert!(failing(case).await.contains(cause), "{cause}");
     }

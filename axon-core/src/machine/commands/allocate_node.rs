@@ -1,8 +1,8 @@
 //! Gives a joining node its id.
 
 use super::{CommandResult, Outcome, ReplicatedCommand};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::types::Member;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub struct AllocateNode {
 impl ReplicatedCommand for AllocateNode {
     const ALLOWED_ON_FULL_DISK: bool = true;
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         // `Bootstrap` records the id of the first node. Before it, that id could be handed out again.
         if context.metadata.cluster_id.is_none() {
             let reason = "the cluster is not bootstrapped yet; try again";

@@ -2,8 +2,8 @@
 
 use super::{Checked, Command, CommandResult, ReplicatedCommand, refused};
 use crate::access::check_name;
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,8 @@ impl ReplicatedCommand for Authored {
         self.command.cluster_version()
     }
 
-    fn may_take_long(&self) -> bool {
-        self.command.may_take_long()
+    fn parts(&self) -> usize {
+        self.command.parts()
     }
 
     fn check(&self, limits: &Limits) -> Checked {
@@ -31,7 +31,7 @@ impl ReplicatedCommand for Authored {
         self.command.check(limits)
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.batch.author = Some(self.user.into());
         let result = self.command.apply(context);
         context.batch.author = None;

@@ -1,8 +1,8 @@
 //! Writes the identity of a new cluster into its state.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::types::{ClusterId, Limits, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ impl ReplicatedCommand for Bootstrap {
         Err(refused("only the first node of a cluster can bootstrap it"))
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { cluster_id, last_node_id } = self;
         let known = *context.metadata.cluster_id.get_or_insert(cluster_id);
         if known != cluster_id {

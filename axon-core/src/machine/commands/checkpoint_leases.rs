@@ -1,8 +1,8 @@
 //! Records how much time leases have left.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
-use crate::machine::{Context, ReadRows, leases};
-use crate::storage::Result;
+use crate::machine::abort::Result;
+use crate::machine::{Context, leases};
 use crate::types::{LeaseId, Limits};
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,10 @@ impl ReplicatedCommand for CheckpointLeases {
         Err(refused("only a leader records the remaining time of leases"))
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        // The lessor bounds the number of leases.
+        context.rows.lift_limit();
+
         let mut last = None;
         for (lease, remaining_millis) in self.remaining {
             // Rows that this command has changed cannot be read again: a repeated lease is skipped.

@@ -8,17 +8,17 @@
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand};
 use crate::error::check_len;
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
-use crate::txn::{Commit, Read, Txn};
+use crate::txn::{Commit, OPERATIONS_MAX, Read, Txn};
 use crate::types::{Limits, Revision};
 
 /// The longest [`Commit::memo`].
 pub const MEMO_BYTES_MAX: usize = 8 << 10;
 
 impl Read {
-    fn is_unchanged<R: ReadRows>(&self, context: &Context<'_, R>, since: Revision) -> Result<bool> {
+    fn is_unchanged(&self, context: &Context<'_>, since: Revision) -> Result<bool> {
         let is_old = |current: Current| current.version.mod_revision <= since;
         match self {
             Self::Key { key, existed } => {
@@ -26,9 +26,10 @@ impl Read {
             }
             Self::Range { range, keys } => {
                 let mut found = 0;
-                for edit in kv::removals(context.metadata, context.rows, range)? {
+                for row in kv::scan(context.metadata, context.rows, range)? {
+                    let (_, current) = row?;
                     found += 1;
-                    if !edit?.before.is_some_and(is_old) || found > *keys {
+                    if !is_old(current) || found > *keys {
                         return Ok(false);
                     }
                 }
@@ -41,15 +42,18 @@ impl Read {
 impl ReplicatedCommand for Commit {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
+    fn parts(&self) -> usize {
+        self.reads.len().min(OPERATIONS_MAX) + self.writes.len()
+    }
+
     fn check(&self, limits: &Limits) -> Checked {
-        Read::check_cost(self.reads.iter().map(Read::cost).fold(0, u64::saturating_add))?;
         check_len("result", self.memo.len(), MEMO_BYTES_MAX)?;
         let txn = Txn { then: self.writes.clone(), ..Txn::default() };
         txn.check()?;
         ReplicatedCommand::check(&txn, limits)
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { revision, reads, writes, memo } = self;
         for (position, read) in (0..).zip(&reads) {
             if !read.is_unchanged(context, revision)? {

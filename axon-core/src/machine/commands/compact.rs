@@ -1,8 +1,8 @@
 //! Compacts the history: old revisions can no longer be read.
 
 use super::{CommandResult, Outcome, ReplicatedCommand};
-use crate::machine::{Context, Metadata, ReadRows};
-use crate::storage::Result;
+use crate::machine::abort::Result;
+use crate::machine::{Context, Metadata};
 use crate::types::Revision;
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +32,7 @@ impl Compact {
 }
 
 impl ReplicatedCommand for Compact {
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         self.raise(context.metadata);
         Ok(Outcome::Compacted(context.metadata.compacted_revision).into())
     }

@@ -2,9 +2,9 @@
 
 use super::outcome::stored;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value};
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::machine::kv::{self, KeyEdit};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
 use crate::types::{Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ impl ReplicatedCommand for Delete {
         check_key_value(&self.key, &[], limits)
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { key } = self;
         let before = kv::current(context.metadata, context.rows, &key)?;
         let edit = before.map(|before| KeyEdit::removal(key, before));

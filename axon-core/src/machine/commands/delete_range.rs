@@ -2,19 +2,20 @@
 
 use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand};
-use crate::machine::{Context, ReadRows, kv};
-use crate::storage::Result;
+use crate::machine::abort::Result;
+use crate::machine::{Context, kv};
+use crate::txn::OPERATIONS_MAX;
 use crate::types::{KeyRange, Revision};
 use serde::{Deserialize, Serialize};
 
 /// Removes the first `limit` keys of `range`, under one revision.
 ///
-/// A step ends after [`kv::STEP_BYTES_MAX`] bytes, but removes one key at least.
+/// A step ends earlier when the meter says that it is full, but removes one key at least.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRange {
     /// The keys.
     pub range: KeyRange,
-    /// How many keys at most; clamped to 1 to [`kv::STEP_KEYS_MAX`].
+    /// How many keys at most.
     pub limit: u64,
 }
 
@@ -34,11 +35,16 @@ stored!(DeleteRangeOutcome { revision, deleted, more });
 impl ReplicatedCommand for DeleteRange {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        let removals = kv::removals(context.metadata, context.rows, &self.range)?;
-        let (edits, more) = kv::step(removals, self.limit.clamp(1, kv::STEP_KEYS_MAX))?;
-        let deleted = edits.len() as u64;
-        let revision = kv::commit(context.metadata, context.batch, edits);
+    fn parts(&self) -> usize {
+        self.limit.min(OPERATIONS_MAX as u64) as usize
+    }
+
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        let keys = kv::scan(context.metadata, context.rows, &self.range)?;
+        let kv::Step { removals, more } = kv::Step::take(context.rows, keys, self.limit)?;
+
+        let deleted = removals.len() as u64;
+        let revision = kv::commit(context.metadata, context.batch, removals);
         Ok(Outcome::DeletedRange(DeleteRangeOutcome { revision, deleted, more }).into())
     }
 }

@@ -2,8 +2,9 @@
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
 use crate::access::{Applied, Author, Edit, reason};
-use crate::machine::{Context, ReadRows, access};
-use crate::storage::{Result, Space};
+use crate::machine::abort::Result;
+use crate::machine::{Context, access};
+use crate::storage::Space;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ impl ReplicatedCommand for EditAccess {
         self.edit.check().map_err(|reason| refused(&reason))
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         if !context.access.permits(&self.author, &self.edit) {
             return Ok(Outcome::Refused(reason::NOT_AUTHORIZED.into()).into());
         }

@@ -1,11 +1,16 @@
 //! Removes expired leases.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused, revoke_lease};
-use crate::machine::{Context, ReadRows, kv, leases, rows};
-use crate::storage::{Result, Space};
+use super::revoke_lease::Revocation;
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use crate::machine::abort::Result;
+use crate::machine::kv::KeyEdit;
+use crate::machine::{Context, rows};
+use crate::sizes::Sizes;
+use crate::storage::Space;
 use crate::types::{LeaseId, Limits};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Keys after which a command ends no further lease. The lessor proposes those again.
 const EXPIRED_KEYS_MAX: u64 = 1_000;
@@ -26,17 +31,30 @@ impl ReplicatedCommand for ExpireLeases {
         Err(refused("only a leader decides that a lease has expired"))
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        let (mut deleted, mut last) = (0, None);
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        context.rows.lift_limit();
+
+        let mut deleted = 0;
+        let mut last = None;
         for lease in self.leases {
             // Rows that this command has changed cannot be read again: a repeated lease is skipped.
-            if deleted >= EXPIRED_KEYS_MAX || last.replace(lease) >= Some(lease) {
+            let is_repeated = last.replace(lease) >= Some(lease);
+            if is_repeated || deleted >= EXPIRED_KEYS_MAX || context.rows.is_step_full() {
                 break;
             }
-            context.batch.author = attached_by(context, lease)?;
-            let ended = revoke_lease::end(context, lease);
+
+            let Some(revocation) = Revocation::prepare(context, lease)? else { continue };
+
+            // A lease that would fit into a step of its own must not lose its keys in two.
+            if revocation.step.more && deleted > 0 {
+                break;
+            }
+
+            context.batch.author = attached_by(context, &revocation.step.removals)?;
+            let ended = revocation.commit(context);
             context.batch.author = None;
-            deleted += ended?.map_or(0, |end| end.deleted);
+            deleted += ended?.deleted;
+
             if context.batch.last_revision == Some(context.metadata.revision) {
                 break;
             }
@@ -45,22 +63,28 @@ impl ReplicatedCommand for ExpireLeases {
     }
 }
 
-/// Returns the user who has attached all keys of a lease; `None` if there were several, or that is not known any more.
-fn attached_by<R: ReadRows>(context: &Context<'_, R>, lease: LeaseId) -> Result<Option<Bytes>> {
-    let Context { metadata, rows: store, access, .. } = context;
-    if access.users.is_empty() {
+/// Returns the user who has attached all keys of `removals`; `None` if there were several, or that is
+/// not known any more.
+fn attached_by(context: &Context<'_>, removals: &[KeyEdit]) -> Result<Option<Bytes>> {
+    if context.access.users.is_empty() {
         return Ok(None);
     }
-    let (start, end) = leases::key_rows_after(lease, None);
-    let (start, end) = (start.as_ref(), end.as_ref());
+
+    let revisions: BTreeSet<_> = removals.iter().filter_map(KeyEdit::previous).collect();
     let mut known = None;
-    for row in store.scan(Space::Sessions, start.map(AsRef::as_ref), end.map(AsRef::as_ref))? {
-        let key = leases::leased_key(row?.0)?;
-        let Some(current) = kv::current(metadata, *store, &key)? else { return Ok(None) };
-        let revision = rows::number_key(current.version.mod_revision.0);
-        let Some(changes) = store.get(Space::Changes, &revision)? else { return Ok(None) };
-        let author = rows::header(&changes)?.author;
-        if author.is_none() || known.as_ref().is_some_and(|known| Some(known) != author.as_ref()) {
+    let mut bytes_read = 0;
+
+    for revision in revisions {
+        let row = context.rows.get(Space::Changes, &rows::number_key(revision.0))?;
+        let Some(row) = row else { return Ok(None) };
+
+        // Each of these rows may be large, and the name is not worth more than one further step.
+        bytes_read += row.len() as u64;
+        let is_too_costly = bytes_read > Sizes::current().step_cost;
+
+        let author = rows::header(&row)?.author;
+        let differs = known.is_some() && known != author;
+        if author.is_none() || differs || is_too_costly {
             return Ok(None);
         }
         known = author;

@@ -1,8 +1,8 @@
 //! Creates a lease.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_lease, check_ttl};
-use crate::machine::{Context, ReadRows, leases};
-use crate::storage::Result;
+use crate::machine::abort::Result;
+use crate::machine::{Context, leases};
 use crate::types::{LeaseId, Limits};
 use serde::{Deserialize, Serialize};
 
@@ -23,14 +23,14 @@ impl ReplicatedCommand for GrantLease {
         check_ttl(self.ttl_millis)
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Context { metadata, rows: store, batch, index, .. } = context;
         let lease = match self.lease {
-            Some(lease) if leases::read(*store, lease)?.is_some() => {
+            Some(lease) if leases::read(store, lease)?.is_some() => {
                 return Ok(Outcome::LeaseExists(lease).into());
             }
             Some(lease) => lease,
-            None => leases::choose_id(metadata, *store, *index, batch.position, 0)?,
+            None => leases::choose_id(metadata, store, *index, batch.position, 0)?,
         };
         leases::grant(metadata, batch, lease, self.ttl_millis);
         Ok(Outcome::LeaseGranted(lease).into())

@@ -1,8 +1,8 @@
 //! Compares the hashes of the members' states. Both commands leave the data as it is.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
-use crate::machine::{Context, HashRequest, ReadRows};
-use crate::storage::Result;
+use crate::machine::abort::Result;
+use crate::machine::{Context, HashRequest};
 use crate::types::{Limits, LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub enum Noted {
 }
 
 impl ReplicatedCommand for NoteHash {
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.batch.hash_request = Some(HashRequest::Note);
         Ok(Outcome::Done.into())
     }
@@ -58,7 +58,7 @@ impl ReplicatedCommand for CompareHashes {
         Err(refused("only a leader compares hashes"))
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.batch.hash_request = Some(HashRequest::Compare(self.0));
         Ok(Outcome::Done.into())
     }

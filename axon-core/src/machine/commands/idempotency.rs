@@ -18,10 +18,12 @@
 //! cluster time (varints), outcome, memo; `fe` and the number, big endian, to `1` and the key.
 
 use super::{CommandResult, Outcome};
+use crate::machine::abort::Result;
 use crate::machine::clock::ClusterTime;
+use crate::machine::meter::MeteredRows;
 use crate::machine::rows::{Reader, put_varint};
-use crate::machine::{Batch, Context, Metadata, ReadRows, corrupt};
-use crate::storage::{Result, Space};
+use crate::machine::{Batch, Context, Metadata, corrupt};
+use crate::storage::{self, Space};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::time::Duration;
 
@@ -53,18 +55,18 @@ pub struct KeyRecord {
 pub fn used(
     key: &[u8],
     now: ClusterTime,
-    get: impl FnOnce(&Bytes) -> Result<Option<Bytes>>,
-) -> Result<Option<KeyRecord>> {
+    get: impl FnOnce(&Bytes) -> storage::Result<Option<Bytes>>,
+) -> storage::Result<Option<KeyRecord>> {
     let known = get(&by_key(key))?.as_ref().map(KeyRecord::decode).transpose()?;
     Ok(known.filter(|known| !known.is_expired(now) && !known.is_conflict()))
 }
 
 /// Calls `run` to apply a command, unless one was applied under `key` before.
-pub fn apply_once<R: ReadRows>(
-    context: &mut Context<'_, R>,
+pub(super) fn apply_once(
+    context: &mut Context<'_>,
     key: &Bytes,
     fingerprint: u128,
-    run: impl FnOnce(&mut Context<'_, R>) -> Result<CommandResult>,
+    run: impl FnOnce(&mut Context<'_>) -> Result<CommandResult>,
 ) -> Result<CommandResult> {
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         let reason = format!("an idempotency key has 1 to {KEY_BYTES_MAX} bytes");
@@ -101,7 +103,7 @@ pub fn apply_once<R: ReadRows>(
 }
 
 /// Removes the oldest keys, if they are expired or too many.
-fn remove_expired(metadata: &mut Metadata, store: &impl ReadRows, batch: &mut Batch) -> Result<()> {
+fn remove_expired(metadata: &mut Metadata, store: &MeteredRows, batch: &mut Batch) -> Result<()> {
     for _ in 0..REMOVED_PER_KEY {
         if metadata.idempotency_keys() == 0 {
             break;
@@ -121,7 +123,7 @@ fn remove_expired(metadata: &mut Metadata, store: &impl ReadRows, batch: &mut Ba
 /// well, gets `number`.
 fn close_gap(
     metadata: &mut Metadata,
-    store: &impl ReadRows,
+    store: &MeteredRows,
     batch: &mut Batch,
     number: u64,
 ) -> Result<()> {
@@ -138,7 +140,7 @@ fn close_gap(
 }
 
 /// Reads the oldest stored key, with its row.
-fn oldest(metadata: &Metadata, store: &impl ReadRows) -> Result<(Bytes, Bytes, KeyRecord)> {
+fn oldest(metadata: &Metadata, store: &MeteredRows) -> Result<(Bytes, Bytes, KeyRecord)> {
     let missing = || corrupt("idempotency keys", "a row is missing");
     let number = metadata.idempotency_first;
     let number_row = store.get(Space::Sessions, &by_number(number))?.ok_or_else(missing)?;
@@ -146,7 +148,7 @@ fn oldest(metadata: &Metadata, store: &impl ReadRows) -> Result<(Bytes, Bytes, K
     let key_row = store.get(Space::Sessions, &by_key(&key))?.ok_or_else(missing)?;
     let record = KeyRecord::decode(&key_row)?;
     if record.number != number {
-        return Err(corrupt("idempotency keys", "two rows disagree"));
+        return Err(corrupt("idempotency keys", "two rows disagree").into());
     }
     Ok((key, key_row, record))
 }
@@ -181,7 +183,7 @@ impl KeyRecord {
         out.extend_from_slice(&self.memo);
     }
 
-    fn decode(row: &Bytes) -> Result<Self> {
+    fn decode(row: &Bytes) -> storage::Result<Self> {
         let mut reader = Reader::new("an idempotency key's outcome", row, FORMAT)?;
         Ok(Self {
             fingerprint: u128::from_be_bytes(reader.array()?),

@@ -1,8 +1,8 @@
 //! Applies another command under an idempotency key.
 
 use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, idempotency};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::types::Limits;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -24,15 +24,15 @@ impl ReplicatedCommand for Idempotent {
         self.command.cluster_version()
     }
 
-    fn may_take_long(&self) -> bool {
-        self.command.may_take_long()
+    fn parts(&self) -> usize {
+        self.command.parts()
     }
 
     fn check(&self, limits: &Limits) -> Checked {
         self.command.check(limits)
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { key, fingerprint, command } = self;
         idempotency::apply_once(context, &key, fingerprint, |context| {
             if command.takes_idempotency_key() {

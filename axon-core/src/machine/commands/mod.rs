@@ -52,19 +52,18 @@ pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
 pub use idempotent::Idempotent;
 pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
-pub use outcome::CommandResult;
+pub use outcome::{CommandResult, OverBudget};
 pub use put::{Put, PutOutcome};
 pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
 pub use settle_node::SettleNode;
-#[cfg(feature = "testing")]
-pub use sweep::{SWEEP_BYTES_MAX, SWEEP_ROWS_MAX};
 pub use sweep::{SWEEP_REVISIONS_MAX, Sweep, SweepOutcome};
-pub use txn::{OpOutcome, RangeTooLarge, TxnOutcome};
+pub use txn::{OpOutcome, TxnOutcome};
 pub use upgrade::Upgrade;
 
-use super::{Context, ReadRows};
+use super::{Context, abort};
 use crate::error::{Error, check_len};
 use crate::runtime::codec;
+use crate::sizes::{COST_MAX, Sizes};
 use crate::storage;
 use crate::txn::{Commit, Txn};
 use crate::types::{LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
@@ -124,8 +123,8 @@ outcomes! {
     10 => Swept(SweepOutcome),
     /// The idempotency key was used for another command before; nothing changed.
     11 => KeyReused,
-    /// A range of a transaction holds more than a transaction may remove; nothing changed.
-    12 => RangeTooLarge(RangeTooLarge),
+    /// The command costs more than its allowance; nothing changed.
+    12 => OverBudget(OverBudget),
     /// The lease is created.
     13 => LeaseGranted(LeaseId),
     /// The id is in use; nothing changed.
@@ -166,9 +165,9 @@ pub(crate) trait ReplicatedCommand: Sized {
         1
     }
 
-    /// Reports whether it may visit so many keys that it takes seconds to apply.
-    fn may_take_long(&self) -> bool {
-        false
+    /// Counts the operations and compares that it has. Each one raises its first allowance.
+    fn parts(&self) -> usize {
+        1
     }
 
     /// Checks a command of a client or of another replica, before it enters the log.
@@ -182,13 +181,15 @@ pub(crate) trait ReplicatedCommand: Sized {
     /// Applies the command. Must do the same on every replica: see [`super`].
     ///
     /// # Errors
-    /// A row that cannot be read: the replica halts.
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> storage::Result<CommandResult>;
+    /// A rejection, which rolls its changes back; or a row that cannot be read.
+    fn apply(self, context: &mut Context<'_>) -> abort::Result<CommandResult>;
 }
 
 /// A command in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedCommand {
+    /// The most that it may cost. It is the first field, so that [`packed`] can read it alone.
+    pub allowance: u64,
     /// Identifies the request, so that it is applied once; `None` only for commands that may safely be
     /// applied twice.
     pub request: Option<RequestId>,
@@ -197,9 +198,9 @@ pub struct LoggedCommand {
 }
 
 impl LoggedCommand {
-    /// Wraps a command that may safely be applied twice.
+    /// Wraps a command that may safely be applied twice, with the highest allowance.
     pub fn repeatable(command: impl Into<Command>) -> Self {
-        Self { request: None, command: command.into() }
+        Self { allowance: COST_MAX, request: None, command: command.into() }
     }
 }
 
@@ -211,7 +212,7 @@ impl LoggedCommand {
 /// Why it is rejected.
 pub(crate) fn check(encoded: &[u8], limits: &Limits, cluster_version: u16) -> Result<(), String> {
     let reason = |error: Error| error.to_string();
-    check_len("command", encoded.len(), Limits::COMMAND_BYTES_MAX).map_err(reason)?;
+    check_len("command", encoded.len(), Sizes::current().command_bytes_max).map_err(reason)?;
     let LoggedCommand { command, .. } =
         codec::decode(encoded).map_err(|error| format!("not a command: {error}"))?;
     if command.cluster_version() > cluster_version {
@@ -329,7 +330,7 @@ mod tests {
         })
     }
 
-    /// These bytes are in the logs of running replicas: they must never change.
+    /// These bytes are in logs and archives: a change needs a new format.
     #[test]
     fn commands_keep_their_encoding() {
         let request = RequestId { session: SessionId(300), sequence: 2, lowest_unacknowledged: 1 };
@@ -370,35 +371,35 @@ mod tests {
             Upgrade { version: 2 }.into(),
         ];
         let encoded = commands.map(|command| {
-            let command = LoggedCommand { request: Some(request), command };
+            let command = LoggedCommand { allowance: 9, request: Some(request), command };
             let encoded = codec::encode(&command);
             assert!(command.command.cluster_version() <= CLUSTER_VERSION);
             assert_eq!(codec::decode::<LoggedCommand>(&encoded), Ok(command));
             hex(&encoded)
         });
         let known = [
-            "0101fb2c01020100",
-            "0101fb2c01020101016b0176",
-            "0101fb2c01020102016b",
-            "0101fb2c010201030400000000",
-            "0101fb2c0102010403",
-            "0101fb2c010201050701",
-            "0101fb2c01020106000100016b00",
-            "0101fb2c0102010701016b02016c09",
-            "0101fb2c010201080601",
-            "0101fb2c0102010908",
-            "0101fb2c0102010a046f6e63650101016b0176",
-            "0101fb2c0102010b",
-            "0101fb2c0102010c050301010002010109030002",
-            "0101fb2c0102010d010907",
-            "0101fb2c0102010e09",
-            "0101fb2c0102010f0109",
-            "0101fb2c01020110010907",
-            "0101fb2c01020106000105016b010176020900",
-            "0101fb2c0102011101017501",
-            "0101fb2c01020112017501016b0176",
-            "0101fb2c01020113060100016b010106016b01016d",
-            "0101fb2c0102011502",
+            "010901fb2c01020100",
+            "010901fb2c01020101016b0176",
+            "010901fb2c01020102016b",
+            "010901fb2c010201030400000000",
+            "010901fb2c0102010403",
+            "010901fb2c010201050701",
+            "010901fb2c01020106000100016b00",
+            "010901fb2c0102010701016b02016c09",
+            "010901fb2c010201080601",
+            "010901fb2c0102010908",
+            "010901fb2c0102010a046f6e63650101016b0176",
+            "010901fb2c0102010b",
+            "010901fb2c0102010c050301010002010109030002",
+            "010901fb2c0102010d010907",
+            "010901fb2c0102010e09",
+            "010901fb2c0102010f0109",
+            "010901fb2c01020110010907",
+            "010901fb2c01020106000105016b010176020900",
+            "010901fb2c0102011101017501",
+            "010901fb2c01020112017501016b0176",
+            "010901fb2c01020113060100016b010106016b01016d",
+            "010901fb2c0102011502",
         ];
         assert_eq!(encoded, known);
     }

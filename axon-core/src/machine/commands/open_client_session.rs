@@ -1,8 +1,8 @@
 //! Opens a session for a client of a server.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::types::{Limits, SessionId};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ impl ReplicatedCommand for OpenClientSession {
         if self.id.is_of_client() { Ok(()) } else { Err(refused("not the id of a client session")) }
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.sessions.open(self.id, context.metadata.clock);
         Ok(Outcome::SessionOpened(self.id).into())
     }

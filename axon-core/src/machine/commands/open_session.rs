@@ -1,8 +1,8 @@
 //! Opens a session, in which each request is applied once.
 
 use super::{CommandResult, Outcome, ReplicatedCommand};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::types::SessionId;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct OpenSession;
 
 impl ReplicatedCommand for OpenSession {
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let id = SessionId(context.index.0);
         context.sessions.open(id, context.metadata.clock);
         Ok(Outcome::SessionOpened(id).into())

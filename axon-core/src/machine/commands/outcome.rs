@@ -7,11 +7,32 @@
 //! 0, a text after its length.
 
 use super::{OpOutcome, Outcome};
+use crate::machine::abort::Rejection;
 use crate::machine::corrupt;
 use crate::machine::rows::{Reader, put_varint};
 use crate::storage::Result;
 use crate::types::{LeaseId, NodeId, Revision, SessionId};
 use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+/// A command has exceeded its allowance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OverBudget {
+    /// The allowance that it had.
+    pub allowance: u64,
+}
+
+impl From<Rejection> for Outcome {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::OverBudget { allowance } => Self::OverBudget(OverBudget { allowance }),
+            Rejection::KeyNotFound => Self::KeyNotFound,
+            Rejection::LeaseNotFound(lease) => Self::LeaseNotFound(lease),
+            Rejection::NotANumber => Self::NotANumber,
+            Rejection::Overflow => Self::Overflow,
+        }
+    }
+}
 
 /// The result of a command: the response to the first request, and to repeated ones.
 #[derive(Debug)]
@@ -48,7 +69,7 @@ impl Outcome {
         matches!(
             self,
             Self::Refused(_)
-                | Self::RangeTooLarge(_)
+                | Self::OverBudget(_)
                 | Self::LeaseExists(_)
                 | Self::LeaseNotFound(_)
                 | Self::KeyNotFound
@@ -140,6 +161,20 @@ impl Stored for Option<Revision> {
 
     fn take(reader: &mut Reader) -> Result<Self> {
         Ok(Some(Revision::take(reader)?).filter(|revision| revision.0 > 0))
+    }
+}
+
+/// Backups have an unused flag after the allowance.
+impl Stored for OverBudget {
+    fn put(&self, out: &mut BytesMut) {
+        self.allowance.put(out);
+        false.put(out);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self> {
+        let allowance = u64::take(reader)?;
+        bool::take(reader)?;
+        Ok(Self { allowance })
     }
 }
 

@@ -2,15 +2,17 @@
 //!
 //! An entry has each encoded command after its length (`u32`, little endian). The commands of an entry are applied in
 //! order, and each has its own session, revision and outcome.
+//!
+//! No checkpoint can end inside an entry. So the allowances of its commands are bounded together, and with them
+//! the memory that it takes to apply it.
 
 use super::{LoggedCommand, OpenSession};
 use crate::runtime::codec;
+use crate::sizes::Sizes;
 use bytes::{BufMut, Bytes};
 use std::sync::LazyLock;
 
 const LENGTH_BYTES: usize = 4;
-/// Bytes of an entry, unless its only command is larger.
-const ENTRY_BYTES_MAX: usize = 256 << 10;
 
 /// A session's id is the index of its entry, so this command is the last one of an entry.
 static OPEN_SESSION: LazyLock<Bytes> =
@@ -20,26 +22,45 @@ static OPEN_SESSION: LazyLock<Bytes> =
 pub fn pack(mut commands: &[Bytes]) -> Vec<Bytes> {
     let mut entries = Vec::with_capacity(1);
     while !commands.is_empty() {
-        let (mut count, mut bytes) = (0, 0);
-        for command in commands {
-            let with_it = bytes + LENGTH_BYTES + command.len();
-            if count > 0 && with_it > ENTRY_BYTES_MAX {
-                break;
-            }
-            (count, bytes) = (count + 1, with_it);
-            if *command == *OPEN_SESSION {
-                break;
-            }
-        }
+        let (packed, rest) = commands.split_at(count_for_entry(commands));
+        commands = rest;
+
+        let bytes = packed.iter().map(|command| LENGTH_BYTES + command.len()).sum();
         let mut entry = Vec::with_capacity(bytes);
-        for command in &commands[..count] {
+        for command in packed {
             entry.put_u32_le(command.len() as u32);
             entry.extend_from_slice(command);
         }
         entries.push(entry.into());
-        commands = &commands[count..];
     }
     entries
+}
+
+/// Returns how many of the first `commands` fit into one entry: at least one.
+fn count_for_entry(commands: &[Bytes]) -> usize {
+    let sizes = Sizes::current();
+    let mut bytes = 0;
+    let mut cost = 0;
+
+    for (position, command) in commands.iter().enumerate() {
+        bytes += LENGTH_BYTES + command.len();
+        cost += allowance(command);
+
+        let fits = bytes <= sizes.entry_bytes && cost <= sizes.entry_cost;
+        if position > 0 && !fits {
+            return position;
+        }
+        if *command == *OPEN_SESSION {
+            return position + 1;
+        }
+    }
+    commands.len()
+}
+
+/// Returns the most that an encoded command may cost, and at least its size.
+pub fn allowance(command: &[u8]) -> u64 {
+    let declared: u64 = codec::decode_first(command).unwrap_or_default();
+    declared.min(Sizes::current().cost_max).max(command.len() as u64)
 }
 
 /// Returns the entry that has only `command`.
@@ -68,6 +89,7 @@ pub fn count(entry: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::machine::commands::Sweep;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -77,10 +99,16 @@ mod tests {
 
     #[test]
     fn an_entry_is_bounded_and_opens_at_most_one_session() {
-        let (small, open) = (|| Bytes::from("x"), || OPEN_SESSION.clone());
-        assert_eq!(counts(&[small(), open(), open(), small(), small()]), [2, 1, 2]);
-        let large = Bytes::from(vec![0; ENTRY_BYTES_MAX]);
+        let small = || Bytes::from("x");
+        let open = || OPEN_SESSION.clone();
+        assert_eq!(counts(&[small(), open(), open(), small(), small()]), [1, 1, 1, 2]);
+
+        let large = Bytes::from(vec![0; Sizes::DEFAULT.entry_bytes]);
         assert_eq!(counts(&[small(), large, small(), small()]), [1, 1, 2]);
+
+        let allowance = Sizes::DEFAULT.entry_cost / 3;
+        let costly = LoggedCommand { allowance, ..LoggedCommand::repeatable(Sweep { limit: 1 }) };
+        assert_eq!(counts(&vec![codec::encode(&costly); 7]), [3, 3, 1]);
     }
 
     #[test]

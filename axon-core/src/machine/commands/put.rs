@@ -2,9 +2,9 @@
 
 use super::outcome::stored;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value};
-use crate::machine::kv::{self, KeyEdit};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
+use crate::machine::Context;
+use crate::machine::abort::Result;
+use crate::machine::kv::{self, KeyEdit, ValueEdit};
 use crate::types::{Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -36,10 +36,10 @@ impl ReplicatedCommand for Put {
         check_key_value(&self.key, &self.value, limits)
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { key, value } = self;
         let before = kv::current(context.metadata, context.rows, &key)?;
-        let edit = KeyEdit { key, before, value: Some(value), lease: None };
+        let edit = KeyEdit { key, before, value: ValueEdit::Put(value), lease: None };
         let previous = edit.previous();
         let revision = kv::commit(context.metadata, context.batch, [edit]);
         Ok(Outcome::Put(PutOutcome { revision, previous }).into())

@@ -2,14 +2,17 @@
 
 use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand};
-use crate::machine::kv::{self, KeyEdit};
+use crate::machine::abort::Result;
+use crate::machine::kv::{self, Step};
 use crate::machine::leases::{LeaseRow, key_rows_after, leased_key, row_key};
-use crate::machine::{Context, ReadRows, corrupt};
-use crate::storage::{Result, Space};
+use crate::machine::{Context, corrupt};
+use crate::storage::Space;
 use crate::types::{LeaseId, Revision};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Removes a lease and its keys, under one revision. See [`end`].
+/// Removes a lease and its keys, under one revision. A lease with very many keys takes several
+/// commands.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeLease {
     /// The lease.
@@ -32,44 +35,56 @@ stored!(RevokeLeaseOutcome { revision, deleted, more });
 impl ReplicatedCommand for RevokeLease {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        let outcome = end(context, self.lease)?
-            .map_or(Outcome::LeaseNotFound(self.lease), Outcome::LeaseRevoked);
-        Ok(outcome.into())
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        let Some(revocation) = Revocation::prepare(context, self.lease)? else {
+            return Ok(Outcome::LeaseNotFound(self.lease).into());
+        };
+        Ok(Outcome::LeaseRevoked(revocation.commit(context)?).into())
     }
 }
 
-/// Removes a lease and its keys, or some of them if there are very many. Returns `None` if there is no such
-/// lease.
-pub(super) fn end<R: ReadRows>(
-    context: &mut Context<'_, R>,
+/// The next step in the removal of a lease and its keys.
+pub(super) struct Revocation {
     lease: LeaseId,
-) -> Result<Option<RevokeLeaseOutcome>> {
-    let Context { metadata, rows: store, batch, .. } = context;
-    let row_key = row_key(lease);
-    let Some(row) = store.get(Space::Sessions, &row_key)? else { return Ok(None) };
-    let keys = key_rows_after(lease, None);
-    let keys = store.scan(
-        Space::Sessions,
-        keys.0.as_ref().map(AsRef::as_ref),
-        keys.1.as_ref().map(AsRef::as_ref),
-    )?;
-    let removals = keys.map(|found| {
-        let key = leased_key(found?.0)?;
-        let before = kv::current(metadata, *store, &key)?;
-        let before = before.ok_or_else(|| corrupt("a leased key", "the key does not exist"))?;
-        Ok(KeyEdit::removal(key, before))
-    });
-    let (edits, more) = kv::step(removals, kv::STEP_KEYS_MAX)?;
-    let deleted = edits.len() as u64;
-    let revision = kv::commit(metadata, batch, edits);
-    if more {
-        let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
-        let ending = batch.row(|out| ending.encode(out));
-        batch.change(Space::Sessions, row_key, Some(row), Some(ending));
-    } else {
-        batch.change(Space::Sessions, row_key, Some(row), None);
-        metadata.leases -= 1;
+    row: Bytes,
+    pub(super) step: Step,
+}
+
+impl Revocation {
+    /// Reads the keys of the step. Returns `None` if there is no such lease.
+    pub(super) fn prepare(context: &Context<'_>, lease: LeaseId) -> Result<Option<Self>> {
+        let Context { metadata, rows: store, .. } = context;
+        let Some(row) = store.get(Space::Sessions, &row_key(lease))? else { return Ok(None) };
+
+        let (start, end) = key_rows_after(lease, None);
+        let keys = store.scan(Space::Sessions, &start, &end)?.map(|found| {
+            let key = leased_key(found?.0)?;
+            let current = kv::current(metadata, store, &key)?;
+            let current =
+                current.ok_or_else(|| corrupt("a leased key", "the key does not exist"))?;
+            Ok((key, current))
+        });
+
+        let step = Step::take(store, keys, u64::MAX)?;
+        Ok(Some(Self { lease, row, step }))
     }
-    Ok(Some(RevokeLeaseOutcome { revision, deleted, more }))
+
+    /// Removes the keys of the step, and the lease if they were its last ones.
+    pub(super) fn commit(self, context: &mut Context<'_>) -> Result<RevokeLeaseOutcome> {
+        let Self { lease, row, step: Step { removals, more } } = self;
+        let Context { metadata, batch, .. } = context;
+
+        let deleted = removals.len() as u64;
+        let revision = kv::commit(metadata, batch, removals);
+
+        if more {
+            let ending = LeaseRow { remaining_millis: 0, ..LeaseRow::decode(&row)? };
+            let ending = batch.row(|out| ending.encode(out));
+            batch.change(Space::Sessions, row_key(lease), Some(row), Some(ending));
+        } else {
+            batch.change(Space::Sessions, row_key(lease), Some(row), None);
+            metadata.leases -= 1;
+        }
+        Ok(RevokeLeaseOutcome { revision, deleted, more })
+    }
 }

@@ -1,8 +1,8 @@
 //! Ends the join of a node.
 
 use super::{CommandResult, Outcome, ReplicatedCommand};
-use crate::machine::{Context, ReadRows};
-use crate::storage::Result;
+use crate::machine::Context;
+use crate::machine::abort::Result;
 use crate::types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ pub struct SettleNode {
 impl ReplicatedCommand for SettleNode {
     const ALLOWED_ON_FULL_DISK: bool = true;
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.joiners.settle(self.id);
         Ok(Outcome::Done.into())
     }

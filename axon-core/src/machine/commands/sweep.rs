@@ -6,29 +6,24 @@
 //! * Above the swept revision all rows of `changes` exist, one a revision, and so do the history rows
 //!   that they name, since each of those is removed by one revision alone. A missing one is damage.
 //! * The swept revision keeps its own row of `changes`, so that a watch can start with the compacted revision.
-//! * A step is limited in revisions, rows and bytes. But each revision is swept completely, however much
-//!   it changed.
+//! * A step is limited in revisions and by the meter. But each revision is swept completely, which
+//!   costs about as much as the command that made it.
 //!
 //! What a step removes depends on the rows alone. It reads each row before it deletes it, because the
-//! hash of the state subtracts it.
+//! hash of the state subtracts it. It reads no value.
 
 use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand};
-use crate::error::StorageError;
-use crate::machine::rows::{self, Kind};
-use crate::machine::{Batch, Context, ReadRows, corrupt, kv};
-use crate::storage::{Result, Space};
+use crate::machine::abort::{Abort, Result};
+use crate::machine::rows::{self, KeyChange, Kind};
+use crate::machine::{Context, corrupt, kv, values};
+use crate::storage::Space;
 use crate::types::Revision;
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
 /// Revisions that one step sweeps at most.
 pub const SWEEP_REVISIONS_MAX: u64 = 1_000;
-/// Rows after which a step ends with the revision that it is at.
-pub const SWEEP_ROWS_MAX: usize = 4_000;
-/// Bytes of rows and keys after which a step ends with the revision that it is at.
-pub const SWEEP_BYTES_MAX: usize = 4 << 20;
 
 /// Removes what the next `limit` revisions up to the compacted one superseded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,87 +44,72 @@ pub struct SweepOutcome {
 stored!(SweepOutcome { upto, more });
 
 impl ReplicatedCommand for Sweep {
-    fn may_take_long(&self) -> bool {
-        true
-    }
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        let store = context.rows;
+        store.lift_limit();
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
-        let Context { metadata, rows: store, batch, .. } = context;
-        let compacted = metadata.compacted_revision;
-        let first = metadata.swept_revision.next();
-        if first > compacted {
-            let upto = metadata.swept_revision;
-            return Ok(Outcome::Swept(SweepOutcome { upto, more: false }).into());
+        let compacted = context.metadata.compacted_revision;
+        let swept = context.metadata.swept_revision;
+        if swept == compacted {
+            return Ok(Outcome::Swept(SweepOutcome { upto: swept, more: false }).into());
         }
-        let (start, end) = (rows::number_key(first.0), rows::number_key(compacted.0));
-        let mut changes = store.scan(
-            Space::Changes,
-            Bound::Included(start.as_ref()),
-            Bound::Included(end.as_ref()),
-        )?;
-        let kept_key = rows::number_key(metadata.swept_revision.0);
+
+        let kept_key = rows::number_key(swept.0);
+        let start = Bound::Excluded(kept_key.clone());
+        let mut changes = store.scan(Space::Changes, &start, &Bound::Unbounded)?;
         let mut kept = store.get(Space::Changes, &kept_key)?.map(|row| (kept_key, row));
-        let mut step = SweepStep { store: *store, batch, rows: 0, bytes: 0 };
-        for revision in (first.0..=compacted.0).take(self.limit.min(SWEEP_REVISIONS_MAX) as usize) {
-            let Some(row) = changes.next() else { return Err(missing("a changes row")) };
-            let (key, row) = row?;
-            if rows::number(&key)? != revision {
+
+        let last = compacted.0.min(swept.0 + self.limit.min(SWEEP_REVISIONS_MAX));
+        for revision in (swept.0 + 1..=last).map(Revision) {
+            let (key, row) = changes.next().ok_or_else(|| missing("a changes row"))??;
+            if rows::number(&key)? != revision.0 {
                 return Err(missing("a changes row"));
             }
+
             for change in rows::changes(&row)? {
-                if let (Some(previous), None) = (change.previous, &change.superseded) {
-                    step.remove_history(&change.key, previous)?;
-                }
-                if change.kind == Kind::Delete {
-                    step.remove_history(&change.key, Revision(revision))?;
-                    if revision >= metadata.requested_compaction.0 {
-                        metadata.deletions.record(&change.key, Revision(revision));
-                    }
-                }
+                sweep_change(context, revision, &change)?;
             }
-            metadata.swept_millis = rows::header(&row)?.millis;
+            context.metadata.swept_millis = rows::header(&row)?.millis;
+            context.metadata.swept_revision = revision;
+
             if let Some((key, row)) = kept.replace((key, row)) {
-                step.remove(Space::Changes, key, row);
+                context.batch.change(Space::Changes, key, Some(row), None);
             }
-            metadata.swept_revision = Revision(revision);
-            if step.is_full() {
+            if store.is_step_full() {
                 break;
             }
         }
-        let upto = metadata.swept_revision;
+
+        let upto = context.metadata.swept_revision;
         Ok(Outcome::Swept(SweepOutcome { upto, more: upto < compacted }).into())
     }
 }
 
-fn missing(what: &str) -> StorageError {
-    corrupt(what, "missing above the swept revision")
+/// Removes what one change of `revision` superseded, and its tombstone.
+fn sweep_change(context: &mut Context<'_>, revision: Revision, change: &KeyChange) -> Result<()> {
+    if let (Some(previous), None) = (change.previous, &change.superseded) {
+        remove_history(context, &change.key, previous)?;
+    }
+    if let Some(reference) = change.released {
+        values::remove(context.metadata, context.batch, reference);
+    }
+
+    if change.kind == Kind::Delete {
+        remove_history(context, &change.key, revision)?;
+        if revision >= context.metadata.requested_compaction {
+            context.metadata.deletions.record(&change.key, revision);
+        }
+    }
+    Ok(())
 }
 
-/// What a step has removed so far.
-struct SweepStep<'a, R> {
-    store: &'a R,
-    batch: &'a mut Batch,
-    rows: usize,
-    bytes: usize,
+fn remove_history(context: &mut Context<'_>, key: &[u8], revision: Revision) -> Result<()> {
+    let key = kv::history_key(context.batch, key, revision);
+    let row = context.rows.get(Space::History, &key)?.ok_or_else(|| missing("a history row"))?;
+    context.batch.change(Space::History, key, Some(row), None);
+    Ok(())
 }
 
-impl<R: ReadRows> SweepStep<'_, R> {
-    fn remove_history(&mut self, key: &[u8], revision: Revision) -> Result<()> {
-        let key = kv::history_key(self.batch, key, revision);
-        let Some(row) = self.store.get(Space::History, &key)? else {
-            return Err(missing("a history row"));
-        };
-        self.remove(Space::History, key, row);
-        Ok(())
-    }
-
-    fn remove(&mut self, space: Space, key: Bytes, row: Bytes) {
-        self.rows += 1;
-        self.bytes += key.len() + row.len();
-        self.batch.change(space, key, Some(row), None);
-    }
-
-    fn is_full(&self) -> bool {
-        self.rows >= SWEEP_ROWS_MAX || self.bytes >= SWEEP_BYTES_MAX
-    }
+fn missing(what: &str) -> Abort {
+    corrupt(what, "missing above the swept revision").into()
 }

@@ -37,8 +37,8 @@ macro_rules! commands {
                 match self { $(Self::$name(_) => <$name as ReplicatedCommand>::ALLOWED_ON_FULL_DISK,)* }
             }
 
-            pub(crate) fn may_take_long(&self) -> bool {
-                match self { $(Self::$name(command) => ReplicatedCommand::may_take_long(command),)* }
+            pub(crate) fn parts(&self) -> usize {
+                match self { $(Self::$name(command) => ReplicatedCommand::parts(command),)* }
             }
 
             pub(crate) fn check(&self, limits: &Limits) -> Checked {
@@ -46,10 +46,10 @@ macro_rules! commands {
             }
 
             /// Applies the command.
-            pub(crate) fn apply<R: ReadRows>(
+            pub(crate) fn apply(
                 self,
-                context: &mut Context<'_, R>,
-            ) -> storage::Result<CommandResult> {
+                context: &mut Context<'_>,
+            ) -> abort::Result<CommandResult> {
                 match self { $(Self::$name(command) => command.apply(context),)* }
             }
         }

@@ -6,22 +6,20 @@
 //! * All compares see the store as it was. Operations take effect in their order: reads see those before them.
 //! * No key is stored twice, or stored and removed ([`Txn::check`]). So an edit always starts from the version
 //!   in the store.
-//! * The constants of [`crate::txn`] limit how much all its range deletes remove, its compares visit and its
-//!   reads return.
+//! * The meter limits how much its ranges visit and its reads return.
 
-use super::outcome::{Stored, stored};
+use super::outcome::Stored;
 use super::{
     Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value, check_lease, check_ttl,
 };
 use crate::error::Error;
-use crate::machine::kv::{self, Current, KeyEdit};
+use crate::machine::abort::{Rejection, Result};
+use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
+use crate::machine::meter::MeteredRows;
 use crate::machine::rows::{Reader, Version, put_varint};
-use crate::machine::{Context, Metadata, ReadRows, corrupt, leases};
-use crate::storage::Result;
-use crate::txn::{
-    ANSWER_BYTES_MAX, Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, RANGE_BYTES_MAX,
-    RANGE_KEYS_MAX, Relation, Target, Txn, sum,
-};
+use crate::machine::{Context, Metadata, corrupt, leases, values};
+use crate::storage;
+use crate::txn::{Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, Relation, Target, Txn, sum};
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -44,7 +42,7 @@ pub struct TxnOutcome {
 pub enum OpOutcome {
     /// The key-value at that moment; `None` when the key was absent.
     Got(Option<KeyValue>),
-    /// The caller must read the key at this revision: the values would be too large, or the request is
+    /// The caller must read the key at this revision: the values of its entry would be too large, or the request is
     /// repeated, and values are not stored. It is the transaction's own revision if an earlier operation
     /// changed the key, and otherwise the one before.
     GotAt(Revision),
@@ -77,22 +75,11 @@ pub enum OpOutcome {
     Added(i64),
 }
 
-/// The ranges of a transaction hold more than it may remove or compare.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RangeTooLarge {
-    /// The limit, in keys or in bytes.
-    pub limit: u64,
-    /// Whether the limit is one of bytes.
-    pub bytes: bool,
-}
-
-stored!(RangeTooLarge { limit, bytes });
-
 impl ReplicatedCommand for Txn {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
-    fn may_take_long(&self) -> bool {
-        !self.ranges().is_empty()
+    fn parts(&self) -> usize {
+        Self::parts(self)
     }
 
     fn check(&self, limits: &Limits) -> Checked {
@@ -115,10 +102,11 @@ impl ReplicatedCommand for Txn {
         })
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         if let Err(fault) = Self::check(&self) {
             return Ok(Outcome::Refused(describe(&fault)).into());
         }
+
         let mut execution = Execution {
             metadata: context.metadata,
             store: context.rows,
@@ -128,16 +116,13 @@ impl ReplicatedCommand for Txn {
             edited: BTreeMap::new(),
             granted: Vec::new(),
             reads: Vec::new(),
-            answer_bytes_left: ANSWER_BYTES_MAX,
-            compared: Visited::default(),
-            removed: Visited::default(),
-            rejection: None,
+            answer_bytes_left: context.batch.answer_bytes_left,
+            removals_cost: 0,
         };
         let (succeeded, results) = execution.branch(self)?;
-        let Execution { edits, granted, reads, rejection, .. } = execution;
-        if let Some(rejection) = rejection {
-            return Ok(rejection.into());
-        }
+        let Execution { edits, granted, reads, answer_bytes_left, .. } = execution;
+        context.batch.answer_bytes_left = answer_bytes_left;
+
         for (lease, ttl_millis) in granted {
             leases::grant(context.metadata, context.batch, lease, ttl_millis);
         }
@@ -155,31 +140,10 @@ fn describe(fault: &Error) -> String {
     }
 }
 
-/// How much of ranges a transaction has visited.
-#[derive(Default)]
-struct Visited {
-    keys: u64,
-    bytes: usize,
-}
-
-impl Visited {
-    /// Adds the key of `edit`. Fails if that exceeds a limit.
-    fn add(&mut self, edit: &KeyEdit) -> std::result::Result<(), Outcome> {
-        self.keys += 1;
-        self.bytes += edit.bytes_before();
-        let (limit, bytes) = match self {
-            Self { keys, .. } if *keys > RANGE_KEYS_MAX => (RANGE_KEYS_MAX, false),
-            Self { bytes, .. } if *bytes > RANGE_BYTES_MAX => (RANGE_BYTES_MAX as u64, true),
-            _ => return Ok(()),
-        };
-        Err(Outcome::RangeTooLarge(RangeTooLarge { limit, bytes }))
-    }
-}
-
 /// A running transaction: the changes and reads so far.
-struct Execution<'a, R> {
+struct Execution<'a> {
     metadata: &'a Metadata,
-    store: &'a R,
+    store: &'a MeteredRows<'a>,
     index: LogIndex,
     position: usize,
     /// In the order of the operations.
@@ -191,13 +155,11 @@ struct Execution<'a, R> {
     /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` if it is too large.
     reads: Vec<OpOutcome>,
     answer_bytes_left: usize,
-    compared: Visited,
-    removed: Visited,
-    /// The first reason why nothing may be committed.
-    rejection: Option<Outcome>,
+    /// The least that it will cost to write the removals of its ranges.
+    removals_cost: u64,
 }
 
-impl<R: ReadRows> Execution<'_, R> {
+impl Execution<'_> {
     fn branch(&mut self, txn: Txn) -> Result<(bool, Vec<OpOutcome>)> {
         let Txn { when, then, or_else } = txn;
         let mut succeeded = true;
@@ -214,9 +176,7 @@ impl<R: ReadRows> Execution<'_, R> {
             Op::Get { key } => self.get(key)?,
             Op::Put { key, value } => {
                 let before = kv::current(self.metadata, self.store, &key)?;
-                let version = before.as_ref().map_or(0, |before| before.version.version);
-                let previous = self.edit(KeyEdit { key, before, value: Some(value), lease: None });
-                OpOutcome::Put { version: version.saturating_add(1), previous }
+                self.put(KeyEdit { key, before, value: ValueEdit::Put(value), lease: None })
             }
             Op::PutLeased { key, value, lease } => self.put_leased(key, value, lease)?,
             Op::Add { key, amount } => self.add(key, amount)?,
@@ -247,6 +207,12 @@ impl<R: ReadRows> Execution<'_, R> {
         previous
     }
 
+    /// Adds an edit that stores a version, and returns its outcome.
+    fn put(&mut self, edit: KeyEdit) -> OpOutcome {
+        let version = edit.before.as_ref().map_or(0, |before| before.version.version);
+        OpOutcome::Put { version: version.saturating_add(1), previous: self.edit(edit) }
+    }
+
     fn put_leased(
         &mut self,
         key: Bytes,
@@ -255,78 +221,101 @@ impl<R: ReadRows> Execution<'_, R> {
     ) -> Result<OpOutcome> {
         let before = kv::current(self.metadata, self.store, &key)?;
         let current = before.as_ref().map(|before| &before.version);
-        let (version, lease_before) =
-            current.map_or((0, None), |current| (current.version, current.lease));
-        if current.is_none() && (value.is_none() || lease == KeyLease::KeepExisting) {
-            self.rejection.get_or_insert(Outcome::KeyNotFound);
-        }
-        let value = value.or_else(|| current.map(|current| current.value.clone()));
-        let lease = match lease {
-            KeyLease::None => None,
-            KeyLease::Keep | KeyLease::KeepExisting => lease_before,
+
+        let value = match (value, current) {
+            (Some(_), None) if lease == KeyLease::KeepExisting => None,
+            (Some(bytes), _) => Some(ValueEdit::Put(bytes)),
+            (None, Some(current)) => {
+                // The value is not copied here, but each watcher of the key receives it.
+                self.store.charge(current.value.size() as u64)?;
+                Some(ValueEdit::Keep)
+            }
+            (None, None) => None,
+        };
+        let value = value.ok_or(Rejection::KeyNotFound)?;
+
+        let lease = self.resolve_lease(lease, current.and_then(|current| current.lease))?;
+        Ok(self.put(KeyEdit { key, before, value, lease }))
+    }
+
+    /// Returns the lease that a key will have, which has the lease `current` now.
+    fn resolve_lease(
+        &mut self,
+        lease: KeyLease,
+        current: Option<LeaseId>,
+    ) -> Result<Option<LeaseId>> {
+        match lease {
+            KeyLease::None => Ok(None),
+            KeyLease::Keep | KeyLease::KeepExisting => Ok(current),
             KeyLease::Attached(lease) => {
                 if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
-                    self.rejection.get_or_insert(Outcome::LeaseNotFound(lease));
+                    return Err(Rejection::LeaseNotFound(lease).into());
                 }
-                Some(lease)
+                Ok(Some(lease))
             }
             KeyLease::New { ttl_millis } => {
                 let nth = self.granted.len();
                 let lease =
                     leases::choose_id(self.metadata, self.store, self.index, self.position, nth)?;
                 self.granted.push((lease, ttl_millis));
-                Some(lease)
+                Ok(Some(lease))
             }
-        };
-        let value = Some(value.unwrap_or_default());
-        let previous = self.edit(KeyEdit { key, before, value, lease });
-        Ok(OpOutcome::Put { version: version.saturating_add(1), previous })
+        }
     }
 
     fn add(&mut self, key: Bytes, amount: i64) -> Result<OpOutcome> {
         let before = kv::current(self.metadata, self.store, &key)?;
         let current = before.as_ref().map(|before| &before.version);
         let lease = current.and_then(|current| current.lease);
-        let sum = sum(current.map(|current| &current.value), amount).unwrap_or_else(|error| {
-            let overflows = error == Error::Overflow;
-            self.rejection.get_or_insert(if overflows {
-                Outcome::Overflow
-            } else {
-                Outcome::NotANumber
-            });
-            0
-        });
-        self.edit(KeyEdit { key, before, value: Some(sum.to_string().into()), lease });
+
+        let number = current.map(|current| values::read_metered(self.store, &current.value));
+        let sum = match sum(number.transpose()?.as_ref(), amount) {
+            Ok(sum) => sum,
+            Err(Error::Overflow) => return Err(Rejection::Overflow.into()),
+            Err(_) => return Err(Rejection::NotANumber.into()),
+        };
+
+        self.edit(KeyEdit { key, before, value: ValueEdit::Put(sum.to_string().into()), lease });
         Ok(OpOutcome::Added(sum))
     }
 
     fn get(&mut self, key: Bytes) -> Result<OpOutcome> {
         let (revision, version) = self.current(&key)?;
         let stored = OpOutcome::GotAt(revision);
-        let bytes = version.as_ref().map_or(0, |version| key.len() + version.value.len());
-        self.reads.push(match self.answer_bytes_left.checked_sub(bytes) {
-            Some(left) => {
-                self.answer_bytes_left = left;
-                OpOutcome::Got(version.map(|version| version.with_key(key)))
-            }
-            None => stored.clone(),
-        });
+        let Some(version) = version else {
+            self.reads.push(OpOutcome::Got(None));
+            return Ok(stored);
+        };
+
+        // The cost is the same whether the value is read here, or later by the caller's replica.
+        let bytes = key.len() + version.value.size();
+        let rows = self.store.charge_returned(bytes)?;
+
+        if bytes <= self.answer_bytes_left {
+            self.answer_bytes_left -= bytes;
+            let value = values::read(rows, &version.value)?;
+            self.reads.push(OpOutcome::Got(Some(version.key_value(key, value))));
+        } else {
+            self.reads.push(stored.clone());
+        }
         Ok(stored)
     }
 
     fn delete_range(&mut self, range: &KeyRange) -> Result<u64> {
         let mut deleted = 0;
-        for edit in kv::removals(self.metadata, self.store, range)? {
-            let edit = edit?;
-            // Also keys that are removed already: ranges may overlap hundreds of times.
-            if let Err(too_large) = self.removed.add(&edit) {
-                self.rejection.get_or_insert(too_large);
-                break;
+        for found in kv::scan(self.metadata, self.store, range)? {
+            let (key, current) = found?;
+            if self.edited.contains_key(&key) {
+                continue;
             }
-            if !self.edited.contains_key(&edit.key) {
-                self.edit(edit);
-                deleted += 1;
-            }
+
+            // Stop before more removals are in memory than could be written.
+            let removal = KeyEdit::removal(key, current);
+            self.removals_cost += removal.removal_cost();
+            self.store.check_remaining(self.removals_cost)?;
+
+            self.edit(removal);
+            deleted += 1;
         }
         Ok(deleted)
     }
@@ -342,45 +331,53 @@ impl<R: ReadRows> Execution<'_, R> {
     }
 
     /// Reports whether `compare` holds in the store as it was before the transaction.
-    fn holds(&mut self, compare: &Compare) -> Result<bool> {
+    fn holds(&self, compare: &Compare) -> Result<bool> {
         let Compare { key, target, relation } = compare;
         let Target::Each { end, target } = target else {
             let found = kv::current(self.metadata, self.store, key)?;
-            return Ok(holds_for(found.as_ref(), target, *relation));
+            return self.holds_for(found.as_ref(), target, *relation);
         };
+
         let range = KeyRange { start: Bound::Included(key.clone()), end: end.clone() };
         let mut is_empty = true;
-        for found in kv::removals(self.metadata, self.store, &range)? {
-            let found = found?;
-            if let Err(too_large) = self.compared.add(&found) {
-                self.rejection.get_or_insert(too_large);
+        for found in kv::scan(self.metadata, self.store, &range)? {
+            let (_, current) = found?;
+            if !self.holds_for(Some(&current), target, *relation)? {
                 return Ok(false);
             }
             is_empty = false;
-            if !holds_for(found.before.as_ref(), target, *relation) {
-                return Ok(false);
-            }
         }
-        Ok(!is_empty || holds_for(None, target, *relation))
+        Ok(!is_empty || self.holds_for(None, target, *relation)?)
     }
-}
 
-/// Reports whether `relation` holds between `target` and a key's current version; `None` if it is absent.
-fn holds_for(current: Option<&Current>, target: &Target, relation: Relation) -> bool {
-    let found = current.map(|current| &current.version);
-    let number = |of: fn(&Version) -> u64, with| relation.holds(&found.map_or(0, of), &with);
-    match target {
-        Target::Version(version) => number(|found| found.version, *version),
-        Target::CreateRevision(revision) => number(|found| found.create_revision.0, revision.0),
-        Target::ModRevision(revision) => number(|found| found.mod_revision.0, revision.0),
-        Target::Value(value) => found.is_some_and(|found| relation.holds(&found.value, value)),
-        Target::Lease(lease) => {
-            // As in etcd, where ids have a sign.
-            let id = |lease: Option<LeaseId>| lease.map_or(0, |lease| lease.0.cast_signed());
-            relation.holds(&id(found.and_then(|found| found.lease)), &id(*lease))
-        }
-        // This is one of the keys.
-        Target::Each { target, .. } => holds_for(current, target, relation),
+    /// Reports whether `relation` holds between `target` and a key's current version; `None` if it is absent.
+    fn holds_for(
+        &self,
+        current: Option<&Current>,
+        target: &Target,
+        relation: Relation,
+    ) -> Result<bool> {
+        let found = current.map(|current| &current.version);
+        let number = |of: fn(&Version) -> u64, with| relation.holds(&found.map_or(0, of), &with);
+
+        Ok(match target {
+            Target::Version(version) => number(|found| found.version, *version),
+            Target::CreateRevision(revision) => number(|found| found.create_revision.0, revision.0),
+            Target::ModRevision(revision) => number(|found| found.mod_revision.0, revision.0),
+            Target::Value(value) => match found {
+                Some(found) => {
+                    relation.holds(&values::read_metered(self.store, &found.value)?, value)
+                }
+                None => false,
+            },
+            Target::Lease(lease) => {
+                // As in etcd, where ids have a sign.
+                let id = |lease: Option<LeaseId>| lease.map_or(0, |lease| lease.0.cast_signed());
+                relation.holds(&id(found.and_then(|found| found.lease)), &id(*lease))
+            }
+            // This is one of the keys.
+            Target::Each { target, .. } => self.holds_for(current, target, relation)?,
+        })
     }
 }
 
@@ -431,7 +428,7 @@ impl Stored for TxnOutcome {
         put_results(out, &self.results);
     }
 
-    fn take(reader: &mut Reader) -> Result<Self> {
+    fn take(reader: &mut Reader) -> storage::Result<Self> {
         Ok(Self {
             succeeded: Stored::take(reader)?,
             revision: Stored::take(reader)?,
@@ -476,7 +473,7 @@ fn put_results(out: &mut BytesMut, results: &[OpOutcome]) {
     }
 }
 
-fn take_results(reader: &mut Reader, depth: usize) -> Result<Vec<OpOutcome>> {
+fn take_results(reader: &mut Reader, depth: usize) -> storage::Result<Vec<OpOutcome>> {
     let count = reader.varint()?;
     if count > OPERATIONS_MAX as u64 || depth > DEPTH_MAX {
         return Err(corrupt("an outcome", "more results than a transaction can have"));

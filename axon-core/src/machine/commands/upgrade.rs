@@ -1,8 +1,8 @@
 //! Raises the cluster version.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
-use crate::machine::{Context, ReadRows, check_cluster_version};
-use crate::storage::Result;
+use crate::machine::abort::Result;
+use crate::machine::{Context, check_cluster_version};
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ impl ReplicatedCommand for Upgrade {
         Err(refused("only a leader raises the cluster version"))
     }
 
-    fn apply<R: ReadRows>(self, context: &mut Context<'_, R>) -> Result<CommandResult> {
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let version = &mut context.metadata.cluster_version;
         *version = check_cluster_version(self.version.into())?.max(*version);
         Ok(Outcome::Done.into())

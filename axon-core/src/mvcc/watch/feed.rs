@@ -261,9 +261,7 @@ impl FeedState {
                 return Ok((VecDeque::from([WatchEvent::Resync { from, to }]), to));
             };
             let found = read::step(&view, &range, from, upto, with_previous)?;
-            let revised = found.revised.iter();
-            let events = revised.filter_map(|revised| revised.event(&range, with_previous));
-            Ok((events.collect(), found.through))
+            Ok((found.events, found.through))
         };
         let size = |(events, _): &(VecDeque<_>, _)| events.iter().map(WatchEvent::size).sum();
         let through;

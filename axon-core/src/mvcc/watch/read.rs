@@ -1,12 +1,14 @@
 //! Reads the changes of revisions from a view, in bounded steps. May block on the disk.
 
-use super::WatchChange;
 use super::recent::Revised;
-use crate::machine::rows::{KeyChange, Kind};
+use super::{WatchChange, WatchEvent};
+use crate::machine::rows::{KeyChange, Kind, Value, Version};
 use crate::mvcc::View;
+use crate::sizes::Sizes;
 use crate::storage::Result;
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::{Bytes, BytesMut};
+use std::collections::VecDeque;
 
 /// Revisions read in a step.
 const SCANNED_MAX: usize = 4096;
@@ -42,7 +44,7 @@ impl Chunk {
 
 /// The result of a step.
 pub(super) struct ScanResult {
-    pub(super) revised: Vec<Revised>,
+    pub(super) events: VecDeque<WatchEvent>,
     /// The last revision that was read; the one before the first when there was none.
     pub(super) through: Revision,
 }
@@ -55,64 +57,89 @@ pub(super) fn step(
     upto: Revision,
     with_previous: bool,
 ) -> Result<ScanResult> {
-    let mut found = ScanResult { revised: Vec::new(), through: Revision(from.0 - 1) };
-    let (mut bytes, mut keys) = (0, 0);
+    let mut found = ScanResult { events: VecDeque::new(), through: Revision(from.0 - 1) };
+    let mut bytes = 0;
+    let mut keys = 0;
+
     for (scanned, revision) in view.changes(from)?.enumerate() {
         let (revision, mut changes) = revision?;
-        let full = found.revised.len() >= FOUND_MAX || bytes >= FOUND_BYTES_MAX;
-        if revision > upto || scanned >= SCANNED_MAX || keys >= KEYS_BYTES_MAX || full {
+        let is_full = found.events.len() >= FOUND_MAX || bytes >= FOUND_BYTES_MAX;
+        if revision > upto || scanned >= SCANNED_MAX || keys >= KEYS_BYTES_MAX || is_full {
             break;
         }
+        found.through = revision;
+
         keys += keys_bytes(&changes);
         changes.retain(|change| range.contains(&change.key));
-        if !changes.is_empty() {
-            // Whether they are still stored depends on the sweep.
-            let with_previous = with_previous && revision > view.requested_compaction();
-            let revised = decode(view, revision, &changes, with_previous)?;
-            bytes += revised.bytes;
-            found.revised.push(revised);
+        if changes.is_empty() {
+            continue;
         }
-        found.through = revision;
+
+        // A cheap command can delete gigabytes. Its watchers may take as much memory as a costly one.
+        let bytes_max = Sizes::current().cost_max as usize;
+        let with_previous = with_previous && revision > view.requested_compaction();
+        if let Some(revised) = decode(view, revision, &changes, with_previous, bytes_max)? {
+            bytes += revised.bytes;
+            found.events.extend(revised.event(range, with_previous));
+        } else {
+            found.events.push_back(WatchEvent::Resync { from: revision, to: revision });
+        }
     }
     Ok(found)
 }
 
-/// Reads the values that `changes` of `revision` stored and, `with_previous`, those they superseded. A
-/// version exists until the revision that superseded it is swept.
+/// Reads the values that `changes` of `revision` stored and, `with_previous`, those they superseded.
+/// Returns `None`, and reads no separate value, if they exceed `bytes_max`.
 pub(super) fn decode(
     view: &View,
     revision: Revision,
     changes: &[KeyChange],
     with_previous: bool,
-) -> Result<Revised> {
-    let mut decoded = Vec::with_capacity(changes.len());
-    let mut bytes = 0;
+    bytes_max: usize,
+) -> Result<Option<Revised>> {
+    // A version exists until the revision that superseded it is swept.
+    let with_previous = with_previous && revision > view.swept_revision();
+
+    let mut versions = Vec::new();
+    let mut needed = 0;
     for change @ KeyChange { kind, key, .. } in changes {
+        let stored = if *kind == Kind::Put { Some(view.stored_by(key, revision)?) } else { None };
         let previous = if with_previous { view.superseded_by(change)? } else { None };
-        let previous = previous.as_ref().map(copy);
-        let change = match kind {
-            Kind::Put => {
-                WatchChange::Put { key_value: copy(&view.stored_by(key, revision)?), previous }
-            }
-            Kind::Delete => {
-                WatchChange::Delete { key: Bytes::copy_from_slice(key), revision, previous }
-            }
-        };
-        bytes += change.size();
-        decoded.push(change);
+
+        let values = stored.iter().chain(&previous).map(|version| version.value.size());
+        needed += size_of::<WatchChange>() + key.len() + values.sum::<usize>();
+        if needed > bytes_max {
+            return Ok(None);
+        }
+        versions.push((key, stored, previous));
     }
+
+    let mut decoded = Vec::with_capacity(versions.len());
+    for (key, stored, previous) in versions {
+        let previous = previous.map(|version| copy(view, key, &version)).transpose()?;
+        decoded.push(match stored {
+            Some(version) => WatchChange::Put { key_value: copy(view, key, &version)?, previous },
+            None => WatchChange::Delete { key: Bytes::copy_from_slice(key), revision, previous },
+        });
+    }
+
+    let bytes = decoded.iter().map(WatchChange::size).sum();
     let header = view.header(revision)?.unwrap_or_default();
-    Ok(Revised { revision, changes: decoded, header, bytes })
+    Ok(Some(Revised { revision, changes: decoded, header, bytes }))
 }
 
-/// Copies a key-value into memory of its own: a row shares a chunk with many others, and would keep it
-/// alive.
-fn copy(key_value: &KeyValue) -> KeyValue {
-    let mut both = BytesMut::with_capacity(key_value.key.len() + key_value.value.len());
-    both.extend_from_slice(&key_value.key);
+/// Reads a key-value into memory of its own: a row shares a chunk with many others, and would keep it
+/// alive. A separate value has its own memory already.
+fn copy(view: &View, key: &[u8], version: &Version) -> Result<KeyValue> {
+    let Value::Inline(value) = &version.value else {
+        return view.key_value(Bytes::copy_from_slice(key), version);
+    };
+
+    let mut both = BytesMut::with_capacity(key.len() + value.len());
+    both.extend_from_slice(key);
     let key = both.split().freeze();
-    both.extend_from_slice(&key_value.value);
-    KeyValue { key, value: both.freeze(), ..*key_value }
+    both.extend_from_slice(value);
+    Ok(version.key_value(key, both.freeze()))
 }
 
 fn keys_bytes(changes: &[KeyChange]) -> usize {

@@ -52,11 +52,6 @@ impl Recent {
         Self { covered_from, ..Self::default() }
     }
 
-    /// Reports whether a revision with so many changes may fit.
-    pub(super) const fn may_hold(changes: usize) -> bool {
-        changes * size_of::<WatchChange>() <= RECENT_BYTES_MAX
-    }
-
     /// Adds the next revision, and drops the oldest ones beyond the limits.
     pub(super) fn push(&mut self, revised: Revised) {
         self.bytes += revised.bytes;

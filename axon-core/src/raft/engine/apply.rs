@@ -4,6 +4,7 @@
 //! per batch. Nothing is synced here: a majority has the entries in its log.
 
 use super::clock::ClusterClock;
+use super::log::Log;
 use super::position::{decode_position, encode_position};
 use super::snapshot::{self, SnapshotBuilder, SnapshotCounters, SnapshotData};
 use super::types::{LogId, StoredMembership, TypeConfig};
@@ -11,6 +12,7 @@ use crate::error::StorageError;
 use crate::machine::clock::Stamp;
 use crate::machine::commands::packed;
 use crate::mvcc::{State, StateEntry};
+use crate::sizes::Sizes;
 use crate::storage::StateStore;
 use crate::types::{LogIndex, NodeId};
 use futures_util::{Stream, TryStreamExt};
@@ -22,8 +24,30 @@ use std::sync::Arc;
 
 /// Commands after which a batch ends.
 const BATCH_COMMANDS_MAX: usize = 256;
-/// Bytes of commands after which a batch ends.
-const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// Entries that are applied together. The overlay can grow by as much as their commands may cost.
+#[derive(Default)]
+pub(super) struct EntryBatch {
+    entries: Vec<EntryResponder<TypeConfig>>,
+    commands: usize,
+    allowance: u64,
+}
+
+impl EntryBatch {
+    pub(super) fn push(&mut self, entry: EntryResponder<TypeConfig>) {
+        if let EntryPayload::Normal(proposal) = &entry.0.payload {
+            for command in packed::unpack(&proposal.command) {
+                self.commands += 1;
+                self.allowance += packed::allowance(command);
+            }
+        }
+        self.entries.push(entry);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.commands >= BATCH_COMMANDS_MAX || self.allowance >= Sizes::current().entry_cost
+    }
+}
 
 /// The Raft core of a replica.
 pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
@@ -31,6 +55,8 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 /// The state machine of one replica.
 pub(crate) struct Applier {
     pub(super) state: State,
+    /// Has the commands of the entries that openraft passes. `None` in a replay, whose entries are complete.
+    log: Option<Log>,
     store: Arc<dyn StateStore>,
     clock: Arc<ClusterClock>,
     snapshots: Arc<SnapshotCounters>,
@@ -41,12 +67,13 @@ pub(crate) struct Applier {
 impl Applier {
     pub(crate) fn new(
         state: State,
+        log: Option<Log>,
         store: Arc<dyn StateStore>,
         clock: Arc<ClusterClock>,
         snapshots: Arc<SnapshotCounters>,
     ) -> Result<Self, StorageError> {
         let (applied, membership) = decode_position(&state.position())?;
-        Ok(Self { state, store, clock, snapshots, applied, membership })
+        Ok(Self { state, log, store, clock, snapshots, applied, membership })
     }
 
     /// Returns the peer address of the member `id`, as of the last checkpoint.
@@ -55,19 +82,16 @@ impl Applier {
         member.map(|member| member.peer_address.clone())
     }
 
-    async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+    async fn apply_batch(&mut self, batch: EntryBatch) -> io::Result<()> {
         self.state.wait_for_capacity().await;
         Ok(self.apply_now(batch)?)
     }
 
     /// Applies a batch for which the state has capacity. May block on the disk.
-    pub(super) fn apply_now(
-        &mut self,
-        batch: Vec<EntryResponder<TypeConfig>>,
-    ) -> Result<(), StorageError> {
-        let mut entries = Vec::with_capacity(batch.len());
-        let mut responders = Vec::with_capacity(batch.len());
-        for (entry, responder) in batch {
+    pub(super) fn apply_now(&mut self, batch: EntryBatch) -> Result<(), StorageError> {
+        let mut entries = Vec::with_capacity(batch.entries.len());
+        let mut responders = Vec::with_capacity(batch.entries.len());
+        for (entry, responder) in batch.entries {
             let index = LogIndex(entry.log_id.index);
             let (stamp, command) = match entry.payload {
                 EntryPayload::Blank => (Stamp::default(), None),
@@ -111,22 +135,23 @@ impl RaftStateMachine<TypeConfig> for Applier {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        // The stream reads committed entries from the log, so it never waits for more.
-        let (mut batch, mut commands, mut bytes) = (Vec::new(), 0, 0);
-        while let Some((entry, responder)) = entries.try_next().await? {
-            if let EntryPayload::Normal(proposal) = &entry.payload {
-                commands += packed::count(&proposal.command);
-                bytes += proposal.command.len();
+        // The stream has only committed entries, so it never waits for more.
+        let mut batch = EntryBatch::default();
+        while let Some((mut entry, responder)) = entries.try_next().await? {
+            if let (EntryPayload::Normal(proposal), Some(log)) = (&mut entry.payload, &self.log) {
+                proposal.command = log.command(entry.log_id)?;
             }
+
             batch.push((entry, responder));
-            if commands >= BATCH_COMMANDS_MAX || bytes >= BATCH_BYTES_MAX {
+            if batch.is_full() {
                 self.apply_batch(std::mem::take(&mut batch)).await?;
-                (commands, bytes) = (0, 0);
+
                 // A replica that catches up must not keep other tasks from running.
                 tokio::task::yield_now().await;
             }
         }
-        if batch.is_empty() { Ok(()) } else { self.apply_batch(batch).await }
+
+        if batch.entries.is_empty() { Ok(()) } else { self.apply_batch(batch).await }
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {

@@ -18,10 +18,11 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::StorageError;
 use crate::mvcc::StateReader;
 use crate::runtime::{codec, lock};
+use crate::sizes::Sizes;
 use crate::storage::{Completion, LogRecord, LogStore, PurgeMark};
 use crate::types::LogIndex;
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -30,10 +31,8 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
-/// Bytes of entries in one read: enough for an efficient frame, without holding much memory.
-const READ_BYTES_MAX: usize = 1 << 20;
-/// Entries in one read of a stream.
-const READ_ENTRIES_MAX: u64 = 1024;
+/// The size of the runs in which the bytes of the log are counted.
+const RUN_BYTES: u64 = 1 << 20;
 
 /// The log of one replica. Cheap to clone; clones share everything.
 #[derive(Clone)]
@@ -151,34 +150,41 @@ impl Log {
         Ok(consecutive.map(|(entry, _)| encode_record(entry)).collect())
     }
 
+    /// Reads the command of a committed entry that is not applied yet.
+    pub(super) fn command(&self, log_id: LogId) -> io::Result<Bytes> {
+        match self.read(log_id.index..log_id.index + 1, 0)?.pop() {
+            Some(Entry { log_id: found, payload: EntryPayload::Normal(proposal) })
+                if found == log_id =>
+            {
+                Ok(proposal.command)
+            }
+            _ => Err(corrupt(format!("the committed entry {} is missing", log_id.index)).into()),
+        }
+    }
+
     fn tail(&self) -> MutexGuard<'_, LogTail> {
         lock(&self.shared.tail)
     }
 
+    /// Reads the first entries of `range`: at most `bytes_max`, unless the first one is larger. So they
+    /// fit into a frame.
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let (from_store, cached) = {
-            let tail = self.tail();
-            let first = tail.purged.as_ref().map_or(0, |purged| purged.index + 1);
-            let end = range.end.min(tail.last.as_ref().map_or(0, |last| last.index + 1));
-            let start = range.start.max(first);
-            if start >= end {
-                return Ok(Vec::new());
-            }
-            let cache_first = tail.cache.front().map_or(end, |cached| cached.entry.log_id.index);
-            (start..cache_first.min(end), tail.cached(start.max(cache_first)..end, bytes_max))
-        };
-        if from_store.is_empty() {
-            return Ok(cached);
+        let tail = self.tail();
+        let first = tail.purged.as_ref().map_or(0, |purged| purged.index + 1);
+        let start = range.start.max(first);
+        let end = range.end.min(tail.last.as_ref().map_or(0, |last| last.index + 1));
+        if start >= end {
+            return Ok(Vec::new());
         }
-        let entries = self.read_store(from_store.clone(), bytes_max)?;
-        // Cached entries may follow only if the store returned the whole range.
-        let complete = entries.last().is_some_and(|entry| entry.log_id.index + 1 == from_store.end);
-        Ok(if complete { entries.into_iter().chain(cached).collect() } else { entries })
-    }
 
-    fn read_store(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let records =
-            self.shared.store.read(LogIndex(range.start)..LogIndex(range.end), bytes_max)?;
+        let first_cached = tail.cache.front().map_or(end, |cached| cached.entry.log_id.index);
+        if start >= first_cached {
+            return Ok(tail.cached(start..end, bytes_max));
+        }
+        drop(tail);
+
+        let stored = LogIndex(start)..LogIndex(end.min(first_cached));
+        let records = self.shared.store.read(stored, bytes_max)?;
         records.into_iter().map(|record| Ok(decode_record(record)?)).collect()
     }
 
@@ -196,7 +202,7 @@ impl Log {
 impl LogTail {
     fn mark_bytes(&mut self, last: u64, bytes: u64) {
         match self.runs.back_mut() {
-            Some((index, run)) if *run < READ_BYTES_MAX as u64 => {
+            Some((index, run)) if *run < RUN_BYTES => {
                 *index = last;
                 *run += bytes;
             }
@@ -243,50 +249,36 @@ impl LogTail {
 }
 
 impl RaftLogReader<TypeConfig> for Log {
+    /// Returns entries without their commands. openraft calls this to find log ids and memberships, and to collect
+    /// the entries to apply, however many they are. The state machine [reads each command](Log::command) in turn.
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
     where
         RB: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend,
     {
         let mut range = half_open(&range);
         let mut entries = Vec::new();
+
         loop {
-            let run = self.read(range.clone(), READ_BYTES_MAX)?;
+            let run = self.read(range.clone(), Sizes::current().batch_bytes)?;
             let Some(last) = run.last() else { return Ok(entries) };
             range.start = last.log_id.index + 1;
-            entries.extend(run);
+
+            for mut entry in run {
+                if let EntryPayload::Normal(proposal) = &mut entry.payload {
+                    proposal.command = Bytes::new();
+                }
+                entries.push(entry);
+            }
         }
     }
 
+    /// Returns complete entries, for replication.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.read(start..end, READ_BYTES_MAX)
-    }
-
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = Result<Entry, io::Error>> + openraft::OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend,
-    {
-        // Reads in runs, so that a long log is never in memory as a whole.
-        let log = self.clone();
-        let state = (log, half_open(&range), VecDeque::new());
-        stream::unfold(state, |(log, mut range, mut run)| async move {
-            if run.is_empty() && !range.is_empty() {
-                let end = range.end.min(range.start + READ_ENTRIES_MAX);
-                match log.read(range.start..end, READ_BYTES_MAX) {
-                    Ok(entries) => run.extend(entries),
-                    Err(error) => return Some((Err(error), (log, 0..0, run))),
-                }
-            }
-            let entry: Entry = run.pop_front()?;
-            range.start = entry.log_id.index + 1;
-            Some((Ok(entry), (log, range, run)))
-        })
+        self.read(start..end, Sizes::current().batch_bytes)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

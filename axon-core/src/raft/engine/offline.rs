@@ -13,7 +13,7 @@
 //!
 //! All functions block on the disk.
 
-use super::apply::Applier;
+use super::apply::{Applier, EntryBatch};
 use super::clock::ClusterClock;
 use super::log::{decode_log_id, decode_record, encode_log_id, encode_vote};
 use super::position::{decode_position, encode_position};
@@ -22,6 +22,7 @@ use crate::config::Config;
 use crate::error::StorageError;
 use crate::mvcc::{State, StateReader, Summary, View};
 use crate::runtime;
+use crate::sizes::Sizes;
 use crate::storage::{LogRecord, LogStore, PurgeMark, StateStore, Storage};
 use crate::types::{ClusterId, LogIndex, Member, NodeId, Revision};
 use openraft::{EntryPayload, Membership};
@@ -29,9 +30,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, mpsc};
 use tokio::sync::watch;
-
-/// Bytes of entries in one read.
-const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The status of a replica that is not running.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +102,8 @@ fn unapplied(log: &dyn LogStore, applied: Option<LogId>) -> Result<Range<u64>, S
 
 /// Reads the first entries of `range`, and removes them from it.
 fn read(log: &dyn LogStore, range: &mut Range<u64>) -> Result<Vec<LogRecord>, StorageError> {
-    let records = log.read(LogIndex(range.start)..LogIndex(range.end), READ_BYTES_MAX)?;
+    let indexes = LogIndex(range.start)..LogIndex(range.end);
+    let records = log.read(indexes, Sizes::current().batch_bytes)?;
     if records.first().map(|record| record.index.0) != Some(range.start) {
         return Err(mismatch(format!("entry {} is missing from the log", range.start)));
     }
@@ -160,7 +159,7 @@ impl Replayer {
             let state =
                 State::open(store.clone(), durable, Config { scrub_bytes_max: 0, ..config })?;
             let applier =
-                Applier::new(state, store, Arc::new(ClusterClock::new(0)), Arc::default())?;
+                Applier::new(state, None, store, Arc::new(ClusterClock::new(0)), Arc::default())?;
             Ok(Self { applier, _durable: sender })
         })
         .await
@@ -175,15 +174,21 @@ impl Replayer {
         self.applier.state.stop_at(revision);
     }
 
-    /// Applies the next entries as one batch.
+    /// Applies the next entries, in the same batches as a running replica.
     pub(crate) async fn apply(mut self, records: Vec<LogRecord>) -> Result<Self, StorageError> {
-        self.applier.state.wait_for_capacity().await;
-        runtime::blocking(move || {
-            let entries = records.into_iter().map(|record| Ok((decode_record(record)?, None)));
-            self.applier.apply_now(entries.collect::<Result<_, StorageError>>()?)?;
-            Ok(self)
-        })
-        .await
+        let mut records = records.into_iter().peekable();
+        while records.peek().is_some() {
+            let mut batch = EntryBatch::default();
+            while !batch.is_full()
+                && let Some(record) = records.next()
+            {
+                batch.push((decode_record(record)?, None));
+            }
+
+            self.applier.state.wait_for_capacity().await;
+            self = runtime::blocking(move || self.applier.apply_now(batch).map(|()| self)).await?;
+        }
+        Ok(self)
     }
 
     /// Makes a checkpoint. Then nothing writes to the state.

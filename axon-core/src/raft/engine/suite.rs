@@ -71,16 +71,6 @@ impl RaftLogReader<TypeConfig> for TestLog {
         self.log.limited_get_log_entries(start, end).await
     }
 
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        self.log.entries_stream(self.clip(&range)).await
-    }
-
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
         self.log.read_vote().await
     }
@@ -231,7 +221,7 @@ impl StoreBuilder<TypeConfig, TestLog, TestStateMachine, Guard> for Stores {
         let log = log.map_err(failed)?;
         let clock = Arc::new(ClusterClock::new(0));
         let counters = Arc::new(SnapshotCounters::default());
-        let machine = Applier::new(state.map_err(failed)?, store.clone(), clock, counters);
+        let machine = Applier::new(state.map_err(failed)?, None, store.clone(), clock, counters);
         let machine = machine.map_err(failed)?;
         let log_snapshots =
             SnapshotBuilder { checkpointer: bound.checkpointer(), store: bound_store };

@@ -226,7 +226,13 @@ where
         self.term = request.vote.leader_id.term;
         self.bytes += frame.len();
         self.unacknowledged.push_back(frame.len());
-        within(channel.sink.send(frame)).await.flatten().map_err(rpc_error)
+
+        let sent = within(channel.sink.send(frame)).await.flatten();
+        if let Err(error @ TransportError::FrameTooLarge { .. }) = &sent {
+            // Unlike other errors this one never passes, and openraft retries without a word.
+            tracing::error!(follower = %self.connection.id, %error, "cannot replicate the log");
+        }
+        sent.map_err(rpc_error)
     }
 }
 

@@ -39,17 +39,19 @@ use super::read_index::ReadIndex;
 use super::ticker::Ticks;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
+use crate::limiter::Permit;
 use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::runtime::{self, lock};
+use crate::sizes::Sizes;
 use crate::status::events::Events;
 use crate::status::{Counters, DiskStatus, RaftState, Warning};
 use crate::storage::disk::DiskSpace;
 use crate::storage::{LogMetrics, LogStore, StateStore};
 use crate::transport::Transport;
-use crate::types::{Limits, LogIndex, Member, NodeId};
+use crate::types::{LogIndex, Member, NodeId};
 use openraft::errors::{InitializeError, RaftError};
 use openraft::rt::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
@@ -224,20 +226,31 @@ impl Replica {
         command: &LoggedCommand,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
+        self.propose_admitted(command, None, timeout).await
+    }
+
+    /// Like [`propose`](Self::propose), and keeps `permit` for as long as the command may be running.
+    pub(crate) async fn propose_admitted(
+        &self,
+        command: &LoggedCommand,
+        permit: Option<Arc<Permit>>,
+        timeout: Duration,
+    ) -> Result<Outcome, Error> {
         let version = command.command.cluster_version();
         if version > 1 && version > self.reader.cluster_version() {
             return Err(Error::UpgradeNeeded { version });
         }
         let encoded = codec::encode(command);
-        let (limit, got) = (Limits::COMMAND_BYTES_MAX, encoded.len());
-        if got > limit {
-            return Err(Error::TooLarge { what: "command".into(), limit, got });
+        let limit = Sizes::current().command_bytes_max;
+        if encoded.len() > limit {
+            return Err(Error::TooLarge { what: "command".into(), limit, got: encoded.len() });
         }
+
         let Some(trace) = Trace::current() else {
-            return self.proposer.propose(encoded, timeout, None).await;
+            return self.proposer.propose(encoded, permit, timeout, None).await;
         };
         let begun = runtime::now();
-        let result = self.proposer.propose(encoded, timeout, Some(trace.clone())).await;
+        let result = self.proposer.propose(encoded, permit, timeout, Some(trace.clone())).await;
         log_result(&self.peers.myself().name, &trace, begun.elapsed(), &result);
         result
     }
@@ -497,7 +510,7 @@ impl Replica {
         metrics.state_row_bytes = view.totals().all_bytes();
         metrics.cluster_version = self.reader.cluster_version();
         metrics.keys = view.totals().rows[0];
-        metrics.history_bytes = view.totals().history_bytes();
+        metrics.history_bytes = view.history_bytes();
         metrics.compacted_revision = view.compacted_revision();
         metrics.swept_revision = view.swept_revision();
         metrics.snapshot_sends = *lock(&self.snapshots.sent);

@@ -77,7 +77,8 @@ async fn start_tasks(
     let clock = Arc::new(ClusterClock::new(reader.metadata().clock.millis()));
     let events = Arc::new(Events::default());
     let snapshots = Arc::new(SnapshotCounters::new(events.clone()));
-    let machine = Applier::new(state, storage.state.clone(), clock.clone(), snapshots.clone())?;
+    let store = storage.state.clone();
+    let machine = Applier::new(state, Some(log.clone()), store, clock.clone(), snapshots.clone())?;
     if let Some(registered) = machine.peer_address_of(myself.id) {
         duplicate::check_single(&transport, &myself, &registered).await?;
     }

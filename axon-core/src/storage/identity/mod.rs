@@ -71,7 +71,7 @@ const VACANT_FILES: [&str; 12] = [
 pub(crate) const SCRATCH: &str = "scratch";
 /// The format of data directories and archives. Raise it with any change to the log or the state,
 /// so that older ones are refused before they are touched.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 /// How a replica got into its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -515,9 +515,9 @@ mod tests {
     #[test]
     fn reports_a_newer_format() {
         let mut bytes = IDENTITY_MAGIC.to_vec();
-        bytes.extend_from_slice(&2u32.to_le_bytes());
+        bytes.extend_from_slice(&(FORMAT + 1).to_le_bytes());
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         let refused = parse::<Identity>(&bytes, IDENTITY_MAGIC, Path::new("identity")).unwrap_err();
-        assert!(matches!(refused, StorageError::NewerFormat { found: 2, supported: 1, .. }));
+        assert!(matches!(refused, StorageError::NewerFormat { supported: FORMAT, .. }));
     }
 }

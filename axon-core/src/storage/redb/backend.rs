@@ -1,38 +1,29 @@
-//! The file operations of redb: combined, paced, and retried on a full disk.
+//! The file operations of redb, with small writes combined.
 //!
 //! redb writes its pages one by one, and not in the order of the file. A run of pages takes the kernel a third of the
 //! time, so small writes are buffered until the next sync, and adjacent ones are combined. A crash loses the buffer,
 //! as it may lose any write that was not synced.
 
+use super::paced::{Closed, PacedFile, RUN_BYTES};
 use crate::runtime::{self, lock};
-use crate::storage::disk::{self, DiskFile};
+use crate::storage::disk::DiskFile;
 use redb::StorageBackend;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use std::{fmt, io};
 
-/// How often a write is retried on a full disk, and the pause before each retry. This is rare: a commit that
-/// may not fit does not start. If something else fills the disk during a commit, the reserve is released in
-/// this time. Readers may have to wait as long.
-const FULL_RETRIES: u32 = 30;
-const FULL_PAUSE: Duration = Duration::from_millis(100);
-
-/// The size of the buffer.
+/// The size of the buffer. A write of [`RUN_BYTES`] or more is not buffered.
 const BUFFER_BYTES: usize = 4 << 20;
-/// The size of a combined write. Larger writes are not buffered.
-const RUN_BYTES: usize = 64 << 10;
 
 /// redb's access to a [`DiskFile`].
 pub(super) struct Backend {
     file: Arc<dyn DiskFile>,
-    /// Bytes written since the last sync. Locked while the file or the buffer is changed.
-    unsynced: Mutex<u64>,
+    /// Locked while the file or the buffer is changed.
+    writer: Mutex<PacedFile>,
     /// Never locked during I/O: reads must not wait for a write.
     buffer: Mutex<WriteBuffer>,
-    closed: Arc<AtomicBool>,
+    closed: Closed,
 }
 
 /// Writes that the file does not have yet. They do not overlap.
@@ -78,59 +69,27 @@ impl WriteBuffer {
 }
 
 impl Backend {
-    /// Once `closed` is set, the file is not changed any more.
-    pub(super) fn new(file: Arc<dyn DiskFile>, closed: Arc<AtomicBool>) -> Self {
-        Self { file, unsynced: Mutex::default(), buffer: Mutex::default(), closed }
-    }
-
-    /// redb writes to the file once more when the database is dropped, which is after its last view. By then,
-    /// another replica may have opened the file.
-    fn check_open(&self) -> io::Result<()> {
-        if self.closed.load(Ordering::SeqCst) {
-            return Err(io::Error::other("the state is closed"));
-        }
-        Ok(())
+    /// Once `closed` is set, the file is not changed any more. redb writes to it once more when the
+    /// database is dropped, which is after its last view.
+    pub(super) fn new(file: Arc<dyn DiskFile>, closed: Closed) -> Self {
+        let writer = Mutex::new(PacedFile::new(file.clone(), closed.clone()));
+        Self { file, writer, buffer: Mutex::default(), closed }
     }
 
     /// Writes the buffer to the file, and empties it if that succeeds.
-    fn flush(&self, unsynced: &mut u64) -> io::Result<()> {
-        let (mut from, mut run) = (0, Vec::new());
+    fn flush(&self, writer: &mut PacedFile) -> io::Result<()> {
+        let mut from = 0;
+        let mut run = Vec::new();
         loop {
             let Some(start) = lock(&self.buffer).next_run(from, &mut run) else { break };
-            self.write_file(unsynced, start, &run)?;
+            writer.write(start, &run)?;
             from = start + run.len() as u64;
         }
+
         let WriteBuffer { writes, bytes } = &mut *lock(&self.buffer);
         writes.clear();
         bytes.clear();
         Ok(())
-    }
-
-    /// Retries when the disk or the memory is full, because redb cannot be used any more after an error in a
-    /// commit. Unlike a failed sync, such a write has lost nothing.
-    fn write_file(&self, unsynced: &mut u64, offset: u64, data: &[u8]) -> io::Result<()> {
-        runtime::throttle();
-        self.check_open()?;
-        let mut written = self.file.write_at(data, offset);
-        for _ in 0..FULL_RETRIES {
-            let short = |error: &io::Error| {
-                disk::is_full(error) || error.kind() == io::ErrorKind::OutOfMemory
-            };
-            if !written.as_ref().is_err_and(short) || !runtime::rest(FULL_PAUSE) {
-                break;
-            }
-            written = self.file.write_at(data, offset);
-        }
-        written?;
-        *unsynced += data.len() as u64;
-        // Syncs in steps, so that no sync of the log waits behind all pages of a checkpoint.
-        if *unsynced < runtime::pace().sync_bytes() { Ok(()) } else { self.sync_file(unsynced) }
-    }
-
-    fn sync_file(&self, unsynced: &mut u64) -> io::Result<()> {
-        self.check_open()?;
-        *unsynced = 0;
-        self.file.sync()
     }
 }
 
@@ -152,31 +111,30 @@ impl StorageBackend for Backend {
             return Ok(());
         }
         if lock(&self.buffer).overlaps(offset, out.len()) {
-            self.flush(&mut lock(&self.unsynced))?;
+            self.flush(&mut lock(&self.writer))?;
         }
         self.file.read_at(out, offset)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let unsynced = &mut *lock(&self.unsynced);
-        self.flush(unsynced)?;
-        self.check_open()?;
-        self.file.set_len(len)
+        let writer = &mut *lock(&self.writer);
+        self.flush(writer)?;
+        writer.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let unsynced = &mut *lock(&self.unsynced);
-        self.flush(unsynced)?;
+        let writer = &mut *lock(&self.writer);
+        self.flush(writer)?;
         // It is not needed until the next checkpoint.
         let memory = std::mem::take(&mut *lock(&self.buffer));
         drop(memory);
-        self.sync_file(unsynced)
+        writer.sync()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.check_open()?;
+        self.closed.check()?;
         runtime::throttle();
-        let unsynced = &mut *lock(&self.unsynced);
+        let writer = &mut *lock(&self.writer);
         let mut buffer = lock(&self.buffer);
         if let Some(old) = buffer.get(offset, data.len()) {
             old.copy_from_slice(data);
@@ -187,10 +145,10 @@ impl StorageBackend for Backend {
         let overlaps = buffer.overlaps(offset, data.len());
         drop(buffer);
         if is_full || overlaps {
-            self.flush(unsynced)?;
+            self.flush(writer)?;
         }
         if is_large {
-            return self.write_file(unsynced, offset, data);
+            return writer.write(offset, data);
         }
         lock(&self.buffer).push(offset, data);
         Ok(())
@@ -213,7 +171,7 @@ mod tests {
     fn open(pages: usize) -> (FaultyDisk, Backend) {
         let disk = FaultyDisk::new();
         disk.create_dir(Path::new("/data")).unwrap();
-        let backend = Backend::new(disk.open(Path::new(PATH), true).unwrap(), Arc::default());
+        let backend = Backend::new(disk.open(Path::new(PATH), true).unwrap(), Closed::default());
         backend.set_len((pages * PAGE) as u64).unwrap();
         (disk, backend)
     }

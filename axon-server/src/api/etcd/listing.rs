@@ -5,7 +5,7 @@
 
 use super::convert;
 use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
-use axon_core::{Error, KeyRange, LocalSnapshot};
+use axon_core::{Error, KeyRange, LocalSnapshot, PageOptions};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -42,16 +42,16 @@ impl Source {
     fn page(
         &self,
         rest: &mut KeyRange,
-        reverse: bool,
-        items_max: usize,
+        options: PageOptions,
     ) -> Result<Option<Vec<KeyValue>>, Error> {
-        let read = if reverse { LocalSnapshot::page_back } else { LocalSnapshot::page };
+        let reverse = options.reverse;
         let order =
             |one: &Bytes, other: &Bytes| if reverse { other.cmp(one) } else { one.cmp(other) };
-        let mut page = read(&self.snapshot, rest, items_max, STEP_BYTES)?;
+
+        let mut page = self.snapshot.page(rest, options)?;
         let mut last = page.last().map(|last| last.key.clone());
         if let Some((ranges, after)) = &self.changed {
-            let after = read(after, rest, items_max, STEP_BYTES)?;
+            let after = after.page(rest, options)?;
             // Both pages are complete up to here.
             last = last.into_iter().chain(after.last().map(|last| last.key.clone())).min_by(order);
             let is_changed = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
@@ -60,6 +60,7 @@ impl Source {
             page.retain(|found| last.as_ref().is_some_and(|last| order(&found.key, last).is_le()));
             page.sort_by(|one, other| order(&one.key, &other.key));
         }
+
         let Some(last) = last else { return Ok(None) };
         *(if reverse { &mut rest.end } else { &mut rest.start }) = Bound::Excluded(last);
         Ok(Some(page.into_iter().map(convert::key_value).collect()))
@@ -123,13 +124,9 @@ impl Listing {
             self.count = Some(self.source.snapshot.count(&KeyRange::all())?);
             return Ok(0);
         }
-        let is_by_key = self.sorter.is_none();
-        let reverse = is_by_key && request.sort_order == SortOrder::DESCEND;
-        let mut items_max = STEP_BYTES / ENTRY_BYTES;
-        if is_by_key && !self.more && !request.has_filter() {
-            items_max = items_max.min(self.left.saturating_add(1));
-        }
-        let Some(page) = self.source.page(&mut self.rest, reverse, items_max)? else {
+
+        let options = self.page_options();
+        let Some(page) = self.source.page(&mut self.rest, options)? else {
             self.count = Some(self.seen as u64);
             match &mut self.sorter {
                 Some(sorter) => sorter.is_complete = true,
@@ -137,6 +134,7 @@ impl Listing {
             }
             return Ok(0);
         };
+
         let bytes = page.iter().map(memory).sum::<usize>();
         for key_value in page {
             self.seen += 1;
@@ -151,6 +149,28 @@ impl Listing {
         Ok(if self.source.changed.is_some() { STEP_BYTES } else { bytes })
     }
 
+    /// Returns how the pass reads its next page.
+    fn page_options(&self) -> PageOptions {
+        let request = &self.request;
+        let is_by_key = self.sorter.is_none();
+
+        let mut items_max = STEP_BYTES / ENTRY_BYTES;
+        if is_by_key && !self.more && !request.has_filter() {
+            // One more tells whether the limit leaves something out.
+            items_max = items_max.min(self.left.saturating_add(1));
+        }
+
+        // Beyond the limit keys are only counted, and a sorted listing reads its values afterwards.
+        let keys_only = if is_by_key {
+            request.keys_only || self.left == 0
+        } else {
+            request.sort_target != SortTarget::VALUE
+        };
+
+        let reverse = is_by_key && request.sort_order == SortOrder::DESCEND;
+        PageOptions { items_max, bytes_max: STEP_BYTES, reverse, keys_only }
+    }
+
     /// Takes the next entry of a complete pass, or begins another pass. Returns the bytes that it has read.
     fn take_sorted(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
         let sorter = self.sorter.as_mut().expect("the listing is sorted");
@@ -161,7 +181,11 @@ impl Listing {
                 (convert::range(&self.request.key, &self.request.range_end), 0);
             return Ok(0);
         };
-        let page = self.source.page(&mut KeyRange::key(key), false, 1)?;
+
+        let keys_only = self.request.keys_only;
+        let options =
+            PageOptions { items_max: 1, bytes_max: STEP_BYTES, reverse: false, keys_only };
+        let page = self.source.page(&mut KeyRange::key(key), options)?;
         let key_value = page.and_then(|mut page| page.pop()).expect("a snapshot never changes");
         let bytes = memory(&key_value);
         self.select(key_value, found);

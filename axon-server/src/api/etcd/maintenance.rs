@@ -13,7 +13,7 @@ use crate::service::Call;
 use crate::wire::ETCD_VERSION;
 use axon_core::backup::{Backup, PADDING_ALIGNMENT};
 use axon_core::status::Membership;
-use axon_core::{Error, KeyRange, LocalSnapshot, NodeId};
+use axon_core::{Error, KeyRange, LocalSnapshot, NodeId, PageOptions};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use prost::Message;
@@ -92,9 +92,17 @@ pub(crate) async fn hash_kv(
 }
 
 fn hash_of(snapshot: &LocalSnapshot) -> Result<u32, Error> {
-    let (mut digest, mut rest) = (Sha256::new(), KeyRange::all());
+    let options = PageOptions {
+        items_max: PAGE_ITEMS,
+        bytes_max: PAGE_BYTES,
+        reverse: false,
+        keys_only: false,
+    };
+    let mut digest = Sha256::new();
+    let mut rest = KeyRange::all();
+
     loop {
-        let page = snapshot.page(&rest, PAGE_ITEMS, PAGE_BYTES)?;
+        let page = snapshot.page(&rest, options)?;
         let Some(last) = page.last() else { break };
         rest.start = Bound::Excluded(last.key.clone());
         for key_value in page {

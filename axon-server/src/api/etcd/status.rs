@@ -128,7 +128,7 @@ impl From<Error> for Status {
                 Self::new(Code::InvalidArgument, "etcdserver: duplicate key given in txn request")
             }
             Error::KeyNotFound => Self::KEY_NOT_FOUND,
-            Error::RangeTooLarge { .. } => {
+            Error::TooCostly { .. } => {
                 Self::new(Code::InvalidArgument, format!("etcdserver: {error}"))
             }
             Error::Compacted { .. } => Self::COMPACTED,

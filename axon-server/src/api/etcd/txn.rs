@@ -65,9 +65,8 @@ async fn commit<'a>(
         snapshots.insert(revision, Ok(call.cluster.snapshot_at(revision).await?));
     }
 
-    let (ranges, Txn { when, then, or_else }) = (txn.ranges(), txn);
-    let write = call.store.txn().when(when).then(then).or_else(or_else).commit();
-    let done = call.write_ranges(ranges, write).await?;
+    let Txn { when, then, or_else } = txn;
+    let done = call.store.txn().when(when).then(then).or_else(or_else).commit().await?;
     let (after, changes_left) = (done.revision, count_changes(&done.results));
     let before = Revision(after.0 - u64::from(changes_left > 0));
     // Both at once, before they are compacted. An error counts only if that one is needed.

@@ -18,7 +18,7 @@ use crate::wire::problem::Problem;
 use crate::wire::text::Text;
 use crate::wire::{self, count_values};
 use axon_core::access::Permission;
-use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, OPERATIONS_MAX, PAGE_BYTES_MAX};
+use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
 use axon_core::serve::{Read, RequestId, SessionId, Write, WriteRequest, WriteResult};
 use axon_core::{
     Error, ErrorOutcome, KeyLease, KeyRange, KeyValue, LeaseId, LocalSnapshot, ReadConsistency,
@@ -370,17 +370,15 @@ impl Batch {
             0 => None,
             bytes => Some(call.reserve_part(bytes).await?),
         };
-        let ranges = ranges(&request.write);
-        let writing = async {
-            // It may have waited for memory, or for its turn.
-            let waited = request.timeout;
-            request.timeout = waited.saturating_sub(self.begun.elapsed());
-            if request.timeout.is_zero() {
-                return Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied });
-            }
-            call.cluster.write(request).await
-        };
-        let result: WriteResult = call.write_ranges(ranges, writing).await?;
+
+        // It may have waited for memory.
+        let waited = request.timeout;
+        request.timeout = waited.saturating_sub(self.begun.elapsed());
+        if request.timeout.is_zero() {
+            return Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied }.into());
+        }
+
+        let result: WriteResult = call.cluster.write(request).await?;
         let reply = Reply::of(&result, |error| Problem::from(error.clone()).to_document());
         Ok(Line::new(index, reply).charged(memory))
     }
@@ -430,21 +428,5 @@ fn keys_of(read: &Read) -> KeyRange {
     match read {
         Read::Key { key, .. } => KeyRange::key(key),
         Read::Range { range, .. } => range.clone(),
-    }
-}
-
-/// Returns what a replica visits to apply `write`, beyond what a transaction without ranges can make it visit.
-fn ranges(write: &Write) -> Vec<KeyRange> {
-    match write {
-        Write::Txn(txn) => txn.ranges(),
-        Write::Commit(commit) => {
-            let are_many = commit.reads.len() > OPERATIONS_MAX;
-            let reads = commit.reads.iter();
-            reads
-                .filter(|read| are_many || matches!(read, Read::Range { .. }))
-                .map(keys_of)
-                .collect()
-        }
-        _ => Vec::new(),
     }
 }

@@ -9,7 +9,7 @@
 
 use super::Answer;
 use crate::service::Call;
-use axon_core::{Error, KeyRange, KeyValue, LocalSnapshot};
+use axon_core::{Error, KeyRange, KeyValue, LocalSnapshot, PageOptions};
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use bytes::Bytes;
@@ -27,6 +27,11 @@ const PAGE_ITEMS_MAX: usize = 1000;
 
 /// The format of the body.
 pub(super) trait Encoder: Send + 'static {
+    /// Reports whether it ignores the values, which then need not be read.
+    fn keys_only(&self) -> bool {
+        false
+    }
+
     /// Appends the text before the first key-value.
     fn begin(&mut self, _chunk: &mut Vec<u8>) {}
 
@@ -77,12 +82,15 @@ impl<E: Encoder> Chunks<E> {
         if !std::mem::replace(&mut self.begun, true) {
             self.encoder.begin(chunk);
         }
+
+        let page = PageOptions {
+            items_max: PAGE_ITEMS_MAX,
+            bytes_max: CHUNK_BYTES,
+            reverse: self.reverse,
+            keys_only: self.encoder.keys_only(),
+        };
         while chunk.len() < CHUNK_BYTES {
-            let key_values = if self.reverse {
-                self.snapshot.page_back(&self.range, PAGE_ITEMS_MAX, CHUNK_BYTES)?
-            } else {
-                self.snapshot.page(&self.range, PAGE_ITEMS_MAX, CHUNK_BYTES)?
-            };
+            let key_values = self.snapshot.page(&self.range, page)?;
             let Some(last) = key_values.last() else {
                 self.encoder.end(chunk);
                 self.finished = true;

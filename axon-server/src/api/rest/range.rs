@@ -285,6 +285,10 @@ async fn ndjson(call: &Arc<Call>, params: ListParams) -> Answer {
 struct NdJson(kv::Values);
 
 impl Encoder for NdJson {
+    fn keys_only(&self) -> bool {
+        self.0 == kv::Values::Omitted
+    }
+
     fn append(&mut self, key_value: &KeyValue, chunk: &mut Vec<u8>) {
         wire::append(chunk, &kv::Envelope::with(key_value, self.0));
         chunk.push(b'\n');
@@ -300,7 +304,8 @@ enum Confirm {
 
 /// Deletes the keys of a range.
 ///
-/// They are deleted atomically, under one revision. More than 250,000 keys or 256 MiB are rejected, unless `in_steps` is set.
+/// They are deleted atomically, under one revision. A range with more than about 40,000 short keys may be rejected,
+/// unless `in_steps` is set. The size of the values hardly matters.
 #[utoipa::path(
     delete, path = "/v1/kv", tag = "data", operation_id = "delete_range",
     params(
@@ -337,7 +342,7 @@ pub(crate) async fn delete(call: Arc<Call>, request: Request) -> Answer {
     let deleted = if in_steps {
         store.delete_range_in_steps(range).await?
     } else {
-        call.write_ranges(vec![range.clone()], store.delete_range(range)).await?
+        store.delete_range(range).await?
     };
     let document = kv::Delete { deleted: deleted.deleted, revision: deleted.revision };
     Ok(with_revision(deleted.revision, json(&document)))

@@ -6,16 +6,15 @@ use super::{Answer, Request, json};
 use crate::service::Call;
 use crate::wire::text::Text;
 use crate::wire::usage::{Folder, Space};
-use axon_core::limits::PAGE_BYTES_MAX;
 use axon_core::{Error, KeyRange, LocalSnapshot};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// One request reads at most this many pages, of this many keys.
-const PAGES_MAX: usize = 16;
-const PAGE_KEYS_MAX: usize = 4_096;
+/// One request reads at most this many keys, and this many bytes of them.
+const KEYS_MAX: usize = 65_536;
+const KEY_BYTES_MAX: usize = 64 << 20;
 /// The most folders in a response.
 const FOLDERS_MAX: usize = 500;
 
@@ -49,7 +48,7 @@ pub(crate) async fn space(call: Arc<Call>, request: Request) -> Answer {
     call.reserve_page().await?;
     let snapshot = call.local_snapshot().await?;
     let respond = move || {
-        let (sums, last) = sum(&snapshot, range, prefix.len())?;
+        let (sums, last) = sum(&snapshot, &range, prefix.len())?;
         let folders = sums.iter().map(|(prefix, keys, bytes)| {
             let prefix = Text::new(prefix);
             Folder { key_encoding: prefix.encoding(), prefix, keys: *keys, bytes: *bytes }
@@ -64,25 +63,30 @@ pub(crate) async fn space(call: Arc<Call>, request: Request) -> Answer {
 type Sums = (Vec<(Vec<u8>, u64, u64)>, Option<Bytes>);
 
 /// Sums up the first keys of `range` by their segment after `depth` bytes.
-fn sum(snapshot: &LocalSnapshot, mut range: KeyRange, depth: usize) -> Result<Sums, Error> {
-    let (mut sums, mut last): Sums = (Vec::new(), None);
-    for _ in 0..PAGES_MAX {
-        let page = snapshot.page(&range, PAGE_KEYS_MAX, PAGE_BYTES_MAX)?;
-        let Some(end) = page.last() else { return Ok((sums, None)) };
-        range.start = Bound::Excluded(end.key.clone());
-        for item in page {
-            let length =
-                memchr::memchr(b'/', &item.key[depth..]).map_or(depth, |at| depth + at + 1);
-            let (folder, bytes) = (&item.key[..length], (item.key.len() + item.value.len()) as u64);
-            if let Some((_, keys, sum)) = sums.iter_mut().rfind(|(known, ..)| known == folder) {
-                (*keys, *sum) = (*keys + 1, *sum + bytes);
-            } else if sums.len() == FOLDERS_MAX {
-                return Ok((sums, last));
-            } else {
-                sums.push((folder.to_vec(), 1, bytes));
-            }
-            last = Some(item.key);
+fn sum(snapshot: &LocalSnapshot, range: &KeyRange, depth: usize) -> Result<Sums, Error> {
+    let mut sums: Vec<(Vec<u8>, u64, u64)> = Vec::new();
+    let mut last = None;
+    let mut key_bytes = 0;
+
+    for (counted, found) in snapshot.value_sizes(range)?.enumerate() {
+        if counted == KEYS_MAX || key_bytes >= KEY_BYTES_MAX {
+            return Ok((sums, last));
         }
+        let (key, value_bytes) = found?;
+        key_bytes += key.len();
+
+        let length = memchr::memchr(b'/', &key[depth..]).map_or(depth, |at| depth + at + 1);
+        let folder = &key[..length];
+        let bytes = (key.len() + value_bytes) as u64;
+        if let Some((_, keys, sum)) = sums.iter_mut().rfind(|(known, ..)| known == folder) {
+            *keys += 1;
+            *sum += bytes;
+        } else if sums.len() == FOLDERS_MAX {
+            return Ok((sums, last));
+        } else {
+            sums.push((folder.to_vec(), 1, bytes));
+        }
+        last = Some(key);
     }
-    Ok((sums, last))
+    Ok((sums, None))
 }

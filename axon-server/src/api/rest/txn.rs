@@ -49,9 +49,9 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     let txn = txn::parse(received.bytes()).map_err(malformed)?;
     call.authorize(&needed(&txn)).await?;
     call.prepare_txn(&txn, 0).await?;
-    let ranges = txn.ranges();
+
     let transaction = store.txn().when(txn.when).then(txn.then).or_else(txn.or_else);
-    let result = call.write_ranges(ranges, transaction.commit()).await?;
+    let result = transaction.commit().await?;
     Ok(with_revision(result.revision, json(&txn::TxnAnswer::from(&result))))
 }
 

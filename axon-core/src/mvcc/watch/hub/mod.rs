@@ -3,7 +3,7 @@
 use super::WatchEvent;
 use super::index::{Index, WatcherId};
 use super::read::{self, Chunk};
-use super::recent::Recent;
+use super::recent::{RECENT_BYTES_MAX, Recent};
 use super::slot::Slot;
 use crate::error::{Error, StorageError};
 use crate::machine::rows::KeyChange;
@@ -299,10 +299,10 @@ impl Hub {
         let Some(matched) = self.look_up(chunk, epoch) else { return Ok(true) };
         let mut recent = Recent::starting_at(from);
         for (revision, changes) in &matched.watched {
-            if Recent::may_hold(changes.len()) {
-                recent.push(read::decode(&view, *revision, changes, matched.with_previous)?);
-            } else {
-                recent = Recent::starting_at(revision.next());
+            match read::decode(&view, *revision, changes, matched.with_previous, RECENT_BYTES_MAX)?
+            {
+                Some(revised) => recent.push(revised),
+                None => recent = Recent::starting_at(revision.next()),
             }
         }
         self.publish(recent, from, &matched);

@@ -60,7 +60,8 @@ impl TestHub {
         let Underway { view, from, matched } = underway;
         let mut recent = Recent::starting_at(from);
         for (revision, changes) in &matched.watched {
-            recent.push(read::decode(&view, *revision, changes, false).unwrap());
+            recent
+                .push(read::decode(&view, *revision, changes, false, usize::MAX).unwrap().unwrap());
         }
         self.hub.publish(recent, from, &matched);
     }

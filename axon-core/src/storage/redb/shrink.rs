@@ -1,4 +1,4 @@
-//! Returns free space in the state's file to the disk.
+//! Returns free space in `state.redb` to the disk.
 //!
 //! redb reuses the pages of removed rows, but its file hardly shrinks. When more than about half of the file
 //! is free, the rows are copied into a new file, which then replaces the old one. (redb's own compaction
@@ -6,11 +6,13 @@
 //!
 //! * The copy is made in steps of up to [`STEP_BYTES`], each after a commit, so that checkpoints hardly wait.
 //! * A commit also changes the rows that are already copied.
+//! * The copy has the index of the values, and shares their files.
 //! * Until the complete copy is renamed, an error or a crash loses only the copy.
 //! * The copy has the same file name as a snapshot that is being received. So a snapshot aborts it, and no
 //!   copy starts during one.
 
-use super::{Load, NEW_FILE_NAME, RedbShared, RedbState, install, remove_leftover};
+use super::load::{Load, remove_leftover};
+use super::{NEW_FILE_NAME, RedbState};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
@@ -27,9 +29,9 @@ const CACHE_BYTES: usize = 8 << 20;
 
 /// The current and the last copy of the file.
 #[derive(Default)]
-pub(super) struct Reclaim {
+pub(super) struct Shrinker {
     /// The unfinished copy.
-    pub copying: Option<FileCopy>,
+    copying: Option<FileCopy>,
     /// The size of the last copy, and the estimate of its rows when it began.
     last_bytes: u64,
     last_live_bytes: u64,
@@ -37,7 +39,23 @@ pub(super) struct Reclaim {
     live_bytes: u64,
 }
 
-impl Reclaim {
+impl Shrinker {
+    /// Applies a change that is being committed to the unfinished copy, if its row is already copied.
+    pub(super) fn follow(&mut self, change: &RowChange) {
+        let Some(copy) = &mut self.copying else { return };
+
+        let place = (&change.space, &change.key);
+        let is_copied = copy.upto.as_ref().is_some_and(|(space, key)| place <= (space, key));
+        if is_copied && copy.failed.is_none() {
+            copy.failed = copy.load.change(change.clone()).err();
+        }
+    }
+
+    /// Drops the unfinished copy.
+    pub(super) fn abort(&mut self) {
+        self.copying = None;
+    }
+
     /// Returns the expected size of a copy. The last copy corrects an estimate that is too low, which would cause
     /// endless copies.
     fn needed(&self, live_bytes: u64) -> u64 {
@@ -47,7 +65,7 @@ impl Reclaim {
 }
 
 /// An unfinished copy of the file.
-pub(super) struct FileCopy {
+struct FileCopy {
     load: Load,
     /// The last row that was copied.
     upto: Option<(Space, Bytes)>,
@@ -55,15 +73,6 @@ pub(super) struct FileCopy {
 }
 
 impl FileCopy {
-    /// Applies a change that is being committed, if its row is already copied.
-    pub fn apply(&mut self, change: &RowChange) {
-        let place = (&change.space, &change.key);
-        let is_copied = self.upto.as_ref().is_some_and(|(space, key)| place <= (space, key));
-        if is_copied && self.failed.is_none() {
-            self.failed = self.load.change(change.clone()).err();
-        }
-    }
-
     /// Copies the next rows. Returns `true` when all are copied.
     fn step(&mut self, view: &dyn StateView, bytes_max: u64) -> Result<bool> {
         if let Some(error) = self.failed.take() {
@@ -85,46 +94,47 @@ impl FileCopy {
 }
 
 impl RedbState {
-    /// Makes the next step of a copy. Starts one only if the file has at least `file_min` bytes, and enough
-    /// free space.
-    pub(super) fn reclaim_step(&self, live_bytes: u64, file_min: u64, step: u64) -> Result<()> {
-        let RedbShared { disk, directory, .. } = &*self.shared;
-        let mut reclaim = lock(&self.reclaim);
-        if reclaim.copying.is_none() {
-            if !self.should_copy(reclaim.needed(live_bytes), file_min) {
-                return Ok(());
+    /// Makes the next step of a copy, and returns `true` if the copy is unfinished. Starts one only if the
+    /// file has at least `file_min` bytes, and there is enough free space.
+    pub(super) fn shrink(&self, live_bytes: u64, file_min: u64, step: u64) -> Result<bool> {
+        let mut shrinker = lock(&self.shrinker);
+        if shrinker.copying.is_none() {
+            if !self.should_copy(shrinker.needed(live_bytes), file_min) {
+                return Ok(false);
             }
-            reclaim.live_bytes = live_bytes;
+            shrinker.live_bytes = live_bytes;
         }
+
         let before = self.allocated_bytes();
-        match self.copy(&mut reclaim.copying, step) {
-            Ok(false) => return Ok(()),
+        match self.copy(&mut shrinker.copying, step) {
+            Ok(false) => return Ok(true),
             Ok(true) => {
-                reclaim.last_bytes = self.allocated_bytes();
-                reclaim.last_live_bytes = reclaim.live_bytes;
-                tracing::info!(before, after = reclaim.last_bytes, "shrank the state file");
-                return Ok(());
+                shrinker.last_bytes = self.allocated_bytes();
+                shrinker.last_live_bytes = shrinker.live_bytes;
+                tracing::info!(before, after = shrinker.last_bytes, "shrank the state file");
             }
             // If the new file is renamed already, it is the state: the error is fatal.
-            Err(error) if !disk.exists(&directory.join(NEW_FILE_NAME)).unwrap_or(false) => {
-                return Err(error);
+            Err(error) if !self.has_new_file().unwrap_or(false) => return Err(error),
+            Err(error) => {
+                tracing::warn!(%error, "cannot shrink the state file now");
+                remove_leftover(&self.shared.directory)?;
             }
-            Err(error) => tracing::warn!(%error, "cannot shrink the state file now"),
         }
-        remove_leftover(&**disk, directory)
+        Ok(false)
     }
 
     /// Continues the copy, or starts one. Returns `true` when it has replaced the state. An error aborts it.
     fn copy(&self, slot: &mut Option<FileCopy>, step: u64) -> Result<bool> {
-        let RedbShared { disk, directory, .. } = &*self.shared;
         let mut copying = if let Some(copying) = slot.take() {
             copying
         } else {
-            let load = Load::begin(disk, directory, CACHE_BYTES)?;
+            let load = Load::begin(&self.shared.directory, CACHE_BYTES)?;
             FileCopy { load, upto: None, failed: None }
         };
-        if copying.step(&*self.view()?, step)? {
-            return install(&self.shared, copying.load).map(|()| true);
+
+        if copying.step(&self.shared.current().tables, step)? {
+            copying.load.install(&self.shared)?;
+            return Ok(true);
         }
         *slot = Some(copying);
         Ok(false)
@@ -132,14 +142,20 @@ impl RedbState {
 
     /// Not the file's length: redb doubles that when the file is full, and the new half takes no space yet.
     fn allocated_bytes(&self) -> u64 {
-        self.engine().file.allocated().unwrap_or_default()
+        self.shared.current().tables.database.file.allocated().unwrap_or_default()
+    }
+
+    fn has_new_file(&self) -> std::io::Result<bool> {
+        let directory = &self.shared.directory;
+        directory.disk.exists(&directory.path.join(NEW_FILE_NAME))
     }
 
     fn should_copy(&self, needed: u64, file_min: u64) -> bool {
-        let RedbShared { disk, directory, .. } = &*self.shared;
+        let file_bytes = self.shared.current().tables.database.file.len().unwrap_or_default();
+        let is_half_free = file_bytes >= file_min && self.allocated_bytes() / 2 > needed;
+
         let has_space = || self.free_bytes().is_none_or(|free| free > 2 * needed + FREE_BYTES_MIN);
-        let is_receiving = || disk.exists(&directory.join(NEW_FILE_NAME)).unwrap_or(true);
-        let is_half_free = self.disk_bytes() >= file_min && self.allocated_bytes() / 2 > needed;
+        let is_receiving = || self.has_new_file().unwrap_or(true);
         is_half_free && has_space() && !is_receiving()
     }
 }
@@ -150,6 +166,7 @@ mod tests {
     use super::*;
     use crate::storage::disk::RealDisk;
     use crate::storage::redb::FILE_NAME;
+    use bytes::Buf;
     use proptest::prelude::*;
     use std::collections::BTreeMap;
     use std::ops::Bound;
@@ -180,6 +197,13 @@ mod tests {
                 changes.insert((space, key), len.map(|len| Bytes::from(vec![number as u8; len])));
             }
         }
+
+        // Each commit also replaces the last value.
+        let last_value = model.keys().next_back().filter(|(space, _)| *space == Space::Values);
+        let id = last_value.map_or(0, |(_, key)| key.clone().get_u64() + 1);
+        changes.extend(last_value.map(|place| (place.clone(), None)));
+        changes.insert((Space::Values, id.to_be_bytes().to_vec().into()), Some("value".into()));
+
         for (place, value) in &changes {
             match value {
                 Some(value) => model.insert(place.clone(), value.clone()),
@@ -220,14 +244,14 @@ mod tests {
             let (directory, mut model) = (tempfile::tempdir().unwrap(), Model::new());
             let store = mostly_empty(directory.path(), &mut model);
             for (first, count, len) in commits {
-                store.reclaim_step(1, 1, step).unwrap();
+                store.shrink(1, 1, step).unwrap();
                 commit(&store, &mut model, first..first + count, len);
             }
-            store.reclaim_step(1, 1, step).unwrap();
-            while lock(&store.reclaim).copying.is_some() {
-                store.reclaim_step(1, 1, step).unwrap();
+            store.shrink(1, 1, step).unwrap();
+            while lock(&store.shrinker).copying.is_some() {
+                store.shrink(1, 1, step).unwrap();
             }
-            prop_assert!(lock(&store.reclaim).last_bytes > 0, "it was copied");
+            prop_assert!(lock(&store.shrinker).last_bytes > 0, "it was copied");
             prop_assert!(rows(&store) == model);
             drop(store);
             prop_assert!(rows(&open(directory.path())) == model);
@@ -242,8 +266,8 @@ mod tests {
         for first in (0..1_500).step_by(50) {
             commit(&store, &mut model, first..first + 50, Some(1_000));
             let live_bytes = model.len() as u64 * 1_000;
-            store.reclaim_step(live_bytes, 1 << 20, u64::MAX).unwrap();
-            assert_eq!(lock(&store.reclaim).last_bytes, 0, "copied at {live_bytes} bytes");
+            store.shrink(live_bytes, 1 << 20, u64::MAX).unwrap();
+            assert_eq!(lock(&store.shrinker).last_bytes, 0, "copied at {live_bytes} bytes");
         }
     }
 
@@ -258,12 +282,12 @@ mod tests {
             // An estimate that is far too low.
             let (live_bytes, allocated) = (model.len() as u64 * 200, store.allocated_bytes());
             // A snapshot aborts the first attempt.
-            store.reclaim_step(live_bytes, 1, 1).unwrap();
+            store.shrink(live_bytes, 1, 1).unwrap();
             drop(store.replace().unwrap());
-            store.reclaim_step(live_bytes, 1, u64::MAX).unwrap();
+            store.shrink(live_bytes, 1, u64::MAX).unwrap();
             assert!(store.allocated_bytes() < allocated / 2, "not copied with {kept} rows");
-            store.reclaim_step(live_bytes, 1, 1).unwrap();
-            assert!(lock(&store.reclaim).copying.is_none(), "copied twice with {kept} rows");
+            store.shrink(live_bytes, 1, 1).unwrap();
+            assert!(lock(&store.shrinker).copying.is_none(), "copied twice with {kept} rows");
         }
     }
 
@@ -271,7 +295,7 @@ mod tests {
     fn an_interrupted_copy_leaves_the_old_file_and_a_snapshot_aborts_a_copy() {
         let (directory, mut model) = (tempfile::tempdir().unwrap(), Model::new());
         let store = mostly_empty(directory.path(), &mut model);
-        let step = |store: &RedbState, bytes| store.reclaim_step(1, 1, bytes).unwrap();
+        let step = |store: &RedbState, bytes| _ = store.shrink(1, 1, bytes).unwrap();
         step(&store, 1);
         assert!(directory.path().join(NEW_FILE_NAME).exists());
         drop(store);

@@ -1,0 +1,103 @@
+//! Counts what a command costs, and ends one that exceeds its allowance.
+//!
+//! A command reads only through [`MeteredRows`] and writes only into the batch, and both are counted
+//! outside of it. So no command can evade the limit. The model is `FoundationDB`'s limit on the size
+//! of a transaction, with an allowance for each command like Ethereum's gas limit.
+//!
+//! * The cost depends only on the command and the rows, never on caches, batches or settings. So
+//!   every replica rejects the same commands.
+//! * The cost bounds both the time and the memory that a command takes.
+
+use super::ReadRows;
+use super::abort::{Rejection, Result};
+use crate::sizes::{COST_MAX, RETURNED_BYTES_MAX, Sizes};
+use crate::storage::{Row, Space};
+use bytes::Bytes;
+use std::cell::Cell;
+use std::ops::Bound;
+
+/// The cost of a row besides its bytes: about the memory that it takes in the overlay.
+pub const ROW_COST: u64 = 128;
+
+/// The cost of a returned byte. It is read, sent to the caller's replica, and encoded for a client.
+const RETURNED_BYTE_COST: u64 = COST_MAX / RETURNED_BYTES_MAX as u64;
+
+/// Returns the cost of reading or writing a row that has `bytes`, including its key.
+pub fn row_cost(bytes: usize) -> u64 {
+    ROW_COST + bytes as u64
+}
+
+/// The rows before a command, and what the command has cost so far.
+pub(crate) struct MeteredRows<'a> {
+    rows: &'a dyn ReadRows,
+    cost: Cell<u64>,
+    allowance: Cell<u64>,
+}
+
+impl<'a> MeteredRows<'a> {
+    pub(super) fn new(rows: &'a dyn ReadRows, allowance: u64) -> Self {
+        Self { rows, cost: Cell::new(0), allowance: Cell::new(allowance) }
+    }
+
+    /// Reads one row.
+    pub fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
+        let row = self.rows.get(space, key)?;
+        self.charge(row_cost(key.len() + row.as_ref().map_or(0, Bytes::len)))?;
+        Ok(row)
+    }
+
+    /// Reads the rows between two bounds, in key order and lazily.
+    pub fn scan(
+        &self,
+        space: Space,
+        start: &Bound<Bytes>,
+        end: &Bound<Bytes>,
+    ) -> Result<impl Iterator<Item = Result<Row>> + use<'_, 'a>> {
+        // Opening a scan searches each layer, also if it finds no row.
+        self.charge(4 * ROW_COST)?;
+
+        let start = start.as_ref().map(AsRef::as_ref);
+        let end = end.as_ref().map(AsRef::as_ref);
+        let rows = self.rows.scan(space, start, end)?;
+
+        Ok(rows.map(|row| {
+            let (key, row) = row?;
+            self.charge(row_cost(key.len() + row.len()))?;
+            Ok((key, row))
+        }))
+    }
+
+    /// Charges for `bytes` that the command returns. Returns the rows from which it may read them
+    /// without a further charge.
+    pub fn charge_returned(&self, bytes: usize) -> Result<&'a dyn ReadRows> {
+        self.charge(RETURNED_BYTE_COST * bytes as u64)?;
+        Ok(self.rows)
+    }
+
+    /// Adds to the cost.
+    pub fn charge(&self, cost: u64) -> Result<()> {
+        self.check_remaining(cost)?;
+        self.cost.set(self.cost.get() + cost);
+        Ok(())
+    }
+
+    /// Rejects the command now if a later charge of `cost` would reject it.
+    pub fn check_remaining(&self, cost: u64) -> Result<()> {
+        let allowance = self.allowance.get();
+        if cost > allowance - self.cost.get() {
+            return Err(Rejection::OverBudget { allowance }.into());
+        }
+        Ok(())
+    }
+
+    /// Reports whether a command that works in steps has read enough for this one.
+    pub fn is_step_full(&self) -> bool {
+        self.cost.get() >= Sizes::current().step_cost
+    }
+
+    /// Lets a command finish whatever it costs. Only for housekeeping that works in steps: nobody
+    /// could correct it after a rejection.
+    pub fn lift_limit(&self) {
+        self.allowance.set(u64::MAX);
+    }
+}

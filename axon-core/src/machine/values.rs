@@ -1,0 +1,89 @@
+//! Large values, which are stored apart from their keys and written once.
+//!
+//! A large value is a row of its own in `values`, and its version has a [`ValueRef`]. So whatever
+//! moves or inspects a version touches no value: an overwrite, a delete, a compare of revisions, a
+//! list of keys, a sweep. See Lu et al., "`WiscKey`: Separating Keys from Values in SSD-conscious
+//! Storage", FAST 2016.
+//!
+//! * Ids only grow, and are equal on all replicas. The row of a value never changes.
+//! * Consecutive versions of a key may share a value. The revision that supersedes the last of them
+//!   *releases* the value, and the sweep of that revision removes it.
+
+use super::abort;
+use super::meter::MeteredRows;
+use super::rows::{self, Value, ValueRef};
+use super::{Batch, Metadata, ReadRows, corrupt};
+use crate::error::StorageError;
+use crate::sizes::Sizes;
+use crate::storage::{Result, Space};
+use crate::types::Revision;
+use bytes::Bytes;
+
+/// One change of the space `values`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ValueChange {
+    /// The value's reference. The hash of the state needs nothing else.
+    pub reference: ValueRef,
+    /// The new value; `None`: it is removed.
+    pub bytes: Option<Bytes>,
+}
+
+/// Stores `bytes` apart if they are large. Returns what the row of their version has.
+pub(super) fn store(metadata: &mut Metadata, batch: &mut Batch, bytes: Bytes) -> Value {
+    if bytes.len() <= Sizes::current().inline_value_bytes_max {
+        return Value::Inline(bytes);
+    }
+
+    let reference = ValueRef::new(metadata.next_value_id, &bytes);
+    metadata.next_value_id += 1;
+    batch.values.push(ValueChange { reference, bytes: Some(bytes) });
+    Value::Separate(reference)
+}
+
+/// Records that only the history needs a value from now on.
+pub(super) fn release(metadata: &mut Metadata, reference: ValueRef) {
+    metadata.released_value_bytes += reference.len;
+}
+
+/// Removes a value that was released.
+pub(super) fn remove(metadata: &mut Metadata, batch: &mut Batch, reference: ValueRef) {
+    metadata.released_value_bytes = metadata.released_value_bytes.saturating_sub(reference.len);
+    batch.values.push(ValueChange { reference, bytes: None });
+}
+
+/// Returns the values that only the history needs according to a row of `changes`, in a state that is
+/// swept up to `swept`.
+pub(crate) fn released_by(key: &[u8], row: &Bytes, swept: Revision) -> Result<Vec<ValueRef>> {
+    if rows::number(key)? <= swept.0 {
+        return Ok(Vec::new());
+    }
+    Ok(rows::changes(row)?.into_iter().filter_map(|change| change.released).collect())
+}
+
+/// Reads the bytes of a value, which must not be swept.
+pub fn read(store: &dyn ReadRows, value: &Value) -> Result<Bytes> {
+    match value {
+        Value::Inline(bytes) => Ok(bytes.clone()),
+        Value::Separate(reference) => {
+            let row = store.get(Space::Values, &rows::number_key(reference.id))?;
+            row.ok_or_else(|| missing(reference))
+        }
+    }
+}
+
+/// Like [`read`], at the cost of a command.
+pub(super) fn read_metered(store: &MeteredRows, value: &Value) -> abort::Result<Bytes> {
+    match value {
+        Value::Inline(bytes) => Ok(bytes.clone()),
+        Value::Separate(reference) => {
+            // A command that cannot pay for the value must not wait for the disk first.
+            store.check_remaining(reference.len)?;
+            let row = store.get(Space::Values, &rows::number_key(reference.id))?;
+            Ok(row.ok_or_else(|| missing(reference))?)
+        }
+    }
+}
+
+fn missing(reference: &ValueRef) -> StorageError {
+    corrupt("a value", format_args!("id {} is missing", reference.id))
+}

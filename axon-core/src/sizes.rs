@@ -1,0 +1,124 @@
+//! The sizes of what a command becomes: an entry, a frame, rows, a reply, and chunks of a snapshot.
+//!
+//! All of them are derived here from the size of the largest command, and their relations are
+//! checked at compile time. So whatever can be written can be replicated, read and restored.
+//!
+//! A simulation may shrink them, so that small requests meet the limits. They decide outcomes and
+//! rows, so they are no settings: all replicas of a cluster must have the same ones.
+
+use crate::runtime::simulation;
+use crate::types::Limits;
+
+/// The most that one write may cost.
+///
+/// A write costs the bytes of the rows that it reads and writes, 128 more for each row, and four
+/// times the bytes that it returns. A write that would cost more fails with
+/// [`Error::TooCostly`](crate::Error::TooCostly), and changes nothing.
+///
+/// This allows a transaction to store 16 MiB, to return 16 MiB, or to delete 40,000 to 100,000
+/// short keys, however large their values are.
+pub const COST_MAX: u64 = Sizes::DEFAULT.cost_max;
+
+/// The most bytes of keys and values that one write can return.
+pub const RETURNED_BYTES_MAX: usize = Limits::COMMAND_BYTES_MAX;
+
+/// The longest frame between replicas in bytes: the largest command, with space for its envelope.
+pub const FRAME_BYTES_MAX: usize = Sizes::DEFAULT.frame_bytes_max;
+
+/// The largest row with its key. A command pays for each row that it writes.
+pub(crate) const ROW_BYTES_MAX: usize = COST_MAX as usize;
+
+/// The highest limit for keys that can be set.
+pub(crate) const KEY_BYTES_MAX: usize = Limits::COMMAND_BYTES_MAX / 16;
+
+/// How often a simulation may halve the sizes.
+pub const SHRINK_MAX: u32 = 10;
+
+/// The sizes, in bytes or as a cost.
+#[derive(Debug, Clone, Copy)]
+pub struct Sizes {
+    /// The largest encoded command.
+    pub command_bytes_max: usize,
+    /// A log entry, unless its only command is larger.
+    pub entry_bytes: usize,
+    /// The commands or entries that are sent or read together, unless a single one is larger.
+    pub batch_bytes: usize,
+    /// The longest frame between replicas.
+    pub frame_bytes_max: usize,
+    /// The key-values in the outcomes of one entry. The caller reads further ones by itself.
+    pub answer_bytes: usize,
+    /// The key-values in the reply to a forwarded batch.
+    pub reply_bytes: usize,
+    /// The content of a chunk of a snapshot. A larger row spans several chunks.
+    pub chunk_bytes: usize,
+    /// The largest value that is stored in the row of its key.
+    pub inline_value_bytes_max: usize,
+    /// The size at which a value file of a small state is full.
+    pub value_file_bytes: u64,
+    /// The most that a command may cost.
+    pub cost_max: u64,
+    /// The most that the commands of an entry may cost together, unless it has only one.
+    pub entry_cost: u64,
+    /// The cost of reads after which a step of a long removal ends.
+    pub step_cost: u64,
+}
+
+impl Sizes {
+    /// The sizes outside of a simulation.
+    pub const DEFAULT: Self = Self::halved(0);
+
+    /// Returns the sizes that apply on this thread.
+    pub fn current() -> Self {
+        Self::halved(simulation::shrink())
+    }
+
+    const fn halved(times: u32) -> Self {
+        let command = Limits::COMMAND_BYTES_MAX >> times;
+        let cost_max = 4 * command as u64;
+
+        Self {
+            command_bytes_max: command,
+            entry_bytes: command / 64,
+            batch_bytes: command / 16,
+            frame_bytes_max: command + command / 16,
+            answer_bytes: command / 4,
+            reply_bytes: command / 2,
+            // These two shrink more slowly, or every row would be larger than they are.
+            chunk_bytes: (64 << 10) >> (times / 2),
+            inline_value_bytes_max: 512 >> (times / 2),
+            value_file_bytes: 2 * command as u64,
+            cost_max,
+            entry_cost: cost_max / 8,
+            step_cost: cost_max / 16,
+        }
+    }
+
+    const fn assert_relations(self) {
+        const ENVELOPE_BYTES: usize = 512;
+
+        assert!(self.entry_bytes <= self.batch_bytes);
+        assert!(self.command_bytes_max + ENVELOPE_BYTES <= self.frame_bytes_max);
+
+        // Each command of a batch has a length and a trace id, and each entry has a header.
+        assert!(4 * self.batch_bytes + ENVELOPE_BYTES <= self.frame_bytes_max);
+
+        // Without key-values, an outcome is at most 8 times as large as its command.
+        assert!(self.answer_bytes <= self.reply_bytes);
+        assert!(self.reply_bytes + 8 * self.batch_bytes <= self.frame_bytes_max);
+
+        // Compression may enlarge a chunk.
+        assert!(2 * self.chunk_bytes <= self.frame_bytes_max);
+
+        // Removing a key writes at most 7 times what it reads, and a step ends one key late.
+        let key_bytes_max = self.command_bytes_max as u64 / 16;
+        assert!(8 * (self.step_cost + 2 * key_bytes_max) <= self.cost_max);
+    }
+}
+
+const _: () = {
+    let mut times = 0;
+    while times <= SHRINK_MAX {
+        Sizes::halved(times).assert_relations();
+        times += 1;
+    }
+};

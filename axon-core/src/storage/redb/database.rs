@@ -1,0 +1,355 @@
+//! One redb file: its tables, transactions and reads.
+//!
+//! A panic of redb, which damaged pages can cause, becomes [`StorageError::Corrupt`].
+
+use super::backend::Backend;
+use super::paced::Closed;
+use crate::error::StorageError;
+use crate::storage::disk::DiskFile;
+use crate::storage::{Result, RowChange, Rows, Space, StateView, is_inverted};
+use bytes::Bytes;
+use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use std::io;
+use std::ops::{Bound, Deref};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The version of the file's layout: its tables. The rows have their own versions.
+const FORMAT: u32 = 2;
+const ABOUT: TableDefinition<'static, &str, u32> = TableDefinition::new("about");
+const FORMAT_KEY: &str = "format";
+
+type Table = TableDefinition<'static, &'static [u8], &'static [u8]>;
+
+const fn table(space: Space) -> Table {
+    TableDefinition::new(match space {
+        Space::Kv => "kv",
+        Space::History => "history",
+        Space::Changes => "changes",
+        Space::Sessions => "sessions",
+        Space::Meta => "meta",
+        Space::Values => "value_index",
+    })
+}
+
+/// A value of redb. Catches a panic while it is dropped.
+struct Guarded<T>(Option<T>);
+
+impl<T> Deref for Guarded<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().expect("the value is taken only on drop")
+    }
+}
+
+impl<T> Drop for Guarded<T> {
+    fn drop(&mut self) {
+        let value = self.0.take();
+        if catch_unwind(AssertUnwindSafe(|| drop(value))).is_err() {
+            tracing::error!("redb panicked while closing the state");
+        }
+    }
+}
+
+/// Calls redb, and converts its errors and panics.
+fn guarded<T>(
+    path: &Path,
+    work: impl FnOnce() -> std::result::Result<T, redb::Error>,
+) -> Result<T> {
+    match catch_unwind(AssertUnwindSafe(work)) {
+        Ok(result) => result.map_err(|error| storage_error(path, error)),
+        Err(panic) => {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+            Err(StorageError::corrupt(path, format!("redb panicked: {}", text.unwrap_or_default())))
+        }
+    }
+}
+
+fn storage_error(path: &Path, error: redb::Error) -> StorageError {
+    match error {
+        redb::Error::Io(error) => match error.kind() {
+            // The file is shorter than its pages require, or not a redb file.
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => {
+                StorageError::corrupt(path, error.to_string())
+            }
+            _ => StorageError::io("cannot use", path, &error),
+        },
+        redb::Error::PreviousIo | redb::Error::DatabaseClosed => {
+            StorageError::io("cannot use", path, &io::Error::other(error.to_string()))
+        }
+        error => StorageError::corrupt(path, error.to_string()),
+    }
+}
+
+/// What it takes to open a file after a crash that follows a commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repair {
+    /// Nothing. The commit pays for that, the more the larger the file is.
+    Quick,
+    /// The whole file must be read. For a file that a crash discards anyway.
+    Full,
+}
+
+/// An open redb file.
+pub(super) struct Database {
+    redb: Guarded<redb::Database>,
+    pub file: Arc<dyn DiskFile>,
+    pub path: PathBuf,
+    /// Whether the whole file had to be read when it was opened. Quick repair should prevent that.
+    pub was_repaired: bool,
+}
+
+impl Database {
+    /// Creates empty tables in an empty file.
+    pub(super) fn create(
+        file: Arc<dyn DiskFile>,
+        path: PathBuf,
+        cache_bytes: usize,
+        closed: Closed,
+    ) -> Result<Self> {
+        let database = Self::on(file, path, cache_bytes, closed)?;
+        guarded(&database.path, || {
+            let transaction = database.redb.begin_write()?;
+            transaction.open_table(ABOUT)?.insert(FORMAT_KEY, FORMAT)?;
+            for space in Space::ALL {
+                transaction.open_table(table(space))?;
+            }
+            Ok(transaction.commit()?)
+        })?;
+        Ok(database)
+    }
+
+    /// Opens a file that has the tables.
+    pub(super) fn open(
+        file: Arc<dyn DiskFile>,
+        path: PathBuf,
+        cache_bytes: usize,
+        closed: Closed,
+    ) -> Result<Self> {
+        // redb would create an empty state in it: the old one would be lost silently.
+        if file.is_empty().map_err(StorageError::wrap("cannot open", &path))? {
+            return Err(StorageError::corrupt(path, "the file is empty"));
+        }
+
+        let database = Self::on(file, path, cache_bytes, closed)?;
+        database.check_format()?;
+        Ok(database)
+    }
+
+    fn on(
+        file: Arc<dyn DiskFile>,
+        path: PathBuf,
+        cache_bytes: usize,
+        closed: Closed,
+    ) -> Result<Self> {
+        let repaired = Arc::new(AtomicBool::new(false));
+        let on_repair = repaired.clone();
+        let redb = guarded(&path, || {
+            Ok(redb::Database::builder()
+                .set_cache_size(cache_bytes)
+                .set_repair_callback(move |_| on_repair.store(true, Ordering::Relaxed))
+                .create_with_backend(Backend::new(file.clone(), closed))?)
+        })?;
+
+        let was_repaired = repaired.load(Ordering::Relaxed);
+        Ok(Self { redb: Guarded(Some(redb)), file, path, was_repaired })
+    }
+
+    fn check_format(&self) -> Result<()> {
+        let found = guarded(&self.path, || {
+            let about = self.redb.begin_read()?.open_table(ABOUT)?;
+            Ok(about.get(FORMAT_KEY)?.map(|format| format.value()))
+        })?;
+
+        match found {
+            Some(FORMAT) => Ok(()),
+            Some(found) if found > FORMAT => Err(StorageError::NewerFormat {
+                path: self.path.display().to_string(),
+                found,
+                supported: FORMAT,
+            }),
+            _ => Err(StorageError::corrupt(&self.path, "the format version is missing")),
+        }
+    }
+
+    /// Runs `write` in a transaction, and commits that unless `write` fails.
+    pub(super) fn commit<T>(
+        &self,
+        repair: Repair,
+        write: impl FnOnce(&Transaction) -> Result<T>,
+    ) -> Result<T> {
+        guarded(&self.path, || {
+            let mut redb = self.redb.begin_write()?;
+            redb.set_quick_repair(repair == Repair::Quick);
+
+            let written = write(&Transaction { redb: &redb, path: &self.path });
+            if written.is_ok() {
+                redb.commit()?;
+            }
+            Ok(written)
+        })?
+    }
+}
+
+/// The changes of a commit so far.
+pub(super) struct Transaction<'a> {
+    redb: &'a WriteTransaction,
+    path: &'a Path,
+}
+
+impl Transaction<'_> {
+    /// Applies changes in their order. That is fastest if they are sorted.
+    pub(super) fn apply(&self, changes: impl Iterator<Item = RowChange>) -> Result<()> {
+        apply(self.redb, changes).map_err(|error| storage_error(self.path, error))
+    }
+}
+
+fn apply(
+    transaction: &WriteTransaction,
+    changes: impl Iterator<Item = RowChange>,
+) -> std::result::Result<(), redb::Error> {
+    let mut changes = changes.peekable();
+    while let Some(space) = changes.peek().map(|change| change.space) {
+        let mut table = transaction.open_table(table(space))?;
+        let mut last = table.last()?.map(|(key, _)| Bytes::copy_from_slice(key.value()));
+        let appends = |change: &RowChange, last: &Option<Bytes>| {
+            change.space == space && last.as_ref().is_none_or(|last| change.key > last)
+        };
+
+        while let Some(RowChange { key, value, .. }) =
+            changes.next_if(|change| change.space == space && !appends(change, &last))
+        {
+            match value {
+                Some(row) => table.insert(key.as_ref(), row.as_ref())?,
+                None => table.remove(key.as_ref())?,
+            };
+        }
+
+        // Rows after the last one, such as those of new revisions, need no search and fill their pages.
+        let mut end = table.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
+        while let Some(RowChange { key, value, .. }) =
+            changes.next_if(|change| appends(change, &last))
+        {
+            if let Some(row) = value {
+                end.insert_before(key.as_ref(), row.as_ref())?;
+                last = Some(key);
+            }
+        }
+        end.close()?;
+    }
+    Ok(())
+}
+
+/// The tables after a commit. That of [`Space::Values`] has the index of the values.
+pub(crate) struct Tables {
+    /// Indexed by [`Space::place`]. Dropped before the database that they read.
+    by_space: Guarded<Vec<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
+    pub(super) database: Arc<Database>,
+}
+
+impl Tables {
+    /// Opens the tables of the last commit.
+    pub(super) fn open(database: Arc<Database>) -> Result<Self> {
+        let by_space = guarded(&database.path, || {
+            let transaction = database.redb.begin_read()?;
+            let mut tables = Vec::with_capacity(Space::ALL.len());
+            for space in Space::ALL {
+                tables.push(transaction.open_table(table(space))?);
+            }
+            Ok(tables)
+        })?;
+        Ok(Self { by_space: Guarded(Some(by_space)), database })
+    }
+}
+
+impl StateView for Tables {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>> {
+        guarded(&self.database.path, || {
+            let found = self.by_space[space.place()].get(key)?;
+            Ok(found.map(|row| Bytes::copy_from_slice(row.value())))
+        })
+    }
+
+    fn scan(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        reverse: bool,
+    ) -> Result<Rows<'_>> {
+        if is_inverted(start, end) {
+            return Ok(Box::new(std::iter::empty()));
+        }
+
+        let path = &self.database.path;
+        let table = &self.by_space[space.place()];
+        let range = guarded(path, || Ok(table.range::<&[u8]>((start, end))?))?;
+
+        // `None` after the last row or the first error.
+        let mut range = Some(Guarded(Some(range)));
+        Ok(Box::new(std::iter::from_fn(move || {
+            let rows = range.as_mut()?.0.as_mut()?;
+            let row = guarded(path, || {
+                let next = if reverse { rows.next_back() } else { rows.next() };
+                let Some((key, row)) = next.transpose()? else { return Ok(None) };
+                Ok(Some((Bytes::copy_from_slice(key.value()), Bytes::copy_from_slice(row.value()))))
+            });
+            if !matches!(row, Ok(Some(_))) {
+                range = None;
+            }
+            row.transpose()
+        })))
+    }
+}
+
+#[cfg(all(test, feature = "testing"))]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::storage::StateStore;
+    use crate::storage::disk::Disk;
+    use crate::storage::redb::FILE_NAME;
+    use crate::storage::redb::tests::{DIRECTORY, created};
+    use crate::testing::FaultyDisk;
+
+    fn open(disk: &FaultyDisk) -> Result<Database> {
+        let path = Path::new(DIRECTORY).join(FILE_NAME);
+        Database::open(disk.open(&path, false).unwrap(), path, 1 << 20, Closed::default())
+    }
+
+    fn row(key: &'static str) -> impl Iterator<Item = RowChange> {
+        std::iter::once(RowChange { space: Space::Kv, key: key.into(), value: Some("v".into()) })
+    }
+
+    #[test]
+    fn a_start_after_a_crash_does_not_read_the_whole_file() {
+        let (disk, store) = created();
+        store.commit(&mut row("a")).unwrap();
+        let disk = disk.crash(1);
+        let database = open(&disk).unwrap();
+        assert!(!database.was_repaired);
+
+        // Without quick repair, the whole file is read: the test detects it.
+        database.commit(Repair::Full, |transaction| transaction.apply(row("b"))).unwrap();
+        assert!(open(&disk.crash(1)).unwrap().was_repaired);
+    }
+
+    #[test]
+    fn rejects_a_file_of_a_newer_format() {
+        let (disk, store) = created();
+        drop(store);
+
+        let database = open(&disk).unwrap();
+        let transaction = database.redb.begin_write().unwrap();
+        transaction.open_table(ABOUT).unwrap().insert(FORMAT_KEY, FORMAT + 1).unwrap();
+        transaction.commit().unwrap();
+        drop(database);
+
+        let error = open(&disk).err().unwrap();
+        assert!(matches!(error, StorageError::NewerFormat { found: 3, supported: 2, .. }));
+    }
+}

@@ -1,0 +1,150 @@
+//! Writes a new state next to the current one, and then replaces that by it.
+//!
+//! The new state is written to `state.redb.new` and to value files of its own, synced and renamed. A crash
+//! leaves the old state or the new one, and the next open removes the files of the other.
+
+use super::database::{Database, Repair};
+use super::values::{Appender, Manifest};
+use super::{Directory, FILE_NAME, NEW_FILE_NAME, Shared};
+use crate::error::StorageError;
+use crate::runtime;
+use crate::storage::{Replacement, Result, RowChange, Space, disk};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// Bytes of rows that are buffered before they are committed.
+const LOAD_BYTES: usize = 1 << 20;
+
+/// The tables of a new state while they are written.
+///
+/// It commits in small steps: redb computes checksums at the commit, and would read and write all pages of a large
+/// transaction a second time.
+pub(super) struct Load {
+    database: Database,
+    changes: Vec<RowChange>,
+    bytes: usize,
+}
+
+impl Load {
+    pub(super) fn begin(directory: &Directory, cache_bytes: usize) -> Result<Self> {
+        remove_leftover(directory)?;
+
+        let path = directory.path.join(NEW_FILE_NAME);
+        let file = directory.disk.open(&path, true);
+        let file = file.map_err(StorageError::wrap("cannot create", &path))?;
+        let database = Database::create(file, path, cache_bytes, directory.closed.clone())?;
+        Ok(Self { database, changes: Vec::new(), bytes: 0 })
+    }
+
+    pub(super) fn change(&mut self, change: RowChange) -> Result<()> {
+        self.bytes += change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
+        self.changes.push(change);
+
+        if self.bytes >= LOAD_BYTES {
+            self.commit(Repair::Full)?;
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, repair: Repair) -> Result<()> {
+        self.bytes = 0;
+        let changes = self.changes.drain(..).inspect(|_| _ = runtime::throttle());
+        self.database.commit(repair, |transaction| transaction.apply(changes))
+    }
+
+    /// Makes the new tables durable, and renames them over the current ones.
+    fn finish(mut self, directory: &Directory) -> Result<()> {
+        self.commit(Repair::Quick)?;
+
+        // Close the database first, so that it is then opened in the same condition as after a restart.
+        let file = self.database.file.clone();
+        let path = self.database.path.clone();
+        drop(self);
+        file.sync().map_err(StorageError::wrap("cannot sync", &path))?;
+
+        let renamed = directory.disk.rename(&path, &directory.path.join(FILE_NAME));
+        renamed.map_err(StorageError::wrap("cannot rename", &path))?;
+        let synced = directory.disk.sync_dir(&directory.path);
+        synced.map_err(StorageError::wrap("cannot sync", &directory.path))
+    }
+
+    /// Replaces the current state by this one.
+    pub(super) fn install(self, shared: &Shared) -> Result<()> {
+        self.finish(&shared.directory)?;
+
+        // The old state is gone: opening the new one must succeed eventually. Views of the old state keep
+        // its deleted files open.
+        let never = AtomicBool::new(false);
+        shared.publish(disk::retry_on_shortage(&never, || shared.directory.open())?);
+        Ok(())
+    }
+}
+
+/// Creates the files of a state without rows.
+pub(super) fn create_empty(directory: &Directory) -> Result<()> {
+    directory.values.create()?;
+
+    let mut load = Load::begin(directory, directory.cache_bytes)?;
+    load.change(Manifest::default().row())?;
+    load.finish(directory)
+}
+
+/// Removes the tables of an unfinished state, if there are any.
+pub(super) fn remove_leftover(directory: &Directory) -> Result<()> {
+    let path = directory.path.join(NEW_FILE_NAME);
+    if directory.disk.exists(&path).map_err(StorageError::wrap("cannot remove", &path))? {
+        directory.disk.remove(&path).map_err(StorageError::wrap("cannot remove", &path))?;
+    }
+    Ok(())
+}
+
+pub(super) struct RedbReplacement {
+    shared: Arc<Shared>,
+    /// `None` once the replacement is finished.
+    writers: Option<(Load, Appender)>,
+}
+
+impl RedbReplacement {
+    pub(super) fn begin(shared: Arc<Shared>) -> Result<Self> {
+        let directory = &shared.directory;
+        let load = Load::begin(directory, directory.cache_bytes)?;
+        let appender = Appender::new(directory.values.clone(), Manifest::default());
+        Ok(Self { shared, writers: Some((load, appender)) })
+    }
+}
+
+impl Replacement for RedbReplacement {
+    fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> Result<()> {
+        let (load, appender) = self.writers.as_mut().expect("finishing consumes a replacement");
+
+        if space == Space::Values {
+            appender.append(key, value)?;
+            return appender.take_index().into_iter().try_for_each(|block| load.change(block));
+        }
+
+        let key = Bytes::copy_from_slice(key);
+        load.change(RowChange { space, key, value: Some(Bytes::copy_from_slice(value)) })
+    }
+
+    fn finish(mut self: Box<Self>) -> Result<()> {
+        let (mut load, appender) = self.writers.take().expect("finishing consumes a replacement");
+
+        let edit = appender.finish()?;
+        for block in edit.index {
+            load.change(block)?;
+        }
+        load.change(edit.manifest.row())?;
+        load.install(&self.shared)
+    }
+}
+
+impl Drop for RedbReplacement {
+    fn drop(&mut self) {
+        if self.writers.take().is_some()
+            && let Err(error) = remove_leftover(&self.shared.directory)
+        {
+            tracing::warn!(%error, "the file of an aborted snapshot remains until the next start");
+        }
+    }
+}

@@ -1,0 +1,200 @@
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use super::*;
+use crate::runtime::simulation;
+use crate::sizes::{SHRINK_MAX, Sizes};
+use crate::storage::all_rows;
+use crate::testing::FaultyDisk;
+use crate::testing::internals::Rng;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub(super) const DIRECTORY: &str = "/data";
+const CACHE_BYTES: usize = 1 << 20;
+
+/// The values of a state by their ids.
+type Model = BTreeMap<u64, Bytes>;
+
+pub(super) fn created() -> (FaultyDisk, RedbState) {
+    let disk = FaultyDisk::new();
+    disk.create_dir(Path::new(DIRECTORY)).unwrap();
+    let store = RedbState::create(Arc::new(disk.clone()), Path::new(DIRECTORY), CACHE_BYTES);
+    (disk, store.unwrap())
+}
+
+fn open(disk: &FaultyDisk) -> Result<RedbState> {
+    RedbState::open(Arc::new(disk.clone()), Path::new(DIRECTORY), CACHE_BYTES)
+}
+
+fn value_files(disk: &FaultyDisk) -> Vec<PathBuf> {
+    let directory = Path::new(DIRECTORY).join(VALUES_NAME);
+    disk.list(&directory).unwrap().iter().map(|name| directory.join(name)).collect()
+}
+
+fn values(view: &dyn StateView) -> Model {
+    let rows = all_rows(view, None).map(Result::unwrap);
+    let id = |key: &[u8]| u64::from_be_bytes(key.try_into().unwrap());
+    rows.map(|(_, (key, value))| (id(&key), value)).collect()
+}
+
+/// Overwrites keys at random. Most of them are hot, and a few are never written again.
+struct Workload {
+    rng: Rng,
+    model: Model,
+    /// The id of the value of each hot key.
+    hot: [Option<u64>; 100],
+    next_id: u64,
+}
+
+impl Workload {
+    /// Also makes value files small.
+    fn new(seed: u64) -> Self {
+        simulation::set_shrink(SHRINK_MAX);
+        Self { rng: Rng::new(seed), model: Model::new(), hot: [None; 100], next_id: 0 }
+    }
+
+    /// Commits some overwrites, and collects the garbage.
+    fn step(&mut self, store: &RedbState) -> Result<()> {
+        let mut changes = BTreeMap::new();
+        for _ in 0..=self.rng.below(40) {
+            let id = self.next_id;
+            self.next_id += 1;
+            let value = Bytes::from(vec![id as u8; self.rng.below(3_000) as usize]);
+            changes.insert(id, Some(value));
+
+            let is_hot = self.rng.below(50) > 0;
+            if is_hot && let Some(old) = self.hot[self.rng.below(100) as usize].replace(id) {
+                changes.insert(old, None);
+            }
+        }
+
+        for (id, value) in &changes {
+            match value {
+                Some(value) => self.model.insert(*id, value.clone()),
+                None => self.model.remove(id),
+            };
+        }
+        store.commit(&mut changes.into_iter().map(|(id, value)| RowChange {
+            space: Space::Values,
+            key: id.to_be_bytes().to_vec().into(),
+            value,
+        }))?;
+        store.reclaim(0).map(drop)
+    }
+}
+
+#[test]
+fn overwritten_values_leave_little_garbage_in_few_files_and_stay_in_old_views() {
+    let (disk, store) = created();
+    let mut workload = Workload::new(1);
+    workload.step(&store).unwrap();
+    let old_view = store.view().unwrap();
+    let old_values = workload.model.clone();
+
+    for _ in 0..150 {
+        workload.step(&store).unwrap();
+
+        let files = value_files(&disk);
+        let bytes: usize = files.iter().map(|path| disk.contents(path).unwrap().len()).sum();
+        let live_bytes: usize = workload.model.values().map(Bytes::len).sum();
+        assert!(bytes <= live_bytes * 3 / 2, "{bytes} bytes for {live_bytes}");
+
+        let full_files = bytes / Sizes::current().value_file_bytes as usize;
+        assert!(files.len() <= 4 * full_files + 2, "{} files for {bytes} bytes", files.len());
+    }
+
+    assert_eq!(values(&*old_view), old_values);
+    assert_eq!(values(&*store.view().unwrap()), workload.model);
+}
+
+#[test]
+fn a_power_cut_at_any_write_leaves_the_values_of_a_commit_and_no_other_file() {
+    for cut in 0..120 {
+        let (disk, store) = created();
+        let mut workload = Workload::new(cut % 3);
+        for _ in 0..6 {
+            workload.step(&store).unwrap();
+        }
+
+        disk.cut_power_after(cut);
+        let mut before = workload.model.clone();
+        while workload.step(&store).is_ok() {
+            before = workload.model.clone();
+        }
+
+        let disk = disk.crash(cut);
+        let store = open(&disk).unwrap();
+        let found = values(&*store.view().unwrap());
+        assert!(found == before || found == workload.model, "cut after {cut} operations");
+        assert_eq!(value_files(&disk).len(), store.shared.current().manifest.files.len());
+    }
+}
+
+#[test]
+fn a_missing_or_truncated_value_file_is_detected_before_any_file_is_deleted() {
+    let (disk, store) = created();
+    let mut workload = Workload::new(1);
+    for _ in 0..4 {
+        workload.step(&store).unwrap();
+    }
+    drop(store);
+    let files = value_files(&disk);
+
+    disk.open(&files[0], false).unwrap().set_len(10).unwrap();
+    assert!(open(&disk).unwrap_err().to_string().contains("the file is truncated"));
+    disk.remove(&files[0]).unwrap();
+    assert!(open(&disk).unwrap_err().to_string().contains("the file is missing"));
+    assert_eq!(value_files(&disk), files[1..]);
+}
+
+#[test]
+fn a_replacement_deletes_its_own_files_or_those_of_the_old_state() {
+    let (disk, store) = created();
+    let mut workload = Workload::new(1);
+    let load = || {
+        let mut replacement = store.replace().unwrap();
+        replacement.put(Space::Values, &7_u64.to_be_bytes(), b"new").unwrap();
+        replacement
+    };
+
+    let aborted = load();
+    workload.step(&store).unwrap();
+    drop(aborted);
+    assert_eq!(value_files(&disk).len(), store.shared.current().manifest.files.len());
+    assert_eq!(values(&*store.view().unwrap()), workload.model);
+
+    load().finish().unwrap();
+    assert_eq!(value_files(&disk).len(), 1);
+    assert_eq!(values(&*store.view().unwrap()), Model::from([(7, "new".into())]));
+}
+
+#[test]
+fn finishing_a_replacement_does_not_write_it_again() {
+    let (disk, store) = created();
+    let mut replacement = store.replace().unwrap();
+    for key in 0..20_000_u32 {
+        replacement.put(Space::Kv, &key.to_be_bytes(), &[7; 900]).unwrap();
+    }
+
+    let loading = disk.operations();
+    replacement.finish().unwrap();
+    let finishing = disk.operations() - loading;
+    assert!(finishing < loading / 4, "{loading} operations, and {finishing} to finish");
+}
+
+#[test]
+fn a_replacement_waits_for_a_free_file_descriptor() {
+    let (disk, store) = created();
+    let mut replacement = store.replace().unwrap();
+    replacement.put(Space::Kv, b"new", b"state").unwrap();
+
+    disk.exhaust_descriptors(true);
+    std::thread::scope(|scope| {
+        let finished = scope.spawn(|| replacement.finish());
+        std::thread::sleep(Duration::from_millis(300));
+        assert!(!finished.is_finished(), "it waits");
+        disk.exhaust_descriptors(false);
+        finished.join().unwrap().unwrap();
+    });
+    assert_eq!(store.view().unwrap().get(Space::Kv, b"new").unwrap().unwrap(), "state");
+}

@@ -1,0 +1,168 @@
+//! Appends values to the last file of a manifest, and to new ones.
+
+use super::index::{self, Block, Location};
+use super::manifest::ValueFile;
+use super::{Edit, Manifest, ValueDirectory};
+use crate::error::StorageError;
+use crate::storage::redb::paced::{PacedFile, RUN_BYTES};
+use crate::storage::{Result, RowChange};
+use std::sync::Arc;
+
+/// A write may damage the whole page that it touches if the power fails. So a commit starts a new one.
+const PAGE_BYTES: u64 = 4 << 10;
+
+/// The end of the last file, while values are appended to it.
+struct Tail {
+    writer: PacedFile,
+    /// The last bytes of the file, which are not written yet.
+    buffer: Vec<u8>,
+    /// The length at which the file is full.
+    bytes_max: u64,
+}
+
+/// Appends values. If it is dropped before it is [finished](Self::finish), it deletes its new files.
+pub(crate) struct Appender {
+    directory: Arc<ValueDirectory>,
+    manifest: Manifest,
+    is_single_file: bool,
+    /// The numbers of the new files.
+    created: Vec<u64>,
+    /// `None` before the first value.
+    tail: Option<Tail>,
+    /// The block of the last value.
+    block: Option<Block>,
+    /// The blocks before it.
+    index: Vec<RowChange>,
+}
+
+impl Appender {
+    /// Continues the files of `manifest`.
+    pub(crate) fn new(directory: Arc<ValueDirectory>, manifest: Manifest) -> Self {
+        Self {
+            directory,
+            manifest,
+            is_single_file: false,
+            created: Vec::new(),
+            tail: None,
+            block: None,
+            index: Vec::new(),
+        }
+    }
+
+    /// Writes one new file, however large it gets.
+    pub(super) fn single_file(directory: Arc<ValueDirectory>) -> Self {
+        let mut appender = Self::new(directory, Manifest::default());
+        appender.is_single_file = true;
+        appender
+    }
+
+    /// Appends a value, whose id must be higher than all before it.
+    pub(crate) fn append(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        let new_ids = self.manifest.next_id..u64::MAX;
+        let Some(id) = index::id(key).filter(|id| new_ids.contains(id)) else {
+            let reason = format!("the id of a value does not ascend: {}", key.escape_ascii());
+            return Err(StorageError::corrupt(&self.directory.path, reason));
+        };
+        self.manifest.next_id = id + 1;
+
+        let mut tail = match self.tail.take() {
+            Some(tail) => tail,
+            None => self.open_tail(id)?,
+        };
+
+        let file = self.last_file();
+        let location = Location { id, offset: file.bytes, len: value.len() as u64 };
+        file.bytes += location.len;
+        file.live_bytes += location.len;
+        let is_full = file.bytes >= tail.bytes_max;
+        tail.buffer.extend_from_slice(value);
+
+        let block = self.block.get_or_insert_with(|| Block::new(id));
+        block.locations.push(location);
+        if block.is_full() {
+            self.end_block();
+        }
+
+        if is_full {
+            return self.close(tail);
+        }
+        if tail.buffer.len() >= RUN_BYTES {
+            self.flush(&mut tail)?;
+        }
+        self.tail = Some(tail);
+        Ok(())
+    }
+
+    /// Returns the blocks that were completed since the last call.
+    pub(crate) fn take_index(&mut self) -> Vec<RowChange> {
+        std::mem::take(&mut self.index)
+    }
+
+    /// Makes the values durable. The edit has the remaining blocks, but not the row of the manifest.
+    pub(crate) fn finish(mut self) -> Result<Edit> {
+        if let Some(tail) = self.tail.take() {
+            self.close(tail)?;
+        }
+        if !self.created.is_empty() {
+            self.directory.sync()?;
+        }
+
+        self.created.clear();
+        Ok(Edit { manifest: std::mem::take(&mut self.manifest), index: self.take_index() })
+    }
+
+    /// Continues the last file unless it is full, and otherwise creates one that starts with `first_id`.
+    fn open_tail(&mut self, first_id: u64) -> Result<Tail> {
+        let bytes_max = if self.is_single_file { u64::MAX } else { self.manifest.file_bytes() };
+
+        // A file that this appender has closed is full, even if the state has grown since.
+        let has_room = self.manifest.files.last().is_some_and(|last| last.bytes < bytes_max);
+        if has_room && self.created.is_empty() {
+            let last = self.last_file();
+            last.bytes = last.bytes.next_multiple_of(PAGE_BYTES);
+        } else {
+            let (number, open) = self.directory.create_file()?;
+            self.created.push(number);
+            self.manifest.files.push(ValueFile { number, first_id, bytes: 0, live_bytes: 0, open });
+        }
+
+        let open = self.last_file().open.clone();
+        Ok(Tail { writer: self.directory.writer(&open), buffer: Vec::new(), bytes_max })
+    }
+
+    fn last_file(&mut self) -> &mut ValueFile {
+        self.manifest.files.last_mut().expect("a tail belongs to the last file")
+    }
+
+    fn flush(&mut self, tail: &mut Tail) -> Result<()> {
+        let file = self.last_file();
+        let offset = file.bytes - tail.buffer.len() as u64;
+
+        let written = tail.writer.write(offset, &tail.buffer);
+        tail.buffer.clear();
+        written.map_err(StorageError::wrap("cannot write", &file.open.path))
+    }
+
+    /// Writes and syncs the rest of the last file. A block has values of one file, so it ends here.
+    fn close(&mut self, mut tail: Tail) -> Result<()> {
+        self.end_block();
+        self.flush(&mut tail)?;
+        tail.writer.sync().map_err(StorageError::wrap("cannot sync", &self.last_file().open.path))
+    }
+
+    fn end_block(&mut self) {
+        if let Some(block) = self.block.take() {
+            self.index.push(block.row());
+        }
+    }
+}
+
+impl Drop for Appender {
+    fn drop(&mut self) {
+        for number in &self.created {
+            if let Err(error) = self.directory.remove(*number) {
+                tracing::warn!(%error, "an unused value file remains until the next start");
+            }
+        }
+    }
+}

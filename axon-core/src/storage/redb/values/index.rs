@@ -1,0 +1,151 @@
+//! The index of the values: where each of them is in its file.
+//!
+//! A row is a block of adjacent values of one file, under the id of the first one that it ever had. So
+//! the index takes a few bytes for each value, and mostly stays in the cache.
+
+use crate::error::StorageError;
+use crate::runtime::codec;
+use crate::storage::redb::database::Tables;
+use crate::storage::{Result, RowChange, Space, StateView};
+use bytes::Bytes;
+use std::ops::Bound;
+
+/// The most values of a block. A read decodes all of them.
+const BLOCK_VALUES_MAX: usize = 32;
+
+/// The lowest key of a block. The manifest comes before it.
+const FIRST_KEY: &[u8] = &[0; 8];
+
+/// The place of a value in its file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Location {
+    pub id: u64,
+    pub offset: u64,
+    pub len: u64,
+}
+
+/// A row of the index.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Block {
+    pub first_id: u64,
+    /// In ascending order of ids and of offsets.
+    pub locations: Vec<Location>,
+}
+
+impl Block {
+    pub(super) fn new(first_id: u64) -> Self {
+        Self { first_id, locations: Vec::new() }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.locations.len() >= BLOCK_VALUES_MAX
+    }
+
+    /// Removes the sorted `ids`. Returns the bytes of their values; `None` if it has none of them.
+    pub(super) fn remove(&mut self, ids: &[u64]) -> Option<u64> {
+        let is_removed = |location: &mut Location| ids.binary_search(&location.id).is_ok();
+        let removed = self.locations.extract_if(.., is_removed);
+        removed.map(|location| location.len).reduce(u64::saturating_add)
+    }
+
+    /// Returns the change that stores it, or removes it if it is empty.
+    ///
+    /// Each location is stored as three numbers: its distance from the previous one in ids and in bytes,
+    /// and its length.
+    pub(super) fn row(&self) -> RowChange {
+        let mut previous = Location { id: self.first_id, ..Location::default() };
+        let mut deltas = Vec::with_capacity(self.locations.len());
+        for location in &self.locations {
+            let gap = location.offset - (previous.offset + previous.len);
+            deltas.push((location.id - previous.id, gap, location.len));
+            previous = *location;
+        }
+
+        let value = (!deltas.is_empty()).then(|| codec::encode(&deltas));
+        RowChange { space: Space::Values, key: key(self.first_id), value }
+    }
+
+    fn decode(key: &[u8], row: &[u8]) -> Option<Self> {
+        let first_id = id(key)?;
+        let deltas: Vec<(u64, u64, u64)> = codec::decode(row).ok()?;
+
+        let mut locations = Vec::with_capacity(deltas.len());
+        let mut id = first_id;
+        let mut end = 0_u64;
+        for (id_delta, gap, len) in deltas {
+            id = id.checked_add(id_delta)?;
+            let offset = end.checked_add(gap)?;
+            end = offset.checked_add(len)?;
+            locations.push(Location { id, offset, len });
+        }
+        Some(Self { first_id, locations })
+    }
+}
+
+/// Returns the key of a value, or of the block that starts with it.
+pub(super) fn key(id: u64) -> Bytes {
+    Bytes::copy_from_slice(&id.to_be_bytes())
+}
+
+/// Decodes a [`key`].
+pub(super) fn id(key: &[u8]) -> Option<u64> {
+    key.try_into().ok().map(u64::from_be_bytes)
+}
+
+/// Reads the only block that may have `id`.
+pub(super) fn find(tables: &Tables, id: u64) -> Result<Option<Block>> {
+    last_up_to(tables, &id.to_be_bytes())
+}
+
+fn last_up_to(tables: &Tables, key: &[u8]) -> Result<Option<Block>> {
+    blocks(tables, Bound::Included(FIRST_KEY), Bound::Included(key), true)?.next().transpose()
+}
+
+/// Reads the blocks that may have values between two bounds.
+pub(super) fn scan<'a>(
+    tables: &'a Tables,
+    start: Bound<&[u8]>,
+    end: Bound<&[u8]>,
+    reverse: bool,
+) -> Result<impl Iterator<Item = Result<Block>> + Send + use<'a>> {
+    let first = match start {
+        Bound::Included(key) | Bound::Excluded(key) => last_up_to(tables, key)?,
+        Bound::Unbounded => None,
+    };
+
+    let first_key = key(first.map_or(0, |block| block.first_id));
+    blocks(tables, Bound::Included(&first_key), end, reverse)
+}
+
+/// Reads the blocks whose keys are between two bounds.
+pub(super) fn blocks<'a>(
+    tables: &'a Tables,
+    start: Bound<&[u8]>,
+    end: Bound<&[u8]>,
+    reverse: bool,
+) -> Result<impl Iterator<Item = Result<Block>> + Send + use<'a>> {
+    let damaged = || StorageError::corrupt(&tables.database.path, "the index of values is damaged");
+
+    let rows = tables.scan(Space::Values, start, end, reverse)?;
+    Ok(rows.map(move |row| {
+        let (key, row) = row?;
+        Block::decode(&key, &row).ok_or_else(damaged)
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_layout_of_a_block_never_changes() {
+        let locations =
+            vec![Location { id: 8, offset: 100, len: 5 }, Location { id: 11, offset: 107, len: 9 }];
+        let block = Block { first_id: 7, locations };
+        let row = [1, 2, 1, 100, 5, 3, 2, 9];
+
+        assert_eq!(block.row().value.as_deref(), Some(&row[..]));
+        assert_eq!(Block::decode(&key(7), &row), Some(block));
+        assert_eq!(Block::decode(&key(u64::MAX), &row), None);
+    }
+}

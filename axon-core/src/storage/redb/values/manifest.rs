@@ -1,0 +1,145 @@
+//! The manifest: the list of value files, and the choice of those to rewrite.
+//!
+//! All files stay open, so that a read cannot fail for lack of a descriptor. They are few: a file grows
+//! with the state, and small ones are merged when their neighbour is rewritten.
+
+use super::directory::{OpenFile, ValueDirectory};
+use crate::error::StorageError;
+use crate::runtime::codec;
+use crate::sizes::Sizes;
+use crate::storage::redb::database::Tables;
+use crate::storage::{Result, RowChange, Space, StateView};
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The key of its row. It sorts before the blocks of the index.
+const KEY: &[u8] = &[0];
+
+/// A file of a large state is full at this fraction of all files.
+const FILES_MIN: u64 = 32;
+
+/// Bytes that must be free on the disk besides the copy of a file, for the commit.
+const FREE_BYTES_MIN: u64 = 4 << 20;
+
+/// The row before its checksum: the next id, and number, first id, bytes and live bytes of each file.
+type Stored = (u64, Vec<[u64; 4]>);
+
+/// A value file after a commit.
+#[derive(Clone)]
+pub(crate) struct ValueFile {
+    /// Its name.
+    pub number: u64,
+    /// It has no lower id, and the file before it has only lower ones.
+    pub first_id: u64,
+    /// Its committed length.
+    pub bytes: u64,
+    /// The bytes of its values that are not removed.
+    pub live_bytes: u64,
+    pub(super) open: Arc<OpenFile>,
+}
+
+impl ValueFile {
+    pub(super) fn read(&self, offset: u64, len: u64) -> Result<Bytes> {
+        let OpenFile { file, path } = &*self.open;
+        if offset + len > self.bytes {
+            return Err(StorageError::corrupt(path, "the index refers to bytes after its end"));
+        }
+
+        let mut value = vec![0; len as usize];
+        file.read_at(&mut value, offset).map_err(StorageError::wrap("cannot read", path))?;
+        Ok(value.into())
+    }
+
+    /// Returns the share of its bytes that are live, from 0 to 1.
+    fn live_share(&self) -> f64 {
+        self.live_bytes as f64 / self.bytes.max(1) as f64
+    }
+}
+
+/// The value files after a commit.
+#[derive(Clone, Default)]
+pub(crate) struct Manifest {
+    /// In ascending order of ids.
+    pub files: Vec<ValueFile>,
+    /// The lowest id that a new value may have.
+    pub(super) next_id: u64,
+}
+
+impl Manifest {
+    /// Reads the manifest of `tables`, and opens its files.
+    pub(crate) fn open(tables: &Tables, directory: &ValueDirectory) -> Result<Self> {
+        let row = tables.get(Space::Values, KEY)?;
+        let Some((next_id, listed)) = row.as_deref().and_then(decode) else {
+            let reason = "the list of value files is missing or damaged";
+            return Err(StorageError::corrupt(&tables.database.path, reason));
+        };
+
+        let mut files = Vec::with_capacity(listed.len());
+        for [number, first_id, bytes, live_bytes] in listed {
+            let open = directory.open(number, bytes)?;
+            files.push(ValueFile { number, first_id, bytes, live_bytes, open });
+        }
+        Ok(Self { files, next_id })
+    }
+
+    /// Returns the change that stores it. It has a checksum, because files that it lacks are deleted.
+    pub(crate) fn row(&self) -> RowChange {
+        let numbers = |file: &ValueFile| [file.number, file.first_id, file.bytes, file.live_bytes];
+        let stored: Stored = (self.next_id, self.files.iter().map(numbers).collect());
+
+        let mut row = Vec::from(codec::encode(&stored));
+        row.extend_from_slice(&crc32c::crc32c(&row).to_le_bytes());
+        RowChange { space: Space::Values, key: Bytes::from_static(KEY), value: Some(row.into()) }
+    }
+
+    /// Returns the length of all files.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.bytes).sum()
+    }
+
+    /// Returns the length at which a file is full.
+    pub(super) fn file_bytes(&self) -> u64 {
+        Sizes::current().value_file_bytes.max(self.bytes() / FILES_MIN)
+    }
+
+    /// Returns the positions of the files to rewrite next: the emptiest, and its small neighbours. `None`
+    /// unless more than a third of all bytes are garbage, and the copy fits into `free_bytes`.
+    pub(crate) fn victims(&self, free_bytes: Option<u64>) -> Option<Range<usize>> {
+        let live_bytes: u64 = self.files.iter().map(|file| file.live_bytes).sum();
+        let garbage_bytes = self.bytes().saturating_sub(live_bytes);
+        let tolerated_bytes = (live_bytes / 2).max(Sizes::current().value_file_bytes / 32);
+        if garbage_bytes <= tolerated_bytes {
+            return None;
+        }
+
+        let shares = self.files.iter().map(ValueFile::live_share).enumerate();
+        let (emptiest, _) = shares.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+
+        let room = free_bytes.map_or(u64::MAX, |free| free.saturating_sub(FREE_BYTES_MIN));
+        let mut copied = self.files[emptiest].live_bytes;
+        if copied > room {
+            return None;
+        }
+
+        let copied_max = room.min(self.file_bytes() / 2);
+        let mut fits = |neighbour: &&ValueFile| {
+            let fits = copied + neighbour.live_bytes <= copied_max;
+            if fits {
+                copied += neighbour.live_bytes;
+            }
+            fits
+        };
+        let before = self.files[..emptiest].iter().rev().take_while(&mut fits).count();
+        let after = self.files[emptiest + 1..].iter().take_while(&mut fits).count();
+        Some(emptiest - before..emptiest + 1 + after)
+    }
+}
+
+fn decode(row: &[u8]) -> Option<Stored> {
+    let (encoded, checksum) = row.split_last_chunk()?;
+    if crc32c::crc32c(encoded) != u32::from_le_bytes(*checksum) {
+        return None;
+    }
+    codec::decode(encoded).ok()
+}

@@ -1,0 +1,176 @@
+//! The space of large values: append-only files, with their index in redb.
+//!
+//! A B-tree would write a value several times, in pages that are up to half empty. Here it is written
+//! once, and again only if it outlives most of its file. Compare the blob files of Pebble and `RocksDB`.
+//!
+//! * A file has the bytes of values and nothing else. Each file has a range of ids, and the ranges ascend.
+//! * The [manifest](manifest) lists the files, and the [index](index) locates the values. Both are rows
+//!   in redb, so they are committed with the rows that refer to the values.
+//! * New values are appended to the last file, after its committed length. A crash leaves garbage only
+//!   there, and in files that are not listed.
+//! * Removing a value changes only the index. Files with much garbage are [rewritten](Values::rewrite);
+//!   ids stay, so no other row changes.
+
+mod appender;
+mod directory;
+mod index;
+mod manifest;
+
+pub(super) use appender::Appender;
+pub use directory::VALUES_NAME;
+pub(super) use directory::ValueDirectory;
+pub(super) use manifest::Manifest;
+
+use super::database::Tables;
+use crate::error::StorageError;
+use crate::storage::{Result, RowChange, Rows};
+use bytes::Bytes;
+use index::{Block, Location};
+use std::ops::{Bound, Range, RangeBounds};
+use std::sync::Arc;
+
+/// A change of the values whose files are synced. It takes effect when `index` is committed.
+pub(crate) struct Edit {
+    pub manifest: Manifest,
+    /// Changes of the table, to be applied in order.
+    pub index: Vec<RowChange>,
+}
+
+/// The values after a commit.
+#[derive(Clone, Copy)]
+pub(super) struct Values<'a> {
+    pub tables: &'a Tables,
+    pub manifest: &'a Manifest,
+}
+
+impl<'a> Values<'a> {
+    /// Reads one value.
+    pub(super) fn get(self, key: &[u8]) -> Result<Option<Bytes>> {
+        let Some(id) = index::id(key) else { return Ok(None) };
+        let Some(block) = index::find(self.tables, id)? else { return Ok(None) };
+
+        let location = block.locations.iter().find(|location| location.id == id);
+        location.map(|location| self.read(location)).transpose()
+    }
+
+    /// Reads the values between two bounds, in ascending or descending order of ids.
+    pub(super) fn scan(
+        self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        reverse: bool,
+    ) -> Result<Rows<'a>> {
+        let keys = (start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice));
+        let mut blocks = index::scan(self.tables, start, end, reverse)?;
+        let mut locations = Vec::<Location>::new().into_iter();
+
+        Ok(Box::new(std::iter::from_fn(move || {
+            loop {
+                let next = if reverse { locations.next_back() } else { locations.next() };
+                let Some(location) = next else {
+                    match blocks.next()? {
+                        Ok(block) => locations = block.locations.into_iter(),
+                        Err(error) => return Some(Err(error)),
+                    }
+                    continue;
+                };
+
+                // The first and the last block may reach beyond the bounds.
+                let key = index::key(location.id);
+                if keys.contains(&key) {
+                    return Some(self.read(&location).map(|value| (key, value)));
+                }
+            }
+        })))
+    }
+
+    fn read(self, location: &Location) -> Result<Bytes> {
+        self.manifest.files[self.file_of(location.id)?].read(location.offset, location.len)
+    }
+
+    /// Returns the position in the manifest of the file that has `id`, which is in the index.
+    fn file_of(self, id: u64) -> Result<usize> {
+        let files_up_to_id = self.manifest.files.partition_point(|file| file.first_id <= id);
+        files_up_to_id.checked_sub(1).ok_or_else(|| {
+            StorageError::corrupt(&self.tables.database.path, format!("value {id} has no file"))
+        })
+    }
+
+    /// Appends and removes values. `changes` must be sorted.
+    pub(super) fn apply(
+        self,
+        directory: &Arc<ValueDirectory>,
+        changes: impl Iterator<Item = RowChange>,
+    ) -> Result<Edit> {
+        let mut appender = Appender::new(directory.clone(), self.manifest.clone());
+        let mut removed = Vec::new();
+        for RowChange { key, value, .. } in changes {
+            match value {
+                Some(value) => appender.append(&key, &value)?,
+                None => removed.extend(index::id(&key)),
+            }
+        }
+
+        let mut edit = appender.finish()?;
+        self.remove(&removed, &mut edit)?;
+        edit.index.push(edit.manifest.row());
+        Ok(edit)
+    }
+
+    /// Removes the sorted `ids` from the index, as far as they are in it.
+    fn remove(self, ids: &[u64], edit: &mut Edit) -> Result<()> {
+        // A value that was removed before its first commit is not in the index.
+        let mut rest = &ids[..ids.partition_point(|id| *id < self.manifest.next_id)];
+
+        while let Some(&first) = rest.first() {
+            let Some(mut block) = index::find(self.tables, first)? else {
+                rest = &rest[1..];
+                continue;
+            };
+
+            let last = block.locations.last().map_or(first, |location| location.id.max(first));
+            let (in_block, after) = rest.split_at(rest.partition_point(|id| *id <= last));
+            rest = after;
+
+            let removed_bytes = block.remove(in_block);
+            if let Some(removed_bytes) = removed_bytes {
+                let file = &mut edit.manifest.files[self.file_of(block.first_id)?];
+                file.live_bytes = file.live_bytes.saturating_sub(removed_bytes);
+                edit.index.push(block.row());
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the live values of adjacent files into a new file, which replaces them.
+    pub(super) fn rewrite(
+        self,
+        directory: &Arc<ValueDirectory>,
+        victims: Range<usize>,
+    ) -> Result<Edit> {
+        let files = &self.manifest.files;
+        let start = index::key(files[victims.start].first_id);
+        let end = index::key(files.get(victims.end).map_or(u64::MAX, |next| next.first_id));
+
+        let mut appender = Appender::single_file(directory.clone());
+        let mut changes = Vec::new();
+        for block in
+            index::blocks(self.tables, Bound::Included(&start), Bound::Excluded(&end), false)?
+        {
+            let block = block?;
+            for location in &block.locations {
+                appender.append(&index::key(location.id), &self.read(location)?)?;
+            }
+            changes.push(Block::new(block.first_id).row());
+        }
+        let copy = appender.finish()?;
+
+        let mut manifest = self.manifest.clone();
+        manifest.files.splice(victims, copy.manifest.files);
+
+        // A new block may have the key of an old one, so it comes later.
+        changes.extend(copy.index);
+        changes.push(manifest.row());
+        Ok(Edit { manifest, index: changes })
+    }
+}

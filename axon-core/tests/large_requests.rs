@@ -1,0 +1,279 @@
+//! What a request becomes: the bytes that it reads, writes and returns, and who waits for it.
+
+use axon_core::internals::storage::builtin::DiskEngine;
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
+use axon_core::serve::{RequestId, SessionId, Write, WriteRequest};
+use axon_core::testing::FaultyDisk;
+use axon_core::{
+    Cluster, Compare, ErrorKind, KeyLease, KeyRange, Op, Relation, Store, Target, Txn,
+};
+use axon_testkit::{replicas, simulate, until};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// Too large for the row cache, and for the page cache of [`OnDisk`].
+const VALUE_BYTES: usize = 400_000;
+
+fn large_value() -> Bytes {
+    vec![b'v'; VALUE_BYTES].into()
+}
+
+/// A single replica on a disk that counts its reads.
+struct OnDisk {
+    replica: Cluster,
+    disk: FaultyDisk,
+    _directory: TempDir,
+}
+
+impl OnDisk {
+    /// Starts a replica whose last checkpoint has large values under the keys `a` and `b`.
+    async fn with_large_values() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new();
+        let engine = Arc::new(DiskEngine::on(Arc::new(disk.clone()), VALUE_BYTES / 4));
+        let builder = Cluster::builder().data_dir(directory.path()).storage(engine);
+        let replica = replicas::start(1, |_| builder.clone()).await.remove(0);
+
+        for key in ["a", "b"] {
+            replica.store().put(key, large_value()).await.unwrap();
+        }
+
+        // A backup starts with a checkpoint.
+        drop(replica.backup().await.unwrap());
+        Self { replica, disk, _directory: directory }
+    }
+
+    /// Checks that `request` neither reads a large value from the disk nor copies one.
+    async fn assert_touches_no_value(name: &str, request: impl AsyncFnOnce(&Cluster, Store)) {
+        let node = Self::with_large_values().await;
+        let read_before = node.disk.bytes_read();
+
+        request(&node.replica, node.replica.store()).await;
+
+        let read = node.disk.bytes_read() - read_before;
+        let in_memory = node.replica.metrics().overlay_bytes;
+        assert!(read < VALUE_BYTES as u64 / 2, "{name} reads {read} bytes");
+        assert!(in_memory < VALUE_BYTES as u64 / 2, "{name} leaves {in_memory} bytes in memory");
+    }
+}
+
+#[test]
+fn keeping_a_value_does_not_copy_it() {
+    simulate(1, async {
+        OnDisk::assert_touches_no_value("keep_value", async |_, store| {
+            let keep = |key: &'static str| Op::PutLeased {
+                key: key.into(),
+                value: None,
+                lease: KeyLease::Keep,
+            };
+            for _ in 0..8 {
+                store.txn().then([keep("a"), keep("b")]).commit().await.unwrap();
+            }
+        })
+        .await;
+    });
+}
+
+#[test]
+fn deletes_overwrites_and_compactions_touch_no_value() {
+    simulate(1, async {
+        OnDisk::assert_touches_no_value("a range delete", async |_, store| {
+            assert_eq!(store.delete_range(KeyRange::all()).await.unwrap().deleted, 2);
+        })
+        .await;
+
+        OnDisk::assert_touches_no_value("a compacted overwrite", async |replica, store| {
+            let written = store.put("a", "small").await.unwrap();
+            store.compact(written.revision).await.unwrap();
+
+            let is_swept = || replica.metrics().history_bytes < VALUE_BYTES as u64;
+            until("the value is swept", async || is_swept().then_some(())).await;
+        })
+        .await;
+    });
+}
+
+#[test]
+fn compares_of_versions_counts_and_lists_of_keys_touch_no_value() {
+    simulate(1, async {
+        OnDisk::assert_touches_no_value("a compare", async |_, store| {
+            let compares = vec![Compare::present("a"); 8];
+            assert!(store.txn().when(compares).commit().await.unwrap().succeeded);
+        })
+        .await;
+
+        OnDisk::assert_touches_no_value("a count", async |_, store| {
+            assert_eq!(store.prefix("a").count().await.unwrap().count, 1);
+        })
+        .await;
+
+        OnDisk::assert_touches_no_value("a list of keys", async |_, store| {
+            assert_eq!(store.prefix("").keys_only().page().await.unwrap().items.len(), 2);
+        })
+        .await;
+    });
+}
+
+#[test]
+fn deleted_keys_are_not_read_again_by_every_compare_of_their_range() {
+    simulate(1, async {
+        let node = OnDisk::with_large_values().await;
+        let store = node.replica.store();
+        let keys = (0..500).map(|number| Op::put(format!("c{number:01000}"), ""));
+        store.txn().then(keys).commit().await.unwrap();
+        node.replica.checkpoint().await.unwrap();
+        store.prefix("c").delete().await.unwrap();
+
+        let read_before = node.disk.bytes_read();
+        let target = Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(0)) };
+        let compare = Compare { key: "c".into(), target, relation: Relation::Equal };
+        assert!(store.txn().when(vec![compare; 128]).commit().await.unwrap().succeeded);
+
+        let read = node.disk.bytes_read() - read_before;
+        assert!(read < 4_000_000, "{read} bytes for keys of 500,000");
+    });
+}
+
+#[test]
+fn a_checkpoint_needs_no_space_for_the_values_that_are_written_already() {
+    simulate(1, async {
+        let node = OnDisk::with_large_values().await;
+        let store = node.replica.store();
+        for number in 0..20 {
+            store.put(format!("large/{number}"), large_value()).await.unwrap();
+        }
+        node.replica.checkpoint().await.unwrap();
+
+        for round in 0..3 {
+            let puts = (0..500).map(|number| Op::put(format!("{round}/{number}"), ""));
+            store.txn().then(puts).commit().await.unwrap();
+        }
+        node.disk.leave_free(7 << 20, 1 << 40);
+
+        let checkpoint = tokio::time::timeout(Duration::from_secs(1), node.replica.checkpoint());
+        checkpoint.await.expect("it is not postponed").unwrap();
+    });
+}
+
+#[test]
+fn a_transaction_that_would_return_too_much_is_rejected_and_changes_nothing() {
+    simulate(1, async {
+        let node = OnDisk::with_large_values().await;
+        let store = node.replica.store();
+
+        let mut operations = vec![Op::put("c", "new")];
+        operations.extend(vec![Op::get("a"); 50]);
+        let error = store.txn().then(operations).commit().await.map(drop).unwrap_err();
+
+        assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+        assert_eq!(store.get("c").await.unwrap(), None);
+    });
+}
+
+#[test]
+fn a_put_does_not_wait_for_all_costly_writes_of_another_user() {
+    const COSTLY_WRITES: usize = 16;
+
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let replica = replicas::start(1, |number| replicas::in_memory(&network, number)).await;
+        let store = replica[0].store();
+        let keys = (0..40).map(|number| Op::put(format!("{number:04000}"), ""));
+        store.txn().then(keys).commit().await.unwrap();
+
+        // Each visits all keys 128 times.
+        let target = Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(0)) };
+        let compare = Compare { key: "0".into(), target, relation: Relation::Greater };
+        let greedy = store.as_user("greedy");
+        let done = AtomicUsize::new(0);
+        let costly_write = async || {
+            greedy.txn().when(vec![compare.clone(); 128]).commit().await.unwrap();
+            done.fetch_add(1, Ordering::Relaxed);
+        };
+        let costly_writes = join_all((0..COSTLY_WRITES).map(|_| costly_write()));
+
+        let put = async {
+            while done.load(Ordering::Relaxed) == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            store.as_user("modest").put("key", "value").await.unwrap();
+            done.load(Ordering::Relaxed)
+        };
+
+        let (_, done_before_put) = tokio::join!(costly_writes, put);
+        assert!(done_before_put <= 3, "the put waited for {done_before_put} costly writes");
+    });
+}
+
+#[test]
+fn writes_count_for_their_user_until_they_are_applied_although_they_time_out() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let cluster = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+        let store = cluster[replicas::leader(&cluster).await].store();
+        let before = store.put("first", "").await.unwrap().revision;
+
+        let delay = Duration::from_millis(100);
+        network.set_all_faults(Faults { delay_min: delay, delay_max: delay, ..Faults::default() });
+
+        // Seven of these fill the share of a user.
+        let hasty = store.with_timeout(Duration::from_millis(2));
+        for _ in 0..50 {
+            let puts = (0..512).map(|number| Op::put(number.to_string(), ""));
+            hasty.txn().then(puts).commit().await.map(drop).unwrap_err();
+        }
+
+        let after = store.put("last", "").await.unwrap().revision;
+        assert!(after.0 - before.0 <= 15, "{before} to {after}");
+    });
+}
+
+#[test]
+fn a_repeated_request_id_returns_no_more_than_any_transaction() {
+    simulate(1, async {
+        let node = OnDisk::with_large_values().await;
+        let session = SessionId::of_client(4);
+        node.replica.open_session(session).await.unwrap();
+
+        let gets = async |key: &'static str| {
+            let write = Write::Txn(Txn { then: vec![Op::get(key); 50], ..Txn::default() });
+            let id = Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 });
+            let timeout = Duration::from_secs(5);
+            node.replica
+                .write(WriteRequest { write, user: None, idempotency_key: None, id, timeout })
+                .await
+                .map(drop)
+        };
+
+        gets("absent").await.unwrap();
+        gets("a").await.unwrap_err();
+    });
+}
+
+#[test]
+fn a_follower_catches_up_across_entries_that_exceed_a_frame_together() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let cluster = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+        let leader = replicas::leader(&cluster).await;
+        let follower = (leader + 1) % 3;
+        network.isolate(&format!("n{}", follower + 1), Some(Cut::Stall));
+
+        // The first entry is too large for the cache of the log, and the second one stays in it.
+        let value = Bytes::from(vec![0; 1_500_000]);
+        for values in [10, 2] {
+            let puts = (0..values).map(|number| Op::put(format!("{number}"), value.clone()));
+            cluster[leader].store().txn().then(puts).commit().await.unwrap();
+        }
+
+        // The leader gives up on what it has sent, and reads both entries again.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        network.heal();
+        replicas::converge(&cluster).await;
+    });
+}
