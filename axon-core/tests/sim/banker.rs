@@ -10,13 +10,10 @@ use axon_core::internals::Rng;
 use axon_core::{Error, Store, Transaction};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 const ACCOUNTS: u64 = 24;
 /// No account goes below this.
 const OVERDRAFT: i64 = -3;
-const CALL_DEADLINE: Duration = Duration::from_secs(6);
-const PAUSE_MAX_MILLIS: u64 = 1_500;
 
 pub struct Banker {
     pub world: Arc<World>,
@@ -45,7 +42,9 @@ impl Banker {
             let id = format!("{ledger}/{round}");
             let accounts = [(); 2].map(|()| self.rng.below(ACCOUNTS).to_string());
             let transfer = |store| transfer(store, id.clone(), ledger.clone(), accounts.clone());
-            let Some(counted) = self.until_answered(transfer).await else { return };
+            let Some(counted) = self.world.until_answered(&mut self.rng, transfer).await else {
+                return;
+            };
             transfers += i64::from(counted.is_some());
             self.check(counted.is_none_or(|it| it == transfers), || {
                 format!("{id} is transfer {counted:?}, not {transfers}")
@@ -60,7 +59,7 @@ impl Banker {
 
     async fn audit(&mut self, ledger: &str, transfers: i64) {
         let audit = |store| audit(store, ledger.to_owned());
-        let Some(found) = self.until_answered(audit).await else { return };
+        let Some(found) = self.world.until_answered(&mut self.rng, audit).await else { return };
         self.check(found == (0, transfers), || {
             format!("sum and {ledger} are {found:?} after {transfers} transfers")
         });
@@ -70,28 +69,6 @@ impl Banker {
         if !holds {
             self.world.fail("bank", text());
         }
-    }
-
-    /// Makes a call on random replicas until one answers; `None` if the run has failed.
-    async fn until_answered<T: Send + 'static, F>(&mut self, call: impl Fn(Store) -> F) -> Option<T>
-    where
-        F: Future<Output = Result<T, Failure>> + Send + 'static,
-    {
-        while !self.world.has_failed() {
-            tokio::time::sleep(Duration::from_millis(self.rng.below(PAUSE_MAX_MILLIS))).await;
-            let instances = self.world.running();
-            let Some(instance) =
-                instances.get(self.rng.below(instances.len().max(1) as u64) as usize)
-            else {
-                continue;
-            };
-            if let Some(Ok(answer)) =
-                instance.run(CALL_DEADLINE, call(instance.cluster.store())).await
-            {
-                return Some(answer);
-            }
-        }
-        None
     }
 }
 

@@ -8,6 +8,7 @@
 use crate::record::Record;
 use crate::world::{Instance, World};
 use axon_core::internals::Rng;
+use axon_core::internals::sizes::Sizes;
 use axon_core::{Compare, Error, Expect, KeyRange, Op, Relation, Revision, Store};
 use axon_testkit::history::{
     Action, Answer, Condition, Found, Known, Operand, Outcome, Pair, Span, TxnStep,
@@ -24,7 +25,7 @@ const EXTRA_WAIT: Duration = Duration::from_secs(3);
 const BACK_OFF: Duration = Duration::from_millis(150);
 /// How often a request is sent under one id, at most.
 const ATTEMPTS_MAX: u64 = 4;
-/// The size of a large value.
+/// The size of the largest value.
 const LARGE_BYTES: usize = 3_000;
 
 pub struct Client {
@@ -178,7 +179,8 @@ impl Client {
         self.sent += 1;
         let mut value = format!("v{}-{}.", self.number, self.sent).into_bytes();
         if self.rng.once_in(self.world.plan.large_once_in) {
-            value.resize(LARGE_BYTES, b'x');
+            let inline = Sizes::current().inline_value_bytes_max;
+            value.resize([inline, inline + 1, LARGE_BYTES][self.rng.below(3) as usize], b'x');
         }
         value.into()
     }

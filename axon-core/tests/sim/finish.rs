@@ -1,12 +1,13 @@
 //! The end of a run: all faults end, and everything that a healthy cluster guarantees must hold.
 //!
-//! Every replica that is still a member serves, membership changes complete, all states become equal, every
+//! Every replica that is still a member serves, membership changes complete, a new replica can join, all states become equal, every
 //! key reads the same on every replica, and watches have delivered everything.
 
 use crate::client::{Client, key};
 use crate::lessee::TTL_MAX;
 use crate::watcher::Progress;
-use crate::world::{Instance, World};
+use crate::world::{Instance, World, address};
+use axon_core::config::{Origin, Promotion};
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::status::Status;
 use axon_core::testing::Fault;
@@ -147,6 +148,15 @@ async fn membership_problem(world: &World) -> Option<String> {
         return Some("a membership change is half done".into());
     }
     None
+}
+
+/// Lets a new replica join: whatever was written must fit through the frames and chunks that it gets.
+pub async fn join_new_replica(world: &World) {
+    let number = world.numbers(|_| true).len() as u64 + 1;
+    let members = world.running().iter().map(|instance| address(instance.number)).collect();
+    world.add(number, Origin::Join(members), Promotion::Never);
+
+    wait_until_serving(world).await;
 }
 
 /// Waits until all leases have ended: nobody keeps them alive any more.

@@ -54,19 +54,13 @@ impl Lessee {
         tokio::time::sleep(Duration::from_millis(self.rng.below(millis_max + 1))).await;
     }
 
-    fn pick(&mut self) -> Option<Instance> {
-        let mut instances = self.world.running();
-        let count = instances.len() as u64;
-        (count > 0).then(|| instances.swap_remove(self.rng.below(count) as usize))
-    }
-
     fn ttl(&mut self) -> Duration {
         Duration::from_millis(1_000 + self.rng.below(TTL_MAX.as_millis() as u64 - 999))
     }
 
     /// Keeps a lease alive for a while, and reads its key through any replica.
     async fn hold_lease(&mut self, key: String) {
-        let Some(mut instance) = self.pick() else { return };
+        let Some(mut instance) = self.world.pick(&mut self.rng) else { return };
         let (ttl, begun) = (self.ttl(), runtime::now());
         let (store, attached) = (instance.cluster.store(), key.clone());
         let granting = async move {
@@ -79,7 +73,7 @@ impl Lessee {
         let mut safe_until = begun + ttl;
         for _ in 0..self.rng.below(12) {
             self.pause(ttl.as_millis() as u64 * 3 / 4).await;
-            let Some(other) = self.pick() else { continue };
+            let Some(other) = self.world.pick(&mut self.rng) else { continue };
             if self.is_over() {
                 return;
             }
@@ -101,7 +95,7 @@ impl Lessee {
             }
         }
         tokio::time::sleep_until(safe_until - LAST_MOMENT).await;
-        if let Some(other) = self.pick()
+        if let Some(other) = self.world.pick(&mut self.rng)
             && is_gone(&other, &key).await
         {
             self.check_ended(lease, safe_until, "its key is gone at the last moment");
@@ -119,7 +113,7 @@ impl Lessee {
     /// Takes the lock that all clients want, and writes under it. Every other client campaigns for it: an election of
     /// the same name is the same queue.
     async fn hold_lock(&mut self) {
-        let Some(instance) = self.pick() else { return };
+        let Some(instance) = self.world.pick(&mut self.rng) else { return };
         let (store, ttl) = (instance.cluster.store(), self.ttl());
         let locking = {
             let (campaigns, wait) = (self.number % 2 == 1, CALL_DEADLINE / 2);

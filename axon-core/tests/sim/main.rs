@@ -8,6 +8,7 @@
 //! * `plan`: what a seed determines beforehand; `world`: replicas, disks and network; `nemesis`: faults;
 //! * `client` and `watcher`: make requests; `record`: their history, for the checker;
 //! * `lessee`: uses leases and locks, and checks them;
+//! * `bulk`: makes writes that meet the limits, and checks them;
 //! * `banker`: transfers money in transactions, and checks the books;
 //! * `archive`: restores revisions from a bucket that fails;
 //! * `lost_disks`: three replicas that are killed, emptied and started in any order;
@@ -23,6 +24,7 @@
 mod archive;
 mod banker;
 mod bugs;
+mod bulk;
 mod client;
 mod engine;
 mod finish;
@@ -129,7 +131,7 @@ fn nothing_is_lost_despite_faults() {
     let simulated: f64 = reports.iter().map(|one| one.simulated.as_secs_f64()).sum();
     println!(
         "{} seeds, {} faults (at least {} each), {} operations ({} acknowledged, {} unknown), {} \
-         watch events, {} snapshots installed, {} undecided, {} violations; {simulated:.0} s simulated in {:.1} s",
+         watch events, {} snapshots installed, {} violations; {simulated:.0} s simulated in {:.1} s",
         reports.len(),
         sum(|one| one.faults),
         reports.iter().map(|one| one.faults).min().unwrap_or(0),
@@ -138,7 +140,6 @@ fn nothing_is_lost_despite_faults() {
         sum(|one| one.count.unknown),
         sum(|one| one.count.events),
         sum(|one| one.coverage.snapshots as usize),
-        sum(|one| usize::from(one.undecided)),
         violations.len(),
         begun.elapsed().as_secs_f64(),
     );

@@ -10,6 +10,7 @@ use axon_core::Error;
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
+use axon_core::internals::storage::redb::{FILE_NAME, VALUES_NAME};
 use axon_core::internals::transport::memory::{Cut, Faults};
 use axon_core::testing::Fault;
 use std::collections::{BTreeMap, BTreeSet};
@@ -377,14 +378,27 @@ impl Nemesis {
             return false;
         }
         self.crash(number, "and a bit of its state flips").await;
-        let (disk, directory) = self.world.with(number, |replica| {
+        let disk = self.world.with(number, |replica| {
             replica.corrupted = true;
-            (replica.disk.clone(), replica.config.data_dir.clone())
+            replica.disk.clone()
         });
-        let path = directory
-            .expect("every replica has a directory")
-            .join(axon_core::internals::storage::redb::FILE_NAME);
-        let Some(bytes) = disk.contents(&path) else { return true };
+
+        let mut paths = disk.paths();
+        let in_values = self.rng.once_in(2);
+        paths.retain(|path| match path.parent() {
+            Some(parent) if in_values => parent.ends_with(VALUES_NAME),
+            _ => path.ends_with(FILE_NAME),
+        });
+        let back = self.some_time(500);
+        self.due.insert(number, back);
+
+        let Some(path) = paths.get(self.rng.below(paths.len().max(1) as u64) as usize) else {
+            return true;
+        };
+        let Some(bytes) = disk.contents(path).filter(|bytes| !bytes.is_empty()) else {
+            return true;
+        };
+
         // Most of the file is unused, so aim at the values of clients.
         let values: Vec<u64> = bytes
             .windows(2)
@@ -396,9 +410,7 @@ impl Nemesis {
             Some(at) if !self.rng.once_in(4) => at,
             _ => self.rng.below(bytes.len() as u64),
         };
-        disk.flip(&path, at, self.rng.below(8) as u8);
-        let back = self.some_time(500);
-        self.due.insert(number, back);
+        disk.flip(path, at, self.rng.below(8) as u8);
         true
     }
 }

@@ -4,9 +4,11 @@
 //! * Replicas that have applied the same log index have the same state.
 //! * The term, the committed and the applied index of a running replica never decrease.
 //! * An id always belongs to the same replica.
+//! * The overlays of a replica stay within its budget, whatever its commands are.
 //! * A replica halts only if its disk was made to fail.
 
 use crate::world::{Instance, World};
+use axon_core::internals::sizes::Sizes;
 use axon_core::status::Status;
 use axon_core::{Error, NodeId, Revision};
 use std::collections::BTreeMap;
@@ -84,6 +86,16 @@ impl Observer {
 
     fn read_counters(&self, instance: &Instance) {
         let metrics = instance.cluster.metrics();
+
+        // Each of the two overlays may exceed its budget by a batch, which may end with the costliest command.
+        let budget = self.world.plan.config.memory().overlay_bytes_max as u64;
+        let bytes_max = 2 * (budget + Sizes::current().entry_cost + Sizes::current().cost_max);
+        if metrics.overlay_bytes > bytes_max {
+            let text =
+                format!("n{} has overlays of {} bytes", instance.number, metrics.overlay_bytes);
+            self.world.fail("memory", text);
+        }
+
         let compacted = metrics.compacted_revision.0;
         let snapshots = metrics.snapshot_receipts.micros.count();
         let counters = [snapshots, metrics.checkpoint_micros.count(), compacted];

@@ -7,6 +7,7 @@
 use axon_core::Config;
 use axon_core::config::History;
 use axon_core::internals::Rng;
+use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::storage::wal::WalConfig;
 use axon_core::internals::transport::memory::Faults;
 use axon_testkit::bucket::{Behaviour, FaultyBucket};
@@ -82,6 +83,8 @@ pub struct Plan {
     pub watchers: u64,
     /// Clients that use leases and locks. Not together with the others: the checker must know every write.
     pub lessees: u64,
+    /// Clients whose writes meet the limits. They work beside the lessees.
+    pub bulk_writers: u64,
     /// Clients that transfer money in transactions; also on their own.
     pub bankers: u64,
     pub keys: u64,
@@ -93,6 +96,8 @@ pub struct Plan {
     pub think_max: Duration,
     /// One in this many values is large.
     pub large_once_in: u64,
+    /// How often the sizes of frames, chunks, costs and thresholds are halved.
+    pub shrink: u32,
     /// Whether watches may find that their history was compacted.
     pub history_is_short: bool,
     /// The settings of every replica, except its name.
@@ -143,12 +148,14 @@ impl Plan {
             clients: 3 + rng.below(4),
             watchers: 1 + rng.below(3),
             lessees: 0,
+            bulk_writers: 0,
             bankers: 0,
             keys: 2 + rng.below(7),
             faults: 24 + rng.below(25) as usize,
             gap_max: millis(rng, 300, 1_400),
             think_max: millis(rng, 5, 120),
-            large_once_in: one_of(rng, &[4, 20, 200]),
+            large_once_in: one_of(rng, &[2, 4, 20]),
+            shrink: SHRINK_MAX - one_of(rng, &[0, 0, 1, 2, SHRINK_MAX]),
             history_is_short: history != History::default(),
             config,
             wal: WalConfig { segment_bytes, first_segment_bytes, spare_segments: 1 },
@@ -164,9 +171,9 @@ impl Plan {
         }
     }
 
-    /// Replaces all clients by some that use leases and locks.
+    /// Replaces all clients by some that use leases and locks, and some that write in bulk.
     pub fn with_lessees(self) -> Self {
-        Self { clients: 0, watchers: 0, lessees: 4, ..self }
+        Self { clients: 0, watchers: 0, lessees: 4, bulk_writers: 2, ..self }
     }
 
     /// Replaces all clients by 64 that transfer money, on three replicas.

@@ -2,9 +2,7 @@
 
 use crate::trace::Trace;
 use axon_core::Revision;
-use axon_testkit::history::{
-    Action, History, OpId, Outcome, Span, Start, Violation, WatchId, WatchMessage,
-};
+use axon_testkit::history::{Action, History, OpId, Outcome, Span, Start, WatchId, WatchMessage};
 use axon_testkit::history::{CheckResult, Checker};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -81,12 +79,14 @@ impl Record {
         count
     }
 
-    /// Checks the history. The second value reports whether the checker ran out of budget.
-    pub fn check(&self) -> (Option<Violation>, bool) {
+    /// Checks the history. One that the checker cannot decide proves nothing, so it fails, too.
+    pub fn check(&self) -> Result<(), String> {
         match Checker::new().check(&self.history()) {
-            CheckResult::Valid(_) => (None, false),
-            CheckResult::Violation(violation) => (Some(*violation), false),
-            CheckResult::Undecided(_) => (None, true),
+            CheckResult::Valid(_) => Ok(()),
+            CheckResult::Violation(violation) => {
+                Err(format!("{:?}: {}", violation.kind, violation.text))
+            }
+            CheckResult::Undecided(_) => Err("the checker ran out of budget".into()),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::archive;
 use crate::banker::Banker;
+use crate::bulk::BulkWriter;
 use crate::client::Client;
 use crate::finish;
 use crate::lessee::{AcceptedWrites, Lessee};
@@ -45,8 +46,6 @@ pub struct Report {
     pub simulated: Duration,
     /// The hash of the trace: equal if the same happened.
     pub hash: u64,
-    /// Whether the checker ran out of budget.
-    pub undecided: bool,
     pub failure: Option<Failure>,
     /// The last lines of the trace.
     pub tail: String,
@@ -144,9 +143,8 @@ async fn play(seed: u64, adapt: impl Fn(Plan, &mut Rng) -> Plan) -> Report {
     if tokio::time::timeout(DEADLINE, driving).await.is_err() {
         world.fail("deadline", format!("the run does not end within {DEADLINE:?}"));
     }
-    let (violation, undecided) = record.check();
-    if let Some(violation) = violation {
-        world.fail("history", format!("{:?}: {}", violation.kind, violation.text));
+    if let Err(violation) = record.check() {
+        world.fail("history", violation);
     }
     let coverage = observer.coverage();
     for Instance { number, .. } in world.running() {
@@ -157,7 +155,6 @@ async fn play(seed: u64, adapt: impl Fn(Plan, &mut Rng) -> Plan) -> Report {
         coverage,
         simulated: begun.elapsed(),
         hash: world.trace.hash(),
-        undecided,
         failure: world.failure(),
         tail: world.trace.tail(),
         text: world.trace.text(),
@@ -191,7 +188,7 @@ async fn drive(
     let mut final_reader = client(FINAL_READER);
     let clients: Vec<_> =
         (1..=world.plan.clients).map(|number| runtime::spawn(client(number).run())).collect();
-    let others = start_lessees_and_bankers(world, rng, &stop);
+    let others = start_self_checking_clients(world, rng, &stop);
     let watchers: Vec<Arc<Progress>> = (1..=world.plan.watchers)
         .map(|number| {
             let progress = Arc::new(Progress::default());
@@ -230,6 +227,7 @@ async fn drive(
     } else if world.plan.clients > 0 {
         finish::write_and_read_all(world, &mut final_reader).await;
     }
+    finish::join_new_replica(world).await;
     if let Some(revision) = finish::wait_until_equal(world).await {
         finish::wait_for_watchers(world, &final_reader, &watchers, revision).await;
     }
@@ -241,21 +239,28 @@ async fn drive(
     }
 }
 
-fn start_lessees_and_bankers(
+fn start_self_checking_clients(
     world: &Arc<World>,
     rng: &mut Rng,
     stop: &Arc<AtomicBool>,
 ) -> Vec<JoinHandle<()>> {
+    let Plan { lessees, bankers, bulk_writers, .. } = world.plan;
     let accepted = AcceptedWrites::default();
+
     let start = |number| {
-        let (world, rng, stop) = (world.clone(), Rng::new(rng.next_u64()), stop.clone());
-        if number <= world.plan.lessees {
+        let world = world.clone();
+        let rng = Rng::new(rng.next_u64());
+        let stop = stop.clone();
+
+        if number <= lessees {
             runtime::spawn(Lessee { world, number, rng, stop, accepted: accepted.clone() }.run())
-        } else {
+        } else if number <= lessees + bankers {
             runtime::spawn(Banker { world, number, rng, stop }.run())
+        } else {
+            runtime::spawn(BulkWriter::new(world, number, rng).run(stop))
         }
     };
-    (1..=world.plan.lessees + world.plan.bankers).map(start).collect()
+    (1..=lessees + bankers + bulk_writers).map(start).collect()
 }
 
 /// Checks that there is no election before the first fault.

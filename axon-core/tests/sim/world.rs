@@ -12,12 +12,13 @@ use crate::plan::Plan;
 use crate::trace::Trace;
 use crate::wire::Traced;
 use axon_core::config::{Origin, Promotion};
+use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::storage::StorageError;
 use axon_core::testing::FaultyDisk;
 use axon_core::transport::Transport;
-use axon_core::{Cluster, Config, Error, NodeId};
+use axon_core::{Cluster, Config, Error, NodeId, Store};
 use axon_testkit::fill;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,6 +32,9 @@ use tokio::sync::oneshot;
 const INSTANCES_MAX: u64 = 1_000;
 /// How often to retry while a previous instance still holds the lock on the directory.
 const LOCK_ATTEMPTS: usize = 50;
+/// How long a repeated call waits for an answer, and the longest pause before it.
+const CALL_DEADLINE: Duration = Duration::from_secs(6);
+const PAUSE_MAX_MILLIS: u64 = 1_200;
 
 /// The first failed check of a run.
 #[derive(Debug, Clone)]
@@ -126,6 +130,8 @@ fn root() -> TempDir {
 
 impl World {
     pub fn new(plan: Plan) -> Arc<Self> {
+        simulation::set_shrink(plan.shrink);
+
         let root = root();
         Arc::new(Self {
             plan,
@@ -207,6 +213,38 @@ impl World {
             Some(Instance { number: *number, node: replica.instance, cluster })
         });
         instances.collect()
+    }
+
+    /// Returns a random running instance.
+    pub fn pick(&self, rng: &mut Rng) -> Option<Instance> {
+        let mut instances = self.running();
+        let count = instances.len() as u64;
+        (count > 0).then(|| instances.swap_remove(rng.below(count) as usize))
+    }
+
+    /// Makes a call on random replicas, each time after a pause, until one succeeds; `None` if the run
+    /// has failed.
+    pub async fn until_answered<T, E, F>(
+        &self,
+        rng: &mut Rng,
+        call: impl Fn(Store) -> F,
+    ) -> Option<T>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+        T: Send + 'static,
+        E: Send + 'static,
+    {
+        while !self.has_failed() {
+            tokio::time::sleep(Duration::from_millis(rng.below(PAUSE_MAX_MILLIS))).await;
+            let Some(instance) = self.pick(rng) else { continue };
+
+            if let Some(Ok(answer)) =
+                instance.run(CALL_DEADLINE, call(instance.cluster.store())).await
+            {
+                return Some(answer);
+            }
+        }
+        None
     }
 
     pub fn instance(&self, number: u64) -> Option<Instance> {
