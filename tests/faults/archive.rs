@@ -95,7 +95,7 @@ impl S3 {
 }
 
 /// Waits until every node sees all writes in one verified window, and has no warning.
-async fn until_archived(cluster: &Cluster) -> Check {
+pub async fn until_archived(cluster: &Cluster) -> Check {
     let revision = cluster.status_number(cluster.until_leader().await?, "revision").await?;
     try_until("everything is archived", WAIT_MAX, async || {
         for node in 0..NODES {

@@ -19,6 +19,7 @@ mod hostile;
 mod kills;
 mod kubernetes;
 mod lessees;
+mod limits;
 mod members;
 mod names;
 mod overload;
@@ -50,7 +51,7 @@ struct Args {
     /// The tests to run, in this order; by default all
     #[arg(value_enum)]
     tests: Vec<Test>,
-    /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `steady`, `hanging-bucket` and
+    /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `costly`, `steady`, `hanging-bucket` and
     /// `archive-cost` take, each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -99,6 +100,12 @@ enum Test {
     BlockedSync,
     /// Ten times more requests than a cluster can serve
     Overload,
+    /// Requests at each limit pass a lagging follower, a snapshot, a restart and the archive within 512 MiB
+    Limits,
+    /// Deleting a gigabyte takes no memory, and overwritten values leave the disk
+    LargeValues,
+    /// No put fails while another user sends the costliest requests
+    Costly,
     /// Malformed and hostile requests, to a server, a launcher and their peer ports
     Hostile,
     /// Under steady load, with compaction and snapshots, memory and files stay bounded
@@ -207,6 +214,9 @@ impl Run {
             Test::FailedSync => disks::failed(self).await,
             Test::BlockedSync => disks::blocked(self).await,
             Test::Overload => overload::run(self).await,
+            Test::Limits => Box::pin(limits::limits(self)).await,
+            Test::LargeValues => limits::large_values(self).await,
+            Test::Costly => limits::costly(self).await,
             Test::Hostile => Box::pin(hostile::run(self)).await,
             Test::Steady => steady::run(self).await,
             Test::Removed => members::removed(self).await,

@@ -5,7 +5,7 @@ use crate::Run;
 use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, Setup};
 use axon_testkit::harness::load::{Latencies, Load};
-use axon_testkit::harness::proc::{disk_mib, memory_mib};
+use axon_testkit::harness::proc::{disk_mib, memory_mib, state_mib};
 use axon_testkit::harness::{Check, v1};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -107,7 +107,7 @@ fn sample(cluster: &mut Cluster) -> Check<Sample> {
         memory_mib: memory_mib(pid)?,
         open_files: files.count(),
         log_mib: disk_mib(&node.directory.join("log")),
-        state_mib: disk_mib(&node.directory.join("state.redb")),
+        state_mib: state_mib(&node.directory),
     })
 }
 

@@ -76,6 +76,11 @@ fn written_bytes_of(stat: &str) -> Option<u64> {
     Some(sectors * SECTOR_BYTES)
 }
 
+/// Returns the size of the state in a data directory, in MiB.
+pub fn state_mib(directory: &Path) -> f64 {
+    disk_mib(&directory.join("state.redb")) + disk_mib(&directory.join("values"))
+}
+
 /// Returns the size of a file, or of all files in a directory, in MiB. A file that disappears meanwhile counts
 /// as empty.
 pub fn disk_mib(path: &Path) -> f64 {

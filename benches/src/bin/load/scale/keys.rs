@@ -13,7 +13,7 @@ use crate::{Check, seconds};
 use axon_benches::Replicas;
 use axon_core::Cluster;
 use axon_core::config::History;
-use axon_testkit::harness::proc::{disk_mib, memory_mib};
+use axon_testkit::harness::proc::{disk_mib, memory_mib, state_mib};
 use axon_testkit::{DEADLINE, within};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -116,8 +116,8 @@ pub async fn measure(args: &Args, parent: &Path, results: &mut Results) -> Check
                 results.add("keys", keys, "restarted", figures.into());
             }
         }
-        let sizes = [("state MiB", "state.redb"), ("log MiB", "log")];
-        let sizes = sizes.map(|(name, file)| (name.to_owned(), disk_mib(&data.join(file))));
+        let sizes = [("state MiB", state_mib(&data)), ("log MiB", disk_mib(&data.join("log")))];
+        let sizes = sizes.map(|(name, mib)| (name.to_owned(), mib));
         results.add("keys", keys, "files", sizes.into());
     }
     Ok(())
