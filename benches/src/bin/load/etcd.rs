@@ -159,12 +159,12 @@ impl Etcd {
     }
 }
 
-/// Returns the request for so many keys from key `first`. The range ends with the page, because a
-/// server counts all keys of a range, whatever the limit.
+/// Returns the request for so many keys from key `first`. As in Kubernetes' lists, the range goes on
+/// to the end of the prefix, and a server counts all of its keys.
 fn page(first: u64, keys: u64) -> RangeRequest {
     RangeRequest {
         key: Work::key(first).into(),
-        range_end: Work::key(first + keys).into(),
+        range_end: PREFIX_END.into(),
         limit: keys.cast_signed(),
         ..RangeRequest::default()
     }
