@@ -9,6 +9,7 @@ use axon_core::{Cluster, ClusterId, Config, Error, NodeId};
 use axon_testkit::fill;
 use axon_testkit::replicas::{self, leader};
 use axon_testkit::until;
+use futures_util::future::join_all;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -82,7 +83,10 @@ async fn a_survivor_recovers_its_whole_log_including_unacknowledged_writes() {
         store.put(key.clone(), "v").await.unwrap();
         acknowledged.push(key);
     }
-    drop(cluster);
+
+    // A dropped replica may still acknowledge a write before it stops.
+    join_all(cluster.iter().map(Cluster::kill)).await;
+
     // It is only in this replica's log, but cannot be distinguished from an acknowledged write.
     let alone = store.with_timeout(Duration::from_secs(1)).put("alone", "v").await;
     assert!(alone.is_err());

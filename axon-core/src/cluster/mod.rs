@@ -186,7 +186,10 @@ impl Cluster {
     }
 
     /// Stops the replica without handing anything over, and waits until its directory is free.
-    pub(crate) async fn kill(&self) {
+    ///
+    /// Cancel safe.
+    #[doc(hidden)]
+    pub async fn kill(&self) {
         self.inner.request_stop(StopMode::Immediate);
         let _ = self.shutdown().await;
     }
