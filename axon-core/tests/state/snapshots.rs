@@ -45,7 +45,7 @@ fn load(store: &dyn StateStore, chunks: &[Bytes]) -> Result<SnapshotSink, Storag
 }
 
 #[test]
-fn a_revision_that_is_larger_than_a_frame_is_sent_in_small_chunks() {
+fn a_revision_that_is_larger_than_a_chunk_is_sent_in_several() {
     simulate(async {
         let store = MemState::new();
         let mut replica = Replica::open(store.clone()).unwrap();
