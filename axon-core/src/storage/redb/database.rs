@@ -172,7 +172,8 @@ impl Database {
                 found,
                 supported: FORMAT,
             }),
-            _ => Err(StorageError::corrupt(&self.path, "the format version is missing")),
+            Some(_) => Err(StorageError::OlderFormat { path: self.path.display().to_string() }),
+            None => Err(StorageError::corrupt(&self.path, "the format version is missing")),
         }
     }
 
