@@ -55,6 +55,8 @@ pub struct Sizes {
     pub inline_value_bytes_max: usize,
     /// The size at which a value file of a small state is full.
     pub value_file_bytes: u64,
+    /// The values that one commit moves out of a file with garbage.
+    pub move_bytes: u64,
     /// The most that a command may cost.
     pub cost_max: u64,
     /// The most that the commands of an entry may cost together, unless it has only one.
@@ -87,6 +89,7 @@ impl Sizes {
             chunk_bytes: (64 << 10) >> (times / 2),
             inline_value_bytes_max: 512 >> (times / 2),
             value_file_bytes: 2 * command as u64,
+            move_bytes: command as u64,
             cost_max,
             entry_cost: cost_max / 8,
             step_cost: cost_max / 16,

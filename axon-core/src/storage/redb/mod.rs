@@ -21,6 +21,7 @@ use super::disk::Disk;
 use super::{Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
 use crate::error::StorageError;
 use crate::runtime::lock;
+use crate::sizes::Sizes;
 use bytes::Bytes;
 use database::{Database, Repair, Tables};
 use load::{RedbReplacement, remove_leftover};
@@ -35,8 +36,8 @@ use values::{Edit, Manifest, ValueDirectory, Values};
 pub const FILE_NAME: &str = "state.redb";
 pub(super) const NEW_FILE_NAME: &str = "state.redb.new";
 
-/// Bytes of values that one call of `reclaim` may copy before it lets the next checkpoint run.
-const COLLECTED_BYTES_MAX: u64 = 128 << 20;
+/// Full steps that one call of `reclaim` may take to move values, before the next checkpoint can run.
+const MOVE_STEPS_MAX: u64 = 8;
 
 /// Where a state is stored.
 struct Directory {
@@ -147,32 +148,37 @@ impl RedbState {
         Ok(())
     }
 
-    /// Rewrites the value files with the most garbage. Returns `true` if there are more to rewrite.
+    /// Moves values out of the files with the most garbage, and deletes the files that are then empty.
+    /// Returns `true` if there is more to move.
     fn collect_values(&self) -> Result<bool> {
         let shrinker = &mut *lock(&self.shrinker);
         let directory = &self.shared.directory.values;
-        let mut copied = 0;
+        let step_bytes = Sizes::current().move_bytes;
+        let mut moved_bytes = 0;
 
         loop {
             let view = self.shared.current();
-            let Some(victims) = view.manifest.victims(self.free_bytes()) else { return Ok(false) };
-            if copied >= COLLECTED_BYTES_MAX {
+            let Some(position) = view.manifest.victim(self.free_bytes()) else { return Ok(false) };
+            if moved_bytes >= MOVE_STEPS_MAX * step_bytes {
                 return Ok(true);
             }
 
-            let edit = match view.values().rewrite(directory, victims.clone()) {
+            let edit = match view.values().move_out(directory, position, step_bytes) {
                 Err(error) if error.is_shortage() => {
                     tracing::warn!(%error, "cannot rewrite value files now");
                     return Ok(false);
                 }
                 edit => edit?,
             };
-            self.write(shrinker, &mut std::iter::empty(), |_| Ok(edit))?;
 
-            // Older views keep these files open.
-            for file in &view.manifest.files[victims] {
-                directory.remove(file.number)?;
-                copied += file.live_bytes;
+            let victim = &view.manifest.files[position];
+            let remainder = edit.manifest.file(victim.number).map(|file| file.live_bytes);
+            self.write(shrinker, &mut std::iter::empty(), |_| Ok(edit))?;
+            moved_bytes += victim.live_bytes - remainder.unwrap_or(0);
+
+            // Older views keep the file open.
+            if remainder.is_none() {
+                directory.remove(victim.number)?;
             }
         }
     }

@@ -79,7 +79,8 @@ impl Workload {
             key: id.to_be_bytes().to_vec().into(),
             value,
         }))?;
-        store.reclaim(0).map(drop)
+        while store.reclaim(0)? {}
+        Ok(())
     }
 }
 
@@ -105,6 +106,44 @@ fn overwritten_values_leave_little_garbage_in_few_files_and_stay_in_old_views() 
 
     assert_eq!(values(&*old_view), old_values);
     assert_eq!(values(&*store.view().unwrap()), workload.model);
+}
+
+#[test]
+fn reclaiming_copies_a_large_file_in_bounded_steps() {
+    const VALUES: u64 = 32_000;
+    const VALUE: [u8; 1_000] = [7; 1_000];
+
+    simulation::set_shrink(SHRINK_MAX);
+    let (_disk, store) = created();
+    let change = |id: u64, value: Option<Bytes>| {
+        let key = id.to_be_bytes().to_vec().into();
+        RowChange { space: Space::Values, key, value }
+    };
+    store.commit(&mut (0..VALUES).map(|id| change(id, Some(Bytes::from_static(&VALUE))))).unwrap();
+
+    // The last files are the largest, and only they get garbage.
+    let removed = (VALUES / 4..VALUES).filter(|id| id % 2 == 0);
+    store.commit(&mut removed.map(|id| change(id, None))).unwrap();
+    let expected = values(&*store.view().unwrap());
+
+    let lengths = || -> BTreeMap<u64, u64> {
+        store.shared.current().manifest.files.iter().map(|file| (file.number, file.bytes)).collect()
+    };
+    let largest = lengths().into_values().max().unwrap();
+
+    let mut has_garbage = true;
+    while has_garbage {
+        let before = lengths();
+        has_garbage = store.reclaim(0).unwrap();
+
+        let growth = |(number, bytes): (u64, u64)| bytes - before.get(&number).unwrap_or(&0);
+        let copied: u64 = lengths().into_iter().map(growth).sum();
+        assert!(copied < largest / 4, "{copied} bytes were copied; a file has up to {largest}");
+    }
+
+    let live_bytes = (expected.len() * VALUE.len()) as u64;
+    assert!(store.shared.current().manifest.bytes() <= live_bytes * 3 / 2);
+    assert!(values(&*store.view().unwrap()) == expected);
 }
 
 #[test]

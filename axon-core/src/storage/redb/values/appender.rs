@@ -1,7 +1,7 @@
 //! Appends values to the last file of a manifest, and to new ones.
 
 use super::index::{self, Block, Location};
-use super::manifest::ValueFile;
+use super::manifest::{ValueFile, full_file_bytes};
 use super::{Edit, Manifest, ValueDirectory};
 use crate::error::StorageError;
 use crate::storage::redb::paced::{PacedFile, RUN_BYTES};
@@ -24,7 +24,6 @@ struct Tail {
 pub(crate) struct Appender {
     directory: Arc<ValueDirectory>,
     manifest: Manifest,
-    is_single_file: bool,
     /// The numbers of the new files.
     created: Vec<u64>,
     /// `None` before the first value.
@@ -41,19 +40,11 @@ impl Appender {
         Self {
             directory,
             manifest,
-            is_single_file: false,
             created: Vec::new(),
             tail: None,
             block: None,
             index: Vec::new(),
         }
-    }
-
-    /// Writes one new file, however large it gets.
-    pub(super) fn single_file(directory: Arc<ValueDirectory>) -> Self {
-        let mut appender = Self::new(directory, Manifest::default());
-        appender.is_single_file = true;
-        appender
     }
 
     /// Appends a value, whose id must be higher than all before it.
@@ -113,7 +104,7 @@ impl Appender {
 
     /// Continues the last file unless it is full, and otherwise creates one that starts with `first_id`.
     fn open_tail(&mut self, first_id: u64) -> Result<Tail> {
-        let bytes_max = if self.is_single_file { u64::MAX } else { self.manifest.file_bytes() };
+        let bytes_max = full_file_bytes(self.manifest.bytes());
 
         // A file that this appender has closed is full, even if the state has grown since.
         let has_room = self.manifest.files.last().is_some_and(|last| last.bytes < bytes_max);

@@ -1,7 +1,7 @@
-//! The manifest: the list of value files, and the choice of those to rewrite.
+//! The manifest: the list of value files, and the choice of the next one to empty.
 //!
 //! All files stay open, so that a read cannot fail for lack of a descriptor. They are few: a file grows
-//! with the state, and small ones are merged when their neighbour is rewritten.
+//! with the state, and small neighbours are merged.
 
 use super::directory::{OpenFile, ValueDirectory};
 use crate::error::StorageError;
@@ -10,13 +10,12 @@ use crate::sizes::Sizes;
 use crate::storage::redb::database::Tables;
 use crate::storage::{Result, RowChange, Space, StateView};
 use bytes::Bytes;
-use std::ops::Range;
 use std::sync::Arc;
 
 /// The key of its row. It sorts before the blocks of the index.
 const KEY: &[u8] = &[0];
 
-/// A file of a large state is full at this fraction of all files.
+/// A file of a large state is full at this fraction of the files up to it.
 const FILES_MIN: u64 = 32;
 
 /// Bytes that must be free on the disk besides the copy of a file, for the commit.
@@ -98,14 +97,21 @@ impl Manifest {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Returns the length at which a file is full.
-    pub(super) fn file_bytes(&self) -> u64 {
-        Sizes::current().value_file_bytes.max(self.bytes() / FILES_MIN)
+    /// Returns the file with `number`, if it is listed.
+    pub(crate) fn file(&self, number: u64) -> Option<&ValueFile> {
+        self.files.iter().find(|file| file.number == number)
     }
 
-    /// Returns the positions of the files to rewrite next: the emptiest, and its small neighbours. `None`
-    /// unless more than a third of all bytes are garbage, and the copy fits into `free_bytes`.
-    pub(crate) fn victims(&self, free_bytes: Option<u64>) -> Option<Range<usize>> {
+    /// Returns the position of the file to empty next, if there is one and its values fit into `free_bytes`.
+    pub(crate) fn victim(&self, free_bytes: Option<u64>) -> Option<usize> {
+        let position = self.emptiest().or_else(|| self.mergeable())?;
+
+        let room = free_bytes.map_or(u64::MAX, |free| free.saturating_sub(FREE_BYTES_MIN));
+        (self.files[position].live_bytes <= room).then_some(position)
+    }
+
+    /// Returns the position of the emptiest file, if more than a third of all bytes are garbage.
+    fn emptiest(&self) -> Option<usize> {
         let live_bytes: u64 = self.files.iter().map(|file| file.live_bytes).sum();
         let garbage_bytes = self.bytes().saturating_sub(live_bytes);
         let tolerated_bytes = (live_bytes / 2).max(Sizes::current().value_file_bytes / 32);
@@ -114,26 +120,29 @@ impl Manifest {
         }
 
         let shares = self.files.iter().map(ValueFile::live_share).enumerate();
-        let (emptiest, _) = shares.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
-
-        let room = free_bytes.map_or(u64::MAX, |free| free.saturating_sub(FREE_BYTES_MIN));
-        let mut copied = self.files[emptiest].live_bytes;
-        if copied > room {
-            return None;
-        }
-
-        let copied_max = room.min(self.file_bytes() / 2);
-        let mut fits = |neighbour: &&ValueFile| {
-            let fits = copied + neighbour.live_bytes <= copied_max;
-            if fits {
-                copied += neighbour.live_bytes;
-            }
-            fits
-        };
-        let before = self.files[..emptiest].iter().rev().take_while(&mut fits).count();
-        let after = self.files[emptiest + 1..].iter().take_while(&mut fits).count();
-        Some(emptiest - before..emptiest + 1 + after)
+        let (position, _) = shares.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+        Some(position)
     }
+
+    /// Returns the position of the first file whose values would leave its predecessor half empty.
+    fn mergeable(&self) -> Option<usize> {
+        let mut bytes_before = 0;
+        for position in 1..self.files.len() {
+            let predecessor = &self.files[position - 1];
+            bytes_before += predecessor.bytes;
+
+            let merged_bytes = predecessor.bytes + self.files[position].live_bytes;
+            if merged_bytes <= full_file_bytes(bytes_before) / 2 {
+                return Some(position);
+            }
+        }
+        None
+    }
+}
+
+/// Returns the length at which a file is full, if it has `total_bytes` together with those before it.
+pub(super) fn full_file_bytes(total_bytes: u64) -> u64 {
+    Sizes::current().value_file_bytes.max(total_bytes / FILES_MIN)
 }
 
 fn decode(row: &[u8]) -> Option<Stored> {

@@ -6,10 +6,10 @@
 //! * A file has the bytes of values and nothing else. Each file has a range of ids, and the ranges ascend.
 //! * The [manifest](manifest) lists the files, and the [index](index) locates the values. Both are rows
 //!   in redb, so they are committed with the rows that refer to the values.
-//! * New values are appended to the last file, after its committed length. A crash leaves garbage only
-//!   there, and in files that are not listed.
-//! * Removing a value changes only the index. Files with much garbage are [rewritten](Values::rewrite);
-//!   ids stay, so no other row changes.
+//! * A file is written only after its committed length. A crash leaves garbage only there, and in files
+//!   that are not listed.
+//! * Removing a value changes only the index. A file with much garbage is [emptied](Values::move_out) in
+//!   steps and then deleted; ids stay, so no other row changes.
 
 mod appender;
 mod directory;
@@ -26,7 +26,8 @@ use crate::error::StorageError;
 use crate::storage::{Result, RowChange, Rows};
 use bytes::Bytes;
 use index::{Block, Location};
-use std::ops::{Bound, Range, RangeBounds};
+use manifest::ValueFile;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 /// A change of the values whose files are synced. It takes effect when `index` is committed.
@@ -142,34 +143,53 @@ impl<'a> Values<'a> {
         Ok(())
     }
 
-    /// Copies the live values of adjacent files into a new file, which replaces them.
-    pub(super) fn rewrite(
+    /// Moves the first values of the file at `position` to the end of its predecessor, or of a new one. Ends
+    /// with the block that reaches `step_bytes`. The edit no longer lists the file if it is then empty.
+    pub(super) fn move_out(
         self,
         directory: &Arc<ValueDirectory>,
-        victims: Range<usize>,
+        position: usize,
+        step_bytes: u64,
     ) -> Result<Edit> {
-        let files = &self.manifest.files;
-        let start = index::key(files[victims.start].first_id);
-        let end = index::key(files.get(victims.end).map_or(u64::MAX, |next| next.first_id));
+        let victim = &self.manifest.files[position];
+        let earlier = &self.manifest.files[..position];
+        let later = &self.manifest.files[position + 1..];
 
-        let mut appender = Appender::single_file(directory.clone());
+        let start = index::key(victim.first_id);
+        let end = index::key(later.first().map_or(u64::MAX, |next| next.first_id));
+        let blocks =
+            index::blocks(self.tables, Bound::Included(&start), Bound::Excluded(&end), false)?;
+
+        let destination = Manifest { files: earlier.to_vec(), next_id: victim.first_id };
+        let mut appender = Appender::new(directory.clone(), destination);
         let mut changes = Vec::new();
-        for block in
-            index::blocks(self.tables, Bound::Included(&start), Bound::Excluded(&end), false)?
-        {
+        let mut moved_bytes = 0;
+        let mut remainder = None;
+
+        for block in blocks {
             let block = block?;
+            if moved_bytes >= step_bytes {
+                let first_id = block.first_id;
+                let live_bytes = victim.live_bytes.saturating_sub(moved_bytes);
+                remainder = Some(ValueFile { first_id, live_bytes, ..victim.clone() });
+                break;
+            }
+
             for location in &block.locations {
                 appender.append(&index::key(location.id), &self.read(location)?)?;
+                moved_bytes += location.len;
             }
             changes.push(Block::new(block.first_id).row());
         }
-        let copy = appender.finish()?;
+        let moved = appender.finish()?;
 
-        let mut manifest = self.manifest.clone();
-        manifest.files.splice(victims, copy.manifest.files);
+        let mut files = moved.manifest.files;
+        files.extend(remainder);
+        files.extend_from_slice(later);
+        let manifest = Manifest { files, next_id: self.manifest.next_id };
 
         // A new block may have the key of an old one, so it comes later.
-        changes.extend(copy.index);
+        changes.extend(moved.index);
         changes.push(manifest.row());
         Ok(Edit { manifest, index: changes })
     }
