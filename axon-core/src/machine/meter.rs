@@ -27,6 +27,11 @@ pub fn row_cost(bytes: usize) -> u64 {
     ROW_COST + bytes as u64
 }
 
+/// Returns the cost of reading and returning a key-value that has `bytes`.
+pub fn returned_cost(bytes: usize) -> u64 {
+    RETURNED_BYTE_COST * bytes as u64
+}
+
 /// The rows before a command, and what the command has cost so far.
 pub(crate) struct MeteredRows<'a> {
     rows: &'a dyn ReadRows,
@@ -67,10 +72,10 @@ impl<'a> MeteredRows<'a> {
         }))
     }
 
-    /// Charges for `bytes` that the command returns. Returns the rows from which it may read them
-    /// without a further charge.
-    pub fn charge_returned(&self, bytes: usize) -> Result<&'a dyn ReadRows> {
-        self.charge(RETURNED_BYTE_COST * bytes as u64)?;
+    /// Charges `cost` for a read before it waits for the disk. Returns the rows from which the command may
+    /// then read without a further charge.
+    pub fn prepay(&self, cost: u64) -> Result<&'a dyn ReadRows> {
+        self.charge(cost)?;
         Ok(self.rows)
     }
 

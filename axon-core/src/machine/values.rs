@@ -10,10 +10,9 @@
 //!   *releases* the value, and the sweep of that revision removes it.
 
 use super::abort;
-use super::meter::MeteredRows;
+use super::meter::{MeteredRows, row_cost};
 use super::rows::{self, Value, ValueRef};
 use super::{Batch, Metadata, ReadRows, corrupt};
-use crate::error::StorageError;
 use crate::sizes::Sizes;
 use crate::storage::{Result, Space};
 use crate::types::Revision;
@@ -66,24 +65,17 @@ pub fn read(store: &dyn ReadRows, value: &Value) -> Result<Bytes> {
         Value::Inline(bytes) => Ok(bytes.clone()),
         Value::Separate(reference) => {
             let row = store.get(Space::Values, &rows::number_key(reference.id))?;
-            row.ok_or_else(|| missing(reference))
+            row.ok_or_else(|| corrupt("a value", format_args!("id {} is missing", reference.id)))
         }
     }
 }
 
 /// Like [`read`], at the cost of a command.
 pub(super) fn read_metered(store: &MeteredRows, value: &Value) -> abort::Result<Bytes> {
-    match value {
-        Value::Inline(bytes) => Ok(bytes.clone()),
-        Value::Separate(reference) => {
-            // A command that cannot pay for the value must not wait for the disk first.
-            store.check_remaining(reference.len)?;
-            let row = store.get(Space::Values, &rows::number_key(reference.id))?;
-            Ok(row.ok_or_else(|| missing(reference))?)
-        }
-    }
-}
-
-fn missing(reference: &ValueRef) -> StorageError {
-    corrupt("a value", format_args!("id {} is missing", reference.id))
+    let cost = match value {
+        // It was paid for with the row of its version.
+        Value::Inline(_) => 0,
+        Value::Separate(reference) => row_cost(size_of_val(&reference.id) + value.size()),
+    };
+    Ok(read(store.prepay(cost)?, value)?)
 }

@@ -15,7 +15,7 @@ use super::{
 use crate::error::Error;
 use crate::machine::abort::{Rejection, Result};
 use crate::machine::kv::{self, Current, KeyEdit, ValueEdit};
-use crate::machine::meter::MeteredRows;
+use crate::machine::meter::{MeteredRows, returned_cost};
 use crate::machine::rows::{Reader, Version, put_varint};
 use crate::machine::{Context, Metadata, corrupt, leases, values};
 use crate::storage;
@@ -289,7 +289,7 @@ impl Execution<'_> {
 
         // The cost is the same whether the value is read here, or later by the caller's replica.
         let bytes = key.len() + version.value.size();
-        let rows = self.store.charge_returned(bytes)?;
+        let rows = self.store.prepay(returned_cost(bytes))?;
 
         if bytes <= self.answer_bytes_left {
             self.answer_bytes_left -= bytes;
