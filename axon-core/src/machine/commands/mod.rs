@@ -198,7 +198,8 @@ pub struct LoggedCommand {
 }
 
 impl LoggedCommand {
-    /// Wraps a command that may safely be applied twice, with the highest allowance.
+    /// Wraps a command that may safely be applied twice. It has the highest allowance, and so a log entry
+    /// of its own.
     pub fn repeatable(command: impl Into<Command>) -> Self {
         Self { allowance: COST_MAX, request: None, command: command.into() }
     }

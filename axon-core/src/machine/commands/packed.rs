@@ -6,17 +6,12 @@
 //! No checkpoint can end inside an entry. So the allowances of its commands are bounded together, and with them
 //! the memory that it takes to apply it.
 
-use super::{LoggedCommand, OpenSession};
+use super::LoggedCommand;
 use crate::runtime::codec;
 use crate::sizes::Sizes;
 use bytes::{BufMut, Bytes};
-use std::sync::LazyLock;
 
 const LENGTH_BYTES: usize = 4;
-
-/// A session's id is the index of its entry, so this command is the last one of an entry.
-static OPEN_SESSION: LazyLock<Bytes> =
-    LazyLock::new(|| codec::encode(&LoggedCommand::repeatable(OpenSession)));
 
 /// Packs encoded commands into as few entries as possible, in order.
 pub fn pack(mut commands: &[Bytes]) -> Vec<Bytes> {
@@ -49,9 +44,6 @@ fn count_for_entry(commands: &[Bytes]) -> usize {
         let fits = bytes <= sizes.entry_bytes && cost <= sizes.entry_cost;
         if position > 0 && !fits {
             return position;
-        }
-        if *command == *OPEN_SESSION {
-            return position + 1;
         }
     }
     commands.len()
@@ -89,7 +81,7 @@ pub fn count(entry: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::commands::Sweep;
+    use crate::machine::commands::{OpenSession, Sweep};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -100,7 +92,9 @@ mod tests {
     #[test]
     fn an_entry_is_bounded_and_opens_at_most_one_session() {
         let small = || Bytes::from("x");
-        let open = || OPEN_SESSION.clone();
+
+        // A session's id is the index of its entry. The highest allowance gives the command one of its own.
+        let open = || codec::encode(&LoggedCommand::repeatable(OpenSession));
         assert_eq!(counts(&[small(), open(), open(), small(), small()]), [1, 1, 1, 2]);
 
         let large = Bytes::from(vec![0; Sizes::DEFAULT.entry_bytes]);
