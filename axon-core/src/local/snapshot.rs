@@ -222,6 +222,14 @@ impl LocalSnapshot {
     }
 }
 
+#[cfg(feature = "testing")]
+impl View {
+    /// Returns a snapshot at `at`, which must be neither compacted nor in the future.
+    pub fn snapshot_at(&self, at: Revision) -> LocalSnapshot {
+        LocalSnapshot { view: self.clone(), at }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]

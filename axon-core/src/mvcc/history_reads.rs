@@ -99,22 +99,9 @@ impl View {
         items_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<KeyValue>> {
-        self.page_at(range, self.revision(), false, items_max, bytes_max)
-    }
-
-    /// Reads a page of `range` at revision `at`, which must be neither compacted nor in the future; in
-    /// descending order if `reverse` is set.
-    pub fn page_at(
-        &self,
-        range: &KeyRange,
-        at: Revision,
-        reverse: bool,
-        items_max: usize,
-        bytes_max: usize,
-    ) -> Result<Vec<KeyValue>> {
         let mut page = Vec::new();
         let mut bytes_left = bytes_max;
-        let mut walk = self.walk(range, at, reverse)?;
+        let mut walk = self.walk(range, self.revision(), false)?;
 
         while page.len() < items_max {
             let Some(next) = walk.next() else { break };
@@ -459,8 +446,9 @@ mod tests {
         let mut answers = Vec::new();
         for at in (compacted.0..=view.revision().0).map(Revision) {
             for reverse in [false, true] {
-                let page = view.page_at(&KeyRange::all(), at, reverse, 99, 9999).unwrap();
-                answers.push(format!("at {at}, {reverse}: {page:?}"));
+                let keys = view.walk(&KeyRange::all(), at, reverse).unwrap().map(Result::unwrap);
+                let present: Vec<_> = keys.filter(|(_, version)| version.is_some()).collect();
+                answers.push(format!("at {at}, {reverse}: {present:?}"));
             }
         }
         for key in ["a", "b", "c"] {

@@ -6,7 +6,7 @@ use axon_core::internals::machine::commands::{Compact, Delete, Put, Sweep};
 use axon_core::internals::mvcc::View;
 use axon_core::internals::storage::memory::MemState;
 use axon_core::storage::{Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
-use axon_core::{KeyRange, KeyValue, LogIndex, Revision};
+use axon_core::{KeyRange, KeyValue, LogIndex, PageOptions, Revision};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -191,14 +191,23 @@ async fn apply_steps(replica: &mut Replica, model: &mut Model, steps: &[Step]) -
     held
 }
 
+/// A page without limits.
+const WHOLE: PageOptions =
+    PageOptions { items_max: usize::MAX, bytes_max: usize::MAX, reverse: false, keys_only: false };
+
 fn check(view: &View, model: &Model, (range, at, reverse, limit): &Query) {
     let (oldest, newest) = (view.compacted_revision().0, view.revision().0);
     let at = Revision(oldest + at.index((newest - oldest) as usize + 1) as u64);
     let expected = model.page(range, at, *reverse);
-    let all = view.page_at(range, at, *reverse, usize::MAX, usize::MAX).unwrap();
+
+    let snapshot = view.snapshot_at(at);
+    let whole = PageOptions { reverse: *reverse, ..WHOLE };
+    let all = snapshot.page(range, whole).unwrap();
     assert_eq!(all, expected, "{range:?} at {at}, reverse: {reverse}");
-    let some = view.page_at(range, at, *reverse, *limit, usize::MAX).unwrap();
+
+    let some = snapshot.page(range, PageOptions { items_max: *limit, ..whole }).unwrap();
     assert_eq!(some, expected[..expected.len().min(*limit)]);
+
     for key in KEYS {
         assert_eq!(
             view.get_at(key, at).unwrap().as_ref(),
@@ -226,7 +235,7 @@ fn check_history(view: &View, model: &Model, below: prop::sample::Index) {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        failure_persistence: None, cases: 96, ..ProptestConfig::default()
+        failure_persistence: None, cases: axon_testkit::size(48, 96), ..ProptestConfig::default()
     })]
 
     #[test]
@@ -312,7 +321,8 @@ fn few_versions_are_read_however_many_a_key_has() {
         for (at, reverse) in [(2, false), (1_501, false), (3_002, false), (2, true), (1_501, true)]
         {
             store.read.store(0, Ordering::Relaxed);
-            let page = view.page_at(&KeyRange::all(), Revision(at), reverse, 9, 9_999).unwrap();
+            let options = PageOptions { reverse, ..WHOLE };
+            let page = view.snapshot_at(Revision(at)).page(&KeyRange::all(), options).unwrap();
             assert_eq!(page.len(), 1 + usize::from(at > 2), "c is younger");
             let read = store.read.load(Ordering::Relaxed);
             assert!(read <= 12, "{read} rows for the versions of one key");
