@@ -53,7 +53,12 @@ impl Keys {
             deprecated,
             reason = "no post-quantum key exchange: the provider that has one needs cmake"
         )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut provider = rustls::crypto::ring::default_provider();
+
+        // The provider prefers P-384, which takes many times as long. A new leader waits for its handshakes.
+        provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
+        let provider = Arc::new(provider);
+
         let authorities = secret.authorities();
         let shown = match secret.certificate() {
             Some(certificate) => certificate.to_bytes().to_vec(),
@@ -64,6 +69,7 @@ impl Keys {
             provider.key_provider.load_private_key(key).expect("`Secret` has validated the key");
         let shown = Arc::new(CertifiedKey::new(vec![shown.into()], key));
         let accepted = Arc::new(AcceptedKeys { authorities, provider: provider.clone() });
+
         let supported = "the provider supports TLS 1.3";
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&version::TLS13])
@@ -75,6 +81,7 @@ impl Keys {
         // Every connection proves the secret. And a session ticket that the dialer never reads would have its system
         // reset the connection when it closes it, and discard what it has sent.
         server.send_tls13_tickets = 0;
+
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&version::TLS13])
             .expect(supported)
@@ -85,8 +92,8 @@ impl Keys {
             )));
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
-        let (connector, acceptor) = (Arc::new(client).into(), Arc::new(server).into());
-        Self { accepted, connector, acceptor }
+
+        Self { accepted, connector: Arc::new(client).into(), acceptor: Arc::new(server).into() }
     }
 
     /// Encrypts a connection that this replica has opened.
