@@ -256,6 +256,43 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
 }
 
 #[test]
+fn a_replica_can_join_after_the_largest_delete_that_is_admitted() {
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let describe = |number| {
+            replicas::in_memory(&network, number).settings(|config| config.log_retention_bytes = 0)
+        };
+        let first = replicas::start(1, describe).await.remove(0);
+        let store = first.store();
+        for group in 0..10 {
+            let keys = (0..500).map(|number| Op::put(format!("{group}{number:04000}"), ""));
+            store.txn().then(keys).commit().await.unwrap();
+        }
+
+        // The revision of a delete is one row with all of its keys.
+        for start in 0..10 {
+            let range = KeyRange {
+                start: Bound::Included(start.to_string().into()),
+                end: Bound::Unbounded,
+            };
+            match store.txn().then([Op::delete_range(range)]).commit().await {
+                Ok(_) => break,
+                Err(error) => assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}"),
+            }
+        }
+        assert!(store.prefix("").count().await.unwrap().count <= 2_500);
+
+        // Let the log be purged.
+        tokio::time::sleep(Duration::from_secs(30)).await;
+
+        let second = describe(2).join(["n1"]).start().await.unwrap();
+        second.wait_ready(Duration::from_secs(20)).await.unwrap();
+        assert!(second.metrics().snapshot_receipts.bytes > 0);
+        replicas::converge([&first, &second]).await;
+    });
+}
+
+#[test]
 fn a_follower_catches_up_across_entries_that_exceed_a_frame_together() {
     simulate(1, async {
         let network = MemNetwork::new();
