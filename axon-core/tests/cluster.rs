@@ -360,35 +360,39 @@ async fn a_new_leader_does_not_guess_the_lag_of_a_member_that_is_down() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_put_is_applied_once_while_leadership_moves() {
-    const PUTS: u64 = 200;
+    let transfers = axon_testkit::size(10, 100);
     let dir = tempfile::tempdir().unwrap();
     let cluster = start_three(dir.path()).await;
     let leaders: Vec<NodeId> =
         cluster[..2].iter().map(|replica| replica.status().unwrap().node_id).collect();
     let mover = cluster[0].clone();
     let moving = tokio::spawn(async move {
-        let mut count = 0;
+        let mut done = 0;
         let mut interval = tokio::time::interval(Duration::from_millis(50));
-        for to in leaders.iter().cycle() {
+        for to in leaders.iter().cycle().take(100 * transfers) {
             interval.tick().await;
+
             // A transfer during another one may fail; the next one follows.
-            count += u64::from(mover.transfer_leadership(Some(*to)).await.is_ok());
-            if mover.status().unwrap().revision > Revision(PUTS) {
+            done += usize::from(mover.transfer_leadership(Some(*to)).await.is_ok());
+            if done == transfers {
                 break;
             }
         }
-        count
+        done
     });
+
     let store = cluster[2].store();
-    for number in 1..=PUTS {
-        let written = store.put("counter", number.to_string()).await.unwrap();
-        assert_eq!(written.revision, Revision(number + 1), "one put, one revision");
+    let mut puts = 0;
+    while !moving.is_finished() {
+        puts += 1;
+        let written = store.put("counter", puts.to_string()).await.unwrap();
+        assert_eq!(written.revision, Revision(puts + 1), "one put, one revision");
     }
-    let count = moving.await.unwrap();
-    assert!(count >= 3, "leadership moved only {count} times");
-    assert_eq!(converge(&cluster).await.revision, Revision(PUTS + 1));
+
+    assert_eq!(moving.await.unwrap(), transfers, "leadership moves");
+    assert_eq!(converge(&cluster).await.revision, Revision(puts + 1));
     let found = store.get("counter").await.unwrap().unwrap();
-    assert_eq!((found.version, found.value.as_ref()), (PUTS, PUTS.to_string().as_bytes()));
+    assert_eq!((found.version, found.value.as_ref()), (puts, puts.to_string().as_bytes()));
 }
 
 #[tokio::test]

@@ -90,7 +90,7 @@ async fn increment(store: &Store, key: &'static str) {
 
 #[test]
 fn two_clients_count_by_compare_and_swap() {
-    let each = axon_testkit::size(250, 1_000);
+    let each = axon_testkit::size(100, 1_000);
     simulate(1, async |world| {
         world.break_channels(300.0);
         let clients = [2, 3].map(|client| {
@@ -134,7 +134,7 @@ async fn increment_both(store: &Store) {
 
 #[test]
 fn two_keys_that_change_together_are_always_equal() {
-    let each = axon_testkit::size(250, 1_000);
+    let each = axon_testkit::size(100, 1_000);
     simulate(2, async |world| {
         world.break_channels(300.0);
         let clients = [2, 3].map(|client| {
@@ -174,7 +174,7 @@ fn two_keys_that_change_together_are_always_equal() {
 
 #[test]
 fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
-    let puts = axon_testkit::size(300, 1_000);
+    let puts = axon_testkit::size(150, 1_000);
     simulate(3, async |world| {
         world.break_channels(100.0);
         let stores = [1, 2, 3].map(|number| world.store(number));
@@ -202,11 +202,11 @@ fn a_put_sent_by_three_clients_under_one_key_is_applied_once() {
 
 #[test]
 fn a_write_is_retried_internally_and_applied_once() {
-    const WRITES: u64 = 1_000;
+    let writes = axon_testkit::size(300, 1_000);
     simulate(4, async |world| {
         world.break_channels(60.0);
         let store = world.store(2);
-        for write in 1..=WRITES {
+        for write in 1..=writes {
             let last = (write - 1).to_string();
             if write % 2 == 1 {
                 let written = store.put("k", write.to_string()).await.unwrap();
@@ -230,8 +230,12 @@ fn a_write_is_retried_internally_and_applied_once() {
             assert_eq!((*version, *previous), (write, Some(Revision(write))));
             assert_eq!(results[2..], [OpResult::Get(None), OpResult::Delete { existed: false }]);
         }
-        assert!(world.applied() > WRITES + 20, "{}: nothing was sent again", world.applied());
-        assert_eq!(world.converge().await.revision, Revision(WRITES + 1));
+        assert!(
+            world.applied() > writes + writes / 50,
+            "{}: nothing was sent again",
+            world.applied()
+        );
+        assert_eq!(world.converge().await.revision, Revision(writes + 1));
     });
 }
 

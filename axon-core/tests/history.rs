@@ -70,7 +70,7 @@ impl Replicas {
 
 #[test]
 fn the_history_stays_within_its_bytes_during_writes_and_changes_of_leader() {
-    for seed in 1..=2 {
+    for seed in 1..=axon_testkit::size(1, 2) {
         simulate(seed, async {
             let mut replicas = Replicas::three(SMALL).await;
             let (mut most, mut killed) = (0, 0);

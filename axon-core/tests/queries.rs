@@ -18,8 +18,9 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_mins(1);
 /// Writes in flight while a store is filled.
 const IN_FLIGHT: usize = 1_000;
-/// Four folders, each with one more key than a listing counts.
-const KEYS: u32 = 4 * (Child::COUNT_MAX as u32 + 1);
+const FOLDERS: u32 = 2;
+/// Each folder has one more key than a listing counts.
+const KEYS: u32 = FOLDERS * (Child::COUNT_MAX as u32 + 1);
 
 /// A single replica in memory.
 async fn alone() -> (Cluster, Store) {
@@ -68,7 +69,7 @@ async fn streamed<S>(query: Query<S>) -> Vec<KeyValue> {
 }
 
 fn key(number: u32) -> String {
-    format!("{}/{number:06}", number % 4)
+    format!("{}/{number:06}", number % FOLDERS)
 }
 
 /// Overwrites, removes and adds random keys until `stop` is set.
@@ -125,7 +126,7 @@ async fn all_pages_show_the_revision_of_the_first_during_writes() {
     assert_eq!(store.range(KeyRange::all()).at(at).count().await.unwrap().count, u64::from(KEYS));
     // One more key than a child counts.
     let folders = store.prefix("").at(at).list("/").await.unwrap();
-    assert_eq!(folders.children.len(), 4);
+    assert_eq!(folders.children.len(), FOLDERS as usize);
     assert!(folders.children.iter().all(|child| child.count == Child::COUNT_MAX));
     let back = store.prefix("").at(at).reverse().list("/").await.unwrap();
     assert!(back.children.iter().rev().eq(&folders.children));

@@ -375,6 +375,7 @@ fn a_removed_node_exits_and_cannot_return() {
     while Instant::now() < until {
         assert_eq!([term(leader), term(other)], before, "the term moved");
         assert!(cluster.nodes[other].put("k", "v"));
+        std::thread::sleep(Duration::from_millis(100));
     }
     assert_eq!(cluster.members(leader).len(), 2);
 }

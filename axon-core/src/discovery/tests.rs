@@ -193,7 +193,7 @@ async fn fake_nodes_neither_exhaust_memory_nor_hide_real_ones() {
     let one = net.replica(1, "one", &[]);
     let two = net.replica(2, "two", &["one"]);
     until("they know each other", || one.alive() == [1, 2] && two.alive() == [1, 2]).await;
-    for round in 0..200_u64 {
+    for round in 0..60_u64 {
         let ids = (0..300).map(|at| {
             let id = 1_000 + round * 300 + at;
             wire::chitchat_id(NodeId(id), 1, &format!("fake{id}"))

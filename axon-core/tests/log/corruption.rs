@@ -152,8 +152,11 @@ fn every(disk: &FaultyDisk) -> impl Iterator<Item = (&FaultyDisk, (PathBuf, Vec<
 #[test]
 fn a_flipped_bit_is_rejected_or_harmless() {
     let bits = axon_testkit::size(1, 3);
-    let (mut detected, mut harmless) = (0, 0);
-    for (disk, step) in [(closed_log(), 1), (busy_log(), 7)] {
+    let stride = axon_testkit::size(5, 1);
+    let mut detected = 0;
+    let mut harmless = 0;
+
+    for (disk, step) in [(closed_log(), stride), (busy_log(), 7 * stride)] {
         for (path, bytes) in all_files(&disk) {
             for offset in (0..bytes.len() as u64).step_by(step) {
                 for bit in [0, 3, 7].into_iter().cycle().skip(offset as usize % 3).take(bits) {
@@ -170,7 +173,7 @@ fn a_flipped_bit_is_rejected_or_harmless() {
     println!("log: {detected} flips rejected, {harmless} harmless, 0 served");
     // Most of the bytes are records; the rest is padding, free space and the next segment.
     assert!(
-        detected > 10_000 * bits / 3,
+        detected > 10_000 * bits / 3 / stride,
         "the log is too small to prove anything: {detected} flips detected"
     );
 }

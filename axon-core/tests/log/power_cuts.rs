@@ -376,7 +376,9 @@ fn open_and_check(disk: &FaultyDisk, history: &mut History, close: bool) {
 
 #[test]
 fn a_power_cut_at_any_operation_loses_no_acknowledged_record() {
-    let seeds = std::env::var("AXON_POWER_CUT_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
+    let requested = std::env::var("AXON_POWER_CUT_SEEDS");
+    let seeds = requested.map_or(axon_testkit::size(2, 6), |seeds| seeds.parse().unwrap());
+
     let mut cuts = 0;
     for seed in 1..=seeds {
         let operations = simulate(seed, run_sessions(seed, None, 0));

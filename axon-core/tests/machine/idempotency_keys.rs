@@ -47,7 +47,9 @@ fn is_conflict(outcome: &Outcome) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None, cases: axon_testkit::size(64, 256), ..ProptestConfig::default()
+    })]
 
     /// A second replica gets the same commands, without those under a stored key.
     #[test]

@@ -69,7 +69,9 @@ impl Replica {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None, cases: axon_testkit::size(64, 256), ..ProptestConfig::default()
+    })]
 
     #[test]
     fn every_key_of_a_lease_goes_with_it_and_no_other(

@@ -163,7 +163,9 @@ fn history_key(key: &[u8], revision: u64) -> Bytes {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None, cases: axon_testkit::size(64, 256), ..ProptestConfig::default()
+    })]
 
     #[test]
     fn puts_and_deletes_agree_with_a_map(ops in vec(any_op(), 1..120)) {
@@ -360,9 +362,11 @@ fn the_sessions_of_clients_displace_only_each_other() {
     for id in (0..=full).map(client) {
         replica.apply(None, OpenClientSession { id }.into());
         for sequence in 1..=WINDOW {
-            replica.apply(request(id, sequence, 0), put(b"k", b"v"));
+            // Changes nothing, which is quickest.
+            replica.apply(request(id, sequence, 0), Delete { key: "absent".into() }.into());
         }
     }
+
     let mut expired =
         |id| replica.apply(request(id, WINDOW + 1, 0), put(b"k", b"v")) == Outcome::Expired;
     assert_eq!([client(0), client(full), own].map(&mut expired), [true, false, false]);

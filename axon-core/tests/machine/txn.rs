@@ -90,7 +90,9 @@ fn read_missing(model: &Model, ops: &[TxnOp], results: &[OpOutcome]) -> Vec<OpOu
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None, cases: axon_testkit::size(64, 256), ..ProptestConfig::default()
+    })]
 
     #[test]
     fn check_agrees_with_a_search_of_every_path(txn in any_txn()) {

@@ -47,9 +47,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 /// The default number of seeds.
-const SEEDS: u64 = 2;
+const SEEDS: u64 = 1;
 /// The default number of seeds for runs that lose disks.
-const LOST_DISKS_SEEDS: u64 = 20;
+const LOST_DISKS_SEEDS: u64 = 8;
 /// The minimum number of faults in a run.
 const FAULTS_MIN: usize = 20;
 

@@ -154,7 +154,7 @@ fn meta(store: &MemState) -> Vec<(Bytes, Bytes)> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        failure_persistence: None, cases: 64, ..ProptestConfig::default()
+        failure_persistence: None, cases: axon_testkit::size(32, 64), ..ProptestConfig::default()
     })]
 
     #[test]

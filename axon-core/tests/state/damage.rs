@@ -133,7 +133,9 @@ fn a_flipped_bit_is_detected_or_harmless() {
 /// The distance of the flipped bits in bytes: `AXON_FLIP_STEP`, or 97.
 fn step() -> usize {
     let step = std::env::var("AXON_FLIP_STEP").ok();
-    step.map_or(97, |step| step.parse().expect("AXON_FLIP_STEP is a number"))
+    step.map_or(axon_testkit::size(293, 97), |step| {
+        step.parse().expect("AXON_FLIP_STEP is a number")
+    })
 }
 
 #[test]

@@ -12,7 +12,7 @@ use axon_core::{ClusterId, KeyRange, LogIndex, Op, Txn};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A store with a checkpoint of a few megabytes, and the replica that wrote it.
+/// A store with a checkpoint of several chunks, and the replica that wrote it.
 async fn source() -> (MemState, Replica) {
     let store = MemState::new();
     let mut replica = Replica::open(store.clone()).unwrap();
@@ -23,7 +23,7 @@ async fn source() -> (MemState, Replica) {
             random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
             char::from(b' ' + (random >> 26) as u8)
         })
-        .take(900_000)
+        .take(axon_testkit::size(100_000, 900_000))
         .collect();
         replica.apply(&[put(&format!("large-{n}"), &noise)]);
     }

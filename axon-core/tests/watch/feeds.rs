@@ -340,8 +340,8 @@ fn an_installed_snapshot_delivers_its_changes() {
 /// On several threads, watchers register at different moments, and must get every later change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_wake_up_is_lost() {
-    const ROUNDS: u64 = 500;
     const WATCHERS: u64 = 5;
+    let rounds = axon_testkit::size(150, 500);
     let mut replica = Replica::open(MemState::new()).unwrap();
     let (reader, hub) = (replica.reader(), Hub::new(replica.reader()));
     let running = tokio::spawn(hub.clone().run());
@@ -357,7 +357,7 @@ async fn no_wake_up_is_lost() {
     let watchers = (0..WATCHERS).map(|watcher| {
         let (reader, hub, wanted) = (reader.clone(), hub.clone(), wanted.clone());
         tokio::spawn(async move {
-            for _ in 0..ROUNDS {
+            for _ in 0..rounds {
                 let now = reader.view().revision();
                 let range = KeyRange::key(format!("key-{watcher}"));
                 // Not even progress wakes it.

@@ -363,7 +363,7 @@ impl Scenario {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: axon_testkit::size(16, 48), ..ProptestConfig::default() })]
 
     #[test]
     fn every_feed_delivers_the_events_of_the_model(seed: u64) {

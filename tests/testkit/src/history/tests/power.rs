@@ -28,10 +28,12 @@ fn is_valid(history: &History, seed: u64) -> bool {
     }
 }
 
-/// Compares both checkers on `seeds` histories, each unchanged and damaged. Returns how many were valid and
-/// invalid.
-fn compare(seeds: u64, detail: Detail) -> (u64, u64) {
-    let (mut valid, mut invalid) = (0, 0);
+/// Compares both checkers on many histories, each unchanged and damaged three times. For every hundred,
+/// more than `invalid_min` damaged ones must be invalid.
+fn compare(detail: Detail, invalid_min: u64) {
+    let seeds = crate::size(1_000, 4_000);
+    let mut invalid = 0;
+
     for seed in 0..seeds {
         let mut rng = Rng::new(seed);
         let params = small(detail, &mut rng);
@@ -39,7 +41,7 @@ fn compare(seeds: u64, detail: Detail) -> (u64, u64) {
         if let Some(violation) = Checker::new().check(&history).violation() {
             panic!("seed {seed}: a valid history is rejected: {violation}\n{}", violation.json);
         }
-        valid += 1;
+
         for _ in 0..3 {
             let mut damaged = history.clone();
             if !mutate::random_change(&mut damaged, &mut rng) {
@@ -52,31 +54,25 @@ fn compare(seeds: u64, detail: Detail) -> (u64, u64) {
                 "seed {seed}, {detail:?}: valid according to the checker and to the brute-force search\n{json}"
             );
             invalid += u64::from(!ours);
-            valid += u64::from(ours);
         }
     }
-    (valid, invalid)
+
+    assert!(invalid > invalid_min * seeds / 100, "the damage is too small: {invalid}");
 }
 
 #[test]
 fn agrees_with_brute_force_with_all_revisions() {
-    let (valid, invalid) = compare(4_000, Detail::Full);
-    println!("{valid} valid, {invalid} invalid, of seeds 0 to 3999");
-    assert!(invalid > 3_000, "the damage is too small: {invalid}");
+    compare(Detail::Full, 75);
 }
 
 #[test]
 fn agrees_with_brute_force_with_some_revisions() {
-    let (valid, invalid) = compare(4_000, Detail::Partial);
-    println!("{valid} valid, {invalid} invalid, of seeds 0 to 3999");
-    assert!(invalid > 2_000, "the damage is too small: {invalid}");
+    compare(Detail::Partial, 50);
 }
 
 #[test]
 fn agrees_with_brute_force_without_revisions() {
-    let (valid, invalid) = compare(4_000, Detail::ValuesOnly);
-    println!("{valid} valid, {invalid} invalid, of seeds 0 to 3999");
-    assert!(invalid > 1_000, "the damage is too small: {invalid}");
+    compare(Detail::ValuesOnly, 25);
 }
 
 fn long(rng: &mut Rng) -> Params {

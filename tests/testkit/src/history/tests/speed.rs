@@ -7,9 +7,10 @@ use axon_core::internals::Rng;
 use std::time::Instant;
 
 fn measure(detail: Detail, lost_in: u64) {
+    let operations = crate::size(20_000, 100_000);
     let params = Params {
         clients: 16,
-        operations: 100_000,
+        operations,
         keys: 100,
         values: 0,
         lost_in,
@@ -21,17 +22,17 @@ fn measure(detail: Detail, lost_in: u64) {
     let begun = Instant::now();
     let result = Checker::new().check(&generated.history);
     let taken = begun.elapsed();
-    println!("100,000 operations, 16 clients, 100 keys, {detail:?}: {taken:.2?}, {result:?}");
+    println!("{operations} operations, 16 clients, 100 keys, {detail:?}: {taken:.2?}, {result:?}");
     assert!(matches!(result, CheckResult::Valid(_)), "{result:?}");
 }
 
 #[test]
-fn checks_100_000_operations_with_revisions() {
+fn checks_a_long_history_with_revisions() {
     measure(Detail::Full, 100);
 }
 
 #[test]
-fn checks_100_000_operations_without_revisions() {
+fn checks_a_long_history_without_revisions() {
     measure(Detail::ValuesOnly, 2_000);
 }
 
