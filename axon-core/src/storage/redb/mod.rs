@@ -38,6 +38,8 @@ pub(super) const NEW_FILE_NAME: &str = "state.redb.new";
 
 /// Full steps that one call of `reclaim` may take to move values, before the next checkpoint can run.
 const MOVE_STEPS_MAX: u64 = 8;
+/// Bytes that must be free on the disk for the commit, besides the values that are moved.
+const COMMIT_BYTES: u64 = 4 << 20;
 
 /// Where a state is stored.
 struct Directory {
@@ -149,37 +151,51 @@ impl RedbState {
     }
 
     /// Moves values out of the files with the most garbage, and deletes the files that are then empty.
-    /// Returns `true` if there is more to move.
+    /// Returns `true` if there may be more to move.
     fn collect_values(&self) -> Result<bool> {
         let shrinker = &mut *lock(&self.shrinker);
         let directory = &self.shared.directory.values;
         let step_bytes = Sizes::current().move_bytes;
+
         let mut moved_bytes = 0;
+        let mut has_deleted = false;
+        // The position of a file that must be emptied before this call returns.
+        let mut urgent = None;
 
         loop {
             let view = self.shared.current();
-            let Some(position) = view.manifest.victim(self.free_bytes()) else { return Ok(false) };
-            if moved_bytes >= MOVE_STEPS_MAX * step_bytes {
+            let room = self.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(COMMIT_BYTES));
+
+            // Older views keep a deleted file open. Once they are dropped, another victim may fit.
+            let Some(position) = urgent.or_else(|| view.manifest.victim(room)) else {
+                return Ok(has_deleted);
+            };
+            if urgent.is_none() && moved_bytes >= MOVE_STEPS_MAX * step_bytes {
                 return Ok(true);
             }
 
             let edit = match view.values().move_out(directory, position, step_bytes) {
                 Err(error) if error.is_shortage() => {
                     tracing::warn!(%error, "cannot rewrite value files now");
-                    return Ok(false);
+                    return Ok(has_deleted);
                 }
                 edit => edit?,
             };
 
             let victim = &view.manifest.files[position];
-            let remainder = edit.manifest.file(victim.number).map(|file| file.live_bytes);
+            let remainder = edit.manifest.position(victim.number);
+            let remaining_bytes = remainder.map_or(0, |at| edit.manifest.files[at].live_bytes);
             self.write(shrinker, &mut std::iter::empty(), |_| Ok(edit))?;
-            moved_bytes += victim.live_bytes - remainder.unwrap_or(0);
+            moved_bytes += victim.live_bytes - remaining_bytes;
 
-            // Older views keep the file open.
             if remainder.is_none() {
                 directory.remove(victim.number)?;
+                has_deleted = true;
             }
+
+            // A half-emptied file takes more space than before, and writes must not take the room for its rest.
+            let is_space_scarce = urgent.is_some() || room / 2 < victim.live_bytes;
+            urgent = if is_space_scarce { remainder } else { None };
         }
     }
 }
@@ -214,8 +230,9 @@ impl StateStore for RedbState {
     }
 
     fn close(&self) {
-        lock(&self.shrinker).abort();
+        // First, because a commit may hold the lock while it waits out a shortage.
         self.shared.directory.closed.set();
+        lock(&self.shrinker).abort();
     }
 
     fn free_bytes(&self) -> Option<u64> {

@@ -108,22 +108,30 @@ fn overwritten_values_leave_little_garbage_in_few_files_and_stay_in_old_views() 
     assert_eq!(values(&*store.view().unwrap()), workload.model);
 }
 
-#[test]
-fn reclaiming_copies_a_large_file_in_bounded_steps() {
+/// Returns a store with 32 MB of values. Its last files are the largest, and have much garbage.
+fn with_garbage() -> (FaultyDisk, RedbState) {
     const VALUES: u64 = 32_000;
-    const VALUE: [u8; 1_000] = [7; 1_000];
 
     simulation::set_shrink(SHRINK_MAX);
-    let (_disk, store) = created();
+    let (disk, store) = created();
     let change = |id: u64, value: Option<Bytes>| {
         let key = id.to_be_bytes().to_vec().into();
         RowChange { space: Space::Values, key, value }
     };
-    store.commit(&mut (0..VALUES).map(|id| change(id, Some(Bytes::from_static(&VALUE))))).unwrap();
 
-    // The last files are the largest, and only they get garbage.
-    let removed = (VALUES / 4..VALUES).filter(|id| id % 2 == 0);
+    let value = Bytes::from(vec![7; 1_000]);
+    store.commit(&mut (0..VALUES).map(|id| change(id, Some(value.clone())))).unwrap();
+
+    let is_in_emptiest = |id: u64| (VALUES * 8 / 10..VALUES * 9 / 10).contains(&id);
+    let is_removed = |id: &u64| id.is_multiple_of(2) || (is_in_emptiest(*id) && id % 4 == 1);
+    let removed = (VALUES / 3..VALUES).filter(is_removed);
     store.commit(&mut removed.map(|id| change(id, None))).unwrap();
+    (disk, store)
+}
+
+#[test]
+fn reclaiming_copies_a_large_file_in_bounded_steps() {
+    let (_disk, store) = with_garbage();
     let expected = values(&*store.view().unwrap());
 
     let lengths = || -> BTreeMap<u64, u64> {
@@ -141,9 +149,70 @@ fn reclaiming_copies_a_large_file_in_bounded_steps() {
         assert!(copied < largest / 4, "{copied} bytes were copied; a file has up to {largest}");
     }
 
-    let live_bytes = (expected.len() * VALUE.len()) as u64;
-    assert!(store.shared.current().manifest.bytes() <= live_bytes * 3 / 2);
+    let live_bytes: usize = expected.values().map(Bytes::len).sum();
+    assert!(store.shared.current().manifest.bytes() <= live_bytes as u64 * 3 / 2);
     assert!(values(&*store.view().unwrap()) == expected);
+}
+
+#[test]
+fn with_little_space_reclaiming_finishes_a_file_that_fits_and_asks_to_be_called_again() {
+    let (disk, store) = with_garbage();
+    let before = store.disk_bytes();
+
+    // The emptiest file does not fit, and each of those that do takes more steps than a call usually makes.
+    disk.leave_free(COMMIT_BYTES + 195_000, 1 << 40);
+    assert!(store.reclaim(0).unwrap());
+    assert!(store.disk_bytes() < before);
+}
+
+#[test]
+fn reclaiming_is_repeated_after_it_has_deleted_a_file() {
+    simulation::set_shrink(SHRINK_MAX);
+    let (_disk, store) = created();
+    let change = |value| RowChange { space: Space::Values, key: vec![0; 8].into(), value };
+    store.commit(&mut [change(Some(vec![7; 9_000].into()))].into_iter()).unwrap();
+    store.commit(&mut [change(None)].into_iter()).unwrap();
+
+    // Its space is free only when the older views are dropped, and may then suffice for another file.
+    assert!(store.reclaim(0).unwrap());
+    assert!(!store.reclaim(0).unwrap());
+}
+
+#[test]
+fn an_unfinished_append_returns_its_space() {
+    let (disk, store) = created();
+    let change = |id: u8| {
+        let key = vec![0, 0, 0, 0, 0, 0, 0, id].into();
+        RowChange { space: Space::Values, key, value: Some(vec![id; 100_000].into()) }
+    };
+    store.commit(&mut [change(1)].into_iter()).unwrap();
+
+    // The second id does not ascend.
+    store.commit(&mut [change(2), change(1)].into_iter()).unwrap_err();
+    assert_eq!(disk.contents(&value_files(&disk)[0]).unwrap().len(), 100_000);
+}
+
+#[test]
+fn closing_ends_a_commit_that_waits_for_a_file_descriptor() {
+    let (disk, store) = created();
+    let change =
+        RowChange { space: Space::Values, key: vec![0; 8].into(), value: Some("v".into()) };
+    disk.exhaust_descriptors(true);
+
+    let store = Arc::new(store);
+    let committer = store.clone();
+    let commit = std::thread::spawn(move || committer.commit(&mut [change].into_iter()));
+    while store.shrinker.try_lock().is_ok() {
+        std::thread::yield_now();
+    }
+
+    let (closed, has_closed) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        store.close();
+        closed.send(())
+    });
+    has_closed.recv_timeout(Duration::from_secs(20)).expect("closing does not wait for ever");
+    commit.join().unwrap().unwrap_err();
 }
 
 #[test]

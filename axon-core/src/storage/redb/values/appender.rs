@@ -20,10 +20,12 @@ struct Tail {
     bytes_max: u64,
 }
 
-/// Appends values. If it is dropped before it is [finished](Self::finish), it deletes its new files.
+/// Appends values. If it is dropped before it is [finished](Self::finish), it removes what it has written.
 pub(crate) struct Appender {
     directory: Arc<ValueDirectory>,
     manifest: Manifest,
+    /// The file that it has continued, with its committed length.
+    continued: Option<ValueFile>,
     /// The numbers of the new files.
     created: Vec<u64>,
     /// `None` before the first value.
@@ -40,6 +42,7 @@ impl Appender {
         Self {
             directory,
             manifest,
+            continued: None,
             created: Vec::new(),
             tail: None,
             block: None,
@@ -98,6 +101,7 @@ impl Appender {
             self.directory.sync()?;
         }
 
+        self.continued = None;
         self.created.clear();
         Ok(Edit { manifest: std::mem::take(&mut self.manifest), index: self.take_index() })
     }
@@ -108,7 +112,9 @@ impl Appender {
 
         // A file that this appender has closed is full, even if the state has grown since.
         let has_room = self.manifest.files.last().is_some_and(|last| last.bytes < bytes_max);
-        if has_room && self.created.is_empty() {
+        let is_first_file = self.continued.is_none() && self.created.is_empty();
+        if has_room && is_first_file {
+            self.continued = self.manifest.files.last().cloned();
             let last = self.last_file();
             last.bytes = last.bytes.next_multiple_of(PAGE_BYTES);
         } else {
@@ -150,6 +156,13 @@ impl Appender {
 
 impl Drop for Appender {
     fn drop(&mut self) {
+        if let Some(file) = &self.continued
+            && let Err(error) = self.directory.writer(&file.open).set_len(file.bytes)
+        {
+            let path = file.open.path.display();
+            tracing::warn!(%path, %error, "unused bytes remain at the end of a value file");
+        }
+
         for number in &self.created {
             if let Err(error) = self.directory.remove(*number) {
                 tracing::warn!(%error, "an unused value file remains until the next start");

@@ -99,7 +99,7 @@ impl ValueDirectory {
             let Ok(number) = name.parse::<u64>() else { continue };
             self.next_number.fetch_max(number.saturating_add(1), Ordering::Relaxed);
 
-            if manifest.file(number).is_none() {
+            if manifest.position(number).is_none() {
                 self.remove(number)?;
             }
         }

@@ -18,9 +18,6 @@ const KEY: &[u8] = &[0];
 /// A file of a large state is full at this fraction of the files up to it.
 const FILES_MIN: u64 = 32;
 
-/// Bytes that must be free on the disk besides the copy of a file, for the commit.
-const FREE_BYTES_MIN: u64 = 4 << 20;
-
 /// The row before its checksum: the next id, and number, first id, bytes and live bytes of each file.
 type Stored = (u64, Vec<[u64; 4]>);
 
@@ -97,21 +94,20 @@ impl Manifest {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Returns the file with `number`, if it is listed.
-    pub(crate) fn file(&self, number: u64) -> Option<&ValueFile> {
-        self.files.iter().find(|file| file.number == number)
+    /// Returns the position of the file with `number`, if it is listed.
+    pub(crate) fn position(&self, number: u64) -> Option<usize> {
+        self.files.iter().position(|file| file.number == number)
     }
 
-    /// Returns the position of the file to empty next, if there is one and its values fit into `free_bytes`.
-    pub(crate) fn victim(&self, free_bytes: Option<u64>) -> Option<usize> {
-        let position = self.emptiest().or_else(|| self.mergeable())?;
-
-        let room = free_bytes.map_or(u64::MAX, |free| free.saturating_sub(FREE_BYTES_MIN));
-        (self.files[position].live_bytes <= room).then_some(position)
+    /// Returns the position of the file to empty next, if there is one whose values fit into `room` bytes.
+    pub(crate) fn victim(&self, room: u64) -> Option<usize> {
+        let fits = |position: &usize| self.files[*position].live_bytes <= room;
+        self.emptiest(room).or_else(|| self.mergeable().filter(fits))
     }
 
-    /// Returns the position of the emptiest file, if more than a third of all bytes are garbage.
-    fn emptiest(&self) -> Option<usize> {
+    /// Returns the position of the emptiest file that fits, if more than a third of its bytes are garbage,
+    /// and more than a third of all bytes.
+    fn emptiest(&self, room: u64) -> Option<usize> {
         let live_bytes: u64 = self.files.iter().map(|file| file.live_bytes).sum();
         let garbage_bytes = self.bytes().saturating_sub(live_bytes);
         let tolerated_bytes = (live_bytes / 2).max(Sizes::current().value_file_bytes / 32);
@@ -119,9 +115,10 @@ impl Manifest {
             return None;
         }
 
-        let shares = self.files.iter().map(ValueFile::live_share).enumerate();
-        let (position, _) = shares.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
-        Some(position)
+        let fitting = self.files.iter().enumerate().filter(|(_, file)| file.live_bytes <= room);
+        let shares = fitting.map(|(position, file)| (position, file.live_share()));
+        let (position, share) = shares.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+        (share < 2.0 / 3.0).then_some(position)
     }
 
     /// Returns the position of the first file whose values would leave its predecessor half empty.
