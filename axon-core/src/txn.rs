@@ -262,12 +262,19 @@ impl Txn {
     /// # Errors
     /// [`Error::TooMany`] or [`Error::DuplicateKey`].
     pub fn check(&self) -> Result<(), Error> {
-        let (mut operations, mut compares) = (0, 0);
-        self.count(1, &mut operations, &mut compares)?;
-        at_most("operations in a transaction", operations, OPERATIONS_MAX)?;
-        at_most("compares in a transaction", compares, COMPARES_MAX)?;
+        self.check_counts()?;
         changed_by(&self.then)?;
         changed_by(&self.or_else).map(drop)
+    }
+
+    /// Checks its depth, and the numbers of its operations and compares.
+    pub(crate) fn check_counts(&self) -> Result<(), Error> {
+        let mut operations = 0;
+        let mut compares = 0;
+        self.count(1, &mut operations, &mut compares)?;
+
+        at_most("operations in a transaction", operations, OPERATIONS_MAX)?;
+        at_most("compares in a transaction", compares, COMPARES_MAX)
     }
 
     /// Counts the compares and operations of all its branches.
@@ -330,7 +337,8 @@ pub enum Read {
     },
 }
 
-fn at_most(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
+/// Checks a number of items.
+pub(crate) fn at_most(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
     if got > limit {
         Err(Error::TooMany { what: what.into(), limit: limit as u64 })
     } else {

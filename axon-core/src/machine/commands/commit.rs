@@ -6,16 +6,21 @@
 //! A range is unchanged if none of its keys is newer than the snapshot, and it has as many keys as before. That
 //! finds inserts, updates and deletes, and needs no history.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_range};
 use crate::error::check_len;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current};
-use crate::txn::{Commit, OPERATIONS_MAX, Read, Txn};
+use crate::machine::meter::ROW_COST;
+use crate::sizes::COST_MAX;
+use crate::txn::{Commit, OPERATIONS_MAX, Read, Txn, at_most};
 use crate::types::{Limits, Revision};
 
 /// The longest [`Commit::memo`].
 pub const MEMO_BYTES_MAX: usize = 8 << 10;
+
+/// No commit can pay for more reads. Millions would fit into a command, but could not be decoded.
+const READS_MAX: usize = (COST_MAX / ROW_COST) as usize;
 
 impl Read {
     fn is_unchanged(&self, context: &Context<'_>, since: Revision) -> Result<bool> {
@@ -48,6 +53,14 @@ impl ReplicatedCommand for Commit {
 
     fn check(&self, limits: &Limits) -> Checked {
         check_len("result", self.memo.len(), MEMO_BYTES_MAX)?;
+
+        at_most("reads in a transaction", self.reads.len(), READS_MAX)?;
+        for read in &self.reads {
+            if let Read::Range { range, .. } = read {
+                check_range(range, limits)?;
+            }
+        }
+
         let txn = Txn { then: self.writes.clone(), ..Txn::default() };
         txn.check()?;
         ReplicatedCommand::check(&txn, limits)

@@ -1,11 +1,11 @@
 //! Removes the keys of a range, one step at a time.
 
 use super::outcome::stored;
-use super::{CommandResult, Outcome, ReplicatedCommand};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_range};
 use crate::machine::abort::Result;
 use crate::machine::{Context, kv};
 use crate::txn::OPERATIONS_MAX;
-use crate::types::{KeyRange, Revision};
+use crate::types::{KeyRange, Limits, Revision};
 use serde::{Deserialize, Serialize};
 
 /// Removes the first `limit` keys of `range`, under one revision.
@@ -37,6 +37,10 @@ impl ReplicatedCommand for DeleteRange {
 
     fn parts(&self) -> usize {
         self.limit.min(OPERATIONS_MAX as u64) as usize
+    }
+
+    fn check(&self, limits: &Limits) -> Checked {
+        check_range(&self.range, limits)
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

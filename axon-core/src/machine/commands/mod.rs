@@ -66,8 +66,10 @@ use crate::runtime::codec;
 use crate::sizes::{COST_MAX, Sizes};
 use crate::storage;
 use crate::txn::{Commit, Txn};
-use crate::types::{LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
+use crate::types::{KeyRange, LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::ops::Bound;
 
 /// The newest cluster version that this Axon supports: the version of the replicated commands.
 pub const CLUSTER_VERSION: u16 = 1;
@@ -231,6 +233,20 @@ pub(crate) fn check_key_value(key: &[u8], value: &[u8], limits: &Limits) -> Chec
     check_len("value", value.len(), limits.value_bytes_max)
 }
 
+/// Checks a bound of a range. A scan copies it whenever it skips deleted rows, which the meter cannot count.
+fn check_bound(bound: &Bound<Bytes>, limits: &Limits) -> Checked {
+    let (Bound::Included(key) | Bound::Excluded(key)) = bound else { return Ok(()) };
+
+    // The successor of the longest key has one more byte.
+    check_len("bound of a range", key.len(), limits.key_bytes_max + 1)
+}
+
+/// Checks both bounds of a range.
+fn check_range(range: &KeyRange, limits: &Limits) -> Checked {
+    check_bound(&range.start, limits)?;
+    check_bound(&range.end, limits)
+}
+
 /// Checks the id of a lease.
 fn check_lease(lease: LeaseId) -> Checked {
     if lease.0 > 0 { Ok(()) } else { Err(refused("a lease id must not be 0")) }
@@ -252,7 +268,7 @@ mod tests {
     use super::*;
     use crate::access::{Author, Edit};
     use crate::txn;
-    use crate::types::{ClusterId, KeyRange, LogIndex, Member};
+    use crate::types::{ClusterId, LogIndex, Member};
     use proptest::prelude::*;
     use std::fmt::Write as _;
 

@@ -10,7 +10,8 @@
 
 use super::outcome::Stored;
 use super::{
-    Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value, check_lease, check_ttl,
+    Checked, CommandResult, Outcome, ReplicatedCommand, check_bound, check_key_value, check_lease,
+    check_range, check_ttl,
 };
 use crate::error::Error;
 use crate::machine::abort::{Rejection, Result};
@@ -83,23 +84,8 @@ impl ReplicatedCommand for Txn {
     }
 
     fn check(&self, limits: &Limits) -> Checked {
-        self.when.iter().try_for_each(|compare| check_key_value(&compare.key, &[], limits))?;
-        self.then.iter().chain(&self.or_else).try_for_each(|op| match op {
-            Op::Get { key } | Op::Delete { key } | Op::Add { key, .. } => {
-                check_key_value(key, &[], limits)
-            }
-            Op::Put { key, value } => check_key_value(key, value, limits),
-            Op::PutLeased { key, value, lease } => {
-                check_key_value(key, value.as_deref().unwrap_or_default(), limits)?;
-                match lease {
-                    KeyLease::None | KeyLease::Keep | KeyLease::KeepExisting => Ok(()),
-                    KeyLease::Attached(lease) => check_lease(*lease),
-                    KeyLease::New { ttl_millis } => check_ttl(*ttl_millis),
-                }
-            }
-            Op::DeleteRange { .. } => Ok(()),
-            Op::Txn(inner) => ReplicatedCommand::check(&**inner, limits),
-        })
+        self.check_counts()?;
+        check_arguments(self, limits)
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
@@ -130,6 +116,36 @@ impl ReplicatedCommand for Txn {
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
         Ok(CommandResult { reads, ..stored.into() })
     }
+}
+
+/// Checks the keys, values, ranges and leases of all branches.
+fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
+    for compare in &txn.when {
+        check_key_value(&compare.key, &[], limits)?;
+        if let Target::Each { end, .. } = &compare.target {
+            check_bound(end, limits)?;
+        }
+    }
+
+    for op in txn.then.iter().chain(&txn.or_else) {
+        match op {
+            Op::Get { key } | Op::Delete { key } | Op::Add { key, .. } => {
+                check_key_value(key, &[], limits)?;
+            }
+            Op::Put { key, value } => check_key_value(key, value, limits)?,
+            Op::PutLeased { key, value, lease } => {
+                check_key_value(key, value.as_deref().unwrap_or_default(), limits)?;
+                match lease {
+                    KeyLease::None | KeyLease::Keep | KeyLease::KeepExisting => {}
+                    KeyLease::Attached(lease) => check_lease(*lease)?,
+                    KeyLease::New { ttl_millis } => check_ttl(*ttl_millis)?,
+                }
+            }
+            Op::DeleteRange { range } => check_range(range, limits)?,
+            Op::Txn(inner) => check_arguments(inner, limits)?,
+        }
+    }
+    Ok(())
 }
 
 /// Describes a fault without its key, to keep the stored outcome short.
