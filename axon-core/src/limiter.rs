@@ -1,4 +1,4 @@
-//! Limits the cost of the writes in flight, so that the writes of one user cannot hold up all others.
+//! Limits the cost of the writes in flight, so that the writes of one caller cannot hold up all others.
 //!
 //! Every replica applies the commands of all users one after the other. A write waits for all that are
 //! before it in the log, so their cost must be bounded before they get there. What a command costs is
@@ -6,8 +6,8 @@
 //!
 //! * A command first gets a small allowance, which is enough for nearly all of them. One that exceeds it
 //!   is proposed again with a higher one.
-//! * The sum of the allowances in flight is bounded for each user.
-//! * *Costly* commands, which have the highest allowances, share one bound instead. Users take turns, and a
+//! * The sum of the allowances in flight is bounded for each [`Caller`].
+//! * *Costly* commands, which have the highest allowances, share one bound instead. Callers take turns, and a
 //!   pause follows each command.
 
 use crate::error::Error;
@@ -16,6 +16,7 @@ use crate::sizes::Sizes;
 use crate::store::Deadline;
 use crate::types::SessionId;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -23,16 +24,13 @@ use tokio::time::Instant;
 
 /// The first allowance for each byte of a command: enough to store it, and to return as much.
 const BYTE_ALLOWANCE: u64 = 6;
-/// The first allowance for each operation or compare, and for the command itself. With it, one user fills at
-/// most half of the window of the replica's session.
-const PART_ALLOWANCE: u64 = 8 << 10;
 /// The factor from one allowance to the next. A failed attempt wastes at most this share of the next.
 const GROWTH: u64 = 8;
 
-/// The most writes of one user that are in flight or wait.
-const USER_WRITES_MAX: usize = SessionId::WINDOW as usize;
-/// Idle users are forgotten when there are more than this many.
-const IDLE_USERS_MAX: usize = 1024;
+/// The most writes of one caller that are in flight or wait.
+const CALLER_WRITES_MAX: usize = SessionId::WINDOW as usize;
+/// Idle callers are forgotten when there are more than this many.
+const IDLE_CALLERS_MAX: usize = 1024;
 
 /// The longest pause after costly commands.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -41,8 +39,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Returns the first allowance of a command that has `bytes`, and `parts` operations and compares.
 pub(crate) fn first_allowance(bytes: usize, parts: usize) -> u64 {
-    let allowance = BYTE_ALLOWANCE * bytes as u64 + PART_ALLOWANCE * (parts.max(1) as u64 + 1);
-    allowance.min(Sizes::current().cost_max)
+    let Sizes { part_allowance, cost_max, .. } = Sizes::current();
+    let allowance = BYTE_ALLOWANCE * bytes as u64 + part_allowance * (parts.max(1) as u64 + 1);
+    allowance.min(cost_max)
 }
 
 /// Returns the allowance after one that was `exceeded`; `None` if that was the highest.
@@ -51,53 +50,63 @@ pub(crate) fn next_allowance(exceeded: u64) -> Option<u64> {
     (exceeded < cost_max).then(|| (exceeded.max(1) * GROWTH).min(cost_max))
 }
 
+/// Who gets a share.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Caller {
+    User(Arc<str>),
+    /// Everybody without a user at this address.
+    Address(IpAddr),
+    /// The replica itself, and the service that holds it.
+    Local,
+}
+
 /// Admits the writes of one replica.
 pub(crate) struct Limiter {
-    /// `None` stands for all writes without a user.
-    users: Mutex<BTreeMap<Option<Arc<str>>, Arc<User>>>,
+    accounts: Mutex<BTreeMap<Caller, Arc<Account>>>,
     /// One permit for each unit of allowance of the costly commands in flight.
     costly: Arc<Semaphore>,
     /// The end of the pause after the last costly commands.
     resume_at: Arc<Mutex<Option<Instant>>>,
 }
 
-struct User {
+/// What one caller has in flight.
+struct Account {
     /// One permit for each unit of allowance of the other commands in flight.
     ordinary: Arc<Semaphore>,
-    /// Held while a costly command waits, so that each user has only one of them in the queue.
+    /// Held while a costly command waits, so that each caller has only one of them in the queue.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl Limiter {
     pub(crate) fn new() -> Self {
         let costly = Arc::new(Semaphore::new(Sizes::current().cost_max as usize));
-        Self { users: Mutex::default(), costly, resume_at: Arc::default() }
+        Self { accounts: Mutex::default(), costly, resume_at: Arc::default() }
     }
 
-    /// Returns the share of `user` for one write, unless too many of that user's writes are pending.
-    pub(crate) fn share(&self, user: Option<Arc<str>>) -> Result<Share<'_>, Error> {
-        let mut users = lock(&self.users);
-        if users.len() > IDLE_USERS_MAX && !users.contains_key(&user) {
-            users.retain(|_, user| {
-                Arc::strong_count(user) > 1 || Arc::strong_count(&user.ordinary) > 1
+    /// Returns the share of `caller` for one write, unless too many of its writes are pending.
+    pub(crate) fn share(&self, caller: Caller) -> Result<Share<'_>, Error> {
+        let mut accounts = lock(&self.accounts);
+        if accounts.len() > IDLE_CALLERS_MAX && !accounts.contains_key(&caller) {
+            accounts.retain(|_, account| {
+                Arc::strong_count(account) > 1 || Arc::strong_count(&account.ordinary) > 1
             });
         }
 
-        let user = users.entry(user).or_insert_with(|| {
-            let ordinary = Arc::new(Semaphore::new(Sizes::current().cost_max as usize / 2));
-            Arc::new(User { ordinary, turn: tokio::sync::Mutex::default() })
+        let account = accounts.entry(caller).or_insert_with(|| {
+            let ordinary = Arc::new(Semaphore::new(Sizes::current().caller_allowance as usize));
+            Arc::new(Account { ordinary, turn: tokio::sync::Mutex::default() })
         });
-        if Arc::strong_count(user) > USER_WRITES_MAX {
+        if Arc::strong_count(account) > CALLER_WRITES_MAX {
             return Err(Error::Overloaded { retry_after: RETRY_AFTER });
         }
-        Ok(Share { limiter: self, user: user.clone() })
+        Ok(Share { limiter: self, account: account.clone() })
     }
 }
 
-/// A user's access to the limiter, for one write.
+/// A caller's access to the limiter, for one write.
 pub(crate) struct Share<'a> {
     limiter: &'a Limiter,
-    user: Arc<User>,
+    account: Arc<Account>,
 }
 
 impl Share<'_> {
@@ -106,11 +115,12 @@ impl Share<'_> {
     /// # Errors
     /// [`Error::Overloaded`] at the deadline.
     pub(crate) async fn admit(&self, allowance: u64, deadline: Deadline) -> Result<Permit, Error> {
-        let is_costly = allowance > Sizes::current().cost_max / 4;
+        let is_costly = allowance > Sizes::current().ordinary_allowance_max;
         let permits = allowance as u32;
 
         // Nearly all writes need not wait, and so need no timer.
-        if !is_costly && let Ok(permit) = self.user.ordinary.clone().try_acquire_many_owned(permits)
+        if !is_costly
+            && let Ok(permit) = self.account.ordinary.clone().try_acquire_many_owned(permits)
         {
             return Ok(Permit { _pause: None, _allowance: permit });
         }
@@ -119,14 +129,14 @@ impl Share<'_> {
             if is_costly {
                 return self.take_turn(permits).await;
             }
-            Permit { _pause: None, _allowance: acquire(&self.user.ordinary, permits).await }
+            Permit { _pause: None, _allowance: acquire(&self.account.ordinary, permits).await }
         };
         let admitted = Box::pin(tokio::time::timeout(deadline.left(), waiting)).await;
         admitted.map_err(|_| Error::Overloaded { retry_after: RETRY_AFTER })
     }
 
     async fn take_turn(&self, permits: u32) -> Permit {
-        let _turn = self.user.turn.lock().await;
+        let _turn = self.account.turn.lock().await;
         let permit = acquire(&self.limiter.costly, permits).await;
 
         let resume_at = *lock(&self.limiter.resume_at);

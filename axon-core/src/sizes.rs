@@ -7,7 +7,7 @@
 //! rows, so they are no settings: all replicas of a cluster must have the same ones.
 
 use crate::runtime::simulation;
-use crate::types::Limits;
+use crate::types::{Limits, SessionId};
 
 /// The most that one write may cost.
 ///
@@ -63,6 +63,12 @@ pub struct Sizes {
     pub entry_cost: u64,
     /// The cost of reads after which a step of a long removal ends.
     pub step_cost: u64,
+    /// The first allowance for each operation or compare of a command, and for the command itself.
+    pub part_allowance: u64,
+    /// The sum of the allowances that one caller may have in flight.
+    pub caller_allowance: u64,
+    /// A command with a higher allowance is costly: callers take turns with those.
+    pub ordinary_allowance_max: u64,
 }
 
 impl Sizes {
@@ -85,14 +91,17 @@ impl Sizes {
             frame_bytes_max: command + command / 16,
             answer_bytes: command / 4,
             reply_bytes: command / 2,
-            // These two shrink more slowly, or every row would be larger than they are.
+            // These three shrink more slowly, or every row would exceed them.
             chunk_bytes: (64 << 10) >> (times / 2),
             inline_value_bytes_max: 512 >> (times / 2),
+            part_allowance: (8 << 10) >> (times / 2),
             value_file_bytes: 2 * command as u64,
             move_bytes: command as u64,
             cost_max,
             entry_cost: cost_max / 8,
             step_cost: cost_max / 16,
+            caller_allowance: cost_max / 2,
+            ordinary_allowance_max: cost_max / 4,
         }
     }
 
@@ -112,6 +121,11 @@ impl Sizes {
         // Compression may enlarge a chunk.
         assert!(2 * self.chunk_bytes <= self.frame_bytes_max);
 
+        // Small commands share an entry, and no ordinary one is too large for its caller's share.
+        assert!(16 * self.part_allowance <= self.entry_cost);
+        assert!(self.entry_cost <= self.ordinary_allowance_max);
+        assert!(self.ordinary_allowance_max <= self.caller_allowance);
+
         // Removing a key writes at most 7 times what it reads, and a step ends one key late.
         let key_bytes_max = self.command_bytes_max as u64 / 16;
         assert!(8 * (self.step_cost + 2 * key_bytes_max) <= self.cost_max);
@@ -119,6 +133,10 @@ impl Sizes {
 }
 
 const _: () = {
+    // One caller fills at most half of the window of the replica's session.
+    let Sizes { caller_allowance, part_allowance, .. } = Sizes::DEFAULT;
+    assert!(caller_allowance / (2 * part_allowance) <= SessionId::WINDOW / 2);
+
     let mut times = 0;
     while times <= SHRINK_MAX {
         Sizes::halved(times).assert_relations();

@@ -2,10 +2,11 @@
 
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
-use axon_core::serve::{RequestId, SessionId, Write, WriteRequest};
+use axon_core::serve::{Commit, Read, RequestId, SessionId, Write, WriteRequest};
 use axon_core::testing::FaultyDisk;
 use axon_core::{
-    Cluster, Compare, ErrorKind, KeyLease, KeyRange, Op, Relation, Store, Target, Txn,
+    Cluster, Compare, Error, ErrorKind, KeyLease, KeyRange, Op, Relation, Revision, Store, Target,
+    Txn,
 };
 use axon_testkit::{replicas, simulate, until};
 use bytes::Bytes;
@@ -234,6 +235,80 @@ fn writes_count_for_their_user_until_they_are_applied_although_they_time_out() {
 }
 
 #[test]
+fn a_put_does_not_wait_for_the_writes_from_another_address() {
+    const WRITES: u64 = 28;
+
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let cluster = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
+        let store = cluster[replicas::leader(&cluster).await].store();
+        let before = store.put("first", "").await.unwrap().revision;
+
+        let delay = Duration::from_millis(100);
+        network.set_all_faults(Faults { delay_min: delay, delay_max: delay, ..Faults::default() });
+
+        // Seven of these fill the share of an address.
+        let mut operations = vec![Op::get("absent"); 511];
+        operations.push(Op::put("greedy", ""));
+        let greedy = store.for_address([10, 0, 0, 1].into());
+        let writes = (0..WRITES).map(|_| greedy.txn().then(operations.clone()).commit());
+
+        let put = async {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            store.for_address([10, 0, 0, 2].into()).put("modest", "").await.unwrap().revision
+        };
+
+        let (_, after) = tokio::join!(join_all(writes), put);
+        assert!(after.0 - before.0 < WRITES / 2, "{before} to {after}");
+    });
+}
+
+#[test]
+fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
+    let end = Bound::Excluded(Bytes::from(vec![b'z'; 5_000]));
+    let long = KeyRange { start: Bound::Unbounded, end: end.clone() };
+    let target = Target::Each { end, target: Box::new(Target::Version(0)) };
+    let compare = Compare { key: "a".into(), target, relation: Relation::Equal };
+
+    let txn = |when, then| Write::Txn(Txn { when, then, or_else: Vec::new() });
+    let commit = |range, count| {
+        let reads = vec![Read::Range { range, keys: 0 }; count];
+        Write::Commit(Commit { revision: Revision(1), reads, writes: Vec::new(), memo: "".into() })
+    };
+    let writes = [
+        // A scan copies its bounds whenever it skips deleted rows, which the meter cannot count.
+        txn(vec![compare], Vec::new()),
+        txn(Vec::new(), vec![Op::delete_range(long.clone())]),
+        Write::DeleteStep(long.clone()),
+        commit(long, 1),
+        // Some millions of these would fit into a command, but could not be decoded.
+        commit(KeyRange::all(), 600_000),
+        txn(Vec::new(), vec![Op::txn(Txn::default()); 600]),
+    ];
+
+    simulate(1, async {
+        let network = MemNetwork::new();
+        let replica = replicas::start(1, |number| replicas::in_memory(&network, number)).await;
+
+        for (number, write) in writes.into_iter().enumerate() {
+            let timeout = Duration::from_secs(5);
+            let request = WriteRequest {
+                write,
+                user: None,
+                address: None,
+                idempotency_key: None,
+                id: None,
+                timeout,
+            };
+
+            let result = replica[0].write(request).await;
+            let is_rejected = matches!(result, Err(Error::TooLarge { .. } | Error::TooMany { .. }));
+            assert!(is_rejected, "write {number}: {result:?}");
+        }
+    });
+}
+
+#[test]
 fn a_repeated_request_id_returns_no_more_than_any_transaction() {
     simulate(1, async {
         let node = OnDisk::with_large_values().await;
@@ -244,10 +319,15 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
             let write = Write::Txn(Txn { then: vec![Op::get(key); 50], ..Txn::default() });
             let id = Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 });
             let timeout = Duration::from_secs(5);
-            node.replica
-                .write(WriteRequest { write, user: None, idempotency_key: None, id, timeout })
-                .await
-                .map(drop)
+            let request = WriteRequest {
+                write,
+                user: None,
+                address: None,
+                idempotency_key: None,
+                id,
+                timeout,
+            };
+            node.replica.write(request).await.map(drop)
         };
 
         gets("absent").await.unwrap();

@@ -6,7 +6,7 @@
 use super::{Local, LocalSnapshot};
 use crate::access::NAME_BYTES_MAX;
 use crate::error::Error;
-use crate::limiter::{self, Permit};
+use crate::limiter::{self, Caller, Permit};
 use crate::machine::commands::idempotency::{self, KEY_BYTES_MAX};
 use crate::machine::commands::{
     Authored, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
@@ -38,7 +38,7 @@ const _: () = assert!(RESULT_BYTES_MAX + 16 <= MEMO_BYTES_MAX, "a memo has a hea
 
 impl Local {
     pub(super) async fn apply(&self, request: WriteRequest) -> Result<WriteResult, Error> {
-        let WriteRequest { write, user, idempotency_key, id, timeout } = request;
+        let WriteRequest { write, user, address, idempotency_key, id, timeout } = request;
         let txn = if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None };
         let mut command = command(write);
         if let Some((key, step)) = idempotency_key {
@@ -50,7 +50,13 @@ impl Local {
             command = Authored { user: (**user).into(), command: Box::new(command) }.into();
         }
 
-        match (self.propose_as(user, command, id, timeout).await?, txn) {
+        let caller = match (user, address) {
+            (Some(user), _) => Caller::User(user),
+            (None, Some(address)) => Caller::Address(address),
+            (None, None) => Caller::Local,
+        };
+
+        match (self.propose_as(caller, command, id, timeout).await?, txn) {
             (Outcome::Txn(outcome), Some(txn)) => {
                 Box::pin(self.complete(txn, outcome, timeout)).await.map(WriteResult::Txn)
             }
@@ -65,13 +71,13 @@ impl Local {
         id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
-        self.propose_as(None, command, id, timeout).await
+        self.propose_as(Caller::Local, command, id, timeout).await
     }
 
-    /// Like [`propose`](Self::propose), at the expense of `user`.
+    /// Like [`propose`](Self::propose), at the expense of `caller`.
     async fn propose_as(
         &self,
-        user: Option<Arc<str>>,
+        caller: Caller,
         command: Command,
         id: Option<RequestId>,
         timeout: Duration,
@@ -81,7 +87,7 @@ impl Local {
         replica.check_split_brain()?;
 
         let deadline = Deadline::after(timeout);
-        let share = self.handle.limiter.share(user)?;
+        let share = self.handle.limiter.share(caller)?;
         let allowance = limiter::first_allowance(codec::encoded_len(&command), command.parts());
         let mut command = LoggedCommand { allowance, request: id, command };
 

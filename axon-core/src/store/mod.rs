@@ -59,6 +59,7 @@ use crate::runtime::TaskRuntime;
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -90,6 +91,8 @@ pub struct Store {
     idempotency_key: Option<Bytes>,
     /// Set by [`as_user`](Self::as_user).
     user: Option<Arc<str>>,
+    /// Set by [`for_address`](Self::for_address).
+    address: Option<IpAddr>,
 }
 
 impl fmt::Debug for Store {
@@ -105,7 +108,7 @@ impl fmt::Debug for Store {
 impl Store {
     pub(crate) fn new(backend: Arc<dyn Backend>, timeout: Duration) -> Self {
         let consistency = ReadConsistency::default();
-        Self { backend, consistency, timeout, idempotency_key: None, user: None }
+        Self { backend, consistency, timeout, idempotency_key: None, user: None, address: None }
     }
 
     /// Returns a handle that reads with `consistency`.
@@ -188,6 +191,22 @@ impl Store {
     /// ```
     pub fn as_user(&self, user: impl Into<Arc<str>>) -> Self {
         Self { user: Some(user.into()), ..self.clone() }
+    }
+
+    /// Returns a handle for the requests of an anonymous caller at `address`.
+    ///
+    /// A replica bounds the writes in flight for each [user](Self::as_user), and without one for each address. So a
+    /// caller with many costly writes does not hold up the others. It has no effect on a client.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// store.for_address([192, 0, 2, 7].into()).put("color", "red").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn for_address(&self, address: IpAddr) -> Self {
+        Self { address: Some(address), ..self.clone() }
     }
 
     /// Stores `value` under `key`. Await the returned request, which returns once a majority has it on disk;
@@ -427,9 +446,15 @@ impl Store {
 
     /// Applies one step of a write that has several; the first is step 0.
     async fn write_step(&self, write: Write, step: u32) -> Result<WriteResult, Error> {
-        let (user, timeout) = (self.user.clone(), self.timeout);
-        let idempotency_key = self.idempotency_key.clone().map(|key| (key, step));
-        let request = WriteRequest { write, user, idempotency_key, id: None, timeout };
+        let request = WriteRequest {
+            write,
+            user: self.user.clone(),
+            address: self.address,
+            idempotency_key: self.idempotency_key.clone().map(|key| (key, step)),
+            id: None,
+            timeout: self.timeout,
+        };
+
         match self.backend.write(request).await? {
             WriteResult::Rejected(error) => Err(error),
             result => Ok(result),

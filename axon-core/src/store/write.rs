@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::txn::{Commit, KeyLease, Txn};
 use crate::types::{KeyRange, LeaseId, RequestId, Revision};
 use bytes::Bytes;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +59,7 @@ pub enum Write {
     Txn(Txn),
     /// Commits an optimistic transaction.
     Commit(Commit),
-    /// Removes the first keys of a range: up to 1,000, and 16 MiB.
+    /// Removes the first keys of a range: up to 1,000, or about 4 MiB of keys and small values.
     DeleteStep(KeyRange),
     /// Creates a lease.
     GrantLease {
@@ -67,7 +68,7 @@ pub enum Write {
         /// Its time to live.
         ttl_millis: u64,
     },
-    /// Removes a lease and its keys, or the first few thousand of them.
+    /// Removes a lease and its keys, or one step of them: see [`Leases`](super::Leases).
     RevokeLease(LeaseId),
 }
 
@@ -78,6 +79,8 @@ pub struct WriteRequest {
     pub write: Write,
     /// See [`Store::as_user`](super::Store::as_user).
     pub user: Option<Arc<str>>,
+    /// See [`Store::for_address`](super::Store::for_address).
+    pub address: Option<IpAddr>,
     /// An [idempotency key](super::Store::with_idempotency_key), and which step of its write this is, from 0.
     pub idempotency_key: Option<(Bytes, u32)>,
     /// Its number in the session of a client; `None`: the replica numbers it.

@@ -93,11 +93,13 @@ impl Call {
         is_grpc: bool,
         connection: Connection,
     ) -> Self {
-        let mut store = node.cluster.store();
-        if let Some(name) = caller.name() {
-            store = store.as_user(name.clone());
-        }
-        let (client, notes) = (caller.client(address), Mutex::default());
+        let client = caller.client(address);
+        let store = match &client {
+            Client::User(name) => node.cluster.store().as_user(name.clone()),
+            Client::Address(network) => node.cluster.store().for_address(*network),
+        };
+
+        let notes = Mutex::default();
         Self { node, route, caller, address, is_grpc, store, connection, client, notes }
     }
 

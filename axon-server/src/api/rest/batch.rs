@@ -10,7 +10,7 @@
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, NDJSON, Request, conditions, json, txn};
-use crate::net::{Permit, receive};
+use crate::net::{Permit, network, receive};
 use crate::service::{Call, Class};
 use crate::wire::batch::{self, Action, CALLS_MAX, NewSession, Reply};
 use crate::wire::kv::Envelope;
@@ -260,7 +260,8 @@ impl Batch {
             Action::Write(write) => {
                 let id = id.map(|id| RequestId { session: session_id(call, id.session.0), ..id });
                 let user = call.caller.name().cloned();
-                let request = WriteRequest { write, user, idempotency_key, id, timeout };
+                let address = Some(network(call.address));
+                let request = WriteRequest { write, user, address, idempotency_key, id, timeout };
                 return Box::pin(self.write(index, request)).await;
             }
             Action::Lease(id, renew) => Box::pin(self.lease(index, id, renew, timeout)).await?,
