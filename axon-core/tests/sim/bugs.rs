@@ -24,7 +24,7 @@ pub struct Edit {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 16] = [
+pub const BUGS: [Bug; 19] = [
     // A vote is not synced before it is sent.
     Bug {
         name: "SkipVoteSync",
@@ -224,6 +224,43 @@ pub const BUGS: [Bug; 16] = [
             file: "store/queue.rs",
             code: "mine.checked_sub(1)",
             with: "$CODE.filter(|_| !$BUG)",
+        }],
+    },
+    // Apply does not wait for a checkpoint when the overlay is full.
+    Bug {
+        name: "UnboundedOverlay",
+        run: run_with_lessees,
+        edits: &[
+            Edit {
+                file: "raft/engine/apply.rs",
+                code: "self.state.wait_for_capacity().await;",
+                with: "if !$BUG { $CODE }",
+            },
+            Edit {
+                file: "mvcc/view.rs",
+                code: "let mut checkpoint_ends =",
+                with: "if $BUG { return; } $CODE",
+            },
+        ],
+    },
+    // The meter rejects nothing.
+    Bug {
+        name: "NoMeter",
+        run: run_with_lessees,
+        edits: &[Edit {
+            file: "machine/meter.rs",
+            code: "allowance: Cell::new(allowance)",
+            with: "allowance: Cell::new(if $BUG { u64::MAX } else { allowance })",
+        }],
+    },
+    // A value is released although the next version of its key shares it.
+    Bug {
+        name: "ReleaseKeptValue",
+        run: run_with_lessees,
+        edits: &[Edit {
+            file: "machine/kv.rs",
+            code: "if self.value != ValueEdit::Keep",
+            with: "$CODE || $BUG",
         }],
     },
     // A transaction commits although what it read has changed.

@@ -1,41 +1,64 @@
 //! Clients whose writes meet the limits: many keys, long keys, large values, kept values and range deletes.
 //!
-//! Each has keys of its own, and knows exactly what they must be. A write is applied completely, or it is
-//! too large or too costly and changes nothing.
+//! Each is a user with keys of its own, and knows exactly what they must be, now and in the history. A write
+//! is applied completely and once, or it is too large or too costly and changes nothing.
 
 use crate::world::World;
 use axon_core::internals::Rng;
+use axon_core::internals::machine::meter::{ROW_COST, returned_cost};
 use axon_core::internals::sizes::Sizes;
-use axon_core::{Compare, Error, KeyLease, KeyRange, Op, Relation, Store};
+use axon_core::{
+    Compare, Error, KeyLease, KeyRange, Op, Relation, Revision, Snapshot, Store, Target, Txn,
+    WatchChange, WatchEvent,
+};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// The keys of a client are in this many groups, which are deleted as a whole.
 const GROUPS: u64 = 3;
 const GROUP_KEYS: u64 = 100;
 /// Writes are no larger, so they meet the limits only if those have shrunk.
 const WRITE_BYTES_MAX: usize = 80 << 10;
+/// How often an idle watch reports its progress.
+const PROGRESS: Duration = Duration::from_millis(50);
 
 type Keys = BTreeMap<Bytes, Bytes>;
+
+/// The keys of a client at a revision.
+#[derive(Clone)]
+struct Observed {
+    revision: Revision,
+    keys: Keys,
+}
 
 pub struct BulkWriter {
     world: Arc<World>,
     rng: Rng,
+    user: String,
     prefix: String,
-    /// The key that has the number of its last transaction. It keeps late attempts from being applied.
+    /// The key that counts its transactions. It keeps late attempts from being applied.
     fence: String,
-    last_applied: Option<String>,
+    applied: u64,
     keys: Keys,
+    last_check: Option<Observed>,
 }
 
 impl BulkWriter {
     pub fn new(world: Arc<World>, number: u64, rng: Rng) -> Self {
-        let prefix = format!("bulk/{number}/");
-        let fence = format!("fence/{number}");
-        Self { world, rng, prefix, fence, last_applied: None, keys: Keys::new() }
+        Self {
+            world,
+            rng,
+            user: format!("bulk{number}"),
+            prefix: format!("bulk/{number}/"),
+            fence: format!("fence/{number}"),
+            applied: 0,
+            keys: Keys::new(),
+            last_check: None,
+        }
     }
 
     pub async fn run(mut self, stop: Arc<AtomicBool>) {
@@ -44,18 +67,16 @@ impl BulkWriter {
             round += 1;
             let group = format!("{}{}/", self.prefix, self.rng.below(GROUPS));
 
-            match self.rng.below(9) {
+            match self.rng.below(10) {
                 0 => self.delete_in_steps(round, group).await,
-                1 => self.commit(round, vec![Op::delete_range(KeyRange::prefix(group))]).await,
-                2 => {
-                    self.commit(round, vec![Op::delete_range(KeyRange::prefix(&self.prefix))])
-                        .await;
-                }
-                3 => self.commit(round, self.each_key_of(&group, keep_value)).await,
-                4 => self.commit(round, self.each_key_of(&group, Op::get)).await,
+                1 => self.commit(vec![Op::delete_range(KeyRange::prefix(group))]).await,
+                2 => self.commit(vec![Op::delete_range(KeyRange::prefix(&self.prefix))]).await,
+                3 => self.commit(self.each_key_of(&group, keep_value)).await,
+                4 => self.commit(self.each_key_of(&group, Op::get)).await,
+                5 => self.commit(vec![compare_each(&group)]).await,
                 _ => {
                     let puts = self.puts(round, &group);
-                    self.commit(round, puts).await;
+                    self.commit(puts).await;
                 }
             }
 
@@ -93,38 +114,40 @@ impl BulkWriter {
         (first..first + count).map(put).collect()
     }
 
-    async fn commit(&mut self, round: u64, ops: Vec<Op>) {
-        let fence = self.fence.clone();
-        let unchanged = match self.last_applied.clone() {
-            Some(last) => Compare::value(fence.clone(), Relation::Equal, last),
-            None => Compare::absent(fence.clone()),
-        };
+    async fn commit(&mut self, ops: Vec<Op>) {
+        let unchanged = Compare::version(self.fence.clone(), Relation::Equal, self.applied);
         let mut then = ops.clone();
-        then.push(Op::put(fence, round.to_string()));
+        then.push(Op::Add { key: self.fence.clone().into(), amount: 1 });
 
         // If the compare fails, an earlier attempt was applied.
         let commit = |store: Store| {
-            let txn = store.txn().when([unchanged.clone()]).then(then.clone());
+            let txn = store.as_user(&*self.user).txn().when([unchanged.clone()]).then(then.clone());
             async move {
                 match txn.commit().await {
-                    Err(error @ (Error::TooCostly { .. } | Error::TooLarge { .. })) => {
-                        Ok(Err(error))
-                    }
-                    result => result.map(|_| Ok(())),
+                    Ok(_) => Ok(true),
+                    Err(Error::TooCostly { .. } | Error::TooLarge { .. }) => Ok(false),
+                    Err(error) => Err(error),
                 }
             }
         };
-        let Some(answer) = self.world.until_answered(&mut self.rng, commit).await else { return };
-        self.world.trace.note(format!(
-            "{} #{round}, {} operations: {answer:?}",
-            self.prefix,
-            ops.len()
-        ));
-        if answer.is_err() {
+        let answer = self.world.until_answered(&mut self.rng, commit).await;
+        let Some(is_applied) = answer else { return };
+
+        let least: u64 = ops.iter().map(|op| self.least_cost(op)).sum();
+        let most = 20 * ROW_COST + ops.iter().map(|op| self.most_cost(op)).sum::<u64>();
+        let text = format!("{}: cost {least} to {most}, applied: {is_applied}", self.user);
+        self.world.trace.note(text.clone());
+
+        let cost_max = Sizes::current().cost_max;
+        let is_wrong = if is_applied { least > cost_max } else { most <= cost_max };
+        if is_wrong {
+            self.world.fail("meter", text);
+        }
+        if !is_applied {
             return;
         }
 
-        self.last_applied = Some(round.to_string());
+        self.applied += 1;
         for op in ops {
             match op {
                 Op::Put { key, value } => drop(self.keys.insert(key, value)),
@@ -134,14 +157,40 @@ impl BulkWriter {
         }
     }
 
+    /// Returns a lower bound for the cost of `op`.
+    fn least_cost(&self, op: &Op) -> u64 {
+        match op {
+            Op::Get { key } => returned_cost(self.keys[key].len()),
+            Op::DeleteRange { range } => {
+                let keys = self.keys.keys().filter(|key| range.contains(key));
+                keys.map(|key| 4 * (ROW_COST + key.len() as u64)).sum()
+            }
+            _ => 0,
+        }
+    }
+
+    /// Returns an upper bound for the cost of `op`.
+    fn most_cost(&self, op: &Op) -> u64 {
+        let row_bytes = 64 + Sizes::current().inline_value_bytes_max;
+        let cost = |key: &Bytes, value: &Bytes| {
+            6 * ROW_COST + (10 * key.len() + 4 * row_bytes + 5 * value.len()) as u64
+        };
+
+        match op {
+            Op::Put { key, value } => cost(key, value),
+            Op::Get { key } | Op::PutLeased { key, .. } => cost(key, &self.keys[key]),
+            // A range, which reads no values.
+            _ => self.keys.keys().map(|key| cost(key, &Bytes::new())).sum(),
+        }
+    }
+
     async fn delete_in_steps(&mut self, round: u64, group: String) {
         // A rejected transaction may still be on its way, and cost less once these keys are gone.
-        self.commit(round, Vec::new()).await;
+        self.commit(Vec::new()).await;
 
         let range = KeyRange::prefix(group);
-        let id = format!("{}{round}", self.prefix);
         let delete = |store: Store| {
-            let store = store.with_idempotency_key(id.clone());
+            let store = store.as_user(&*self.user).with_idempotency_key(round.to_string());
             let range = range.clone();
             async move { store?.delete_range_in_steps(range).await }
         };
@@ -150,29 +199,115 @@ impl BulkWriter {
         self.keys.retain(|key, _| !range.contains(key));
     }
 
+    /// Checks its keys, and their history since the last check.
     async fn check(&mut self) {
-        let prefix = self.prefix.clone();
         let read = |store: Store| {
-            let query = store.prefix(prefix.clone());
-            async move {
-                query.stream().await?.map_ok(|found| (found.key, found.value)).try_collect().await
-            }
+            let prefix = self.prefix.clone();
+            async move { observe(store.snapshot().await?, prefix).await }
         };
+        let Some(now) = self.world.until_answered(&mut self.rng, read).await else { return };
+        self.expect("now", &now.keys, &self.keys);
 
-        let Some(found): Option<Keys> = self.world.until_answered(&mut self.rng, read).await else {
-            return;
+        if let Some(before) = self.last_check.replace(now.clone()) {
+            self.check_history(&before, &now).await;
+        }
+
+        if self.world.plan.history_is_short && self.rng.once_in(4) {
+            let compact =
+                |store: Store| async move { unless_compacted(store.compact(now.revision).await) };
+            self.world.until_answered(&mut self.rng, compact).await;
+        }
+    }
+
+    async fn check_history(&mut self, before: &Observed, now: &Observed) {
+        let read = |store: Store| {
+            let prefix = self.prefix.clone();
+            let revision = before.revision;
+            let reading = async move { observe(store.snapshot_at(revision).await?, prefix).await };
+            async move { unless_compacted(reading.await) }
         };
-        if found != self.keys {
-            let text = format!(
-                "{prefix} has {} keys that are not the expected {}",
-                found.len(),
-                self.keys.len()
-            );
-            self.world.fail("bulk", text);
+        if let Some(Some(found)) = self.world.until_answered(&mut self.rng, read).await {
+            self.expect("at an old revision", &found.keys, &before.keys);
+        }
+
+        let watch = |store: Store| {
+            let replaying = replay(store, self.prefix.clone(), before.clone(), now.revision);
+            async move { unless_compacted(replaying.await).map(Option::flatten) }
+        };
+        if let Some(Some(found)) = self.world.until_answered(&mut self.rng, watch).await {
+            self.expect("according to a watch", &found, &now.keys);
+        }
+    }
+
+    fn expect(&self, how: &str, found: &Keys, expected: &Keys) {
+        if found != expected {
+            let counts =
+                format!("{} keys that are not the expected {}", found.len(), expected.len());
+            self.world.fail("bulk", format!("{how}, {} has {counts}", self.prefix));
         }
     }
 }
 
 fn keep_value(key: Bytes) -> Op {
     Op::PutLeased { key, value: None, lease: KeyLease::Keep }
+}
+
+/// Returns a nested transaction that visits each key of `group`.
+fn compare_each(group: &str) -> Op {
+    let end = KeyRange::prefix(group).end;
+    let target = Target::Each { end, target: Box::new(Target::Version(0)) };
+    let compare = Compare { key: group.to_owned().into(), target, relation: Relation::Greater };
+    Op::txn(Txn { when: vec![compare], ..Txn::default() })
+}
+
+fn unless_compacted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Compacted { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+async fn observe(snapshot: Snapshot, prefix: String) -> Result<Observed, Error> {
+    let found = snapshot.prefix(prefix).stream().await?;
+    let keys = found.map_ok(|found| (found.key, found.value)).try_collect().await?;
+    Ok(Observed { revision: snapshot.revision(), keys })
+}
+
+/// Applies the events of a watch to the keys of `start`, up to `end`. Returns `None` after a resync.
+async fn replay(
+    store: Store,
+    prefix: String,
+    start: Observed,
+    end: Revision,
+) -> Result<Option<Keys>, Error> {
+    let Observed { mut revision, mut keys } = start;
+    let watch = store.prefix(prefix).watch().from(revision.next()).with_previous();
+    let mut events = watch.progress_interval(PROGRESS).start().await?;
+
+    while revision < end {
+        match events.try_next().await?.ok_or(Error::ShutDown)? {
+            WatchEvent::Resync { .. } => return Ok(None),
+            WatchEvent::Progress(reached) => revision = reached,
+            WatchEvent::Batch { revision: reached, changes, .. } => {
+                revision = reached;
+                for change in changes {
+                    replay_change(&mut keys, change);
+                }
+            }
+        }
+    }
+    Ok(Some(keys))
+}
+
+fn replay_change(keys: &mut Keys, change: WatchChange) {
+    let (replaced, previous) = match change {
+        WatchChange::Put { key_value, previous } => {
+            (keys.insert(key_value.key, key_value.value), previous)
+        }
+        WatchChange::Delete { key, previous, .. } => (keys.remove(&key), previous),
+    };
+
+    if let Some(previous) = previous {
+        assert_eq!(Some(previous.value), replaced, "a watch has the wrong previous value");
+    }
 }

@@ -14,6 +14,7 @@ use axon_core::internals::storage::redb::{FILE_NAME, VALUES_NAME};
 use axon_core::internals::transport::memory::{Cut, Faults};
 use axon_core::testing::Fault;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -378,26 +379,27 @@ impl Nemesis {
             return false;
         }
         self.crash(number, "and a bit of its state flips").await;
-        let disk = self.world.with(number, |replica| {
-            replica.corrupted = true;
-            replica.disk.clone()
-        });
-
-        let mut paths = disk.paths();
-        let in_values = self.rng.once_in(2);
-        paths.retain(|path| match path.parent() {
-            Some(parent) if in_values => parent.ends_with(VALUES_NAME),
-            _ => path.ends_with(FILE_NAME),
-        });
         let back = self.some_time(500);
         self.due.insert(number, back);
 
+        let disk = self.world.with(number, |replica| replica.disk.clone());
+        let mut paths = disk.paths();
+        paths.retain(|path| disk.contents(path).is_some_and(|bytes| !bytes.is_empty()));
+
+        let is_value_file =
+            |path: &PathBuf| path.parent().is_some_and(|it| it.ends_with(VALUES_NAME));
+        if paths.iter().any(is_value_file) && self.rng.once_in(2) {
+            paths.retain(is_value_file);
+        } else {
+            paths.retain(|path| path.ends_with(FILE_NAME));
+        }
+
+        // A replica that has just joined may have no state yet.
         let Some(path) = paths.get(self.rng.below(paths.len().max(1) as u64) as usize) else {
             return true;
         };
-        let Some(bytes) = disk.contents(path).filter(|bytes| !bytes.is_empty()) else {
-            return true;
-        };
+        let bytes = disk.contents(path).unwrap();
+        self.world.with(number, |replica| replica.corrupted = true);
 
         // Most of the file is unused, so aim at the values of clients.
         let values: Vec<u64> = bytes

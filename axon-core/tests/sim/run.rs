@@ -102,10 +102,10 @@ pub fn run_at_a_distance(seed: u64) -> Report {
     simulate(seed, |seed| play(seed, Plan::at_a_distance))
 }
 
-/// Runs `seed` with an archive: every second one with leases, and every third one without history.
+/// Runs `seed` with an archive: every second one with leases and bulk writes, and every third one without history.
 pub fn run_with_archive(seed: u64) -> Report {
     let adapt = |plan: Plan, rng: &mut Rng| {
-        let plan = if seed.is_multiple_of(2) { plan.with_lessees() } else { plan };
+        let plan = if seed.is_multiple_of(2) { plan } else { plan.with_lessees() };
         if seed % 3 == 1 { plan.without_history() } else { plan }.with_archive(rng)
     };
     simulate(seed, |seed| play(seed, adapt))
