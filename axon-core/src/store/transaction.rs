@@ -2,9 +2,8 @@
 
 use super::put::millis;
 use super::{LIMIT_MAX, Snapshot};
-use crate::error::Error;
+use crate::error::{Error, check_len};
 use crate::runtime::lock;
-use crate::sizes::COST_MAX;
 use crate::txn::{Commit, KeyLease, Op, Read, sum};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
@@ -12,6 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Mutex;
 use std::time::Duration;
+
+/// The most memory for the key-values that one call returns.
+const RANGE_BYTES_MAX: usize = 64 << 20;
 
 /// The reads and writes of a transaction. Passed to the closure of [`Store::transact`](super::Store::transact).
 ///
@@ -55,7 +57,7 @@ impl Transaction {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`], [`Error::TooMany`]; as [`Store::add`](super::Store::add) after an [`add`](Self::add).
+    /// [`Error::EmptyKey`], [`Error::TooLarge`]; as [`Store::add`](super::Store::add) after an [`add`](Self::add).
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key_bytes(key);
         let stored = self.snapshot.get(&key).await.inspect_err(|error| self.failed(error))?;
@@ -82,7 +84,7 @@ impl Transaction {
     /// Cancel safe.
     ///
     /// # Errors
-    /// [`Error::TooCostly`] if the keys and values take more than [`COST_MAX`] bytes in memory.
+    /// [`Error::TooLarge`] if the keys and values take more than 64 MiB in memory.
     pub async fn range(&self, mut range: KeyRange, limit: usize) -> Result<Vec<KeyValue>, Error> {
         if limit == 0 {
             return Ok(Vec::new());
@@ -175,9 +177,7 @@ impl Transaction {
             for item in &page.items {
                 bytes += size_of::<KeyValue>() + item.key.len() + item.value.len();
             }
-            if bytes as u64 > COST_MAX {
-                return Err(Error::TooCostly { limit: COST_MAX });
-            }
+            check_len("range", bytes, RANGE_BYTES_MAX)?;
 
             found.extend(page.items);
             match page.next {
