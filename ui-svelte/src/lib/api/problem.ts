@@ -26,11 +26,11 @@ export function problemText(error: unknown, what: string): ProblemText {
 	const { code, details, message } = error;
 	const title = code in CAUSES ? `${what}: ${CAUSES[code]}` : what;
 	const limit = number(details['limit']);
-	if (code !== 'too_large' || limit === null) {
+	const thing = details['what'];
+	if (code !== 'too_large' || limit === null || typeof thing !== 'string') {
 		return { title, text: sentence(/[.!?]$/.test(message) ? message : `${message}.`) };
 	}
 	const got = number(details['got']);
-	const thing = typeof details['what'] === 'string' ? details['what'] : 'request';
 	const size = got === null ? 'is over' : `has ${count(got)} bytes, over`;
 	return {
 		title,
