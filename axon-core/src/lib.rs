@@ -36,7 +36,7 @@
 //!
 //! # Limits
 //!
-//! * Keys have 1 B to 4 KiB, values up to 1 MiB by default, commands at most 16 MiB.
+//! * Keys have 1 B to 4 KiB, values up to 1.5 MiB by default, commands at most 16 MiB.
 //! * History is retained for 1 h and up to 1 GiB by default ([`config::History`]). Older revisions cannot be
 //!   read or watched ([`Error::Compacted`]).
 //! * Replicas authenticate each other and encrypt their traffic with a shared secret ([`Builder::secret`]).

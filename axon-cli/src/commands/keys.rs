@@ -253,8 +253,9 @@ impl Watch {
                 WatchEvent::Progress(revision) => next.max(revision.next()),
                 WatchEvent::Resync { from, to } => {
                     interrupt::set_state(format!("to skip them, pass --from {}", to.next()));
-                    let missed =
-                        format!("revisions {from} to {to} were compacted before they were read");
+                    let missed = format!(
+                        "revisions {from} to {to} were compacted before they were read, or are too large"
+                    );
                     return Err(Exit::Failed.because(missed));
                 }
                 WatchEvent::Batch { revision, .. } if axon.json => {

@@ -77,7 +77,7 @@ pub struct Metrics {
     pub watchers: u64,
     /// Changes of keys delivered to watchers.
     pub watch_events: u64,
-    /// Watchers that fell behind the compacted history.
+    /// Times that a watcher missed changes that were compacted or too large.
     pub watch_resyncs: u64,
 }
 
@@ -338,7 +338,7 @@ impl List {
             histogram "axon_snapshots_installed_duration_seconds", (installed.micros, MICROS_PER_SECOND), "Time of each snapshot installed.";
             gauge "axon_watchers", metrics.watchers, "Watchers.";
             counter "axon_watch_events_total", metrics.watch_events, "Changes of keys sent to watchers.";
-            counter "axon_watch_resyncs_total", metrics.watch_resyncs, "Watchers that fell behind the compacted history.";
+            counter "axon_watch_resyncs_total", metrics.watch_resyncs, "Times that a watcher missed changes that were compacted or too large.";
         }
     }
 }

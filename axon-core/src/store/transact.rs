@@ -60,8 +60,9 @@ impl Store {
     /// Not cancel safe: if the future is dropped, the writes may still be applied, but only once.
     ///
     /// # Errors
-    /// The error of `body`. [`Error::Timeout`] if conflicts go on; [`Error::TooMany`] beyond 512 written or 10,000 read
-    /// keys; [`Error::TooLarge`] if a result that must be stored exceeds [`RESULT_BYTES_MAX`]; and as [`put`](Self::put).
+    /// The error of `body`. [`Error::Timeout`] if conflicts go on; [`Error::TooMany`] beyond 512 written keys;
+    /// [`Error::TooCostly`] if it has read more than a commit can validate; [`Error::TooLarge`] if a result that must be
+    /// stored exceeds [`RESULT_BYTES_MAX`]; and as [`put`](Self::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

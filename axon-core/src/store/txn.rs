@@ -180,7 +180,7 @@ impl Store {
         }
     }
 
-    /// Removes the keys of a `range` of any size, in steps of up to 1,000 keys and 16 MiB. Other writes are applied in
+    /// Removes the keys of a `range` of any size, in steps of up to 1,000 keys. Other writes are applied in
     /// between, and their keys may be removed, too. Each step has its own revision and this handle's timeout.
     ///
     /// Under an idempotency key each step is applied once: a repeated call gets the results of the

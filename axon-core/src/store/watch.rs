@@ -29,7 +29,7 @@ pub struct Watch {
 /// together.
 ///
 /// It buffers almost nothing, and reads older changes from the store's history. So a slow reader costs
-/// nothing, and gets [`WatchEvent::Resync`] when changes are compacted before it has read them. The
+/// nothing, and gets [`WatchEvent::Resync`] when changes are compacted before it has read them, or are too large. The
 /// stream ends with an error when the replica stops; it does not keep the replica running. Drop it to
 /// end the watch. `next` is cancel safe: no event is lost.
 ///

@@ -142,7 +142,7 @@ enum ActionRequest {
     DeleteStep(Strict<RangeRequest>),
     /// Creates a lease. By default the cluster chooses its id.
     Grant { ttl_ms: u64, id: Option<String> },
-    /// Revokes a lease, and deletes its first few thousand keys.
+    /// Revokes a lease, and deletes its keys, or the first of them if they are thousands or very long.
     Revoke { id: String },
     /// Renews a lease for its TTL.
     KeepAlive { id: String },

@@ -164,7 +164,7 @@ impl Stored for Option<Revision> {
     }
 }
 
-/// Backups have an unused flag after the allowance.
+/// In backups of format 1 its tag is that of a rejected range, with a limit and a flag. So it keeps the flag.
 impl Stored for OverBudget {
     fn put(&self, out: &mut BytesMut) {
         self.allowance.put(out);

@@ -61,7 +61,7 @@ problems! {
 /// existing key-values, as `change` events without an id, up to the first `progress`.
 ///
 /// Events are `change` (one per revision), `progress`, `resync` (the changes from `from` to `to` were
-/// compacted before they could be sent) and `error` (a problem document; the last event). The `id` of an
+/// compacted before they could be sent, or exceed 64 MiB) and `error` (a problem document; the last event). The `id` of an
 /// event is its revision. A client that reconnects with `Last-Event-ID` continues after it.
 #[utoipa::path(
     get, path = "/v1/watch", tag = "data",

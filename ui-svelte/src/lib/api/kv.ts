@@ -460,7 +460,7 @@ export interface WatchHandlers {
 	onchange: (revision: number, changes: Change[], user: string | null, time: number | null) => void;
 	/** Everything up to this revision has been reported. */
 	onprogress?: (revision: number) => void;
-	/** The changes of the revisions `from` to `to` were compacted before they could be reported. */
+	/** The changes of the revisions `from` to `to` were compacted, or are too large to be reported. */
 	onresync?: (from: number, to: number) => void;
 	onopen?: () => void;
 	/** The connection broke. The next attempt is at `retryAt`; null: there is none. */
