@@ -1,4 +1,4 @@
-//! Limits the cost of the writes in flight, so that the writes of one caller cannot hold up all others.
+//! Limits the cost of the writes in flight, so that the writes of one tenant cannot hold up all others.
 //!
 //! Every replica applies the commands of all users one after the other. A write waits for all that are
 //! before it in the log, so their cost must be bounded before they get there. What a command costs is
@@ -6,8 +6,8 @@
 //!
 //! * A command first gets a small allowance, which is enough for nearly all of them. One that exceeds it
 //!   is proposed again with a higher one.
-//! * The sum of the allowances in flight is bounded for each [`Caller`].
-//! * *Costly* commands, which have the highest allowances, share one bound instead. Callers take turns, and a
+//! * The sum of the allowances in flight is bounded for each [`Tenant`].
+//! * *Costly* commands, which have the highest allowances, share one bound instead. Tenants take turns, and a
 //!   pause follows each command.
 
 use crate::error::Error;
@@ -27,10 +27,10 @@ const BYTE_ALLOWANCE: u64 = 6;
 /// The factor from one allowance to the next. A failed attempt wastes at most this share of the next.
 const GROWTH: u64 = 8;
 
-/// The most writes of one caller that are in flight or wait.
-const CALLER_WRITES_MAX: usize = SessionId::WINDOW as usize;
-/// Idle callers are forgotten when there are more than this many.
-const IDLE_CALLERS_MAX: usize = 1024;
+/// The most writes of one tenant that are in flight or wait.
+const TENANT_WRITES_MAX: usize = SessionId::WINDOW as usize;
+/// Idle tenants are forgotten when there are more than this many.
+const IDLE_TENANTS_MAX: usize = 1024;
 
 /// The longest pause after costly commands.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -50,9 +50,9 @@ pub(crate) fn next_allowance(exceeded: u64) -> Option<u64> {
     (exceeded < cost_max).then(|| (exceeded.max(1) * GROWTH).min(cost_max))
 }
 
-/// Who gets a share.
+/// Who gets a share of the writes in flight.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Caller {
+pub(crate) enum Tenant {
     User(Arc<str>),
     /// Everybody without a user at this address.
     Address(IpAddr),
@@ -62,51 +62,51 @@ pub(crate) enum Caller {
 
 /// Admits the writes of one replica.
 pub(crate) struct Limiter {
-    accounts: Mutex<BTreeMap<Caller, Arc<Account>>>,
+    tenants: Mutex<BTreeMap<Tenant, Arc<TenantLimits>>>,
     /// One permit for each unit of allowance of the costly commands in flight.
     costly: Arc<Semaphore>,
     /// The end of the pause after the last costly commands.
     resume_at: Arc<Mutex<Option<Instant>>>,
 }
 
-/// What one caller has in flight.
-struct Account {
+/// The bounds on what one tenant has in flight.
+struct TenantLimits {
     /// One permit for each unit of allowance of the other commands in flight.
     ordinary: Arc<Semaphore>,
-    /// Held while a costly command waits, so that each caller has only one of them in the queue.
+    /// Held while a costly command waits, so that each tenant has only one of them in the queue.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl Limiter {
     pub(crate) fn new() -> Self {
         let costly = Arc::new(Semaphore::new(Sizes::current().cost_max as usize));
-        Self { accounts: Mutex::default(), costly, resume_at: Arc::default() }
+        Self { tenants: Mutex::default(), costly, resume_at: Arc::default() }
     }
 
-    /// Returns the share of `caller` for one write, unless too many of its writes are pending.
-    pub(crate) fn share(&self, caller: Caller) -> Result<Share<'_>, Error> {
-        let mut accounts = lock(&self.accounts);
-        if accounts.len() > IDLE_CALLERS_MAX && !accounts.contains_key(&caller) {
-            accounts.retain(|_, account| {
-                Arc::strong_count(account) > 1 || Arc::strong_count(&account.ordinary) > 1
+    /// Returns the share of `tenant` for one write, unless too many of its writes are pending.
+    pub(crate) fn share(&self, tenant: Tenant) -> Result<Share<'_>, Error> {
+        let mut tenants = lock(&self.tenants);
+        if tenants.len() > IDLE_TENANTS_MAX && !tenants.contains_key(&tenant) {
+            tenants.retain(|_, limits| {
+                Arc::strong_count(limits) > 1 || Arc::strong_count(&limits.ordinary) > 1
             });
         }
 
-        let account = accounts.entry(caller).or_insert_with(|| {
-            let ordinary = Arc::new(Semaphore::new(Sizes::current().caller_allowance as usize));
-            Arc::new(Account { ordinary, turn: tokio::sync::Mutex::default() })
+        let limits = tenants.entry(tenant).or_insert_with(|| {
+            let ordinary = Arc::new(Semaphore::new(Sizes::current().tenant_allowance as usize));
+            Arc::new(TenantLimits { ordinary, turn: tokio::sync::Mutex::default() })
         });
-        if Arc::strong_count(account) > CALLER_WRITES_MAX {
+        if Arc::strong_count(limits) > TENANT_WRITES_MAX {
             return Err(Error::Overloaded { retry_after: RETRY_AFTER });
         }
-        Ok(Share { limiter: self, account: account.clone() })
+        Ok(Share { limiter: self, limits: limits.clone() })
     }
 }
 
-/// A caller's access to the limiter, for one write.
+/// A tenant's access to the limiter, for one write.
 pub(crate) struct Share<'a> {
     limiter: &'a Limiter,
-    account: Arc<Account>,
+    limits: Arc<TenantLimits>,
 }
 
 impl Share<'_> {
@@ -120,7 +120,7 @@ impl Share<'_> {
 
         // Nearly all writes need not wait, and so need no timer.
         if !is_costly
-            && let Ok(permit) = self.account.ordinary.clone().try_acquire_many_owned(permits)
+            && let Ok(permit) = self.limits.ordinary.clone().try_acquire_many_owned(permits)
         {
             return Ok(Permit { _pause: None, _allowance: permit });
         }
@@ -129,14 +129,14 @@ impl Share<'_> {
             if is_costly {
                 return self.take_turn(permits).await;
             }
-            Permit { _pause: None, _allowance: acquire(&self.account.ordinary, permits).await }
+            Permit { _pause: None, _allowance: acquire(&self.limits.ordinary, permits).await }
         };
         let admitted = Box::pin(tokio::time::timeout(deadline.left(), waiting)).await;
         admitted.map_err(|_| Error::Overloaded { retry_after: RETRY_AFTER })
     }
 
     async fn take_turn(&self, permits: u32) -> Permit {
-        let _turn = self.account.turn.lock().await;
+        let _turn = self.limits.turn.lock().await;
         let permit = acquire(&self.limiter.costly, permits).await;
 
         let resume_at = *lock(&self.limiter.resume_at);

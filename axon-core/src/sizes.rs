@@ -65,9 +65,9 @@ pub struct Sizes {
     pub step_cost: u64,
     /// The first allowance for each operation or compare of a command, and for the command itself.
     pub part_allowance: u64,
-    /// The sum of the allowances that one caller may have in flight.
-    pub caller_allowance: u64,
-    /// A command with a higher allowance is costly: callers take turns with those.
+    /// The sum of the allowances that one user or address may have in flight.
+    pub tenant_allowance: u64,
+    /// A command with a higher allowance is costly: tenants take turns with those.
     pub ordinary_allowance_max: u64,
 }
 
@@ -100,7 +100,7 @@ impl Sizes {
             cost_max,
             entry_cost: cost_max / 8,
             step_cost: cost_max / 16,
-            caller_allowance: cost_max / 2,
+            tenant_allowance: cost_max / 2,
             ordinary_allowance_max: cost_max / 4,
         }
     }
@@ -121,10 +121,10 @@ impl Sizes {
         // Compression may enlarge a chunk.
         assert!(2 * self.chunk_bytes <= self.frame_bytes_max);
 
-        // Small commands share an entry, and no ordinary one is too large for its caller's share.
+        // Small commands share an entry, and no ordinary one is too large for its tenant's share.
         assert!(16 * self.part_allowance <= self.entry_cost);
         assert!(self.entry_cost <= self.ordinary_allowance_max);
-        assert!(self.ordinary_allowance_max <= self.caller_allowance);
+        assert!(self.ordinary_allowance_max <= self.tenant_allowance);
 
         // Removing a key writes at most 7 times what it reads, and a step ends one key late.
         let key_bytes_max = self.command_bytes_max as u64 / 16;
@@ -133,9 +133,9 @@ impl Sizes {
 }
 
 const _: () = {
-    // One caller fills at most half of the window of the replica's session.
-    let Sizes { caller_allowance, part_allowance, .. } = Sizes::DEFAULT;
-    assert!(caller_allowance / (2 * part_allowance) <= SessionId::WINDOW / 2);
+    // One tenant fills at most half of the window of the replica's session.
+    let Sizes { tenant_allowance, part_allowance, .. } = Sizes::DEFAULT;
+    assert!(tenant_allowance / (2 * part_allowance) <= SessionId::WINDOW / 2);
 
     let mut times = 0;
     while times <= SHRINK_MAX {

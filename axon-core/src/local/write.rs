@@ -6,7 +6,7 @@
 use super::{Local, LocalSnapshot};
 use crate::access::NAME_BYTES_MAX;
 use crate::error::Error;
-use crate::limiter::{self, Caller, Permit};
+use crate::limiter::{self, Permit, Tenant};
 use crate::machine::commands::idempotency::{self, KEY_BYTES_MAX};
 use crate::machine::commands::{
     Authored, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
@@ -50,13 +50,13 @@ impl Local {
             command = Authored { user: (**user).into(), command: Box::new(command) }.into();
         }
 
-        let caller = match (user, address) {
-            (Some(user), _) => Caller::User(user),
-            (None, Some(address)) => Caller::Address(address),
-            (None, None) => Caller::Local,
+        let tenant = match (user, address) {
+            (Some(user), _) => Tenant::User(user),
+            (None, Some(address)) => Tenant::Address(address),
+            (None, None) => Tenant::Local,
         };
 
-        match (self.propose_as(caller, command, id, timeout).await?, txn) {
+        match (self.propose_as(tenant, command, id, timeout).await?, txn) {
             (Outcome::Txn(outcome), Some(txn)) => {
                 Box::pin(self.complete(txn, outcome, timeout)).await.map(WriteResult::Txn)
             }
@@ -71,13 +71,13 @@ impl Local {
         id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
-        self.propose_as(Caller::Local, command, id, timeout).await
+        self.propose_as(Tenant::Local, command, id, timeout).await
     }
 
-    /// Like [`propose`](Self::propose), at the expense of `caller`.
+    /// Like [`propose`](Self::propose), at the expense of `tenant`.
     async fn propose_as(
         &self,
-        caller: Caller,
+        tenant: Tenant,
         command: Command,
         id: Option<RequestId>,
         timeout: Duration,
@@ -87,7 +87,7 @@ impl Local {
         replica.check_split_brain()?;
 
         let deadline = Deadline::after(timeout);
-        let share = self.handle.limiter.share(caller)?;
+        let share = self.handle.limiter.share(tenant)?;
         let allowance = limiter::first_allowance(codec::encoded_len(&command), command.parts());
         let mut command = LoggedCommand { allowance, request: id, command };
 

@@ -29,9 +29,9 @@ pub struct Watch {
 /// together.
 ///
 /// It buffers almost nothing, and reads older changes from the store's history. So a slow reader costs
-/// nothing, and gets [`WatchEvent::Resync`] when changes are compacted before it has read them, or are too large. The
-/// stream ends with an error when the replica stops; it does not keep the replica running. Drop it to
-/// end the watch. `next` is cancel safe: no event is lost.
+/// nothing, and gets [`WatchEvent::Resync`] when changes are compacted before it has read them, or are
+/// too large. The stream ends with an error when the replica stops; it does not keep the replica running.
+/// Drop it to end the watch. `next` is cancel safe: no event is lost.
 ///
 /// It also ends, with a [retryable](Error::is_retryable) error, when the replica has been without a leader for three
 /// election timeouts (3 s by default), or takes no writes because of its disk. Resume [`from`](Watch::from) the next
