@@ -47,7 +47,7 @@ pub const BUGS: [Bug; 19] = [
                     let view = self.reader.view();
                     let previous = view.get(&put.key)?.map(|pair| pair.mod_revision);
                     let guess = Outcome::Put(PutOutcome { revision: view.revision().next(), previous });
-                    let proposed = Box::pin(self.proposer.propose(encoded, timeout, None));
+                    let proposed = Box::pin(self.proposer.propose(encoded, None, timeout, None));
                     let proposed = tokio::time::timeout(Duration::from_millis(1), proposed);
                     return proposed.await.unwrap_or(Ok(guess));
                 }
@@ -106,7 +106,11 @@ pub const BUGS: [Bug; 19] = [
         edits: &[Edit {
             file: "mvcc/checkpoint.rs",
             code: "inner.store.commit(",
-            with: "let mut changes = changes; if $BUG { inner.store.commit(&mut changes)?; } $CODE",
+            with: "if $BUG {
+                    inner.store.commit(&mut changes.by_ref().filter(|row| row.space != Space::Meta))?;
+                    inner.store.commit(&mut self.changes(Space::Meta))?;
+                }
+                $CODE",
         }],
     },
     // The next joining node gets the last allocated node id again.
