@@ -50,10 +50,10 @@ impl Banker {
                 format!("{id} is transfer {counted:?}, not {transfers}")
             });
             if self.rng.once_in(4) {
-                self.audit(&ledger, transfers).await;
+                Box::pin(self.audit(&ledger, transfers)).await;
             }
         }
-        self.audit(&ledger, transfers).await;
+        Box::pin(self.audit(&ledger, transfers)).await;
         self.world.trace.note(format!("{ledger}: {transfers} transfers"));
     }
 
