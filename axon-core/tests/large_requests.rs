@@ -211,9 +211,17 @@ fn a_put_does_not_wait_for_all_costly_writes_of_another_user() {
     });
 }
 
-#[test]
-fn writes_count_for_their_user_until_they_are_applied_although_they_time_out() {
-    simulate(1, async {
+/// Three replicas that are 100 ms apart, so that writes stay in flight.
+struct Distant {
+    /// The store of the leader.
+    store: Store,
+    /// The revision before the test's writes.
+    before: Revision,
+    _replicas: Vec<Cluster>,
+}
+
+impl Distant {
+    async fn start() -> Self {
         let network = MemNetwork::new();
         let cluster = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
         let store = cluster[replicas::leader(&cluster).await].store();
@@ -221,6 +229,14 @@ fn writes_count_for_their_user_until_they_are_applied_although_they_time_out() {
 
         let delay = Duration::from_millis(100);
         network.set_all_faults(Faults { delay_min: delay, delay_max: delay, ..Faults::default() });
+        Self { store, before, _replicas: cluster }
+    }
+}
+
+#[test]
+fn writes_count_for_their_user_until_they_are_applied_although_they_time_out() {
+    simulate(1, async {
+        let Distant { store, before, .. } = &Distant::start().await;
 
         // Seven of these fill the share of a user.
         let hasty = store.with_timeout(Duration::from_millis(2));
@@ -239,13 +255,7 @@ fn a_put_does_not_wait_for_the_writes_from_another_address() {
     const WRITES: u64 = 28;
 
     simulate(1, async {
-        let network = MemNetwork::new();
-        let cluster = replicas::start(3, |number| replicas::in_memory(&network, number)).await;
-        let store = cluster[replicas::leader(&cluster).await].store();
-        let before = store.put("first", "").await.unwrap().revision;
-
-        let delay = Duration::from_millis(100);
-        network.set_all_faults(Faults { delay_min: delay, delay_max: delay, ..Faults::default() });
+        let Distant { store, before, .. } = &Distant::start().await;
 
         // Seven of these fill the share of an address.
         let mut operations = vec![Op::get("absent"); 511];

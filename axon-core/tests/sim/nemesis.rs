@@ -14,7 +14,7 @@ use axon_core::internals::storage::redb::{FILE_NAME, VALUES_NAME};
 use axon_core::internals::transport::memory::{Cut, Faults};
 use axon_core::testing::Fault;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -386,10 +386,9 @@ impl Nemesis {
         let mut paths = disk.paths();
         paths.retain(|path| disk.contents(path).is_some_and(|bytes| !bytes.is_empty()));
 
-        let is_value_file =
-            |path: &PathBuf| path.parent().is_some_and(|it| it.ends_with(VALUES_NAME));
-        if paths.iter().any(is_value_file) && self.rng.once_in(2) {
-            paths.retain(is_value_file);
+        let has_values = paths.iter().any(|path| is_value_file(path));
+        if has_values && self.rng.once_in(2) {
+            paths.retain(|path| is_value_file(path));
         } else {
             paths.retain(|path| path.ends_with(FILE_NAME));
         }
@@ -415,6 +414,10 @@ impl Nemesis {
         disk.flip(path, at, self.rng.below(8) as u8);
         true
     }
+}
+
+fn is_value_file(path: &Path) -> bool {
+    path.parent().is_some_and(|directory| directory.ends_with(VALUES_NAME))
 }
 
 /// Membership.

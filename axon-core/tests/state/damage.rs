@@ -130,7 +130,7 @@ fn a_flipped_bit_is_detected_or_harmless() {
     sweep.unwrap();
 }
 
-/// The distance of the flipped bits in bytes: `AXON_FLIP_STEP`, or 97.
+/// The distance of the flipped bits in bytes: `AXON_FLIP_STEP`, if it is set.
 fn step() -> usize {
     let step = std::env::var("AXON_FLIP_STEP").ok();
     step.map_or(axon_testkit::size(293, 97), |step| {
