@@ -18,6 +18,7 @@
 //! start_load N, stop_load      puts one value after the other through N; ends that and prints a summary
 //! partition 1 | 2 3, heal      cuts links in both directions; restores all links
 //! cut 1 > 2, reset 1 2         cuts one direction; breaks the open channels
+//! distance 400                 sets the round trip of all links, in milliseconds
 //! kill N, restart N, stop N    crash; start again on its disk; graceful shutdown
 //! pause N, resume N            suspends all tasks of N; resumes them
 //! copy N M                     copies the directory of N, which is not running, for M; `restart M` uses it
@@ -50,7 +51,7 @@ use super::leases;
 use super::world::{DEADLINE, Replica, Start, World, address, until};
 use axon_core::config::{History, Origin, Promotion};
 use axon_core::internals::runtime::{self, simulation};
-use axon_core::internals::transport::memory::Cut;
+use axon_core::internals::transport::memory::{Cut, Faults};
 use axon_core::status::MemberStatus;
 use axon_core::{
     Error, ErrorOutcome, Expect, KeyValue, NodeId, ReadConsistency, Revision, Store, Swap,
@@ -153,7 +154,7 @@ async fn one(world: &mut World, command: &str, place: &str) -> String {
             begun.await.unwrap_or_else(|_| "lost with its replica".into())
         }
         "start_load" | "stop_load" => load(world, &words).await,
-        "partition" | "heal" | "cut" | "reset" => network(world, &words),
+        "partition" | "heal" | "cut" | "reset" | "distance" => network(world, &words),
         "kill" | "restart" | "stop" | "pause" | "resume" | "add" | "join" | "stopped" => {
             lifecycle(world, &words).await
         }
@@ -321,6 +322,11 @@ fn network(world: &World, words: &Words<'_>) -> String {
         "cut" => {
             let (from, to) = (address(words.number(1)), address(words.number(3)));
             world.network.cut_one_way(&from, &to, Some(Cut::Stall));
+        }
+        "distance" => {
+            let delay = Duration::from_millis(words.number(1)) / 2;
+            let faults = Faults { delay_min: delay, delay_max: delay, ..Faults::default() };
+            world.network.set_all_faults(faults);
         }
         _ => world.reset(words.number(1), words.number(2)),
     }

@@ -35,6 +35,7 @@ scripts! {
     a_dead_member_is_replaced_under_its_name
     a_dead_voter_is_removed_after_a_while
     a_deposed_leader_refuses_linearizable_reads
+    a_distant_replica_has_time_to_reach_its_peers
     a_follower_forwards_writes
     a_joining_node_retries_until_there_is_a_leader
     a_killed_replica_resumes_on_its_disks

@@ -342,18 +342,10 @@ impl Peers {
             let (listed, configs) = members();
             self.set_members(&listed);
             for (id, member, _) in &listed {
-                if *id != self.myself.id && !member.peer_address.is_empty() {
-                    let address = self.address_of(*id, member);
-                    let (peers, id, name) = (self.clone(), *id, member.name.clone());
-                    runtime::spawn(async move {
-                        if peers.ping(id, address.clone()).await == Some(RefusalCode::WrongCluster)
-                        {
-                            peers.send_claim(&address, name).await;
-                        }
-                    });
-                }
+                self.start_ping(*id, member);
             }
             ticks.after(TICK).await;
+
             let voters = listed.iter().filter(|(id, _, voter)| *voter && self.is_alive(*id));
             // While no voter answers, the last estimate is the best.
             if let Some(longest) = voters.filter_map(|(id, ..)| self.round_trip(*id)).max() {
@@ -361,13 +353,40 @@ impl Peers {
             } else if configs.iter().all(|voters| voters.len() < 2) {
                 self.timing.set_round_trip(Duration::ZERO);
             }
+
+            // A dial takes several round trips, and no deadline allows for them before the first one is measured.
+            let may_be_alive = |id| self.is_alive(id) || self.is_first_dial_pending(id);
             let mut quorum = self.weakest_quorum(&configs);
-            let missing = quorum.alive < quorum.needed;
-            missing_since = missing.then(|| missing_since.unwrap_or_else(runtime::now));
+            if quorum.alive >= quorum.needed {
+                missing_since = None;
+            } else if !is_majority(&configs, may_be_alive) {
+                missing_since.get_or_insert_with(runtime::now);
+            }
+
             let grace = self.timing.deadline(QUORUM_GRACE);
             quorum.lost = missing_since.is_some_and(|since| since.elapsed() >= grace);
             self.quorum.send_if_modified(|known| std::mem::replace(known, quorum) != quorum);
         }
+    }
+
+    /// Pings a member in a task, unless it is this replica or has no address.
+    fn start_ping(self: &Arc<Self>, id: NodeId, member: &Member) {
+        if id == self.myself.id || member.peer_address.is_empty() {
+            return;
+        }
+
+        let peers = self.clone();
+        let address = self.address_of(id, member);
+        let name = member.name.clone();
+        runtime::spawn(async move {
+            if peers.ping(id, address.clone()).await == Some(RefusalCode::WrongCluster) {
+                peers.send_claim(&address, name).await;
+            }
+        });
+    }
+
+    fn is_first_dial_pending(&self, id: NodeId) -> bool {
+        lock(&self.table).get(&id).is_some_and(|peer| peer.client.is_first_dial_pending())
     }
 
     /// Returns the quorum of the configuration that is closest to losing it: a joint configuration needs
