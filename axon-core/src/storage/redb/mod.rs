@@ -57,7 +57,7 @@ impl Directory {
         Self { disk, path: path.to_owned(), values, cache_bytes, closed }
     }
 
-    /// Opens the state, and removes the value files that it does not list.
+    /// Opens the state, and removes the values that it does not list.
     fn open(&self) -> Result<RedbView> {
         let path = self.path.join(FILE_NAME);
         let file =
@@ -70,7 +70,7 @@ impl Directory {
 
         let tables = Tables::open(Arc::new(database))?;
         let manifest = Manifest::open(&tables, &self.values)?;
-        self.values.remove_unlisted(&manifest)?;
+        self.values.remove_uncommitted(&manifest)?;
         Ok(RedbView { tables, manifest })
     }
 }

@@ -193,6 +193,20 @@ fn an_unfinished_append_returns_its_space() {
 }
 
 #[test]
+fn opening_returns_the_space_of_an_append_that_a_crash_has_interrupted() {
+    let (disk, store) = created();
+    let change =
+        RowChange { space: Space::Values, key: vec![0; 8].into(), value: Some("v".into()) };
+    store.commit(&mut [change].into_iter()).unwrap();
+    drop(store);
+
+    let path = &value_files(&disk)[0];
+    disk.open(path, false).unwrap().set_len(100_000).unwrap();
+    open(&disk).unwrap();
+    assert_eq!(disk.contents(path).unwrap(), b"v");
+}
+
+#[test]
 fn closing_ends_a_commit_that_waits_for_a_file_descriptor() {
     let (disk, store) = created();
     let change =
@@ -216,7 +230,7 @@ fn closing_ends_a_commit_that_waits_for_a_file_descriptor() {
 }
 
 #[test]
-fn a_power_cut_at_any_write_leaves_the_values_of_a_commit_and_no_other_file() {
+fn a_power_cut_at_any_write_leaves_the_values_of_a_commit_and_nothing_else() {
     for cut in 0..120 {
         let (disk, store) = created();
         let mut workload = Workload::new(cut % 3);
@@ -234,7 +248,11 @@ fn a_power_cut_at_any_write_leaves_the_values_of_a_commit_and_no_other_file() {
         let store = open(&disk).unwrap();
         let found = values(&*store.view().unwrap());
         assert!(found == before || found == workload.model, "cut after {cut} operations");
-        assert_eq!(value_files(&disk).len(), store.shared.current().manifest.files.len());
+
+        let files = value_files(&disk);
+        let bytes: usize = files.iter().map(|path| disk.contents(path).unwrap().len()).sum();
+        assert_eq!(files.len(), store.shared.current().manifest.files.len());
+        assert_eq!(bytes as u64, store.shared.current().manifest.bytes());
     }
 }
 

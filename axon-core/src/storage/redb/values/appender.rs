@@ -160,7 +160,7 @@ impl Drop for Appender {
             && let Err(error) = self.directory.writer(&file.open).set_len(file.bytes)
         {
             let path = file.open.path.display();
-            tracing::warn!(%path, %error, "unused bytes remain at the end of a value file");
+            tracing::warn!(%path, %error, "unused bytes remain in a value file until the next start");
         }
 
         for number in &self.created {

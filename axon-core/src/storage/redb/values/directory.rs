@@ -90,8 +90,9 @@ impl ValueDirectory {
         removed.map_err(StorageError::wrap("cannot remove", &path))
     }
 
-    /// Deletes the files that `manifest` does not list. Nothing else may write files meanwhile.
-    pub(crate) fn remove_unlisted(&self, manifest: &Manifest) -> Result<()> {
+    /// Deletes the files that `manifest` does not list, and truncates the others to their committed lengths.
+    /// Nothing else may write files meanwhile.
+    pub(crate) fn remove_uncommitted(&self, manifest: &Manifest) -> Result<()> {
         let names =
             self.disk.list(&self.path).map_err(StorageError::wrap("cannot read", &self.path))?;
 
@@ -101,6 +102,14 @@ impl ValueDirectory {
 
             if manifest.position(number).is_none() {
                 self.remove(number)?;
+            }
+        }
+
+        for listed in &manifest.files {
+            let OpenFile { file, path } = &*listed.open;
+            if file.len().map_err(StorageError::wrap("cannot open", path))? > listed.bytes {
+                let truncated = self.writer(&listed.open).set_len(listed.bytes);
+                truncated.map_err(StorageError::wrap("cannot truncate", path))?;
             }
         }
         Ok(())
