@@ -141,6 +141,7 @@ pub use {
     lifecycle::recovery,
     local::{LocalSnapshot, PageOptions},
     machine::commands::CLUSTER_VERSION,
+    mvcc::KeyCounter,
 };
 
 pub use bytes::Bytes;

@@ -57,6 +57,8 @@ pub struct Sizes {
     pub value_file_bytes: u64,
     /// The values that one commit moves out of a file with garbage.
     pub move_bytes: u64,
+    /// The rows of a block whose number of keys is cached.
+    pub count_block_rows: usize,
     /// The most that a command may cost.
     pub cost_max: u64,
     /// The most that the commands of an entry may cost together, unless it has only one.
@@ -91,10 +93,11 @@ impl Sizes {
             frame_bytes_max: command + command / 16,
             answer_bytes: command / 4,
             reply_bytes: command / 2,
-            // These three shrink more slowly, or every row would exceed them.
+            // These four shrink more slowly, or every row would exceed them.
             chunk_bytes: (64 << 10) >> (times / 2),
             inline_value_bytes_max: 512 >> (times / 2),
             part_allowance: (8 << 10) >> (times / 2),
+            count_block_rows: 512 >> (times * 4 / 5),
             value_file_bytes: 2 * command as u64,
             move_bytes: command as u64,
             cost_max,

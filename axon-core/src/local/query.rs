@@ -1,6 +1,6 @@
 //! Reads ranges of this replica: pages, folders, counts and streams.
 
-use super::scan::{Capacity, Collector, Count, Folder, KeyValues, Scan, StepEnd};
+use super::scan::{Capacity, Collector, Folder, KeyValues, Scan, StepEnd};
 use super::{Local, LocalSnapshot};
 use crate::error::Error;
 use crate::runtime;
@@ -42,12 +42,19 @@ impl Local {
         read: &RangeRead,
     ) -> Result<Counted, Error> {
         let started = self.start_query(reading, read, &[]).await?;
-        let known = started.rest.as_ref().and_then(|rest| started.snapshot.known_count(rest));
-        let count = match known {
-            Some(count) => count,
-            None => started.collect(Count(0)).await?.0.0,
-        };
-        Ok(Counted { count, revision: started.snapshot.revision() })
+        let revision = started.snapshot.revision();
+        let Some(rest) = &started.rest else { return Ok(Counted { count: 0, revision }) };
+
+        let mut counter = started.snapshot.counter(rest);
+        loop {
+            started.deadline.check()?;
+
+            let count;
+            (count, counter) = runtime::blocking(move || (counter.step(), counter)).await;
+            if let Some(count) = count? {
+                return Ok(Counted { count, revision });
+            }
+        }
     }
 
     /// While the reader takes the key-values of one chunk, a thread that may block reads the next one. So at most two

@@ -174,20 +174,6 @@ impl Collector for KeyValues {
     }
 }
 
-/// Counts key-values.
-pub(super) struct Count(pub(super) u64);
-
-impl Collector for Count {
-    fn keys_only(&self) -> bool {
-        true
-    }
-
-    fn take(&mut self, _: &View, _: Bytes, _: &Version) -> storage::Result<Flow> {
-        self.0 += 1;
-        Ok(Flow::Continue)
-    }
-}
-
 /// Collects the content of a folder: key-values, and the folders in it.
 pub(super) struct Folder {
     /// The common prefix of its keys.

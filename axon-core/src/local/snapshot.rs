@@ -4,11 +4,11 @@
 //! one that is not compacted. A view never changes, so that neither writes nor compaction affect a
 //! snapshot.
 
-use super::scan::{Capacity, Count, KeyValues, Scan, StepEnd};
+use super::scan::{Capacity, KeyValues, Scan, StepEnd};
 use crate::error::Error;
 use crate::machine::leases;
 use crate::machine::rows::Header;
-use crate::mvcc::View;
+use crate::mvcc::{KeyCounter, View};
 use crate::storage::Space;
 use crate::store::KeyVersion;
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
@@ -143,12 +143,18 @@ impl LocalSnapshot {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn count(&self, range: &KeyRange) -> Result<u64, Error> {
-        if let Some(count) = self.known_count(range) {
-            return Ok(count);
+        let mut counter = self.counter(range);
+        loop {
+            if let Some(count) = counter.step()? {
+                return Ok(count);
+            }
         }
-        let (mut scan, mut count) = (self.scan(range.clone(), false), Count(0));
-        while scan.step(&mut count)? == StepEnd::More {}
-        Ok(count.0)
+    }
+
+    /// Like [`count`](Self::count), but in steps, between which other scans can run. Reads nothing yet.
+    #[must_use]
+    pub fn counter(&self, range: &KeyRange) -> KeyCounter {
+        KeyCounter::new(self.view.clone(), range, self.at)
     }
 
     /// Reads the versions of `key` that are older than `below` (all of them when `None`), newest first,
@@ -208,12 +214,6 @@ impl LocalSnapshot {
                 Err(Error::Compacted { requested: found.unwrap_or(Revision(oldest.0 - 1)), oldest })
             }
         }
-    }
-
-    /// Returns the number of keys in `range`, if it is known without reading them.
-    pub(super) fn known_count(&self, range: &KeyRange) -> Option<u64> {
-        let is_everything = range.as_prefix().is_some_and(|prefix| prefix.is_empty());
-        (is_everything && self.at == self.view.revision()).then(|| self.view.totals().rows[0])
     }
 
     /// Returns a scan of `range`.

@@ -55,7 +55,7 @@ impl Gaps {
 }
 
 /// Returns the first key after `key`.
-fn successor(key: &[u8]) -> Bytes {
+pub(super) fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 

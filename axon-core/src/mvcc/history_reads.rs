@@ -25,6 +25,9 @@ use std::ops::Bound;
 /// times cheaper than a search, and most keys have few versions.
 const STEPS_MAX: u32 = 8;
 
+/// Each search copies its bounds, and a client may choose them. A longer one is replaced by a stored key.
+const BOUND_BYTES_MAX: usize = 4 << 10;
+
 /// Higher than any revision.
 const NEVER: Revision = Revision(u64::MAX);
 
@@ -312,7 +315,18 @@ impl<'a> HistoryScan<'a> {
             Bound::Unbounded => Bound::Unbounded,
         };
         let start = bound(&range.start, Revision(0), NEVER);
-        let bounds = (start, bound(&range.end, NEVER, Revision(0)));
+        let mut bounds = (start, bound(&range.end, NEVER, Revision(0)));
+
+        // This bound stays while the scan seeks from key to key.
+        let far = if reverse { &bounds.0 } else { &bounds.1 };
+        if let Bound::Included(key) | Bound::Excluded(key) = far
+            && key.len() > BOUND_BYTES_MAX
+            && let Some((last, _)) = scan_history(view, &bounds, !reverse)?.next().transpose()?
+        {
+            let far = if reverse { &mut bounds.0 } else { &mut bounds.1 };
+            *far = Bound::Included(last);
+        }
+
         let rows = scan_history(view, &bounds, reverse)?;
         Ok(Self { view, at, reverse, bounds, rows, head: None })
     }

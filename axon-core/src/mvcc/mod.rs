@@ -15,6 +15,7 @@
 
 mod base;
 mod checkpoint;
+mod count;
 mod gaps;
 mod history_reads;
 mod merge;
@@ -32,6 +33,7 @@ pub mod watch;
 pub use base::Position;
 pub(crate) use base::Summary;
 pub use checkpoint::Checkpointer;
+pub use count::KeyCounter;
 #[cfg(feature = "testing")]
 pub use row_checksums::Totals;
 #[cfg(any(test, feature = "testing"))]
@@ -137,6 +139,7 @@ impl Core {
                 totals: base.totals,
                 base: Arc::new(base),
                 notes: Arc::default(),
+                counts: Arc::default(),
             },
             machine,
             batch: Batch::default(),

@@ -7,6 +7,7 @@
 //! [`history_reads`](super::history_reads).
 
 use super::base::{Base, Position};
+use super::count::CountCache;
 use super::merge::Layers;
 use super::overlay::Overlay;
 use super::row_checksums::Totals;
@@ -22,8 +23,8 @@ use crate::types::{KeyRange, KeyValue, LogIndex, NodeId, Revision};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
 /// The hash of the state at one entry, which replicas compare.
@@ -52,6 +53,8 @@ pub(crate) struct Moment {
     pub totals: Totals,
     /// The latest hashes that were noted, oldest first.
     pub notes: Arc<VecDeque<Note>>,
+    /// Shared by all moments.
+    pub counts: Arc<Mutex<CountCache>>,
 }
 
 impl Moment {

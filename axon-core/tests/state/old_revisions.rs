@@ -1,9 +1,11 @@
 //! Reads at earlier revisions (ranges in both directions, single keys and histories), against a model
 //! that stores the whole key space of every revision.
 
-use super::support::{Replica, logged, put, settle, simulate};
+use super::support::{Replica, delete, logged, put, settle, simulate};
 use axon_core::internals::machine::commands::{Compact, Delete, Put, Sweep};
 use axon_core::internals::mvcc::View;
+use axon_core::internals::runtime::simulation;
+use axon_core::internals::sizes::SHRINK_MAX;
 use axon_core::internals::storage::memory::MemState;
 use axon_core::storage::{Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
 use axon_core::{KeyRange, KeyValue, LogIndex, PageOptions, Revision};
@@ -12,8 +14,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 /// Keys that are prefixes of each other, with bytes that history keys escape, and their neighbours.
 const KEYS: [&[u8]; 14] = [
@@ -208,6 +209,12 @@ fn check(view: &View, model: &Model, (range, at, reverse, limit): &Query) {
     let some = snapshot.page(range, PageOptions { items_max: *limit, ..whole }).unwrap();
     assert_eq!(some, expected[..expected.len().min(*limit)]);
 
+    // Wider ranges leave counts in the cache for the later queries.
+    for range in [range.clone(), KeyRange { end: Bound::Unbounded, ..range.clone() }] {
+        let count = snapshot.count(&range).unwrap();
+        assert_eq!(count, model.page(&range, at, false).len() as u64, "{range:?} at {at}");
+    }
+
     for key in KEYS {
         assert_eq!(
             view.get_at(key, at).unwrap().as_ref(),
@@ -243,8 +250,10 @@ proptest! {
         steps in vec(any_step(), 1..40),
         queries in vec(any_query(), 12),
         below in any::<prop::sample::Index>(),
+        shrink in prop_oneof![1 => Just(0), 3 => Just(SHRINK_MAX)],
     ) {
         simulate(async {
+            simulation::set_shrink(shrink);
             let (mut replica, mut model) = (Replica::open(MemState::new()).unwrap(), Model::new());
             let views = apply_steps(&mut replica, &mut model, &steps).await;
             assert_eq!(views[views.len() - 1].revision(), model.revision());
@@ -258,21 +267,36 @@ proptest! {
     }
 }
 
-/// A store that counts the rows of history that are read from it.
+/// A store that counts how it is scanned.
 #[derive(Clone, Default)]
 struct Counting {
     store: MemState,
-    read: Arc<AtomicU64>,
+    scanned: Arc<Mutex<Scanned>>,
+}
+
+#[derive(Default)]
+struct Scanned {
+    kv_rows: usize,
+    history_rows: usize,
+    /// The bytes of the bounds of all scans.
+    bound_bytes: usize,
+}
+
+impl Counting {
+    /// Returns the counts since the last call.
+    fn take(&self) -> Scanned {
+        std::mem::take(&mut self.scanned.lock().unwrap())
+    }
 }
 
 struct CountingView {
     view: Arc<dyn StateView>,
-    read: Arc<AtomicU64>,
+    scanned: Arc<Mutex<Scanned>>,
 }
 
 impl StateStore for Counting {
     fn view(&self) -> Result<Arc<dyn StateView>> {
-        Ok(Arc::new(CountingView { view: self.store.view()?, read: self.read.clone() }))
+        Ok(Arc::new(CountingView { view: self.store.view()?, scanned: self.scanned.clone() }))
     }
 
     fn commit(&self, changes: &mut dyn Iterator<Item = RowChange>) -> Result<()> {
@@ -300,10 +324,17 @@ impl StateView for CountingView {
         end: Bound<&[u8]>,
         reverse: bool,
     ) -> Result<Rows<'_>> {
+        for bound in [start, end] {
+            if let Bound::Included(key) | Bound::Excluded(key) = bound {
+                self.scanned.lock().unwrap().bound_bytes += key.len();
+            }
+        }
+
         let rows = self.view.scan(space, start, end, reverse)?;
-        let counts = space == Space::History;
         Ok(Box::new(rows.inspect(move |_| {
-            self.read.fetch_add(u64::from(counts), Ordering::Relaxed);
+            let mut scanned = self.scanned.lock().unwrap();
+            scanned.kv_rows += usize::from(space == Space::Kv);
+            scanned.history_rows += usize::from(space == Space::History);
         })))
     }
 }
@@ -320,21 +351,80 @@ fn few_versions_are_read_however_many_a_key_has() {
         let view = replica.reader().view();
         for (at, reverse) in [(2, false), (1_501, false), (3_002, false), (2, true), (1_501, true)]
         {
-            store.read.store(0, Ordering::Relaxed);
+            store.take();
             let options = PageOptions { reverse, ..WHOLE };
             let page = view.snapshot_at(Revision(at)).page(&KeyRange::all(), options).unwrap();
             assert_eq!(page.len(), 1 + usize::from(at > 2), "c is younger");
-            let read = store.read.load(Ordering::Relaxed);
+            let read = store.take().history_rows;
             assert!(read <= 12, "{read} rows for the versions of one key");
             assert_eq!(view.get_at(b"b", Revision(at)).unwrap().is_some(), at > 2);
         }
-        store.read.store(0, Ordering::Relaxed);
+        store.take();
         assert_eq!(view.page(&KeyRange::all(), 9, 9_999).unwrap().len(), 3);
-        assert_eq!(
-            store.read.load(Ordering::Relaxed),
-            0,
-            "reads at the newest revision need no history"
-        );
+        assert_eq!(store.take().history_rows, 0, "reads at the newest revision need no history");
+    });
+}
+
+#[test]
+fn a_long_bound_is_not_copied_for_each_key_with_many_versions() {
+    const BOUND_BYTES: usize = 1 << 20;
+
+    simulate(async {
+        let store = Counting::default();
+        let mut replica = Replica::open(store.clone()).unwrap();
+        for key in 0..20 {
+            replica.apply(&vec![put(&format!("k{key}"), "v"); 100]);
+        }
+        replica.checkpoint().await;
+
+        let view = replica.reader().view();
+        let snapshot = view.snapshot_at(Revision(view.revision().0 - 1));
+        let bound = |byte| Bound::Included(Bytes::from(vec![byte; BOUND_BYTES]));
+        let range = KeyRange { start: bound(b'a'), end: bound(b'z') };
+
+        for reverse in [false, true] {
+            store.take();
+            let page = snapshot.page(&range, PageOptions { reverse, ..WHOLE }).unwrap();
+            assert_eq!(page.len(), 20);
+
+            let copies = store.take().bound_bytes / BOUND_BYTES;
+            assert!(copies <= 6, "{copies} copies");
+        }
+    });
+}
+
+#[test]
+fn a_range_that_was_counted_is_counted_again_from_few_rows() {
+    const KEYS: u64 = 6_000;
+
+    simulate(async {
+        let store = Counting::default();
+        let mut replica = Replica::open(store.clone()).unwrap();
+        let key = |number: u64| format!("k{number:05}");
+        replica.apply(&(0..KEYS).map(|number| put(&key(number), "v")).collect::<Vec<_>>());
+        replica.checkpoint().await;
+
+        // Returns the count, and how many rows were read for it.
+        let count_from = |view: &View, at: Revision, first: u64| {
+            let range =
+                KeyRange { start: Bound::Included(key(first).into()), ..KeyRange::prefix("k") };
+            store.take();
+            let count = view.snapshot_at(at).count(&range).unwrap();
+            (count, store.take().kv_rows)
+        };
+        let view = replica.reader().view();
+        let listed = view.revision();
+        assert_eq!(count_from(&view, listed, 0), (KEYS, KEYS as usize));
+
+        replica.apply(&[put("k03000+", "new"), put("k04000+", "new"), delete("k05000")]);
+        let view = replica.reader().view();
+
+        // The next page of a list, and a new list.
+        for (at, expected) in [(listed, KEYS - 500), (view.revision(), KEYS - 499)] {
+            let (count, rows) = count_from(&view, at, 500);
+            assert_eq!(count, expected);
+            assert!(rows <= 1_024, "{rows} rows were read at revision {at}");
+        }
     });
 }
 

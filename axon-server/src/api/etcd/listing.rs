@@ -5,7 +5,7 @@
 
 use super::convert;
 use super::messages::{KeyValue, RangeRequest, SortOrder, SortTarget};
-use axon_core::{Error, KeyRange, LocalSnapshot, PageOptions};
+use axon_core::{Error, KeyCounter, KeyRange, LocalSnapshot, PageOptions};
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -80,7 +80,9 @@ pub(super) struct Listing {
     left: usize,
     /// `None` in the order of keys.
     sorter: Option<Sorter>,
-    /// The number of keys in the range, once that is known. Until then, reading goes on beyond the limit.
+    /// Counts the range, once the limit is reached.
+    counter: Option<KeyCounter>,
+    /// The number of keys in the range, once that is known.
     pub(super) count: Option<u64>,
     /// Whether the limit has left out a key-value.
     pub(super) more: bool,
@@ -96,6 +98,7 @@ impl Listing {
             seen: 0,
             left: request.items_max(),
             sorter: is_sorted.then(Sorter::default),
+            counter: None,
             count: None,
             more: false,
             is_done: false,
@@ -109,6 +112,8 @@ impl Listing {
         while !self.is_done && bytes < STEP_BYTES {
             bytes += match &self.sorter {
                 Some(sorter) if sorter.is_complete => self.take_sorted(&mut found)?,
+                // Within a transaction, the pass must merge two snapshots to count.
+                _ if self.more && self.source.changed.is_none() => self.count_keys()?,
                 _ => self.read_page(&mut found)?,
             };
             self.is_done |= self.more && self.count.is_some();
@@ -116,15 +121,18 @@ impl Listing {
         Ok(found)
     }
 
+    /// Continues to count the range. Returns the bytes that take as long to read.
+    fn count_keys(&mut self) -> Result<usize, Error> {
+        let counter = self.counter.get_or_insert_with(|| {
+            let range = convert::range(&self.request.key, &self.request.range_end);
+            self.source.snapshot.counter(&range)
+        });
+        self.count = counter.step()?;
+        Ok(STEP_BYTES / 4)
+    }
+
     /// Continues the pass. Returns the bytes that it has read.
     fn read_page(&mut self, found: &mut Vec<KeyValue>) -> Result<usize, Error> {
-        let request = &self.request;
-        if self.more && self.source.changed.is_none() && request.is_of_all_keys() {
-            // The store knows their number.
-            self.count = Some(self.source.snapshot.count(&KeyRange::all())?);
-            return Ok(0);
-        }
-
         let options = self.page_options();
         let Some(page) = self.source.page(&mut self.rest, options)? else {
             self.count = Some(self.seen as u64);
@@ -271,10 +279,6 @@ impl RangeRequest {
     fn sorted_max(&self) -> usize {
         let is_limited = self.sort_order == SortOrder::NONE && !self.has_filter();
         if is_limited { self.items_max().saturating_add(1) } else { usize::MAX }
-    }
-
-    fn is_of_all_keys(&self) -> bool {
-        self.key[..] == [0] && self.range_end[..] == [0]
     }
 
     fn has_filter(&self) -> bool {
