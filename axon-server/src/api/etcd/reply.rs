@@ -222,50 +222,58 @@ impl<'a> Lister<'a> {
         message: impl FnOnce(&Listing, Vec<KeyValue>) -> M,
     ) -> Result<Reply, Status> {
         let format = Format::of(self.call);
-        if let Some((done, key_values)) = self.collect(listing.clone()).await? {
-            return Ok(Reply::of(format, &message(&done, key_values)));
+        let (read, key_values) = self.collect(listing.clone()).await?;
+        let held_bytes = self.held_bytes + key_values.iter().map(memory).sum::<usize>();
+        if key_values.is_empty() || held_bytes <= INLINE_BYTES_MAX {
+            self.held_bytes = held_bytes;
+            return Ok(Reply::of(format, &message(&read, key_values)));
         }
+
+        let collected_bytes = field_bytes(&key_values);
+        drop(key_values);
         self.call.start_download(self.held_bytes).await?;
-        let (done, bytes) = self.measure(listing.clone()).await?;
+
+        let (done, bytes) = self.measure(read, collected_bytes).await?;
         listing.count = done.count;
         Ok(Reply::of(format, &message(&done, Vec::new())).with_listing(field, listing, bytes))
     }
 
-    /// Returns all key-values, unless they take too much memory.
-    async fn collect(
-        &mut self,
-        mut listing: Listing,
-    ) -> Result<Option<(Listing, Vec<KeyValue>)>, Error> {
-        let (mut all, mut bytes) = (Vec::new(), self.held_bytes);
-        while !listing.is_done {
+    /// Reads key-values until `listing` is done, or they take too much memory.
+    async fn collect(&mut self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
+        let mut all = Vec::new();
+        let mut bytes = self.held_bytes;
+
+        while !listing.is_done && (all.is_empty() || bytes <= INLINE_BYTES_MAX) {
             let found;
             (listing, found) = self.step(listing).await?;
             bytes += found.iter().map(memory).sum::<usize>();
-            if bytes > INLINE_BYTES_MAX && !found.is_empty() {
-                return Ok(None);
-            }
             all.extend(found);
         }
-        self.held_bytes = bytes;
-        Ok(Some((listing, all)))
+        Ok((listing, all))
     }
 
-    /// Returns the length of the key-values as a field in protocol buffers.
-    async fn measure(&mut self, mut listing: Listing) -> Result<(Listing, usize), Status> {
-        let before = self.streamed_bytes;
-        while !listing.is_done {
-            let found;
-            (listing, found) = self.step(listing).await?;
-            let lengths = found.iter().map(Message::encoded_len);
-            let bytes = lengths.map(|bytes| 1 + length_delimiter_len(bytes) + bytes).sum();
-            self.call.record_download(bytes)?;
-            self.streamed_bytes += bytes;
-            if self.held_bytes + self.streamed_bytes > MESSAGE_BYTES_MAX {
+    /// Adds the [length](field_bytes) of the remaining key-values to `bytes`.
+    async fn measure(
+        &mut self,
+        mut listing: Listing,
+        mut bytes: usize,
+    ) -> Result<(Listing, usize), Status> {
+        loop {
+            if self.held_bytes + self.streamed_bytes + bytes > MESSAGE_BYTES_MAX {
                 let error = "etcdserver: the response is larger than 2 GiB: set a limit";
                 return Err(Status::new(Code::ResourceExhausted, error));
             }
+            if listing.is_done {
+                self.streamed_bytes += bytes;
+                return Ok((listing, bytes));
+            }
+
+            let found;
+            (listing, found) = self.step(listing).await?;
+            let step_bytes = field_bytes(&found);
+            self.call.record_download(step_bytes)?;
+            bytes += step_bytes;
         }
-        Ok((listing, self.streamed_bytes - before))
     }
 
     async fn step(&mut self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
@@ -276,4 +284,10 @@ impl<'a> Lister<'a> {
             self.call.cluster.scan(step).await
         }
     }
+}
+
+/// Returns the length of `key_values` as a field in protocol buffers.
+fn field_bytes(key_values: &[KeyValue]) -> usize {
+    let lengths = key_values.iter().map(Message::encoded_len);
+    lengths.map(|bytes| 1 + length_delimiter_len(bytes) + bytes).sum()
 }
