@@ -1,15 +1,18 @@
-//! Clients whose writes meet the limits: many keys, long keys, large values, kept values and range deletes.
+//! Clients whose writes meet the limits: many keys, long keys, large values, kept values, range deletes and
+//! large roles.
 //!
 //! Each is a user with keys of its own, and knows exactly what they must be, now and in the history. A write
 //! is applied completely and once, or it is too large or too costly and changes nothing.
 
 use crate::world::World;
+use axon_core::access::{Edit, Permission};
 use axon_core::internals::Rng;
 use axon_core::internals::machine::meter::{ROW_COST, returned_cost};
 use axon_core::internals::sizes::Sizes;
+use axon_core::serve::{RequestId, SessionId, Write, WriteRequest};
 use axon_core::{
-    Compare, Error, KeyLease, KeyRange, Op, Relation, Revision, Snapshot, Store, Target, Txn,
-    WatchChange, WatchEvent,
+    Cluster, Compare, Error, KeyLease, KeyRange, Op, Relation, Revision, Snapshot, Store, Target,
+    Txn, WatchChange, WatchEvent,
 };
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -67,13 +70,15 @@ impl BulkWriter {
             round += 1;
             let group = format!("{}{}/", self.prefix, self.rng.below(GROUPS));
 
-            match self.rng.below(10) {
+            match self.rng.below(12) {
                 0 => self.delete_in_steps(round, group).await,
                 1 => self.commit(vec![Op::delete_range(KeyRange::prefix(group))]).await,
                 2 => self.commit(vec![Op::delete_range(KeyRange::prefix(&self.prefix))]).await,
                 3 => self.commit(self.each_key_of(&group, keep_value)).await,
                 4 => self.commit(self.each_key_of(&group, Op::get)).await,
                 5 => self.commit(vec![compare_each(&group)]).await,
+                6 => self.set_role(round).await,
+                7 => self.add_in_client_session().await,
                 _ => {
                     let puts = self.puts(round, &group);
                     self.commit(puts).await;
@@ -122,13 +127,7 @@ impl BulkWriter {
         // If the compare fails, an earlier attempt was applied.
         let commit = |store: Store| {
             let txn = store.as_user(&*self.user).txn().when([unchanged.clone()]).then(then.clone());
-            async move {
-                match txn.commit().await {
-                    Ok(_) => Ok(true),
-                    Err(Error::TooCostly { .. } | Error::TooLarge { .. }) => Ok(false),
-                    Err(error) => Err(error),
-                }
-            }
+            async move { unless_over_limit(txn.commit().await) }
         };
         let answer = self.world.until_answered(&mut self.rng, commit).await;
         let Some(is_applied) = answer else { return };
@@ -199,6 +198,56 @@ impl BulkWriter {
         self.keys.retain(|key, _| !range.contains(key));
     }
 
+    /// Adds a role whose permissions may be too large, and checks that any replica has it exactly if it was accepted.
+    async fn set_role(&mut self, round: u64) {
+        let name = format!("{}-{round}", self.user);
+        let bytes_max = WRITE_BYTES_MAX.min(Sizes::current().command_bytes_max * 9 / 8);
+        let count = 1 + self.rng.below(bytes_max as u64 / 100);
+        let permission = |number| Permission::Read(KeyRange::prefix(format!("{number:049}")));
+        let permissions = (0..count).map(permission).collect();
+
+        let edit = Edit::SetRole { name: name.clone(), permissions };
+        let set = |cluster: Cluster| {
+            let edit = edit.clone();
+            async move { unless_over_limit(cluster.edit_access(edit).await) }
+        };
+        let answer = self.world.until_answered_by_cluster(&mut self.rng, set).await;
+        let Some(is_applied) = answer else { return };
+
+        let read = |cluster: Cluster| async move {
+            cluster.store().snapshot().await?;
+            cluster.access()
+        };
+        let access = self.world.until_answered_by_cluster(&mut self.rng, read).await;
+        if access.is_some_and(|access| access.roles.contains_key(&name) != is_applied) {
+            self.world.fail("access", format!("role {name} was accepted: {is_applied}"));
+        }
+    }
+
+    /// Raises the fence as a remote client would, which sends one request of its session to any replicas.
+    async fn add_in_client_session(&mut self) {
+        let session = SessionId::of_client(self.rng.next_u64());
+        let open = |cluster: Cluster| async move { cluster.open_session(session).await };
+        self.world.until_answered_by_cluster(&mut self.rng, open).await;
+
+        let txn = Txn { then: vec![Op::add(&self.fence, 1)], ..Txn::default() };
+        let write = |cluster: Cluster| {
+            let request = WriteRequest {
+                write: Write::Txn(txn.clone()),
+                user: Some(self.user.as_str().into()),
+                address: None,
+                idempotency_key: None,
+                id: Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 }),
+                timeout: cluster.request_timeout(),
+            };
+            async move { cluster.write(request).await }
+        };
+
+        // If it is applied twice, the fence rejects all later transactions, and a check misses their keys.
+        self.world.until_answered_by_cluster(&mut self.rng, write).await;
+        self.applied += 1;
+    }
+
     /// Checks its keys, and their history since the last check.
     async fn check(&mut self) {
         let read = |store: Store| {
@@ -260,6 +309,15 @@ fn compare_each(group: &str) -> Op {
     Op::txn(Txn { when: vec![compare], ..Txn::default() })
 }
 
+/// Returns whether a write was applied, or the error after which it must be repeated.
+fn unless_over_limit<T>(result: Result<T, Error>) -> Result<bool, Error> {
+    match result {
+        Ok(_) => Ok(true),
+        Err(Error::TooCostly { .. } | Error::TooLarge { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 fn unless_compacted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(Error::Compacted { .. }) => Ok(None),
@@ -268,8 +326,11 @@ fn unless_compacted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 }
 
 async fn observe(snapshot: Snapshot, prefix: String) -> Result<Observed, Error> {
-    let found = snapshot.prefix(prefix).stream().await?;
-    let keys = found.map_ok(|found| (found.key, found.value)).try_collect().await?;
+    let found = snapshot.prefix(&prefix).stream().await?;
+    let keys: Keys = found.map_ok(|found| (found.key, found.value)).try_collect().await?;
+
+    let counted = snapshot.prefix(&prefix).count().await?;
+    assert_eq!(counted.count, keys.len() as u64, "the count of {prefix} is wrong");
     Ok(Observed { revision: snapshot.revision(), keys })
 }
 

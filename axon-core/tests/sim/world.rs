@@ -234,12 +234,26 @@ impl World {
         T: Send + 'static,
         E: Send + 'static,
     {
+        self.until_answered_by_cluster(rng, |cluster| call(cluster.store())).await
+    }
+
+    /// Like [`until_answered`](Self::until_answered), for a call that a [`Store`] does not offer.
+    pub async fn until_answered_by_cluster<T, E, F>(
+        &self,
+        rng: &mut Rng,
+        call: impl Fn(Cluster) -> F,
+    ) -> Option<T>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+        T: Send + 'static,
+        E: Send + 'static,
+    {
         while !self.has_failed() {
             tokio::time::sleep(Duration::from_millis(rng.below(PAUSE_MAX_MILLIS))).await;
             let Some(instance) = self.pick(rng) else { continue };
 
             if let Some(Ok(answer)) =
-                instance.run(CALL_DEADLINE, call(instance.cluster.store())).await
+                instance.run(CALL_DEADLINE, call(instance.cluster.clone())).await
             {
                 return Some(answer);
             }
