@@ -2,7 +2,7 @@
 
 use crate::interactions::open;
 use axon_core::testing::TestCluster;
-use axon_core::{Error, Store};
+use axon_core::{Bytes, Cluster, Error, KeyRange, Store};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
@@ -18,6 +18,19 @@ async fn a_transaction_that_borrows_can_be_spawned_and_uses_the_callers_clock() 
     }
     let (_dir, store) = open().await;
     tokio::spawn(async move { touch(&store, "k").await }).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_transaction_reads_no_range_of_more_than_64_mib() {
+    let cluster = Cluster::builder().in_memory().init().start().await.unwrap();
+    let store = cluster.store().with_timeout(Duration::from_mins(1));
+    let value = Bytes::from(vec![0; 1 << 20]);
+    for number in 0..64 {
+        store.put(format!("k{number}"), value.clone()).await.unwrap();
+    }
+
+    let read = store.transact(async |tx| Ok(tx.range(KeyRange::all(), 64).await?.len())).await;
+    assert!(matches!(read, Err(Error::TooLarge { .. })), "{read:?}");
 }
 
 #[tokio::test]
