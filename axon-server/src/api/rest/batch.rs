@@ -10,7 +10,7 @@
 use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, NDJSON, Request, conditions, json, txn};
-use crate::net::{Permit, network, receive};
+use crate::net::{Client, Permit, receive};
 use crate::service::{Call, Class};
 use crate::wire::batch::{self, Action, CALLS_MAX, NewSession, Reply};
 use crate::wire::kv::Envelope;
@@ -259,8 +259,10 @@ impl Batch {
         let line = match action {
             Action::Write(write) => {
                 let id = id.map(|id| RequestId { session: session_id(call, id.session.0), ..id });
-                let user = call.caller.name().cloned();
-                let address = Some(network(call.address));
+                let (user, address) = match call.client() {
+                    Client::User(name) => (Some(name.clone()), None),
+                    Client::Address(network) => (None, Some(*network)),
+                };
                 let request = WriteRequest { write, user, address, idempotency_key, id, timeout };
                 return Box::pin(self.write(index, request)).await;
             }
