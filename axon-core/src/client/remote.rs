@@ -40,7 +40,7 @@ const STREAM_PAGE_ITEMS: usize = 5_000;
 const VERSIONS_MAX: usize = 1_000;
 const LEASES_MAX: usize = 200;
 /// Three characters for each byte of such a key fit into a URL. Nodes have their own, lower limit.
-const KEY_BYTES_MAX: usize = 16 << 10;
+const URL_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// A connection to a cluster as a backend.
 pub(super) struct Remote {
@@ -179,7 +179,7 @@ impl Backend for Remote {
     }
 
     fn key_bytes_max(&self) -> usize {
-        KEY_BYTES_MAX
+        URL_KEY_BYTES_MAX
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {

@@ -7,7 +7,7 @@ use super::{Local, LocalSnapshot};
 use crate::access::NAME_BYTES_MAX;
 use crate::error::Error;
 use crate::limiter::{self, Permit, Tenant};
-use crate::machine::commands::idempotency::{self, KEY_BYTES_MAX};
+use crate::machine::commands::idempotency::{self, STORED_KEY_BYTES_MAX};
 use crate::machine::commands::{
     Authored, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
     Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, OverBudget, Put,
@@ -32,8 +32,10 @@ use xxhash_rust::xxh3::xxh3_128;
 /// Keys that one step of a range delete removes.
 const DELETE_STEP_KEYS: u64 = 1_000;
 
-const _: () =
-    assert!(IDEMPOTENCY_KEY_BYTES_MAX + 6 + NAME_BYTES_MAX <= KEY_BYTES_MAX, "see `stored_key`");
+const _: () = assert!(
+    IDEMPOTENCY_KEY_BYTES_MAX + 6 + NAME_BYTES_MAX <= STORED_KEY_BYTES_MAX,
+    "see `stored_key`"
+);
 const _: () = assert!(RESULT_BYTES_MAX + 16 <= MEMO_BYTES_MAX, "a memo has a header");
 
 impl Local {

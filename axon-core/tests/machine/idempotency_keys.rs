@@ -3,7 +3,7 @@
 use super::commands::any_write;
 use super::{Replica, hex, put, request};
 use axon_core::internals::machine::commands::idempotency::{
-    EXPIRES_AFTER, KEY_BYTES_MAX, KEYS_MAX,
+    EXPIRES_AFTER, KEYS_MAX, STORED_KEY_BYTES_MAX,
 };
 use axon_core::internals::machine::commands::{
     Command, Idempotent, OpOutcome, OpenSession, Outcome, PutOutcome, TxnOutcome,
@@ -137,7 +137,7 @@ fn a_key_works_for_writes_only_and_a_rejected_command_does_not_use_it_up() {
     let mut replica = Replica::default();
     let duplicate = Txn { then: vec![TxnOp::put("k", "v"); 2], ..Txn::default() };
     let inner = once("inner", 0, put(b"k", b"v"));
-    let longest = vec![b'k'; KEY_BYTES_MAX];
+    let longest = vec![b'k'; STORED_KEY_BYTES_MAX];
     for (key, op) in [
         (longest.as_slice(), inner),
         (&longest, Command::OpenSession(OpenSession)),

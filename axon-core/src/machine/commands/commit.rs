@@ -6,6 +6,7 @@
 //! A range is unchanged if none of its keys is newer than the snapshot, and it has as many keys as before. That
 //! finds inserts, updates and deletes, and needs no history.
 
+use super::txn::check_arguments;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_range};
 use crate::error::check_len;
 use crate::machine::Context;
@@ -63,7 +64,7 @@ impl ReplicatedCommand for Commit {
 
         let txn = Txn { then: self.writes.clone(), ..Txn::default() };
         txn.check()?;
-        ReplicatedCommand::check(&txn, limits)
+        check_arguments(&txn, limits)
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {

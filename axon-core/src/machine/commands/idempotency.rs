@@ -28,7 +28,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use std::time::Duration;
 
 /// The longest key; an empty one is invalid.
-pub const KEY_BYTES_MAX: usize = 256;
+pub const STORED_KEY_BYTES_MAX: usize = 256;
 /// The most keys that are stored.
 pub const KEYS_MAX: u64 = 1_000_000;
 /// Cluster time after which a key can be used again.
@@ -68,8 +68,8 @@ pub(super) fn apply_once(
     fingerprint: u128,
     run: impl FnOnce(&mut Context<'_>) -> Result<CommandResult>,
 ) -> Result<CommandResult> {
-    if key.is_empty() || key.len() > KEY_BYTES_MAX {
-        let reason = format!("an idempotency key has 1 to {KEY_BYTES_MAX} bytes");
+    if key.is_empty() || key.len() > STORED_KEY_BYTES_MAX {
+        let reason = format!("an idempotency key has 1 to {STORED_KEY_BYTES_MAX} bytes");
         return Ok(Outcome::Refused(reason).into());
     }
     let old = context.rows.get(Space::Sessions, &by_key(key))?;

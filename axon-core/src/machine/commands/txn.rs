@@ -119,7 +119,7 @@ impl ReplicatedCommand for Txn {
 }
 
 /// Checks the keys, values, ranges and leases of all branches.
-fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
+pub(super) fn check_arguments(txn: &Txn, limits: &Limits) -> Checked {
     for compare in &txn.when {
         check_key_value(&compare.key, &[], limits)?;
         if let Target::Each { end, .. } = &compare.target {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// One request reads at most this many keys, and this many bytes of them.
 const KEYS_MAX: usize = 65_536;
-const KEY_BYTES_MAX: usize = 64 << 20;
+const READ_BYTES_MAX: usize = 64 << 20;
 /// The most folders in a response.
 const FOLDERS_MAX: usize = 500;
 
@@ -69,7 +69,7 @@ fn sum(snapshot: &LocalSnapshot, range: &KeyRange, depth: usize) -> Result<Sums,
     let mut key_bytes = 0;
 
     for (counted, found) in snapshot.value_sizes(range)?.enumerate() {
-        if counted == KEYS_MAX || key_bytes >= KEY_BYTES_MAX {
+        if counted == KEYS_MAX || key_bytes >= READ_BYTES_MAX {
             return Ok((sums, last));
         }
         let (key, value_bytes) = found?;
