@@ -40,6 +40,8 @@ use tokio::time::Instant;
 const ALIVE_WITHIN: Duration = Duration::from_secs(1);
 /// How long too few voters must be alive before the quorum counts as lost.
 const QUORUM_GRACE: Duration = Duration::from_millis(750);
+/// The same before a round trip is measured. The first ping waits for a dial, and may take five round trips of 400 ms.
+const FIRST_QUORUM_GRACE: Duration = Duration::from_secs(2);
 /// Clients for addresses of no member: joining nodes, and members at unexpected addresses.
 const OTHER_CLIENTS_MAX: usize = 32;
 /// How long the reason why a peer was unreachable stays valid: longer than the next attempt takes.
@@ -354,16 +356,17 @@ impl Peers {
                 self.timing.set_round_trip(Duration::ZERO);
             }
 
-            // A dial takes several round trips, and no deadline allows for them before the first one is measured.
-            let may_be_alive = |id| self.is_alive(id) || self.is_first_dial_pending(id);
             let mut quorum = self.weakest_quorum(&configs);
-            if quorum.alive >= quorum.needed {
-                missing_since = None;
-            } else if !is_majority(&configs, may_be_alive) {
-                missing_since.get_or_insert_with(runtime::now);
-            }
+            let missing = quorum.alive < quorum.needed;
+            missing_since = missing.then(|| missing_since.unwrap_or_else(runtime::now));
 
-            let grace = self.timing.deadline(QUORUM_GRACE);
+            let is_distance_known =
+                listed.iter().any(|(id, _, voter)| *voter && self.round_trip(*id).is_some());
+            let grace = if is_distance_known {
+                self.timing.deadline(QUORUM_GRACE)
+            } else {
+                FIRST_QUORUM_GRACE
+            };
             quorum.lost = missing_since.is_some_and(|since| since.elapsed() >= grace);
             self.quorum.send_if_modified(|known| std::mem::replace(known, quorum) != quorum);
         }
@@ -383,10 +386,6 @@ impl Peers {
                 peers.send_claim(&address, name).await;
             }
         });
-    }
-
-    fn is_first_dial_pending(&self, id: NodeId) -> bool {
-        lock(&self.table).get(&id).is_some_and(|peer| peer.client.is_first_dial_pending())
     }
 
     /// Returns the quorum of the configuration that is closest to losing it: a joint configuration needs

@@ -145,13 +145,6 @@ impl Client {
         lock(&self.shared.state).connection.as_ref().is_some_and(|connection| connection.open)
     }
 
-    /// Reports whether the first dial is still in progress, so that nothing is known about the peer yet.
-    pub(crate) fn is_first_dial_pending(&self) -> bool {
-        let state = lock(&self.shared.state);
-        let has_dialled = state.peer.is_some() || state.back_off.is_some();
-        state.connection.is_some() && !has_dialled
-    }
-
     /// Queues a request, and returns its number. Opens a connection if there is none.
     fn submit(&self, body: Bytes, answer: Answer) -> Result<u64, TransportError> {
         let mut state = lock(&self.shared.state);
