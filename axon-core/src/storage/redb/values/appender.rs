@@ -8,9 +8,6 @@ use crate::storage::redb::paced::{PacedFile, RUN_BYTES};
 use crate::storage::{Result, RowChange};
 use std::sync::Arc;
 
-/// A write may damage the whole page that it touches if the power fails. So a commit starts a new one.
-const PAGE_BYTES: u64 = 4 << 10;
-
 /// The end of the last file, while values are appended to it.
 struct Tail {
     writer: PacedFile,
@@ -116,7 +113,7 @@ impl Appender {
         if has_room && is_first_file {
             self.continued = self.manifest.files.last().cloned();
             let last = self.last_file();
-            last.bytes = last.bytes.next_multiple_of(PAGE_BYTES);
+            last.bytes = last.next_page();
         } else {
             let (number, open) = self.directory.create_file()?;
             self.created.push(number);
@@ -157,10 +154,9 @@ impl Appender {
 impl Drop for Appender {
     fn drop(&mut self) {
         if let Some(file) = &self.continued
-            && let Err(error) = self.directory.writer(&file.open).set_len(file.bytes)
+            && let Err(error) = self.directory.truncate(file)
         {
-            let path = file.open.path.display();
-            tracing::warn!(%path, %error, "unused bytes remain in a value file until the next start");
+            tracing::warn!(%error, "unused bytes remain in a value file until the next start");
         }
 
         for number in &self.created {

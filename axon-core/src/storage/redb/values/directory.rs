@@ -1,6 +1,6 @@
 //! The directory of the value files. Each is named by a number.
 
-use super::Manifest;
+use super::manifest::{Manifest, ValueFile};
 use crate::error::StorageError;
 use crate::storage::Result;
 use crate::storage::disk::{self, Disk, DiskFile};
@@ -90,7 +90,7 @@ impl ValueDirectory {
         removed.map_err(StorageError::wrap("cannot remove", &path))
     }
 
-    /// Deletes the files that `manifest` does not list, and truncates the others to their committed lengths.
+    /// Deletes the files that `manifest` does not list, and [truncates](Self::truncate) the others.
     /// Nothing else may write files meanwhile.
     pub(crate) fn remove_uncommitted(&self, manifest: &Manifest) -> Result<()> {
         let names =
@@ -105,13 +105,18 @@ impl ValueDirectory {
             }
         }
 
-        for listed in &manifest.files {
-            let OpenFile { file, path } = &*listed.open;
-            if file.len().map_err(StorageError::wrap("cannot open", path))? > listed.bytes {
-                let truncated = self.writer(&listed.open).set_len(listed.bytes);
-                truncated.map_err(StorageError::wrap("cannot truncate", path))?;
-            }
+        manifest.files.iter().try_for_each(|file| self.truncate(file))
+    }
+
+    /// Removes the pages of `file` after its committed length.
+    pub(super) fn truncate(&self, file: &ValueFile) -> Result<()> {
+        let path = &file.open.path;
+        let bytes = file.open.file.len().map_err(StorageError::wrap("cannot truncate", path))?;
+        if bytes <= file.next_page() {
+            return Ok(());
         }
-        Ok(())
+
+        let truncated = self.writer(&file.open).set_len(file.next_page());
+        truncated.map_err(StorageError::wrap("cannot truncate", path))
     }
 }

@@ -18,6 +18,8 @@ const KEY: &[u8] = &[0];
 /// A file of a large state is full at this fraction of the files up to it.
 const FILES_MIN: u64 = 32;
 
+const PAGE_BYTES: u64 = 4 << 10;
+
 /// The row before its checksum: the next id, and number, first id, bytes and live bytes of each file.
 type Stored = (u64, Vec<[u64; 4]>);
 
@@ -45,6 +47,12 @@ impl ValueFile {
         let mut value = vec![0; len as usize];
         file.read_at(&mut value, offset).map_err(StorageError::wrap("cannot read", path))?;
         Ok(value.into())
+    }
+
+    /// Returns the offset from which it may be changed. A write may damage the whole page that it touches if
+    /// the power fails, so that is the first page without committed bytes.
+    pub(super) fn next_page(&self) -> u64 {
+        self.bytes.next_multiple_of(PAGE_BYTES)
     }
 
     /// Returns the share of its bytes that are live, from 0 to 1.
