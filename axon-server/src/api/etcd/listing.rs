@@ -106,13 +106,18 @@ impl Listing {
         }
     }
 
+    /// Reports whether it holds up to [`SORT_BYTES_MAX`] once it has begun.
+    pub(super) const fn is_sorted(&self) -> bool {
+        self.sorter.is_some()
+    }
+
     /// Returns the next key-values. There may be none although it is not done.
     pub(super) fn step(&mut self) -> Result<Vec<KeyValue>, Error> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         while !self.is_done && bytes < STEP_BYTES {
             bytes += match &self.sorter {
                 Some(sorter) if sorter.is_complete => self.take_sorted(&mut found)?,
-                // Within a transaction, the pass must merge two snapshots to count.
+                // Only the count is left. A counter reads one snapshot, and a transaction has two.
                 _ if self.more && self.source.changed.is_none() => self.count_keys()?,
                 _ => self.read_page(&mut found)?,
             };

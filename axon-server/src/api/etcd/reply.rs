@@ -222,34 +222,34 @@ impl<'a> Lister<'a> {
         message: impl FnOnce(&Listing, Vec<KeyValue>) -> M,
     ) -> Result<Reply, Status> {
         let format = Format::of(self.call);
-        let (read, key_values) = self.collect(listing.clone()).await?;
-        let held_bytes = self.held_bytes + key_values.iter().map(memory).sum::<usize>();
-        if key_values.is_empty() || held_bytes <= INLINE_BYTES_MAX {
-            self.held_bytes = held_bytes;
-            return Ok(Reply::of(format, &message(&read, key_values)));
+        let mut progress = listing.clone();
+        let mut key_values = Vec::new();
+        let mut held_bytes = self.held_bytes;
+
+        while key_values.is_empty() || held_bytes <= INLINE_BYTES_MAX {
+            if progress.is_done {
+                self.held_bytes = held_bytes;
+                return Ok(Reply::of(format, &message(&progress, key_values)));
+            }
+
+            let found;
+            (progress, found) = self.step(progress).await?;
+            held_bytes += found.iter().map(memory).sum::<usize>();
+            key_values.extend(found);
         }
 
-        let collected_bytes = field_bytes(&key_values);
+        // No budget covers key-values or a sorter while the download waits its turn.
+        let mut measured_bytes = field_bytes(&key_values);
         drop(key_values);
+        if listing.is_sorted() {
+            progress = listing.clone();
+            measured_bytes = 0;
+        }
         self.call.start_download(self.held_bytes).await?;
 
-        let (done, bytes) = self.measure(read, collected_bytes).await?;
+        let (done, bytes) = self.measure(progress, measured_bytes).await?;
         listing.count = done.count;
         Ok(Reply::of(format, &message(&done, Vec::new())).with_listing(field, listing, bytes))
-    }
-
-    /// Reads key-values until `listing` is done, or they take too much memory.
-    async fn collect(&mut self, mut listing: Listing) -> Result<(Listing, Vec<KeyValue>), Error> {
-        let mut all = Vec::new();
-        let mut bytes = self.held_bytes;
-
-        while !listing.is_done && (all.is_empty() || bytes <= INLINE_BYTES_MAX) {
-            let found;
-            (listing, found) = self.step(listing).await?;
-            bytes += found.iter().map(memory).sum::<usize>();
-            all.extend(found);
-        }
-        Ok((listing, all))
     }
 
     /// Adds the [length](field_bytes) of the remaining key-values to `bytes`.
