@@ -4,8 +4,8 @@
 //! leaves its partial sums in a cache, one for each block of adjacent keys. A later count adds up the blocks in its
 //! range, and reads only the rows between them.
 //!
-//! * A block has the same number of keys over an interval of revisions. A count at a later revision extends that from
-//!   the changes in between, unless reading the rows again is less work.
+//! * A block knows its number of keys over an interval of revisions. A count at a later revision extends the interval
+//!   from the changes in between, unless reading the rows again is less work.
 //! * A block states a fact about the store's history, so it holds for every view.
 //! * Writes do not touch the cache.
 
@@ -18,31 +18,58 @@ use crate::sizes::Sizes;
 use crate::storage::{Result, Space};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-/// The memory of the cache, which suffices for about 15 million short keys. A full cache is cleared.
-const CACHE_BYTES_MAX: usize = 4 << 20;
+/// The memory of the cache, which suffices for about 16 million short keys. A full cache is cleared.
+const CACHE_BYTES_MAX: usize = 8 << 20;
 /// The memory of a block besides its bounds.
-const BLOCK_BYTES: usize = 100;
+const BLOCK_BYTES: usize = 224;
+/// The sums that a block keeps. Lists page at the revision of their first page, while others count at newer ones.
+const SUMS_MAX: usize = 8;
 /// The bytes of keys after which a step ends.
 const STEP_BYTES: usize = 1 << 20;
 /// The changed keys after which a step ends.
 const STEP_CHANGES: u64 = 2_000;
 
+/// The lowest possible key, since none is empty.
+const FIRST_KEY: &[u8] = b"\0";
+
+/// The number of keys that a block has had since a revision.
+#[derive(Clone, Copy)]
+struct Sum {
+    since: Revision,
+    keys: u64,
+}
+
 /// The keys from the block's start up to its end.
 struct Block {
     /// Excluded.
     end: Bytes,
-    keys: u64,
-    /// The first and the last revision at which it is known to have so many keys.
-    since: Revision,
+    /// Newest first. There is at least one.
+    sums: VecDeque<Sum>,
+    /// The last revision at which its number of keys is known.
     until: Revision,
 }
 
 impl Block {
-    fn is_valid_at(&self, revision: Revision) -> bool {
-        (self.since..=self.until).contains(&revision)
+    /// Returns its number of keys at `revision`, if that is known.
+    fn keys_at(&self, revision: Revision) -> Option<u64> {
+        if revision > self.until {
+            return None;
+        }
+        self.sums.iter().find(|sum| sum.since <= revision).map(|sum| sum.keys)
+    }
+
+    /// Records a key that is created or removed, in the order of revisions.
+    fn record(&mut self, turnover: &Turnover) {
+        let keys = self.sums[0].keys.saturating_add_signed(turnover.difference);
+        if self.sums[0].since == turnover.revision {
+            self.sums.pop_front();
+        }
+
+        self.sums.truncate(SUMS_MAX - 1);
+        self.sums.push_front(Sum { since: turnover.revision, keys });
     }
 
     fn memory(&self, start: &Bytes) -> usize {
@@ -78,21 +105,19 @@ impl CountCache {
     }
 
     /// Adds a block, and removes those that it overlaps.
-    fn insert(&mut self, start: &Bytes, block: Block) {
+    fn insert(&mut self, start: Bytes, block: Block) {
         while let Some((other_start, other)) =
             self.by_start.range::<Bytes, _>(..&block.end).next_back()
-            && *start < other.end
+            && start < other.end
         {
             self.remove(&other_start.clone());
         }
 
-        if self.bytes + block.memory(start) > CACHE_BYTES_MAX {
+        if self.bytes + block.memory(&start) > CACHE_BYTES_MAX {
             *self = Self::default();
         }
-        self.bytes += block.memory(start);
-
-        // A copy, because the bound of a range may share the memory of a whole request.
-        self.by_start.insert(Bytes::copy_from_slice(start), block);
+        self.bytes += block.memory(&start);
+        self.by_start.insert(start, block);
     }
 
     fn remove(&mut self, start: &Bytes) {
@@ -101,14 +126,14 @@ impl CountCache {
         }
     }
 
-    /// Extends the blocks that are valid at `from` or later up to `to`, by the turnover after `from`.
+    /// Extends the blocks that are known at `from` up to `to`, by the turnover in between.
     fn extend(&mut self, from: Revision, to: Revision, turnover: &[Turnover]) {
-        for Turnover { revision, key, difference } in turnover {
-            if let Some(block) = self.around(key)
-                && (from..*revision).contains(&block.until)
-            {
-                block.keys = block.keys.saturating_add_signed(*difference);
-                block.since = *revision;
+        for change in turnover {
+            let Some(block) = self.around(&change.key) else { continue };
+
+            // An older block misses earlier changes, and a newer one may have this change already.
+            if from <= block.until && block.until < change.revision {
+                block.record(change);
             }
         }
 
@@ -133,6 +158,8 @@ enum Missing {
 pub struct KeyCounter {
     view: View,
     at: Revision,
+    /// The start of the range, included.
+    start: Bytes,
     /// The first key that is not counted yet.
     next: Bytes,
     /// The end of the range, excluded.
@@ -147,7 +174,7 @@ opaque_debug!(KeyCounter);
 impl KeyCounter {
     /// Starts to count `range` at revision `at`, which must be neither compacted nor in the future.
     pub(crate) fn new(view: View, range: &KeyRange, at: Revision) -> Self {
-        let next = match &range.start {
+        let start = match &range.start {
             Bound::Included(key) => key.clone(),
             Bound::Excluded(key) => successor(key),
             Bound::Unbounded => Bytes::new(),
@@ -158,7 +185,8 @@ impl KeyCounter {
             Bound::Unbounded => None,
         };
 
-        let mut counter = Self { view, at, next, end, keys: 0, changes_left: 0 };
+        let next = start.clone();
+        let mut counter = Self { view, at, start, next, end, keys: 0, changes_left: 0 };
         counter.changes_left = counter.cached_keys();
         counter
     }
@@ -168,13 +196,12 @@ impl KeyCounter {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn step(&mut self) -> std::result::Result<Option<u64>, Error> {
-        // No key is empty, so a range from the key 0 has them all.
-        let is_all_keys = self.next[..] <= [0][..] && self.end.is_none();
+        let is_all_keys = self.start.as_ref() <= FIRST_KEY && self.end.is_none();
         if is_all_keys && self.at == self.view.revision() {
             return Ok(Some(self.view.totals().rows[Space::Kv.place()]));
         }
 
-        match self.add_cached() {
+        match self.consult_cache() {
             Missing::Changes(after) => self.read_changes(after)?,
             Missing::Rows { next_block } => return Ok(self.read_rows(next_block)?),
         }
@@ -185,7 +212,7 @@ impl KeyCounter {
     fn cached_keys(&self) -> u64 {
         let cache = lock(&self.view.moment.counts);
         let blocks = cache.starting_from(&self.next).take_while(|(_, block)| self.covers(block));
-        blocks.map(|(_, block)| block.keys).sum()
+        blocks.map(|(_, block)| block.sums[0].keys).sum()
     }
 
     /// Reports whether `block` ends within the range.
@@ -195,20 +222,20 @@ impl KeyCounter {
 
     /// Reports whether `block` is old, and worth extending to the revision of this count.
     fn can_extend(&self, block: &Block) -> bool {
-        let has_changes = (self.view.compacted_revision()..self.at).contains(&block.until);
-        has_changes && self.at.0 - block.until.0 <= self.changes_left
+        let is_old = block.until < self.at;
+        let is_compacted = block.until < self.view.compacted_revision();
+        is_old && !is_compacted && self.at.0 - block.until.0 <= self.changes_left
     }
 
-    /// Adds the valid blocks that follow the counted keys without a gap.
-    fn add_cached(&mut self) -> Missing {
+    /// Adds the blocks that follow the counted keys without a gap, and returns what to read next. Removes the blocks
+    /// whose rows must be read again.
+    fn consult_cache(&mut self) -> Missing {
         let mut cache = lock(&self.view.moment.counts);
 
         for (start, block) in cache.starting_from(&self.next) {
-            let is_usable = self.covers(block) && block.is_valid_at(self.at);
-            if *start != self.next || !is_usable {
-                break;
-            }
-            self.keys += block.keys;
+            let is_next = *start == self.next && self.covers(block);
+            let Some(keys) = block.keys_at(self.at).filter(|_| is_next) else { break };
+            self.keys += keys;
             self.next = block.end.clone();
         }
 
@@ -218,14 +245,14 @@ impl KeyCounter {
                 return Missing::Rows { next_block: None };
             };
 
-            if block.is_valid_at(self.at) {
+            if block.keys_at(self.at).is_some() {
                 return Missing::Rows { next_block: Some(start.clone()) };
             }
             if self.can_extend(block) {
                 return Missing::Changes(block.until);
             }
 
-            // Its rows are read again, which also merges blocks that have become small.
+            // Reading its rows again also merges blocks that have become small.
             let start = start.clone();
             cache.remove(&start);
         }
@@ -235,14 +262,19 @@ impl KeyCounter {
     fn read_changes(&mut self, after: Revision) -> Result<()> {
         let mut turnover = Vec::new();
         let mut changed_keys = 0;
+        let mut bytes = 0;
         let mut reached = after;
 
         for found in self.view.changes(after.next())? {
             let (revision, changes) = found?;
             changed_keys += changes.len() as u64;
-            reached = revision;
+            if changed_keys > self.changes_left {
+                break;
+            }
 
             for change in changes {
+                bytes += change.key.len();
+
                 let was_present = change.previous.is_some();
                 let is_present = change.kind == Kind::Put;
                 if was_present != is_present {
@@ -251,7 +283,8 @@ impl KeyCounter {
                 }
             }
 
-            if revision == self.at || changed_keys >= STEP_CHANGES {
+            reached = revision;
+            if revision == self.at || changed_keys >= STEP_CHANGES || bytes >= STEP_BYTES {
                 break;
             }
         }
@@ -263,35 +296,33 @@ impl KeyCounter {
 
     /// Counts the rows of one block, which ends before `next_block`. Returns the total at the end of the range.
     fn read_rows(&mut self, next_block: Option<Bytes>) -> Result<Option<u64>> {
-        let end = next_block.clone().or_else(|| self.end.clone());
-        let rows = KeyRange {
+        let limit = next_block.clone().or_else(|| self.end.clone());
+        let range = KeyRange {
             start: Bound::Included(self.next.clone()),
-            end: end.map_or(Bound::Unbounded, Bound::Excluded),
+            end: limit.map_or(Bound::Unbounded, Bound::Excluded),
         };
 
         let mut keys = 0;
         let mut bytes = 0;
-        let mut full_at = None;
-        for (rows, found) in (1..).zip(self.view.walk(&rows, self.at, false)?) {
+        let mut block_end = next_block;
+        for (rows, found) in (1..).zip(self.view.walk(&range, self.at, false)?) {
             let (key, version) = found?;
             keys += u64::from(version.is_some());
             bytes += key.len();
 
             if rows >= Sizes::current().count_block_rows || bytes >= STEP_BYTES {
-                full_at = Some(successor(&key));
+                block_end = Some(successor(&key));
                 break;
             }
         }
         self.keys += keys;
 
-        let is_full = full_at.is_some();
-        let Some(end) = full_at.or(next_block) else { return Ok(Some(self.keys)) };
+        // The rows next to a bound of the range are not cached, so clients cannot choose the bounds of blocks.
+        let Some(end) = block_end else { return Ok(Some(self.keys)) };
         let start = std::mem::replace(&mut self.next, end.clone());
-
-        // Most ranges start within a block. The few rows up to its end must not replace it.
-        let mut cache = lock(&self.view.moment.counts);
-        if is_full || cache.around(&start).is_none() {
-            cache.insert(&start, Block { end, keys, since: self.at, until: self.at });
+        if start != self.start {
+            let sums = [Sum { since: self.at, keys }].into();
+            lock(&self.view.moment.counts).insert(start, Block { end, sums, until: self.at });
         }
         Ok(None)
     }

@@ -25,7 +25,7 @@ use std::ops::Bound;
 /// times cheaper than a search, and most keys have few versions.
 const STEPS_MAX: u32 = 8;
 
-/// Each search copies its bounds, and a client may choose them. A longer one is replaced by a stored key.
+/// The longest bound of a client that a scan copies for each key.
 const BOUND_BYTES_MAX: usize = 4 << 10;
 
 /// Higher than any revision.
@@ -317,14 +317,14 @@ impl<'a> HistoryScan<'a> {
         let start = bound(&range.start, Revision(0), NEVER);
         let mut bounds = (start, bound(&range.end, NEVER, Revision(0)));
 
-        // This bound stays while the scan seeks from key to key.
+        // Each seek copies the bound that the scan moves towards. If that is long, the last row replaces it.
         let far = if reverse { &bounds.0 } else { &bounds.1 };
-        if let Bound::Included(key) | Bound::Excluded(key) = far
-            && key.len() > BOUND_BYTES_MAX
+        let is_long = matches!(far, Bound::Included(key) | Bound::Excluded(key) if key.len() > BOUND_BYTES_MAX);
+        if is_long
             && let Some((last, _)) = scan_history(view, &bounds, !reverse)?.next().transpose()?
         {
-            let far = if reverse { &mut bounds.0 } else { &mut bounds.1 };
-            *far = Bound::Included(last);
+            let last = Bound::Included(last);
+            bounds = if reverse { (last, bounds.1) } else { (bounds.0, last) };
         }
 
         let rows = scan_history(view, &bounds, reverse)?;

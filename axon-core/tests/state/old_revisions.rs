@@ -419,8 +419,9 @@ fn a_range_that_was_counted_is_counted_again_from_few_rows() {
         replica.apply(&[put("k03000+", "new"), put("k04000+", "new"), delete("k05000")]);
         let view = replica.reader().view();
 
-        // The next page of a list, and a new list.
-        for (at, expected) in [(listed, KEYS - 500), (view.revision(), KEYS - 499)] {
+        // The next page of the list, a new list, and another page of the first one.
+        let pages = [(listed, KEYS - 500), (view.revision(), KEYS - 499), (listed, KEYS - 500)];
+        for (at, expected) in pages {
             let (count, rows) = count_from(&view, at, 500);
             assert_eq!(count, expected);
             assert!(rows <= 1_024, "{rows} rows were read at revision {at}");
