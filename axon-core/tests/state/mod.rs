@@ -3,6 +3,7 @@
 mod checkpoints;
 mod compaction;
 mod conformance;
+mod counts;
 mod damage;
 mod full_disk;
 mod hashes;
