@@ -123,7 +123,7 @@ fn main() -> ExitCode {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     configure_malloc();
 
-    let command = match args::parse(std::env::args_os(), &|name| std::env::var_os(name)) {
+    let command = match args::parse(std::env::args_os(), &std::env::vars_os().collect()) {
         Ok(command) => command,
         Err(ArgsError::Text(text)) => {
             // The reader may have closed the pipe early.

@@ -22,7 +22,8 @@ use axon_core::config::Secret;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command as Parser};
 use sources::{Environment, Setting};
-use std::ffi::OsString;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use syntax::{format_duration, parse_duration};
 use table::SETTINGS;
 use values::Values;
@@ -139,22 +140,30 @@ fn missing(flag: &str) -> ArgsError {
 /// Parses the command. `arguments` starts with the name of the program.
 pub fn parse(
     arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
-    environment: &dyn Fn(&str) -> Option<OsString>,
+    environment: &BTreeMap<OsString, OsString>,
 ) -> Result<Command, ArgsError> {
     let matches = parser().try_get_matches_from(arguments).map_err(|error| args_error(&error))?;
     let (verb, flags) = matches.subcommand().unwrap_or(("run", &matches));
+
+    let mut known: Vec<_> =
+        SETTINGS.iter().map(|setting| sources::variable(setting.flag)).collect();
+    known.push(access::TOKEN_VARIABLE.into());
+    sources::reject_typos(&known, environment).map_err(ArgsError::Usage)?;
+
     match verb {
         "restore" => return Restore::from(flags, environment).map(Command::Restore),
         "recover" => return Recover::from(flags, environment).map(Command::Recover),
         "ca" => return ca(flags, environment),
         _ => {}
     }
+
     let init = verb == "init";
     if !init && flags.contains_id("cluster-id") {
         return Err(ArgsError::Usage(
             "--cluster-id is an option of `init`: `run` does not create a cluster".into(),
         ));
     }
+
     let all: Vec<_> = SETTINGS.iter().collect();
     let values = sources::read(&all, flags, environment).map_err(ArgsError::Usage)?;
     if verb == "invite" {
@@ -162,7 +171,8 @@ pub fn parse(
         return Settings::invitation(&values, flags.get_one("host"), valid_for)
             .map(Command::Invite);
     }
-    let token = environment(access::TOKEN_VARIABLE).filter(|text| !text.is_empty());
+
+    let token = environment.get(OsStr::new(access::TOKEN_VARIABLE)).cloned();
     let settings = Settings::new(values, token, init)?;
     Ok(if init { Command::Init(settings) } else { Command::Run(settings) })
 }

@@ -9,6 +9,7 @@ use axon_core::ClusterId;
 use axon_core::archive::{Archive, Key, RestorePoint, Selection, Users};
 use axon_core::backup::RestoreOptions;
 use clap::{ArgMatches, Args, Command as Parser, FromArgMatches};
+use std::ffi::OsStr;
 use std::path::PathBuf;
 
 const RESTORE_HELP: &str = "\
@@ -167,7 +168,8 @@ impl Recover {
     ) -> Result<Self, ArgsError> {
         let mut args = Self::from_arg_matches(flags).map_err(|error| args_error(&error))?;
         if args.data_dirs.is_empty() {
-            let directory = environment("AXON_DATA_DIR").filter(|path| !path.is_empty());
+            let directory =
+                environment.get(OsStr::new("AXON_DATA_DIR")).filter(|path| !path.is_empty());
             args.data_dirs.push(directory.ok_or_else(|| missing("data-dir"))?.into());
         }
         Ok(args)

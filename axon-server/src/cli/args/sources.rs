@@ -8,8 +8,11 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use toml::{Spanned, Value};
 
-/// Looks up an environment variable.
-pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+/// The environment variables.
+pub(super) type Environment<'a> = &'a BTreeMap<OsString, OsString>;
+
+/// An unknown variable within so many edits of a known one is taken for a typo.
+const TYPO_EDITS_MAX: usize = 2;
 
 type Assign = dyn Fn(&mut Values, &OsStr) -> Result<(), String> + Send + Sync;
 
@@ -22,6 +25,8 @@ pub(super) struct Setting {
     pub(super) default: Option<String>,
     /// Whether the short help lists it.
     is_common: bool,
+    /// Whether its variable may be empty, which then counts as unset.
+    may_be_empty: bool,
     arg: Arg,
     assign: Box<Assign>,
 }
@@ -39,6 +44,7 @@ impl Setting {
             help,
             default: show(field(&mut Values::default())),
             is_common: false,
+            may_be_empty: true,
             arg: arg.id(flag).long(flag).help_heading(group).value_parser(value_parser!(OsString)),
             assign: Box::new(move |values, text| {
                 *field(values) = parse(text)?;
@@ -51,6 +57,11 @@ impl Setting {
     /// Lists the setting in the short help.
     pub(super) fn common(self) -> Self {
         Self { is_common: true, ..self }
+    }
+
+    /// Rejects an empty variable, for a setting without which the node would silently lack a protection.
+    pub(super) fn never_empty(self) -> Self {
+        Self { may_be_empty: false, ..self }
     }
 
     /// Omits the setting from the help of `run`.
@@ -95,18 +106,43 @@ pub(super) fn variable(flag: &str) -> String {
     format!("AXON_{}", key(flag).to_uppercase())
 }
 
-/// Reads `settings`, all of which the parser of `flags` must have. An empty variable counts as unset.
+/// Rejects a variable that is almost one of the `known` ones.
+///
+/// Others are ignored: `axon` and the launcher have variables of their own, and Kubernetes sets some for a service named `axon`.
+pub(super) fn reject_typos(known: &[String], environment: Environment<'_>) -> Result<(), String> {
+    for name in environment.keys().filter_map(|name| name.to_str()) {
+        if !name.starts_with("AXON_") || known.iter().any(|known| known == name) {
+            continue;
+        }
+
+        let edits = |known: &&String| strsim::damerau_levenshtein(known, name);
+        let closest = known.iter().min_by_key(edits);
+        if let Some(closest) = closest.filter(|closest| edits(closest) <= TYPO_EDITS_MAX) {
+            return Err(format!("unknown variable {name} (did you mean {closest}?)"));
+        }
+    }
+    Ok(())
+}
+
+/// Reads `settings`, all of which the parser of `flags` must have.
 pub(super) fn read(
     settings: &[&Setting],
     flags: &ArgMatches,
     environment: Environment<'_>,
 ) -> Result<Values, String> {
     let overridden = |mut values: Values| {
-        for Setting { flag, assign, .. } in settings {
+        for Setting { flag, assign, may_be_empty, .. } in settings {
             let variable = variable(flag);
-            if let Some(text) = environment(&variable).filter(|text| !text.is_empty()) {
-                assign(&mut values, &text).map_err(|error| format!("{variable}: {error}"))?;
+            match environment.get(OsStr::new(&variable)) {
+                Some(text) if !text.is_empty() => {
+                    assign(&mut values, text).map_err(|error| format!("{variable}: {error}"))?;
+                }
+                Some(_) if !may_be_empty => {
+                    return Err(format!("{variable} is empty: set a value, or unset it"));
+                }
+                _ => {}
             }
+
             if let Some(texts) = flags.get_raw(flag) {
                 let text = texts.collect::<Vec<_>>().join(OsStr::new(","));
                 assign(&mut values, &text).map_err(|error| format!("--{flag}: {error}"))?;

@@ -98,21 +98,21 @@ settings! {
         /// 16 to 1024 random characters, the same on every member, in a file that other users cannot read. A second
         /// line holds the other secret during a rotation. Required with a token or users, and if --peer-listen is not a
         /// loopback address. Reloaded on change.
-        "secret-file": path("FILE") => secret_file, common();
+        "secret-file": path("FILE") => secret_file, common(), never_empty();
         /// Bearer token that clients must send.
         /// 16 to 1024 printable ASCII characters without spaces, in a file that other users cannot read. A second line
         /// holds the other token during a rotation. Required if --listen is not a loopback address. Reloaded on change.
-        "token-file": path("FILE") => token_file, common();
+        "token-file": path("FILE") => token_file, common(), never_empty();
         /// Token of the launcher that manages this node.
         "launcher-token-file": path("FILE") => launcher_token_file, hidden();
         /// PEM certificate chain of the API; reloaded on change.
         /// By default the cluster's CA issues the certificate: see `axon-server ca`.
-        "tls-cert": path("FILE") => tls_cert, common();
+        "tls-cert": path("FILE") => tls_cert, common(), never_empty();
         /// PEM private key of --tls-cert.
-        "tls-key": path("FILE") => tls_key, common();
+        "tls-key": path("FILE") => tls_key, common(), never_empty();
         /// CA bundle for client certificates (mTLS).
         /// A client with such a certificate needs no token. Reloaded on change.
-        "tls-client-ca": path("FILE") => tls_client_ca;
+        "tls-client-ca": path("FILE") => tls_client_ca, never_empty();
         /// Oldest version of TLS that clients may use: `1.3` or `1.2`. Peers always use 1.3.
         "tls-version-min": choice("VERSION") => tls_version_min;
         /// Minimum length of a new password, in characters.
@@ -196,11 +196,11 @@ settings! {
         /// Back up continuously to `s3://BUCKET/PATH` or a directory.
         /// Use the same on every node. Credentials, region and endpoint come from the `AWS_` variables, the profile in `~/.aws`,
         /// or the role of the pod, task or instance.
-        "archive": optional("URL") => archive, common();
+        "archive": optional("URL") => archive, common(), never_empty();
         /// Key that encrypts the archive.
         /// 64 hexadecimal digits, the same on every node, in a file that other users cannot read. Keep a copy elsewhere:
         /// nothing can be restored without it.
-        "archive-key-file": path("FILE") => archive_key_file, common();
+        "archive-key-file": path("FILE") => archive_key_file, common(), never_empty();
         /// Use an archive without encryption, instead of --archive-key-file.
         "archive-plaintext": switch() => archive_plaintext;
         /// Interval between uploads of the log. If all nodes are lost, so are the writes of this time and of one upload.

@@ -18,10 +18,8 @@ use std::time::Duration;
 const RANDOM: &str = "86a3f7d0c1e95b24d1e0937ab5c2f846";
 
 fn parse_with(flags: &[&str], environment: &[(&str, &str)]) -> Result<Command, ArgsError> {
-    let lookup = |name: &str| {
-        environment.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value))
-    };
-    parse([&["axon-server"], flags].concat(), &lookup)
+    let variables = environment.iter().map(|(name, value)| (name.into(), value.into()));
+    parse([&["axon-server"], flags].concat(), &variables.collect())
 }
 
 fn run(flags: &[&str]) -> Settings {
@@ -363,6 +361,11 @@ fn an_error_is_one_line_that_names_the_option() {
         ),
         (rejected(&["--request-timeout", "5"]), &["--request-timeout", "500ms"]),
         (line(&here, &[("AXON_JOIN", "a")]), &["AXON_JOIN", "no port"]),
+        (line(&here, &[("AXON_ARCHIV", "/backups")]), &["AXON_ARCHIV ", "mean AXON_ARCHIVE?"]),
+        (line(&here, &[("AXON_TOKN", RANDOM)]), &["mean AXON_TOKEN?"]),
+        (line(&here, &[("AXON_ARCHIVE", "")]), &["AXON_ARCHIVE is empty"]),
+        (line(&here, &[("AXON_TOKEN_FILE", "")]), &["AXON_TOKEN_FILE is empty"]),
+        (line(&here, &[("AXON_TOKEN", "")]), &["AXON_TOKEN", "16 to 1024"]),
         (rejected(&both), &["--history-latest-only", "remove --history-bytes"]),
         (rejected(&["--history-bytes", "1000"]), &["--history-bytes", "at least 1MiB"]),
         (rejected(&["--history-age", "999ms"]), &["--history-age", "at least 1s"]),
@@ -527,4 +530,12 @@ proptest! {
             prop_assert!(!line.contains('\n'), "more than one line: {line}");
         }
     }
+}
+
+#[test]
+fn the_variables_of_other_programs_are_no_typos() {
+    let client = ["AXON_CA", "AXON_CONTEXT", "AXON_ENDPOINTS", "AXON_FENCING_TOKEN"];
+    let others = ["AXON_LAUNCHER_LOG", "AXON_LAUNCHER_TOKEN", "AXON_PORT", "AXON_SERVICE_HOST"];
+    let environment: Vec<_> = client.into_iter().chain(others).map(|name| (name, "1")).collect();
+    parse_with(&["--name", "n1", "--data-dir", "/d"], &environment).unwrap();
 }
