@@ -38,11 +38,12 @@ pub use service::{Access, Class, Options, Route};
 
 use axon_core::Cluster;
 use axum::http::Version;
-use futures_util::future::{BoxFuture, Either, ready};
+use futures_util::future::{BoxFuture, Either, pending, ready};
 use net::Connection;
 use service::{Node, Service};
 use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -129,7 +130,30 @@ async fn serve_until(
 async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: Connection) {
     let (options, draining) = (&service.node.options, service.node.draining.subscribe());
     let opened = net::open(stream, options.tls.as_deref(), options.timeouts, draining.clone());
-    let Some(mut socket) = opened.await else { return };
+    let Some(socket) = opened.await else { return };
+
+    // A certificate authenticates all requests of its connection, so they end with its validity.
+    let chain = net::client_chain(&socket).to_vec();
+    let distrusted = async {
+        match &options.tls {
+            Some(tls) if !chain.is_empty() => Box::pin(tls.distrusts(&chain)).await,
+            _ => pending().await,
+        }
+    };
+    tokio::select! {
+        biased;
+        () = distrusted => {}
+        () = serve_requests(&service, socket, connection, draining) => {}
+    }
+}
+
+async fn serve_requests(
+    service: &Service,
+    mut socket: net::Socket,
+    connection: Connection,
+    draining: watch::Receiver<bool>,
+) {
+    let options = &service.node.options;
     let begin = |request| service.begin(request, &connection);
     match net::http2::version(&mut socket, options.timeouts, draining.clone()).await {
         None => {}

@@ -34,6 +34,7 @@ pub(crate) use budget::network;
 pub use budget::{Account, Budget, Client, Permit};
 pub use conn::drive;
 pub use drain::RequestBody;
+pub(crate) use open::client_chain;
 pub use open::{Encrypted, Socket, Timeouts, open};
 pub(crate) use throttle::Throttle;
 pub(crate) use turns::Turns;

@@ -3,6 +3,7 @@
 use super::drained;
 use crate::net::tls::{Tls, common_name};
 use crate::wire::problem::{Code, Problem};
+use rustls::pki_types::CertificateDer;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -82,9 +83,14 @@ async fn begin(stream: TcpStream, tls: Option<&Tls>) -> Option<Socket> {
 
 /// Describes the encryption of `socket`, if it has any.
 pub(super) fn encryption(socket: &Socket) -> Option<Encrypted> {
-    let Either::Right(stream) = socket else { return None };
-    let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    Some(Encrypted { client: shown.and_then(common_name) })
+    let Either::Right(_) = socket else { return None };
+    Some(Encrypted { client: client_chain(socket).first().and_then(common_name) })
+}
+
+/// Returns the certificate chain that the client has shown; it is empty if there is none.
+pub(crate) fn client_chain(socket: &Socket) -> &[CertificateDer<'static>] {
+    let Either::Right(stream) = socket else { return &[] };
+    stream.get_ref().1.peer_certificates().unwrap_or_default()
 }
 
 /// Sends `problem`, if any, and closes once the client has stopped sending; bounded in time and bytes.

@@ -171,11 +171,17 @@ fn server_options(values: &Values, config: &Config) -> Options {
     /// The memory of an idle connection with TLS.
     const CONNECTION_BYTES: usize = 48 << 10;
 
-    let advertised = values.advertise.iter().map(|advertise| &advertise.host);
+    // Without --advertise, clients are told the host of --listen.
+    let advertised =
+        values.advertise.as_ref().map_or(&values.listen.host, |advertise| &advertise.host);
     let mut options = Options {
         name: config.name.clone(),
         limits: config.limits,
-        public_hosts: advertised.chain(&values.options.public_hosts).cloned().collect(),
+        public_hosts: [advertised]
+            .into_iter()
+            .chain(&values.options.public_hosts)
+            .cloned()
+            .collect(),
         ..values.options.clone()
     };
     if !values.given.contains("client-memory-bytes") {

@@ -19,7 +19,7 @@ const PURPOSE: &str = "axon authority";
 /// How long before now a certificate is valid, for clients with a slow clock, and how long after.
 const VALID_BEFORE: Duration = Duration::from_hours(24);
 const VALID_AFTER: Duration = Duration::from_hours(24 * 30);
-/// The most certificates that it keeps. Clients choose their names.
+/// The most certificates that it keeps: each address of the machine has its own.
 const ISSUED_MAX: usize = 64;
 
 /// What surrounds the private and the public key in PKCS #8 (RFC 5958, RFC 5915).
@@ -122,7 +122,7 @@ impl Authority {
         names: Vec<String>,
         key: &impl PublicKeyData,
     ) -> CertificateDer<'static> {
-        // A name that no certificate can hold does not come from a client that would check it.
+        // No client can ask for a name that a certificate cannot hold.
         let mut params = CertificateParams::new(names).unwrap_or_default();
         params.distinguished_name = named("Axon");
         params.serial_number = Some((rand::random::<u128>() >> 1).to_be_bytes().to_vec().into());

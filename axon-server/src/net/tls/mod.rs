@@ -5,7 +5,9 @@
 //! operator can give a certificate of another authority instead, and one that clients' certificates come from.
 //!
 //! * TLS 1.3, and 1.2 only if that is allowed.
-//! * [`Tls::set`] replaces everything for new connections; open ones continue.
+//! * [`Tls::set`] replaces everything for new connections. Open ones continue, unless their client's certificate is
+//!   [no longer valid](Tls::distrusts).
+//! * The cluster's authority certifies only the names that the server was given, whatever a client asks for.
 //! * A client that shows no certificate is served like one without TLS. One that shows a bad certificate is rejected.
 //! * Clients that ask for [`MEMBER`] get a certificate of the cluster's authority, whatever the operator has given.
 
@@ -19,20 +21,22 @@ pub use client::{client_config, trusting};
 use super::Throttle;
 use crate::wire::Base64;
 use axon_core::config::Secret;
-use parking_lot::RwLock;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, CertificateError, RootCertStore, ServerConfig, version};
 use std::fmt;
+use std::future::pending;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -42,6 +46,9 @@ pub(crate) const MEMBER: &str = "member.axon.internal";
 /// The name of HTTP/2 in a handshake.
 pub(crate) const HTTP_2: &[u8] = b"h2";
 const HTTP_11: &[u8] = b"http/1.1";
+
+/// How often the certificate of a connected client is verified again, in case it has expired.
+const REVERIFY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Where a server's certificate comes from.
 #[derive(Debug, Clone)]
@@ -83,7 +90,7 @@ pub enum TlsVersion {
 
 /// Encrypts the connections of a server.
 pub struct Tls {
-    current: RwLock<Current>,
+    current: watch::Sender<Current>,
     version_min: TlsVersion,
     /// The protocols that it offers, by preference.
     protocols: &'static [&'static [u8]],
@@ -98,6 +105,7 @@ const FAILURES: [&str; 3] = ["certificate_expired", "certificate_rejected", "oth
 #[derive(Clone)]
 struct Current {
     config: ServerConfig,
+    verifier: Arc<dyn ClientCertVerifier>,
     chooser: Chooser,
     secret: Option<Secret>,
 }
@@ -113,7 +121,7 @@ impl Tls {
         client_ca: Option<&Path>,
         version_min: TlsVersion,
     ) -> Result<Self, String> {
-        let current = RwLock::new(Current::load(certificates, client_ca, version_min)?);
+        let current = watch::Sender::new(Current::load(certificates, client_ca, version_min)?);
         // A proxy offers both, and can forward gRPC only over HTTP/2.
         let protocols = &[HTTP_2, HTTP_11];
         Ok(Self {
@@ -137,18 +145,18 @@ impl Tls {
     /// One line, if a file cannot be used. Nothing changes then.
     pub fn set(&self, certificates: &Certificates, client_ca: Option<&Path>) -> Result<(), String> {
         let current = Current::load(certificates, client_ca, self.version_min)?;
-        *self.current.write() = current;
+        self.current.send_replace(current);
         Ok(())
     }
 
     /// Returns the cluster's secret, if it has one.
     pub(crate) fn secret(&self) -> Option<Secret> {
-        self.current.read().secret.clone()
+        self.current.borrow().secret.clone()
     }
 
     /// Returns when the server's certificate expires, in Unix seconds; `None` if it issues its own.
     pub(crate) fn expires(&self) -> Option<u64> {
-        let given = self.current.read().chooser.given.clone()?;
+        let given = self.current.borrow().chooser.given.clone()?;
         let certificate = webpki::EndEntityCert::try_from(given.cert.first()?).ok()?;
         // webpki tells the date only as the reason for a rejection.
         let never = UnixTime::since_unix_epoch(Duration::MAX);
@@ -168,7 +176,7 @@ impl Tls {
     pub(crate) async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
         let address = stream.local_addr().ok()?.ip().to_canonical();
         let client = stream.peer_addr().ok()?.ip().to_canonical();
-        let Current { mut config, chooser, .. } = self.current.read().clone();
+        let Current { mut config, chooser, .. } = self.current.borrow().clone();
         config.cert_resolver = Arc::new(Chooser { address: Some(address), ..chooser });
         config.alpn_protocols = self.protocols.iter().map(|name| name.to_vec()).collect();
         let accepted = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
@@ -181,6 +189,24 @@ impl Tls {
             }
         };
         accepted.inspect_err(report).ok()
+    }
+
+    /// Waits until a client's certificate `chain` has expired, or its authority is withdrawn. Cancel safe.
+    pub(crate) async fn distrusts(&self, chain: &[CertificateDer<'_>]) {
+        let Some((certificate, intermediates)) = chain.split_first() else {
+            return pending().await;
+        };
+        let mut current = self.current.subscribe();
+
+        loop {
+            let verifier = current.borrow_and_update().verifier.clone();
+            let is_trusted = verifier.offer_client_auth()
+                && verifier.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok();
+            if !is_trusted {
+                return;
+            }
+            let _ = tokio::time::timeout(REVERIFY_INTERVAL, current.changed()).await;
+        }
     }
 }
 
@@ -220,18 +246,9 @@ impl Current {
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(versions)
             .expect("the provider supports these versions");
-        let builder = match client_ca {
-            None => builder.with_no_client_auth(),
-            Some(file) => {
-                let roots = read_roots(file)?;
-                let verifier =
-                    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-                let verifier = verifier.allow_unauthenticated().build();
-                builder.with_client_cert_verifier(
-                    verifier.map_err(|error| format!("{}: {error}", file.display()))?,
-                )
-            }
-        };
+        let verifier = client_verifier(client_ca)?;
+        let builder = builder.with_client_cert_verifier(verifier.clone());
+
         let authority = |secret: &Secret| Arc::new(Authority::all_of(secret).swap_remove(0));
         let (secret, chooser) = match certificates {
             Certificates::Cluster { secret, hosts } => (
@@ -266,8 +283,17 @@ impl Current {
         let mut config = builder.with_cert_resolver(Arc::new(chooser.clone()));
         // A ticket that a client never reads would have its system reset the connection when it closes it.
         config.send_tls13_tickets = 0;
-        Ok(Self { config, chooser, secret: secret.cloned() })
+        Ok(Self { config, verifier, chooser, secret: secret.cloned() })
     }
+}
+
+/// Returns what accepts the certificates of the authorities in the file `client_ca`, and clients that show none.
+fn client_verifier(client_ca: Option<&Path>) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    let Some(file) = client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
+
+    let roots = Arc::new(read_roots(file)?);
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
+    verifier.allow_unauthenticated().build().map_err(|error| format!("{}: {error}", file.display()))
 }
 
 /// Reads the certificates of authorities.
@@ -299,7 +325,7 @@ fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String
 }
 
 /// Chooses the certificate of a connection: the operator's, or one for the address that the client has connected to
-/// and the name that it asks for.
+/// and the server's names.
 #[derive(Clone, Default)]
 struct Chooser {
     authority: Option<Arc<Authority>>,
@@ -316,9 +342,12 @@ impl ResolvesServerCert for Chooser {
         {
             return Some(given.clone());
         }
-        let address = self.address.map(|address| address.to_string());
-        let names = asked.map(str::to_owned).into_iter().chain(address);
-        let names = names.chain(self.hosts.clone()).collect();
+
+        // Whoever can redirect a name to this server must not get a certificate for it.
+        let built_in = asked.filter(|name| [MEMBER, "localhost"].contains(name));
+        let mut names = self.hosts.clone();
+        names.extend(built_in.map(str::to_owned));
+        names.extend(self.address.map(|address| address.to_string()));
         Some(self.authority.as_ref()?.issue(names))
     }
 }

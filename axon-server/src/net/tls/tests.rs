@@ -41,14 +41,16 @@ async fn connect(tls: &Tls, client: ClientConfig, name: &str) -> Result<Option<S
 }
 
 #[tokio::test]
-async fn a_client_that_knows_the_cluster_accepts_every_name_of_its_nodes() {
+async fn a_client_that_knows_the_cluster_accepts_the_names_of_its_nodes_and_no_others() {
     let tls = Tls::new(&cluster(OLD), None, TlsVersion::V1_3).unwrap();
     let client = || client_config(&Secret::new(OLD).unwrap());
-    for name in ["localhost", "127.0.0.1", "node1.example", "any.other.name"] {
+    for name in ["localhost", "127.0.0.1", "node1.example"] {
         assert_eq!(connect(&tls, client(), name).await, Ok(None), "{name}");
     }
-    let elsewhere = connect(&tls, client(), "10.1.2.3").await.unwrap_err();
-    assert!(elsewhere.contains("not valid for name"), "{elsewhere}");
+    for name in ["10.1.2.3", "bank.example"] {
+        let error = connect(&tls, client(), name).await.unwrap_err();
+        assert!(error.contains("not valid for name"), "{error}");
+    }
     let foreign = connect(&tls, client_config(&Secret::new(NEW).unwrap()), "localhost").await;
     assert!(foreign.unwrap_err().contains("UnknownIssuer"));
 }
