@@ -20,7 +20,7 @@ Examples:
   curl -X POST http://127.0.0.1:8080/api/control/add -d '{\"node_id\":\"node4\"}'
       Adds a node
 
-  axon-launcher --listen 0.0.0.0:8080 --token-file ./token
+  axon-launcher --listen 0.0.0.0:8080 --token-file ./token --public-hosts HOST
       Serves the dashboard at https://HOST:8080, protected by a token. Browsers must trust the CA
       certificate from axon-server ca --secret-file DIR/cluster.secret. Without a token, use an
       SSH tunnel: ssh -L 8080:127.0.0.1:8080 HOST
@@ -69,6 +69,15 @@ pub struct Args {
         default_value = "127.0.0.1:8080"
     )]
     pub listen: SocketAddr,
+
+    /// Host names by which other machines reach the dashboard. Its certificate is valid for these, and for its address.
+    #[arg(
+        long,
+        env = "AXON_LAUNCHER_PUBLIC_HOSTS",
+        value_name = "HOST,...",
+        value_delimiter = ','
+    )]
+    pub public_hosts: Vec<String>,
 
     /// File with the access token for the dashboard, the control API and the nodes: 16 to 1024 printable ASCII
     /// characters, mode 0600. Alternatively, set `AXON_LAUNCHER_TOKEN`.

@@ -33,6 +33,8 @@ pub struct Launcher {
     pub tls: Arc<Tls>,
     /// The file with the cluster's secret.
     secret: WatchedFile,
+    /// The names in its certificate.
+    public_hosts: Vec<String>,
 }
 
 impl Launcher {
@@ -46,13 +48,15 @@ impl Launcher {
         base_port: u16,
         nodes: u8,
         access: &Access,
+        public_hosts: Vec<String>,
     ) -> Result<Self, StartError> {
         let manifest = first_start::load_or_create(&data, base_port, nodes)?;
         let watched = WatchedFile::new(data.secret());
         let Shared { secret, own } = secret::share(&data, &manifest, access.token())?;
         let client = NodeClient::new(own.clone());
         client.trust(&secret);
-        let tls = Tls::new(&certificates(secret), None, TlsVersion::V1_3)?.without_http2();
+        let tls =
+            Tls::new(&certificates(secret, &public_hosts), None, TlsVersion::V1_3)?.without_http2();
         let directory = data.dashboard();
         let events = Monitor::open_events(Some(&directory));
         let has_token = access.token().is_some();
@@ -62,7 +66,7 @@ impl Launcher {
         let source = Processes { supervisor: supervisor.clone(), operations: operations.clone() };
         let monitor = Arc::new(Monitor::new(source, events, Some(directory)));
         let actions = Actions { operations, supervisor, monitor };
-        Ok(Self { guard, actions, tls: Arc::new(tls), secret: watched })
+        Ok(Self { guard, actions, tls: Arc::new(tls), secret: watched, public_hosts })
     }
 
     /// Creates the cluster if it does not exist, and starts the nodes that should run.
@@ -73,7 +77,7 @@ impl Launcher {
         let monitor = self.actions.monitor.clone();
         tokio::spawn(async move { monitor.run().await });
         let (secret, client) = (self.secret.clone(), supervisor.client.clone());
-        tokio::spawn(reload_secret(secret, client, self.tls.clone()));
+        tokio::spawn(reload_secret(secret, client, self.tls.clone(), self.public_hosts.clone()));
         if supervisor.manifest.get().formed {
             supervisor.start_desired().await;
         } else {
@@ -86,12 +90,17 @@ impl Launcher {
 }
 
 /// Returns where the launcher's certificate comes from.
-pub(crate) fn certificates(secret: Secret) -> Certificates {
-    Certificates::Cluster { secret, hosts: Vec::new() }
+pub(crate) fn certificates(secret: Secret, public_hosts: &[String]) -> Certificates {
+    Certificates::Cluster { secret, hosts: public_hosts.to_vec() }
 }
 
 /// Reloads the secret when its file changes, as the nodes do.
-async fn reload_secret(mut file: WatchedFile, client: NodeClient, tls: Arc<Tls>) {
+async fn reload_secret(
+    mut file: WatchedFile,
+    client: NodeClient,
+    tls: Arc<Tls>,
+    public_hosts: Vec<String>,
+) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if !file.has_changed() {
@@ -99,7 +108,7 @@ async fn reload_secret(mut file: WatchedFile, client: NodeClient, tls: Arc<Tls>)
         }
         let renewed = access::secret(file.path()).and_then(|secret| {
             client.trust(&secret);
-            tls.set(&certificates(secret), None)
+            tls.set(&certificates(secret, &public_hosts), None)
         });
         if let Err(error) = renewed {
             tracing::warn!("cannot reload the cluster secret, keeping the old one: {error}");

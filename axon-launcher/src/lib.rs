@@ -82,7 +82,8 @@ pub async fn run(args: Args) -> Result<ExitCode, StartError> {
     if let Err(error) = data.set_holder(&holder) {
         tracing::warn!(%error, "cannot write the lock file");
     }
-    let launcher = Launcher::open(data, server, args.base_port, args.nodes, &access)?;
+    let launcher =
+        Launcher::open(data, server, args.base_port, args.nodes, &access, args.public_hosts)?;
     let serving =
         tokio::spawn(serve::serve(listener, api::router(&launcher, ui), launcher.tls.clone()));
 

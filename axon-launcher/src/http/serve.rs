@@ -80,7 +80,7 @@ mod tests {
     async fn answer_to(bytes: &[u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let secret = Secret::new("86a3f7d0c1e95b24").unwrap();
-        let tls = Arc::new(Tls::new(&certificates(secret), None, TlsVersion::V1_3).unwrap());
+        let tls = Arc::new(Tls::new(&certificates(secret, &[]), None, TlsVersion::V1_3).unwrap());
         let address = listener.local_addr().unwrap();
         let serving = tokio::spawn(serve(listener, Router::new(), tls));
         let mut stream = TcpStream::connect(address).await.unwrap();

@@ -29,7 +29,8 @@ impl Guarded {
     fn new(access: &Access) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(&directory.path().join("data")).unwrap();
-        let launcher = Launcher::open(data, "/bin/false".into(), 26_300, 1, access).unwrap();
+        let launcher =
+            Launcher::open(data, "/bin/false".into(), 26_300, 1, access, Vec::new()).unwrap();
         let app = Router::new()
             .fallback(async || "passed")
             .layer(axum::middleware::from_fn_with_state(launcher.guard.clone(), guard));
