@@ -27,7 +27,7 @@ use crate::supervisor::client::Client;
 use crate::supervisor::secret::AccessToken;
 use axon_server::auth::audit::{Audit, Entry};
 use axon_server::cli::args::{ArgsError, access};
-use axon_server::dashboard::request::ACTOR;
+use axon_server::dashboard::request::Actor;
 use axon_server::net::{self, Budget, Connection};
 use axon_server::wire::access::Me;
 use axon_server::wire::problem::{Code, Problem};
@@ -187,9 +187,7 @@ impl Guard {
 
     /// Serves a request of `user` within that user's share of the connections and the memory.
     async fn run(&self, user: Option<String>, mut request: Request, next: Next) -> Response {
-        // Events name the user, whatever the client claims.
-        let actor = user.as_ref().and_then(|name| HeaderValue::from_str(name).ok());
-        request.headers_mut().extend(actor.map(|name| (ACTOR, name)));
+        request.extensions_mut().insert(Actor::of(user.as_deref()));
         let Some(connection) = request.extensions().get::<Connection>().cloned() else {
             return next.run(request).await;
         };

@@ -65,7 +65,7 @@ test('a waiting operation is cancelled after a confirmation', async ({ page, clu
 	await expect(page.getByRole('button', { name: 'Cancel operation' })).toHaveCount(0);
 	const after = await cluster.json<Operation>('GET', `/api/v1/operations/${operation.id}`);
 	expect(after.state).toBe('cancelled');
-	await expect(page.getByText('The dashboard asked to cancel operation')).toBeVisible();
+	await expect(page.getByText('An API client asked to cancel operation')).toBeVisible();
 	await thaw(cluster);
 });
 

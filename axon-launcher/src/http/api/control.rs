@@ -8,11 +8,10 @@ use crate::actions::{Actions, Started};
 use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
 use axon_dashboard::plan::Action;
-use axon_server::dashboard::request::{Id, actor, body};
+use axon_server::dashboard::request::{Actor, Id, body};
 use axon_server::wire::problem::Problem;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
-use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
 use axum::{Json, Router};
@@ -44,19 +43,24 @@ struct Add {
 
 async fn add(
     State(actions): State<Actions>,
-    headers: HeaderMap,
+    Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Reply {
     let Add { node_id: name } = body(received, r#"{"node_id":"NAME"}"#)?;
-    let (started, id, actor) = (actions.clone(), name.to_string(), actor(&headers));
+    let started = actions.clone();
+    let id = name.to_string();
     respond(&actions, id, async move { started.add(&name, false, &actor).await }).await
 }
 
 fn act(action: Action) -> MethodRouter<Actions> {
-    post(async move |State(actions): State<Actions>, Id(name): Id<NodeName>, headers: HeaderMap| {
-        let (started, id, actor) = (actions.clone(), name.to_string(), actor(&headers));
-        respond(&actions, id, async move { started.act(action, &name, &actor, true).await }).await
-    })
+    post(
+        async move |State(actions): State<Actions>, Id(name): Id<NodeName>, Actor(actor): Actor| {
+            let started = actions.clone();
+            let id = name.to_string();
+            respond(&actions, id, async move { started.act(action, &name, &actor, true).await })
+                .await
+        },
+    )
 }
 
 /// Starts an operation, waits until it is done, and responds with the node as it is then.
@@ -91,7 +95,8 @@ mod tests {
     fn app() -> (tempfile::TempDir, Router) {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
-        let launcher = Launcher::open(data, "/bin/false".into(), 26_100, 2, &Access::Loopback);
+        let launcher =
+            Launcher::open(data, "/bin/false".into(), 26_100, 2, &Access::Loopback, Vec::new());
         let app = router(&launcher.unwrap(), Ui::BuiltIn);
         (directory, app)
     }

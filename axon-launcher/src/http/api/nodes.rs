@@ -9,12 +9,12 @@ use crate::data_dir::manifest::NodeName;
 use crate::error::ControlError;
 use axon_dashboard::plan::Action;
 use axon_dashboard::wire::Progress;
-use axon_server::dashboard::request::{Id, actor, body};
+use axon_server::dashboard::request::{Actor, Id, body};
 use axon_server::params::Params;
 use axon_server::wire::problem::{Code, Problem};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, RawQuery, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Json, Router};
@@ -56,7 +56,7 @@ struct NewNode {
 async fn add(
     State(actions): State<Actions>,
     RawQuery(query): RawQuery,
-    headers: HeaderMap,
+    Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
     let mut params = Params::parse(query.as_deref())?;
@@ -65,7 +65,8 @@ async fn add(
     let expected = r#"{"id":"NAME","membership":"voter"|"learner"}"#;
     let NewNode { id: name, membership } = body(received, expected)?;
     let learner = membership == NewMembership::Learner;
-    let (started, actor) = (actions.clone(), actor(&headers));
+
+    let started = actions.clone();
     respond(&actions, wait, async move { started.add(&name, learner, &actor).await }).await
 }
 
@@ -74,7 +75,7 @@ async fn act(
     Id(name): Id<NodeName>,
     Path((_, action)): Path<(String, String)>,
     RawQuery(query): RawQuery,
-    headers: HeaderMap,
+    Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
     let action: Action = serde_json::from_value(action.into())
@@ -84,14 +85,15 @@ async fn act(
     if dry_run {
         return Ok(Json(actions.dry_run(action, &name).await?).into_response());
     }
-    let (started, actor) = (actions.clone(), actor(&headers));
+
+    let started = actions.clone();
     respond(&actions, wait, async move { started.act(action, &name, &actor, false).await }).await
 }
 
 async fn rolling_restart(
     State(actions): State<Actions>,
     RawQuery(query): RawQuery,
-    headers: HeaderMap,
+    Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Problem> {
     let (dry_run, wait) = parse(query.as_deref())?;
@@ -99,7 +101,8 @@ async fn rolling_restart(
     if dry_run {
         return Ok(Json(actions.dry_rolling_restart().await).into_response());
     }
-    let (started, actor) = (actions.clone(), actor(&headers));
+
+    let started = actions.clone();
     respond(&actions, wait, async move { started.rolling_restart(&actor).await }).await
 }
 

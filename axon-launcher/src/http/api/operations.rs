@@ -3,10 +3,9 @@
 use crate::actions::Actions;
 use crate::error::ControlError;
 use axon_dashboard::wire::{Event, Operation, Severity};
-use axon_server::dashboard::request::{Id, actor};
+use axon_server::dashboard::request::{Actor, Id};
 use axon_server::wire::problem::Problem;
 use axum::extract::State;
-use axum::http::HeaderMap;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 
@@ -30,11 +29,11 @@ async fn find(State(actions): State<Actions>, Id(id): Id<u64>) -> Result<Json<Op
 async fn cancel(
     State(actions): State<Actions>,
     Id(id): Id<u64>,
-    headers: HeaderMap,
+    Actor(actor): Actor,
 ) -> Result<Json<Operation>, Problem> {
     let operation = actions.operations.cancel(id)?;
     let text = format!("asked to cancel operation {id} ({})", operation.kind);
-    let event = Event::new(Severity::Info, "operation", text).actor(actor(&headers));
+    let event = Event::new(Severity::Info, "operation", text).actor(actor);
     actions.supervisor.events.record(Event { node: operation.node.clone(), ..event });
     Ok(Json(operation))
 }

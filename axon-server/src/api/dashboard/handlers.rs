@@ -1,6 +1,6 @@
 //! The state of the cluster, its metrics, incidents and alerts.
 
-use super::request::{Id, actor, body};
+use super::request::{Actor, Id, body};
 use crate::api::rest::params::Params;
 use crate::wire::problem::{Code, Problem};
 use axon_dashboard::Monitor;
@@ -8,7 +8,6 @@ use axon_dashboard::plan::{Action, ClusterState, decide};
 use axon_dashboard::wire::{AlertSettings, Cluster, DryRun, Incident, MetricsPage, Node, millis};
 use axum::extract::RawQuery;
 use axum::extract::rejection::BytesRejection;
-use axum::http::HeaderMap;
 use axum::{Extension, Json};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -65,10 +64,10 @@ pub(super) async fn incidents(monitor: Shared) -> Json<Vec<Incident>> {
 pub(super) async fn acknowledge(
     monitor: Shared,
     Id(id): Id<u64>,
-    headers: HeaderMap,
+    Actor(actor): Actor,
 ) -> Answer<Incident> {
     let unknown = || Problem::new(Code::NotFound, format!("unknown incident {id}"));
-    monitor.acknowledge(id, &actor(&headers)).map(Json).ok_or_else(unknown)
+    monitor.acknowledge(id, &actor).map(Json).ok_or_else(unknown)
 }
 
 pub(super) async fn settings(monitor: Shared) -> Json<AlertSettings> {
@@ -77,11 +76,11 @@ pub(super) async fn settings(monitor: Shared) -> Json<AlertSettings> {
 
 pub(super) async fn set_settings(
     monitor: Shared,
-    headers: HeaderMap,
+    Actor(actor): Actor,
     received: Result<Bytes, BytesRejection>,
 ) -> Answer<AlertSettings> {
     let settings: AlertSettings = body(received, "the settings that GET returns")?;
-    monitor.set_settings(settings.clone(), &actor(&headers)).map_err(Problem::bad_request)?;
+    monitor.set_settings(settings.clone(), &actor).map_err(Problem::bad_request)?;
     Ok(Json(settings))
 }
 

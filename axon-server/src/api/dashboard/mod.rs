@@ -19,11 +19,11 @@ use axon_dashboard::ui::Ui;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::NestedPath;
-use axum::http::{HeaderValue, Request};
+use axum::http::Request;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use futures_util::{StreamExt, TryStreamExt};
-use request::{ACTOR, BODY_BYTES_MAX};
+use request::{Actor, BODY_BYTES_MAX};
 use std::future::ready;
 use std::sync::{Arc, LazyLock};
 use tower::ServiceExt;
@@ -33,7 +33,8 @@ const QUERY_BYTES_MAX: usize = 1 << 20;
 
 type Answer = Result<Response, Problem>;
 
-/// Returns the routes of a monitor, which each request must carry as an extension of the type `Arc<Monitor>`. They check
+/// Returns the routes of a monitor, which each request must carry as an extension of the type `Arc<Monitor>`, beside its
+/// [`Actor`]. They check
 /// no permission: [`routes_at`](crate::routes_at) says who may use each.
 pub fn routes() -> Router {
     Router::new()
@@ -62,9 +63,8 @@ pub(super) async fn monitor(call: Arc<Call>, request: Request<RequestBody>) -> A
     // Those of a host's router would be taken for the parameters of the path.
     head.extensions.clear();
     head.extensions.insert(enabled(&call)?);
-    // Events name the user, whatever the client claims.
-    let user = call.caller.name().and_then(|name| HeaderValue::from_str(name).ok());
-    head.headers.extend(user.map(|user| (ACTOR, user)));
+    head.extensions.insert(Actor::of(call.caller.name().map(|name| &**name)));
+
     let body = Body::from(call.receive(body, BODY_BYTES_MAX).await?.bytes().to_vec());
     if !call.route.waits {
         call.reserve_page().await?;
@@ -83,8 +83,8 @@ pub(super) async fn monitor(call: Arc<Call>, request: Request<RequestBody>) -> A
 
 /// Responds to the launcher's monitor with the report of a member.
 pub(super) async fn report(call: Arc<Call>, request: Request<RequestBody>) -> Answer {
-    // A query may rewrite the incidents.
-    if call.caller.name().is_some() {
+    // A query may rewrite the incidents and the settings of alerts.
+    if !call.is_from_launcher() {
         return Err(
             call.refuse(Problem::new(Code::Forbidden, "only the launcher requests reports"))
         );

@@ -4,18 +4,13 @@ use crate::wire::problem::Problem;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
+use std::convert::Infallible;
 use std::str::FromStr;
 
 /// The largest body.
 pub const BODY_BYTES_MAX: usize = 8 << 10;
-
-/// The header that names who requests an action.
-pub const ACTOR: HeaderName = HeaderName::from_static("x-axon-actor");
-
-const ACTOR_BYTES_MAX: usize = 64;
 
 /// The first parameter of a path.
 #[derive(Debug)]
@@ -32,17 +27,24 @@ impl<S: Send + Sync, T: FromStr<Err: ToString>> FromRequestParts<S> for Id<T> {
     }
 }
 
-/// Returns the client's name from `X-Axon-Actor`; `api` when there is none that can be shown.
-#[must_use]
-pub fn actor(headers: &HeaderMap) -> String {
-    let printable = |byte: &u8| matches!(byte, b' '..=b'~');
-    headers
-        .get(ACTOR)
-        .and_then(|value| value.to_str().ok())
-        .map(str::trim)
-        .filter(|name| !name.is_empty() && name.len() <= ACTOR_BYTES_MAX)
-        .filter(|name| name.as_bytes().iter().all(printable))
-        .map_or_else(|| "api".to_owned(), ToOwned::to_owned)
+/// Who requests an action, as events name it. An extension of the request, which authentication sets.
+#[derive(Debug, Clone)]
+pub struct Actor(pub String);
+
+impl Actor {
+    /// Returns the actor of a request of `user`; `api` if it is not from a user.
+    #[must_use]
+    pub fn of(user: Option<&str>) -> Self {
+        Self(user.unwrap_or("api").to_owned())
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Actor {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(parts.extensions.remove().unwrap_or_else(|| Self::of(None)))
+    }
 }
 
 /// Reads a JSON body of any content type, so that a plain `curl -d` works. Pages of other sites are rejected by

@@ -48,7 +48,7 @@ describe('url', () => {
 });
 
 describe('a request', () => {
-	it('names its actor and sends JSON', async () => {
+	it('sends JSON', async () => {
 		answer(200, { id: 7 });
 		expect(await request('POST', '/x', { json: { a: 1 } })).toEqual({ id: 7 });
 		const [address, init] = fetched.mock.calls[0] ?? [];
@@ -56,7 +56,6 @@ describe('a request', () => {
 		expect(address).toBe('/x');
 		expect(init?.body).toBe('{"a":1}');
 		expect(headers.get('content-type')).toBe('application/json');
-		expect(headers.get('x-axon-actor')).toBe('dashboard');
 	});
 
 	it('accepts an empty response', async () => {

@@ -163,8 +163,6 @@ export function headersOf(options: RequestOptions): Headers {
 	const headers = new Headers(options.headers);
 	const bearer = token.get();
 	if (bearer !== null) headers.set('authorization', `Bearer ${bearer}`);
-	// The events name the dashboard as the actor.
-	headers.set('x-axon-actor', 'dashboard');
 	if (options.json !== undefined) headers.set('content-type', 'application/json');
 	return headers;
 }

@@ -82,7 +82,7 @@ export function operation(id: number, more: Partial<Operation> = {}): Operation 
 		id,
 		kind: 'stop',
 		node: 'node1',
-		actor: 'dashboard',
+		actor: 'api',
 		state: 'running',
 		steps: [],
 		started: 1,

@@ -4,10 +4,10 @@ use crate::data_dir::DataDir;
 use crate::http::api::router;
 use crate::launcher::Launcher;
 use axon_dashboard::ui::Ui;
-use axon_server::dashboard::request::{BODY_BYTES_MAX, actor};
+use axon_server::dashboard::request::BODY_BYTES_MAX;
 use axum::Router;
 use axum::body::Body;
-use axum::http::{HeaderMap, Request};
+use axum::http::Request;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tower::ServiceExt;
@@ -17,7 +17,8 @@ fn app(base_port: u16) -> (tempfile::TempDir, Launcher, Router) {
     let directory = tempfile::tempdir().unwrap();
     let data = DataDir::open(&directory.path().join("axon-data")).unwrap();
     let access = crate::auth::guard::Access::Loopback;
-    let launcher = Launcher::open(data, "/bin/false".into(), base_port, 2, &access).unwrap();
+    let launcher =
+        Launcher::open(data, "/bin/false".into(), base_port, 2, &access, Vec::new()).unwrap();
     let app = router(&launcher, Ui::BuiltIn);
     (directory, launcher, app)
 }
@@ -27,7 +28,8 @@ async fn ask(app: &Router, method: &str, path: &str, body: &str) -> (u16, Option
         .method(method)
         .uri(path)
         .header("host", "127.0.0.1:8080")
-        .header("x-axon-actor", "anna")
+        // No client chooses the name under which it acts.
+        .header("x-axon-actor", "mallory")
         .body(Body::from(body.to_owned()))
         .unwrap();
     let response = app.clone().oneshot(request).await.unwrap();
@@ -108,7 +110,7 @@ async fn a_dry_run_and_the_action_are_rejected_alike_and_each_action_is_an_event
     let (status, _, problem) = ask(&app, "POST", path, "{}").await;
     assert_eq!((status, &problem["error"]), (409, &dry["reason"]));
     let event = launcher.actions.supervisor.events.latest(0, 1).remove(0);
-    assert_eq!((event.kind.as_str(), event.actor.as_str()), ("decommission", "anna"));
+    assert_eq!((event.kind.as_str(), event.actor.as_str()), ("decommission", "api"));
     assert_eq!(event.node.as_deref(), Some("node1"));
 
     // No node responds, so the effect on the quorum is unknown.
@@ -124,10 +126,7 @@ async fn an_action_is_an_operation_that_can_be_awaited() {
     let (_directory, launcher, app) = app(26_500);
     let path = "/api/v1/nodes/node1/actions/start";
     let (status, place, begun) = ask(&app, "POST", path, "").await;
-    assert_eq!(
-        (status, &begun["state"], &begun["actor"]),
-        (202, &json!("running"), &json!("anna"))
-    );
+    assert_eq!((status, &begun["state"], &begun["actor"]), (202, &json!("running"), &json!("api")));
     let place = place.unwrap();
     assert_eq!(place, format!("/api/v1/operations/{}", begun["id"]));
     let ended =
@@ -157,24 +156,9 @@ async fn an_action_is_an_operation_that_can_be_awaited() {
         kinds.push((event.kind, event.actor));
     }
     for expected in
-        [("start", "anna"), ("started", "launcher"), ("crashed", "launcher"), ("stop", "anna")]
+        [("start", "api"), ("started", "launcher"), ("crashed", "launcher"), ("stop", "api")]
     {
         let expected = (expected.0.to_owned(), expected.1.to_owned());
         assert!(kinds.contains(&expected), "{expected:?} in {kinds:?}");
     }
-}
-
-#[test]
-fn an_actor_is_printable() {
-    let shown = |value: &[u8]| {
-        let mut headers = HeaderMap::new();
-        headers.insert("x-axon-actor", axum::http::HeaderValue::from_bytes(value).unwrap());
-        actor(&headers)
-    };
-    assert_eq!(shown(b"anna from the dashboard"), "anna from the dashboard");
-    assert_eq!(shown(&[b'a'; 64]), "a".repeat(64));
-    for ignored in [&b""[..], b"   ", &[b'a'; 65], b"a\tb", "ö".as_bytes()] {
-        assert_eq!(shown(ignored), "api");
-    }
-    assert_eq!(actor(&HeaderMap::new()), "api");
 }

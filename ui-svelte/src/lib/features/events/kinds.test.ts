@@ -21,10 +21,10 @@ it('gives severity precedence over the tone of the kind', () => {
 it('names the actor of a request', () => {
 	const requested = {
 		text: 'asked to stop node2 (operation 3)',
-		actor: 'dashboard',
+		actor: 'launcher',
 		node: 'node2'
 	};
-	expect(eventText(requested)).toBe('The dashboard asked to stop node2 (operation 3)');
+	expect(eventText(requested)).toBe('The launcher asked to stop node2 (operation 3)');
 	expect(lacksActor(requested)).toBe(false);
 	expect(eventText({ ...requested, actor: 'api' })).toMatch(/^An API client asked to/);
 	expect(eventText({ ...requested, actor: 'ada' })).toMatch(/^ada asked to/);
@@ -39,7 +39,7 @@ describe('operationOf', () => {
 		id: 12,
 		kind: 'restart',
 		node: 'node2',
-		actor: 'dashboard',
+		actor: 'api',
 		state: 'done',
 		steps: [],
 		started: 100_000,

@@ -121,7 +121,7 @@ export const severityLabel: Record<Severity, string> = {
 /** Names the actor of an event, for use within a sentence. */
 export function actorText({ actor }: Pick<Event, 'actor'>): string {
 	if (actor === 'api') return 'an API client';
-	return actor === 'dashboard' || actor === 'launcher' ? `the ${actor}` : actor;
+	return actor === 'launcher' ? 'the launcher' : actor;
 }
 
 function isRequest(event: Pick<Event, 'text'>): boolean {

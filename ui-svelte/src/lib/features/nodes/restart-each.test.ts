@@ -7,7 +7,7 @@ function operation(id: number, state: Operation['state'], error: string | null =
 		id,
 		kind: 'restart',
 		node: null,
-		actor: 'dashboard',
+		actor: 'api',
 		state,
 		steps: [],
 		started: 1,
