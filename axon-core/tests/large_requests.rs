@@ -1,5 +1,6 @@
 //! What a request becomes: the bytes that it reads, writes and returns, and who waits for it.
 
+use axon_core::access::Authorization;
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::serve::{Commit, Read, RequestId, SessionId, Write, WriteRequest};
@@ -311,7 +312,7 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
                 timeout,
             };
 
-            let result = replica[0].write(request).await;
+            let result = replica[0].write(request, Authorization::TRUSTED).await;
             let is_rejected = matches!(result, Err(Error::TooLarge { .. } | Error::TooMany { .. }));
             assert!(is_rejected, "write {number}: {result:?}");
         }
@@ -337,7 +338,7 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
                 id,
                 timeout,
             };
-            node.replica.write(request).await.map(drop)
+            node.replica.write(request, Authorization::TRUSTED).await.map(drop)
         };
 
         gets("absent").await.unwrap();

@@ -1,19 +1,19 @@
-//! The author of an edit.
+//! The author of an edit or a write.
 //!
 //! A server checks a request when it arrives, against what its replica has applied. The author may lose its rights
-//! before the edit is in the log. So every replica checks it again, at its place in the log.
+//! before the command is in the log. So every replica checks it again, at its place in the log.
 
-use super::{Access, Edit, NewToken, Permission, TokenDigest};
+use super::{Access, Edit, NewToken, Permission, TokenDigest, reason};
 use serde::{Deserialize, Serialize};
 
-/// The author of an [`Edit`], and how it has authenticated.
+/// The author of an [`Edit`] or a write, and how it has authenticated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Author {
     /// A process that holds a replica, or a client with the token of its node. May do everything.
     Trusted,
     /// A client without credentials. May do everything while permissions are not enforced.
     Anonymous,
-    /// A user. Needs [`Permission::Admin`], except for its own tokens.
+    /// A user. For an edit it needs [`Permission::Admin`], except for its own tokens.
     User {
         /// The user's name.
         name: String,
@@ -29,10 +29,47 @@ pub enum Author {
     },
 }
 
+/// What must hold for a write to be applied: its author is still authenticated, and has these permissions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authorization {
+    /// Who sends the write.
+    pub author: Author,
+    /// The permissions with which it was admitted.
+    pub permissions: Vec<Permission>,
+}
+
+impl Authorization {
+    /// That of a process which holds a replica. It always holds.
+    pub const TRUSTED: Self = Self { author: Author::Trusted, permissions: Vec::new() };
+}
+
 impl Access {
-    /// Reports whether `author` may make `edit`.
-    pub(crate) fn permits(&self, author: &Author, edit: &Edit) -> bool {
+    /// Reports whether `authorization` holds.
+    pub(crate) fn honours(&self, authorization: &Authorization) -> bool {
+        let Authorization { author, permissions } = authorization;
         match author {
+            Author::Trusted => true,
+            _ if !self.is_enforced() => true,
+            Author::Anonymous | Author::Password { .. } => false,
+            Author::User { name, token } => {
+                self.authenticates(name, token.as_ref())
+                    && permissions.iter().all(|needed| self.allows(name, needed))
+            }
+        }
+    }
+
+    /// Counts the pairs of a needed and a granted permission that [`honours`](Self::honours) may compare.
+    pub(crate) fn comparisons(&self, authorization: &Authorization) -> u64 {
+        let Author::User { name, .. } = &authorization.author else { return 0 };
+        authorization.permissions.len() as u64 * self.permissions(name).count() as u64
+    }
+
+    /// Checks that `author` may make `edit`.
+    ///
+    /// # Errors
+    /// The [`reason`] why not.
+    pub(crate) fn check_author(&self, author: &Author, edit: &Edit) -> Result<(), &'static str> {
+        let is_permitted = match author {
             Author::Trusted => true,
             Author::Password { name, hash } => {
                 let password = self.users.get(name).and_then(|user| user.password.as_ref());
@@ -41,17 +78,40 @@ impl Access {
             }
             _ if !self.is_enforced() => true,
             Author::Anonymous => false,
-            Author::User { name, token } => {
-                let owns = |digest| self.tokens.get(digest).is_some_and(|it| it.user == *name);
-                let is_own = match edit {
-                    Edit::AddToken(NewToken { user, .. }) | Edit::RemoveToken { user, .. } => {
-                        user == name
-                    }
-                    Edit::Revoke(digest) => owns(digest),
-                    _ => false,
-                };
-                token.as_ref().is_none_or(owns) && (is_own || self.allows(name, &Permission::Admin))
-            }
+            Author::User { name, token } => return self.check_user(name, token.as_ref(), edit),
+        };
+        if is_permitted { Ok(()) } else { Err(reason::NOT_AUTHORIZED) }
+    }
+
+    fn check_user(
+        &self,
+        name: &str,
+        token: Option<&TokenDigest>,
+        edit: &Edit,
+    ) -> Result<(), &'static str> {
+        let is_own = match edit {
+            Edit::AddToken(NewToken { user, .. }) | Edit::RemoveToken { user, .. } => user == name,
+            Edit::Revoke(digest) => self.authenticates(name, Some(digest)),
+            _ => false,
+        };
+        let is_permitted = is_own || self.allows(name, &Permission::Admin);
+        if !is_permitted || !self.authenticates(name, token) {
+            return Err(reason::NOT_AUTHORIZED);
+        }
+
+        // Otherwise the thief of a token would stay inside after it has expired or was removed.
+        let has_named_token = token.is_some_and(|digest| self.tokens[digest].name.is_some());
+        if has_named_token && is_own && matches!(edit, Edit::AddToken(_)) {
+            return Err(reason::SELF_RENEWAL);
+        }
+        Ok(())
+    }
+
+    /// Reports whether the user `name` exists, and has `token` if there is one.
+    fn authenticates(&self, name: &str, token: Option<&TokenDigest>) -> bool {
+        match token {
+            Some(digest) => self.tokens.get(digest).is_some_and(|token| token.user == name),
+            None => self.users.contains_key(name),
         }
     }
 }

@@ -7,7 +7,7 @@
 //! * Without a user there is nothing to check. While permissions are [enforced](Access::is_enforced), one user
 //!   is an administrator with a password.
 //! * Passwords and tokens are stored as hashes, which the caller computes.
-//! * An [`Edit`] is checked against its [`Author`] when it is applied.
+//! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its [`Authorization`].
 //! * A node rejects a token by its own wall clock. Only cluster time removes one, so a wrong clock harms no other node.
 
 mod amendment;
@@ -15,7 +15,7 @@ mod author;
 mod tokens;
 
 pub use amendment::Amendment;
-pub use author::Author;
+pub use author::{Author, Authorization};
 pub use tokens::{NewToken, Token, TokenDigest};
 
 use crate::types::{KeyRange, LogIndex};
@@ -64,6 +64,9 @@ pub mod reason {
     pub const PERMISSION_NOT_GRANTED: &str = "the role does not have the permission";
     /// The author of the edit has lost its token or its permission.
     pub const NOT_AUTHORIZED: &str = "the author of the change is no longer authorized";
+    /// A named token would create a token of its own user, which could outlive it.
+    pub const SELF_RENEWAL: &str =
+        "a named token cannot create tokens for its own user: sign in with a password";
     /// Nobody could manage users any more.
     pub const NO_ADMINISTRATOR: &str = "no administrator with a password would be left";
 }

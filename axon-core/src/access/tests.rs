@@ -210,6 +210,8 @@ fn an_edit_is_checked_against_its_author() {
     access.edit(set_user("ada", &[])).unwrap();
     add(&mut access, token(digest(1), "root", None, 0)).unwrap();
     add(&mut access, token(digest(2), "ada", None, 0)).unwrap();
+    add(&mut access, token(digest(4), "root", Some("ci"), 0)).unwrap();
+    add(&mut access, token(digest(5), "ada", Some("ci"), 0)).unwrap();
     let user = |name: &str, number| Author::User { name: name.into(), token: Some(digest(number)) };
     let password = |hash: &str| Author::Password { name: "ada".into(), hash: hash.into() };
     let session = |name| Edit::AddToken(token(digest(9), name, None, 0));
@@ -221,10 +223,13 @@ fn an_edit_is_checked_against_its_author() {
         (user("root", 2), [false; 4]),
         (user("root", 3), [false; 4]),
         (user("ada", 2), [false, false, true, true]),
+        (user("root", 4), [true, false, true, true]),
+        (user("ada", 5), [false, false, true, false]),
         (password("hash"), [false, false, false, true]),
         (password("replaced"), [false; 4]),
     ] {
-        assert_eq!(edits.each_ref().map(|it| access.permits(&author, it)), permitted, "{author:?}");
+        let checked = edits.each_ref().map(|edit| access.check_author(&author, edit).is_ok());
+        assert_eq!(checked, permitted, "{author:?}");
     }
 }
 

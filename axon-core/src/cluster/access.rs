@@ -1,10 +1,11 @@
 //! The users, roles and tokens of the cluster.
 
 use super::Cluster;
-use crate::access::{Access, Amendment, Author, Edit};
+use crate::access::{Access, Amendment, Author, Authorization, Edit};
 use crate::error::Error;
 use crate::lifecycle::life::WITHOUT_SECRET;
 use crate::machine::commands::{EditAccess, Outcome};
+use crate::store::Store;
 use std::sync::Arc;
 
 impl Cluster {
@@ -50,6 +51,18 @@ impl Cluster {
             let changed = updates.wait_for(|access| Arc::as_ptr(access) != known.as_ptr()).await;
             changed.map(|access| access.clone()).map_err(|_| Error::ShutDown)
         }
+    }
+
+    /// Returns a store for the requests of a client whose rights may end at any moment.
+    ///
+    /// Each write carries what `authorize` returns when it is made. If that no longer holds at the write's place in the
+    /// log, the write fails with [`Error::Forbidden`] and changes nothing. Reads are not checked.
+    pub fn store_authorized_by(
+        &self,
+        authorize: impl Fn() -> Authorization + Send + Sync + 'static,
+    ) -> Store {
+        let backend = self.local.authorized_by(Arc::new(authorize));
+        Store::new(Arc::new(backend), self.request_timeout())
     }
 
     /// Changes the users, roles and tokens. Returns once this replica has applied it.

@@ -2,10 +2,11 @@
 //! the sessions of its clients.
 
 use super::Cluster;
+use crate::access::Authorization;
 use crate::error::Error;
 use crate::local::LocalSnapshot;
 use crate::machine::commands::OpenClientSession;
-use crate::store::{Backend, Deadline, ReadConsistency, Reading, WriteRequest, WriteResult};
+use crate::store::{Deadline, ReadConsistency, Reading, WriteRequest, WriteResult};
 use crate::types::{KeyValue, Revision, SessionId};
 use std::time::Duration;
 
@@ -105,13 +106,17 @@ impl Cluster {
         self.inner.runtime.run(opening).await.map(drop)
     }
 
-    /// Applies one write. If it has an id, it is applied once, whichever replicas it is sent to and however often.
+    /// Applies one write, if `authorization` holds at its place in the log. If it has an id, it is applied once, whichever replicas it is sent to and however often.
     ///
     /// Not cancel safe: if the future is dropped, the write may still be applied.
     ///
     /// # Errors
-    /// As [`Store::put`](crate::Store::put). They are those of this attempt, and say nothing about earlier ones.
-    pub async fn write(&self, request: WriteRequest) -> Result<WriteResult, Error> {
-        self.inner.runtime.run(self.local.write(request)).await
+    /// [`Error::Forbidden`], and as [`Store::put`](crate::Store::put). They are those of this attempt, and say nothing about earlier ones.
+    pub async fn write(
+        &self,
+        request: WriteRequest,
+        authorization: Authorization,
+    ) -> Result<WriteResult, Error> {
+        self.inner.runtime.run(self.local.apply(request, authorization)).await
     }
 }

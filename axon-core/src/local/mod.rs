@@ -10,6 +10,7 @@ mod write;
 
 pub use snapshot::{LocalSnapshot, PageOptions};
 
+use crate::access::Authorization;
 use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{Compact, Outcome};
@@ -39,11 +40,16 @@ use std::time::{Duration, SystemTime};
 
 type Result<T> = std::result::Result<T, Error>;
 
+/// Returns the authorization of a write that is made now.
+pub(crate) type Authorize = dyn Fn() -> Authorization + Send + Sync;
+
 /// A replica as a backend.
 pub(crate) struct Local {
     handle: Arc<Handle>,
     /// The view of a [`Snapshot`](crate::Snapshot). It serves the reads of its revision, and of earlier ones.
     pinned: Option<View>,
+    /// `None`: its writes are trusted.
+    authorize: Option<Arc<Authorize>>,
 }
 
 impl fmt::Debug for Local {
@@ -54,7 +60,16 @@ impl fmt::Debug for Local {
 
 impl Local {
     pub(crate) fn new(handle: Arc<Handle>) -> Self {
-        Self { handle, pinned: None }
+        Self { handle, pinned: None, authorize: None }
+    }
+
+    /// Returns a backend of the same replica, whose writes are authorized by `authorize`.
+    pub(crate) fn authorized_by(&self, authorize: Arc<Authorize>) -> Self {
+        Self { authorize: Some(authorize), ..Self::new(self.handle.clone()) }
+    }
+
+    fn authorization(&self) -> Authorization {
+        self.authorize.as_ref().map_or(Authorization::TRUSTED, |authorize| authorize())
     }
 
     /// Returns the state that `reading` sees.
@@ -214,7 +229,7 @@ impl Backend for Local {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        self.apply(request).await
+        self.apply(request, self.authorization()).await
     }
 
     async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
@@ -235,7 +250,11 @@ impl Backend for Local {
 
     async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)> {
         let snapshot = self.snapshot(reading).await?;
-        let pinned = Self { handle: self.handle.clone(), pinned: Some(snapshot.view().clone()) };
+        let pinned = Self {
+            handle: self.handle.clone(),
+            pinned: Some(snapshot.view().clone()),
+            authorize: self.authorize.clone(),
+        };
         Ok((snapshot.revision(), Arc::new(pinned)))
     }
 

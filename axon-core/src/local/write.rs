@@ -4,14 +4,14 @@
 //! that it read; this replica reads them then, at the revision that the outcome names.
 
 use super::{Local, LocalSnapshot};
-use crate::access::NAME_BYTES_MAX;
+use crate::access::{Author, Authorization, NAME_BYTES_MAX};
 use crate::error::Error;
 use crate::limiter::{self, Permit, Tenant};
 use crate::machine::commands::idempotency::{self, STORED_KEY_BYTES_MAX};
 use crate::machine::commands::{
-    Authored, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
-    Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, OverBudget, Put,
-    PutOutcome, RevokeLease, RevokeLeaseOutcome, TxnOutcome,
+    Authored, Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome,
+    GrantLease, Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome,
+    OverBudget, Put, PutOutcome, RevokeLease, RevokeLeaseOutcome, TxnOutcome,
 };
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
@@ -39,7 +39,11 @@ const _: () = assert!(
 const _: () = assert!(RESULT_BYTES_MAX + 16 <= MEMO_BYTES_MAX, "a memo has a header");
 
 impl Local {
-    pub(super) async fn apply(&self, request: WriteRequest) -> Result<WriteResult, Error> {
+    pub(crate) async fn apply(
+        &self,
+        request: WriteRequest,
+        authorization: Authorization,
+    ) -> Result<WriteResult, Error> {
         let WriteRequest { write, user, address, idempotency_key, id, timeout } = request;
         let txn = if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None };
         let mut command = command(write);
@@ -58,7 +62,8 @@ impl Local {
             (None, None) => Tenant::Local,
         };
 
-        match (self.propose_as(tenant, command, id, timeout).await?, txn) {
+        match (self.propose_as(tenant, authorized(command, authorization), id, timeout).await?, txn)
+        {
             (Outcome::Txn(outcome), Some(txn)) => {
                 Box::pin(self.complete(txn, outcome, timeout)).await.map(WriteResult::Txn)
             }
@@ -73,6 +78,7 @@ impl Local {
         id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
+        let command = authorized(command, self.authorization());
         self.propose_as(Tenant::Local, command, id, timeout).await
     }
 
@@ -102,8 +108,13 @@ impl Local {
                 None => self.propose_in_session(&replica, &mut command, permit, timeout).await?,
             };
 
-            let Outcome::OverBudget(OverBudget { allowance: exceeded }) = outcome else {
-                return Ok(outcome);
+            let exceeded = match outcome {
+                Outcome::OverBudget(OverBudget { allowance }) => allowance,
+                Outcome::NotAuthorized => {
+                    let reason = "the credentials or the permission were revoked".into();
+                    return Err(Error::Forbidden { reason });
+                }
+                _ => return Ok(outcome),
             };
             let Some(higher) = limiter::next_allowance(exceeded) else { return Ok(outcome) };
             command.allowance = higher;
@@ -204,6 +215,14 @@ fn command(write: Write) -> Command {
         Write::GrantLease { id, ttl_millis } => GrantLease { lease: id, ttl_millis }.into(),
         Write::RevokeLease(lease) => RevokeLease { lease }.into(),
     }
+}
+
+/// Makes `command` depend on `authorization`.
+fn authorized(command: Command, authorization: Authorization) -> Command {
+    if authorization.author == Author::Trusted {
+        return command;
+    }
+    Authorized { authorization, command: Box::new(command) }.into()
 }
 
 /// Converts the outcome of any write but a transaction.

@@ -1,9 +1,11 @@
 //! Users, roles, tokens, and who made a change.
 
 use super::*;
-use axon_core::access::{Author, Edit, NewToken, PasswordChange, Permission, TokenDigest};
+use axon_core::access::{
+    Author, Authorization, Edit, NewToken, PasswordChange, Permission, TokenDigest,
+};
 use axon_core::internals::machine::commands::{
-    Authored, EditAccess, ExpireLeases, GrantLease, Idempotent,
+    Authored, Authorized, EditAccess, ExpireLeases, GrantLease, Idempotent,
 };
 use axon_core::{KeyRange, Op as TxnOp, Txn};
 
@@ -42,6 +44,55 @@ fn users_roles_and_tokens_survive_a_restart() {
     replica.apply(None, trusted(Edit::RemoveUser("ada".into())));
     assert_eq!(replica.session_rows().count(), 1, "the role is left");
     assert_eq!(replica.reload(), replica.machine);
+}
+
+#[test]
+fn a_write_is_authorized_at_its_place_in_the_log() {
+    let digest = TokenDigest([7; 32]);
+    let writer = |prefix| Edit::SetRole {
+        name: "writer".into(),
+        permissions: vec![Permission::Write(KeyRange::prefix(prefix))],
+    };
+    let bob = |roles: &[&str]| Edit::SetUser {
+        name: "bob".into(),
+        password: PasswordChange::Keep,
+        roles: Some(roles.iter().map(ToString::to_string).collect()),
+    };
+    let with_token = Author::User { name: "bob".into(), token: Some(digest) };
+    let with_certificate = Author::User { name: "bob".into(), token: None };
+
+    for (author, meanwhile, is_applied) in [
+        (&with_token, writer(""), true),
+        (&with_token, writer("other"), false),
+        (&with_token, bob(&[]), false),
+        (&with_token, Edit::RemoveRole("writer".into()), false),
+        (&with_token, Edit::Revoke(digest), false),
+        (&with_token, Edit::RemoveUser("bob".into()), false),
+        (&with_certificate, Edit::Revoke(digest), true),
+        (&with_certificate, Edit::RemoveUser("bob".into()), false),
+        (&Author::Anonymous, writer(""), false),
+    ] {
+        let mut replica = Replica::default();
+        let token = NewToken { digest, user: "bob".into(), name: None, created: 5, seconds: 400 };
+        let before = [
+            set_role(),
+            set_user(&["admin"]),
+            writer("k"),
+            bob(&["writer"]),
+            Edit::AddToken(token),
+        ];
+        for edit in before.into_iter().chain([meanwhile.clone()]) {
+            assert_eq!(replica.apply(None, trusted(edit)), Outcome::Done);
+        }
+
+        let permissions = vec![Permission::Write(KeyRange::key("k"))];
+        let authorization = Authorization { author: author.clone(), permissions };
+        let write = Authorized { authorization, command: Box::new(put(b"k", b"v")) };
+        let outcome = replica.apply(None, write.into());
+
+        assert_eq!(outcome != Outcome::NotAuthorized, is_applied, "{author:?} after {meanwhile:?}");
+        assert_eq!(replica.machine.metadata.revision > Revision(1), is_applied);
+    }
 }
 
 fn by(user: &str, command: Command) -> Command {

@@ -5,7 +5,7 @@
 //! is applied completely and once, or it is too large or too costly and changes nothing.
 
 use crate::world::World;
-use axon_core::access::{Edit, Permission};
+use axon_core::access::{Author, Authorization, Edit, Permission};
 use axon_core::internals::Rng;
 use axon_core::internals::machine::meter::{ROW_COST, returned_cost};
 use axon_core::internals::sizes::Sizes;
@@ -240,7 +240,9 @@ impl BulkWriter {
                 id: Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 }),
                 timeout: cluster.request_timeout(),
             };
-            async move { cluster.write(request).await }
+            let authorization =
+                Authorization { author: Author::Anonymous, permissions: Vec::new() };
+            async move { cluster.write(request, authorization).await }
         };
 
         // If it is applied twice, the fence rejects all later transactions, and a check misses their keys.

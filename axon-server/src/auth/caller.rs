@@ -7,12 +7,13 @@
 //!   users, that token still does; everybody else needs a token of a user.
 //! * A replica that does not know the users yet identifies nobody but the holder of that token.
 //! * A request keeps its right to go on until it loses a permission that it has used, its named token ends, or its
-//!   user signs out. A session that merely ages ends no request.
+//!   user signs out. A session that merely ages ends no read.
+//! * A write carries its [`Authorization`] into the log, where every replica checks it again.
 
 use super::guard::{FORWARDED_FOR, Token, bearer, unauthorized};
 use crate::net::{Client, Encrypted};
 use crate::wire::problem::{Code, Problem};
-use axon_core::access::{Access, Author, Edit, Permission, TokenDigest};
+use axon_core::access::{Access, Author, Authorization, Edit, Permission, TokenDigest};
 use axon_core::{Cluster, LogIndex};
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
@@ -28,6 +29,8 @@ use tokio::time::sleep;
 const USE_SECONDS: u64 = 3600;
 /// How many used permissions of one request are recorded one by one.
 const USED_MAX: usize = 4096;
+/// How many permissions a write carries one by one. More are replaced by those of its user, if these are fewer.
+const CARRIED_MAX: usize = 16;
 /// How often an idle stream is checked, at most. Each sign-in is a change that would wake all streams.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -96,6 +99,13 @@ impl Authenticator {
             client.parse().ok().filter(|_| launcher.is(token.as_bytes()))
         };
         forwarded().unwrap_or(address)
+    }
+
+    /// Reports whether `caller` is the launcher that manages this node.
+    #[cfg(feature = "dashboard")]
+    pub(crate) fn is_launcher(&self, caller: &Caller) -> bool {
+        let Caller::Owner(_, digest) = caller else { return false };
+        self.launcher.as_ref().is_some_and(|launcher| launcher.has(digest))
     }
 
     /// Identifies the sender of `request`.
@@ -175,8 +185,13 @@ impl Caller {
         matches!(self, Self::Stranger)
     }
 
+    /// Returns the token of a user who has signed in.
+    pub(crate) fn session(&self) -> Option<TokenDigest> {
+        self.token().filter(|_| matches!(self, Self::User(user) if user.is_session))
+    }
+
     /// Returns the token of a user.
-    pub(crate) fn token(&self) -> Option<TokenDigest> {
+    fn token(&self) -> Option<TokenDigest> {
         if let Self::User(user) = self { user.token } else { None }
     }
 
@@ -192,6 +207,33 @@ impl Caller {
             Self::Owner(..) => Author::Trusted,
             Self::User(user) => Author::User { name: (*user.name).into(), token: user.token },
         }
+    }
+
+    /// Returns the permissions that the request has used so far.
+    pub(crate) fn used(&self) -> Vec<Permission> {
+        if let Self::User(user) = self { user.checked.lock().used.clone() } else { Vec::new() }
+    }
+
+    /// Returns what must hold for a write that needs the permissions `needed`.
+    pub(crate) fn authorization(
+        &self,
+        cluster: &Cluster,
+        needed: Vec<Permission>,
+    ) -> Authorization {
+        let mut permissions = needed;
+
+        // Those of a large transaction would take more of the log than the transaction itself.
+        if permissions.len() > CARRIED_MAX
+            && let Some(name) = self.name()
+            && let Ok(access) = cluster.access()
+        {
+            if let Some(missing) = permissions.iter().find(|needed| !access.allows(name, needed)) {
+                permissions = vec![missing.clone()];
+            } else if access.permissions(name).count() < permissions.len() {
+                permissions = access.permissions(name).cloned().collect();
+            }
+        }
+        Authorization { author: self.author(), permissions }
     }
 
     /// Checks that it has the permissions `needed`, and records that the request depends on them.

@@ -116,7 +116,7 @@ impl Call {
             let Error::Refused { reason } = error else { return error.into() };
             let code = match &*reason {
                 reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN => Code::NotFound,
-                reason::NOT_AUTHORIZED => Code::Forbidden,
+                reason::NOT_AUTHORIZED | reason::SELF_RENEWAL => Code::Forbidden,
                 _ => Code::BadRequest,
             };
             self.refuse(Problem::new(code, reason))

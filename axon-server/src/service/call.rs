@@ -42,12 +42,13 @@ const PREFIX_BYTES_MAX: usize = 64;
 pub(crate) struct Call {
     pub(super) node: Arc<Node>,
     pub(crate) route: &'static Route,
-    pub(crate) caller: Caller,
+    pub(crate) caller: Arc<Caller>,
     /// The address of the client, also behind the launcher.
     pub(crate) address: IpAddr,
     /// Whether its messages are those of gRPC.
     pub(crate) is_grpc: bool,
-    /// Reads are linearizable, and writes name the caller.
+    /// Reads are linearizable. Writes name the caller, and are applied only if it still has the permissions that the
+    /// request has used.
     pub(crate) store: Store,
     pub(super) connection: Connection,
     pub(super) client: Client,
@@ -94,10 +95,14 @@ impl Call {
         connection: Connection,
     ) -> Self {
         let client = caller.client(address);
-        let store = match &client {
-            Client::User(name) => node.cluster.store().as_user(name.clone()),
-            Client::Address(network) => node.cluster.store().for_address(*network),
+        let caller = Arc::new(caller);
+
+        let authorize = {
+            let caller = caller.clone();
+            let cluster = node.cluster.clone();
+            move || caller.authorization(&cluster, caller.used())
         };
+        let store = attributed(&node.cluster.store_authorized_by(authorize), &client);
 
         let notes = Mutex::default();
         Self { node, route, caller, address, is_grpc, store, connection, client, notes }
@@ -127,7 +132,7 @@ impl Call {
     /// started.
     fn must_catch_up(&self, class: Class) -> bool {
         let was_current = self.was_current.load(Ordering::Relaxed);
-        match (class, &self.caller) {
+        match (class, &*self.caller) {
             (Class::Admin, Caller::User(_)) => return true,
             (_, Caller::Owner(..)) => return false,
             (Class::Read, _) if was_current => return false,
@@ -168,6 +173,12 @@ impl Call {
         self.caller.recheck(&self.cluster).map_err(|problem| self.refuse(problem))
     }
 
+    /// Reports whether the caller is the launcher that manages this node.
+    #[cfg(feature = "dashboard")]
+    pub(crate) fn is_from_launcher(&self) -> bool {
+        self.authenticator.is_launcher(&self.caller)
+    }
+
     /// Returns `problem`, after recording it in the audit log if it is one of credentials or permissions.
     pub(crate) fn refuse(&self, problem: Problem) -> Problem {
         self.refuse_as(self.caller.name().map(|name| &**name), problem)
@@ -190,6 +201,12 @@ impl Call {
     /// Names what the request acts on, for the audit log. By default, that is the parameters in its path.
     pub(crate) fn acts_on(&self, object: impl Into<String>) {
         self.notes().object = object.into();
+    }
+
+    /// Returns the store for a place in a queue that the caller [waits](Self::wait) in. Its writes are not authorized
+    /// in the log, because the place must be removed after the caller has lost its permission.
+    pub(crate) fn queue_store(&self) -> Store {
+        attributed(&self.cluster.store(), &self.client)
     }
 
     /// Waits in the queue of a lock or an election, until the server stops or the caller loses its permission. Then it
@@ -240,6 +257,14 @@ impl Call {
                 Problem::new(Code::RequestTimeout, error).retryable()
             }
         }
+    }
+}
+
+/// Returns a handle of `store` whose writes are those of `client`.
+fn attributed(store: &Store, client: &Client) -> Store {
+    match client {
+        Client::User(name) => store.as_user(name.clone()),
+        Client::Address(network) => store.for_address(*network),
     }
 }
 

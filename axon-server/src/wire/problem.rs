@@ -335,6 +335,7 @@ impl From<Error> for Problem {
             UpgradeNeeded => UpgradeNeeded version;
             EmptyKey => BadRequest;
             Refused => BadRequest reason;
+            Forbidden => Forbidden;
             InvalidTtl => BadRequest;
             KeyNotFound => NotFound;
             LeaseNotFound => LeaseNotFound;

@@ -2,6 +2,7 @@
 
 mod budgets;
 mod dashboard;
+mod leaks;
 mod neighbours;
 mod records;
 mod table;

@@ -1,7 +1,7 @@
 //! Changes users, roles and tokens.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
-use crate::access::{Applied, Author, Edit, reason};
+use crate::access::{Applied, Author, Edit};
 use crate::machine::abort::Result;
 use crate::machine::{Context, access};
 use crate::storage::Space;
@@ -27,15 +27,17 @@ impl ReplicatedCommand for EditAccess {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        if !context.access.permits(&self.author, &self.edit) {
-            return Ok(Outcome::Refused(reason::NOT_AUTHORIZED.into()).into());
+        if let Err(reason) = context.access.check_author(&self.author, &self.edit) {
+            return Ok(Outcome::Refused(reason.into()).into());
         }
+
         let mut changed = (**context.access).clone();
         let at = Applied { index: context.index, millis: context.metadata.clock.millis() };
         let mut items = match changed.apply(self.edit, at) {
             Ok(items) => items,
             Err(reason) => return Ok(Outcome::Refused(reason).into()),
         };
+
         items.sort_unstable();
         items.dedup();
         for item in items {

@@ -14,6 +14,7 @@ mod table;
 
 mod allocate_node;
 mod authored;
+mod authorized;
 mod bootstrap;
 mod checkpoint_leases;
 mod commit;
@@ -39,6 +40,7 @@ mod upgrade;
 
 pub use allocate_node::AllocateNode;
 pub use authored::Authored;
+pub use authorized::Authorized;
 pub use bootstrap::Bootstrap;
 pub use checkpoint_leases::CheckpointLeases;
 pub use commit::MEMO_BYTES_MAX;
@@ -97,6 +99,7 @@ commands! {
     Commit,
     OpenClientSession,
     Upgrade,
+    Authorized,
 }
 
 outcomes! {
@@ -145,6 +148,8 @@ outcomes! {
     20 => Committed(Revision),
     /// The read at this position is out of date; nothing changed.
     21 => Conflict(u64),
+    /// The author has lost its credentials or a permission; nothing changed.
+    22 => NotAuthorized,
 }
 
 /// The shortest time to live of a lease.
@@ -266,7 +271,7 @@ fn refused(reason: &str) -> Error {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::access::{Author, Edit};
+    use crate::access::{Author, Authorization, Edit, Permission};
     use crate::txn;
     use crate::types::{ClusterId, LogIndex, Member};
     use proptest::prelude::*;
@@ -363,7 +368,9 @@ mod tests {
         let leased = Txn { then: vec![leased], ..Txn::default() };
         let reads = vec![crate::txn::Read::Key { key: "k".into(), existed: true }];
         let writes = vec![txn::Op::add("k", -1)];
-        let commands: [Command; 22] = [
+        let authorization =
+            Authorization { author: Author::Anonymous, permissions: vec![Permission::Admin] };
+        let commands: [Command; 23] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
@@ -386,6 +393,7 @@ mod tests {
             Authored { user: "u".into(), command: Box::new(put("k", "v")) }.into(),
             Commit { revision: Revision(6), reads, writes, memo: "m".into() }.into(),
             Upgrade { version: 2 }.into(),
+            Authorized { authorization, command: Box::new(put("k", "v")) }.into(),
         ];
         let encoded = commands.map(|command| {
             let command = LoggedCommand { allowance: 9, request: Some(request), command };
@@ -417,6 +425,7 @@ mod tests {
             "010901fb2c01020112017501016b0176",
             "010901fb2c01020113060100016b010106016b01016d",
             "010901fb2c0102011502",
+            "010901fb2c0102011601010301016b0176",
         ];
         assert_eq!(encoded, known);
     }

@@ -76,6 +76,7 @@ impl Outcome {
                 | Self::NotANumber
                 | Self::Overflow
                 | Self::Conflict(_)
+                | Self::NotAuthorized
         )
     }
 

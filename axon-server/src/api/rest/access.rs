@@ -140,6 +140,7 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
 /// Creates a token for the caller, or as an administrator for another user.
 ///
 /// To rotate a token, create another one with the same name: the previous one stays valid for an hour.
+/// A request with a named token cannot create one for the same user.
 #[utoipa::path(
     post, path = "/v1/tokens", tag = "access", operation_id = "create_token",
     request_body = TokenRequest,
@@ -187,13 +188,13 @@ pub(crate) async fn login(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&call.sign_in(request.user, request.password).await?))
 }
 
-/// Revokes the token of this request.
+/// Ends the session of this request. A named token stays valid, because other programs may share it.
 #[utoipa::path(
     post, path = "/v1/logout", tag = "access", operation_id = "logout",
-    responses((status = 200, description = "The token is no longer valid.", body = Success), EditProblems),
+    responses((status = 200, description = "The session has ended.", body = Success), EditProblems),
 )]
 pub(crate) async fn logout(call: Arc<Call>, _: Request) -> Answer {
-    match call.caller.token() {
+    match call.caller.session() {
         Some(token) => apply(&call, Edit::Revoke(token)).await,
         None => Ok(json(&Success::PLAIN)),
     }

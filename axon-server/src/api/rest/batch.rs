@@ -264,7 +264,7 @@ impl Batch {
                     Client::Address(network) => (None, Some(*network)),
                 };
                 let request = WriteRequest { write, user, address, idempotency_key, id, timeout };
-                return Box::pin(self.write(index, request)).await;
+                return Box::pin(self.write(index, request, needed)).await;
             }
             Action::Lease(id, renew) => Box::pin(self.lease(index, id, renew, timeout)).await?,
             Action::Get(key) => {
@@ -367,7 +367,12 @@ impl Batch {
         Ok(Line::new(index, Reply::Lease { ttl_ms, remaining_ms }))
     }
 
-    async fn write(&self, index: usize, mut request: WriteRequest) -> Result<Line, Problem> {
+    async fn write(
+        &self,
+        index: usize,
+        mut request: WriteRequest,
+        needed: &[Permission],
+    ) -> Result<Line, Problem> {
         let call = &self.call;
         let memory = match self.authorize_leases(&request.write).await? {
             0 => None,
@@ -381,7 +386,8 @@ impl Batch {
             return Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied }.into());
         }
 
-        let result: WriteResult = call.cluster.write(request).await?;
+        let authorization = call.caller.authorization(&call.cluster, needed.to_vec());
+        let result: WriteResult = call.cluster.write(request, authorization).await?;
         let reply = Reply::of(&result, |error| Problem::from(error.clone()).to_document());
         Ok(Line::new(index, reply).charged(memory))
     }

@@ -1,0 +1,160 @@
+//! Whoever has lost its credentials, or never had the right ones, stays outside.
+
+use super::Site;
+use crate::access::private;
+use axon_testkit::harness::running::Running;
+use axon_testkit::server::{Client, WAIT_MAX};
+use axon_testkit::until;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rustix::process::Signal;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
+    let site = Site::start(&[]).await;
+    let follower = site.join("n2", &["--promotion", "never"]);
+    let head = format!(
+        "host: localhost\r\nauthorization: {}\r\ncontent-type: application/json",
+        site.tokens["other"]
+    );
+
+    let requests = [
+        ("PUT /v1/kv/b/1", "{}"),
+        ("PUT /kv/b/2", r#"{"value":"v"}"#),
+        ("POST /v1/txn", r#"{"success":[{"get":{"key":"b/1"}}]}"#),
+        ("POST /v1/batch", r#"{"op":{"put":{"key":"b/3","value":"v"}}}"#),
+        ("POST /v3/kv/put", r#"{"key":"Yi80"}"#),
+        ("POST /v1/leases", r#"{"ttl":60}"#),
+    ];
+    let mut clients = Vec::new();
+    for _ in requests {
+        clients.push(served_client(&site, &follower).await);
+    }
+
+    follower.signal(Signal::STOP);
+    site.ok("root", "DELETE", "/v1/users/other", &Value::Null).await;
+    for (client, (request, body)) in clients.iter_mut().zip(requests) {
+        let length = body.len();
+        let request =
+            format!("{request} HTTP/1.1\r\n{head}\r\ncontent-length: {length}\r\n\r\n{body}");
+        client.send(request.as_bytes()).await;
+    }
+    follower.signal(Signal::CONT);
+
+    for (client, (request, _)) in clients.iter_mut().zip(requests) {
+        let answer = client.answer(false).await.unwrap();
+        let is_refused = answer.status >= 400 || answer.text().contains(r#""error""#);
+        assert!(is_refused, "{request}: {}", answer.text());
+    }
+}
+
+/// Returns a connection on which `node` has just applied a write of the user `other`.
+async fn served_client(site: &Site, node: &Running) -> Client {
+    until("the node serves", async || {
+        let mut client = Client::to(node.api).await;
+        let answer = client.call_with("PUT", "/v1/kv/b/0", &site.headers("other"), b"v").await;
+        (answer.status < 300).then_some(client)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_named_token_creates_no_successor_and_outlasts_a_sign_out() {
+    let mut site = Site::start(&[]).await;
+    let created =
+        site.ok("other", "POST", "/v1/tokens", &json!({"name": "ci", "expires_in_days": 1})).await;
+    site.tokens.insert("ci", format!("Bearer {}", created["token"].as_str().unwrap()));
+
+    site.ok("ci", "POST", "/v1/logout", &Value::Null).await;
+    site.ok("ci", "PUT", "/v1/kv/b/1", &json!(1)).await;
+
+    let successor = json!({"name": "mine", "expires_in_days": 3650}).to_string();
+    site.call("ci", "POST", "/v1/tokens", &successor).await.is_problem(403, "forbidden");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_token_of_a_node_neither_forges_an_actor_nor_acts_as_the_launcher() {
+    const TOKEN: &str = "5b24d1e0937ab5c2f84686a3f7d0c1e9";
+
+    let mut site = Site::start(&[]).await;
+    let file = private(&site.root.path().join("token"), TOKEN);
+    site.node = {
+        site.node.kill();
+        site.start_node("n1", &["--token-file", &file])
+    };
+    site.tokens.insert("owner", format!("Bearer {TOKEN}"));
+    site.node.call("GET", "/readyz", "");
+
+    let settings = site.ok("owner", "GET", "/api/v1/alerts", &Value::Null).await.to_string();
+    let headers = [site.headers("owner"), vec![("x-axon-actor", "root")]].concat();
+    let mut client = Client::to(site.node.api).await;
+    assert_eq!(
+        client.call_with("PUT", "/api/v1/alerts", &headers, settings.as_bytes()).await.status,
+        200
+    );
+
+    let page = site.ok("owner", "GET", "/api/v1/events", &Value::Null).await;
+    let actors: Vec<_> =
+        page["events"].as_array().unwrap().iter().map(|event| &event["actor"]).collect();
+    assert!(actors.contains(&&json!("api")) && !actors.contains(&&json!("root")), "{page}");
+
+    site.call("owner", "POST", "/api/v1/reports/n1", "{}").await.is_problem(403, "forbidden");
+}
+
+/// Returns the certificate of a new CA in PEM, and its issuer.
+fn authority() -> (String, Issuer<'static, KeyPair>) {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    (params.self_signed(&key).unwrap().pem(), Issuer::new(params, key))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() {
+    let files = tempfile::tempdir().unwrap();
+    let (root, issuer) = authority();
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, "reader");
+    let certificate = params.signed_by(&key, &issuer).unwrap();
+
+    // The node and its client show the same certificate.
+    let ca_file = private(&files.path().join("ca"), &root);
+    let certificate_file = private(&files.path().join("certificate"), &certificate.pem());
+    let key_file = private(&files.path().join("key"), &key.serialize_pem());
+    let flags =
+        ["--tls-client-ca", &ca_file, "--tls-cert", &certificate_file, "--tls-key", &key_file];
+    let site = Site::start(&flags).await;
+
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(root.as_bytes()).unwrap()).unwrap();
+    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+    #[allow(deprecated, reason = "the provider of the server")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config.unwrap().with_root_certificates(roots);
+    let config = config.with_client_auth_cert(vec![certificate.der().clone()], key).unwrap();
+
+    let stream = TcpStream::connect(site.node.api).await.unwrap();
+    let connecting =
+        TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream);
+    let mut stream = connecting.await.unwrap();
+    stream.write_all(b"GET /v1/watch?prefix=a/ HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+
+    std::fs::write(&ca_file, authority().0).unwrap();
+    let ended = timeout(WAIT_MAX, stream.read_to_end(&mut Vec::new())).await.is_ok();
+    assert!(ended, "the watch goes on");
+}
