@@ -150,6 +150,12 @@ async fn errors_have_the_codes_and_texts_of_etcd() {
             3,
             "etcdserver: request is too large",
         ),
+        (
+            "kv/range",
+            json!({"key": a, "range_end": encoded(vec![b'z'; 5_000])}),
+            3,
+            "etcdserver: request is too large",
+        ),
         ("kv/txn", json!({"success": [{}]}), 3, "etcdserver: key not found"),
         (
             "kv/txn",

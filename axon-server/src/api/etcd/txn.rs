@@ -12,6 +12,7 @@ use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
+use super::range::check_bound;
 use super::reply::{Field, Lister, Reply};
 use super::status::{Code, Status, mismatched};
 use crate::net::{Permit, receive};
@@ -56,6 +57,8 @@ async fn commit<'a>(
     request: &TxnRequest,
 ) -> Result<(Reader<'a>, bool, Results), Status> {
     let (txn, plan) = plan(request)?;
+    check_bound(call, plan.bound_bytes)?;
+
     let mut memory = call.body_permit();
     receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;
     call.prepare_txn(&txn, if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 }).await?;
@@ -155,6 +158,8 @@ pub(super) struct Plan {
     /// The revisions of ranges that have one.
     revisions: BTreeSet<Revision>,
     reads_ranges: bool,
+    /// The length of the longest bound of those ranges.
+    bound_bytes: usize,
     /// The compares and operations at all levels.
     entries: usize,
 }
@@ -176,6 +181,7 @@ impl Plan {
             } else {
                 self.revisions.extend(convert::requested(range.revision));
                 self.reads_ranges = true;
+                self.bound_bytes = self.bound_bytes.max(range.bound_bytes());
             }
         } else if let Some(put) = &request.request_put {
             if put.prev_kv {
