@@ -19,6 +19,9 @@ use std::ops::Bound;
 /// The cost of a row besides its bytes: about the memory that it takes in the overlay.
 pub const ROW_COST: u64 = 128;
 
+/// The cost of searching each layer for a key, also if there is no row.
+pub const SEARCH_COST: u64 = 4 * ROW_COST;
+
 /// The cost of a returned byte. It is read, sent to the caller's replica, and encoded for a client.
 const RETURNED_BYTE_COST: u64 = COST_MAX / RETURNED_BYTES_MAX as u64;
 
@@ -58,8 +61,7 @@ impl<'a> MeteredRows<'a> {
         start: &Bound<Bytes>,
         end: &Bound<Bytes>,
     ) -> Result<impl Iterator<Item = Result<Row>> + use<'_, 'a>> {
-        // Opening a scan searches each layer, also if it finds no row.
-        self.charge(4 * ROW_COST)?;
+        self.charge(SEARCH_COST)?;
 
         let start = start.as_ref().map(AsRef::as_ref);
         let end = end.as_ref().map(AsRef::as_ref);

@@ -12,7 +12,7 @@ use crate::error::check_len;
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Current};
-use crate::machine::meter::ROW_COST;
+use crate::machine::meter::SEARCH_COST;
 use crate::sizes::COST_MAX;
 use crate::txn::{Commit, OPERATIONS_MAX, Read, Txn, at_most};
 use crate::types::{Limits, Revision};
@@ -21,13 +21,15 @@ use crate::types::{Limits, Revision};
 pub const MEMO_BYTES_MAX: usize = 8 << 10;
 
 /// No commit can pay for more reads. Millions would fit into a command, but could not be decoded.
-const READS_MAX: usize = (COST_MAX / ROW_COST) as usize;
+const READS_MAX: usize = (COST_MAX / SEARCH_COST) as usize;
 
 impl Read {
     fn is_unchanged(&self, context: &Context<'_>, since: Revision) -> Result<bool> {
         let is_old = |current: Current| current.version.mod_revision <= since;
         match self {
             Self::Key { key, existed } => {
+                // Unlike the operations of a transaction, reads are bounded only by their cost.
+                context.rows.charge(SEARCH_COST)?;
                 Ok(kv::current(context.metadata, context.rows, key)?.map_or(!existed, is_old))
             }
             Self::Range { range, keys } => {

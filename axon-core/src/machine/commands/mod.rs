@@ -238,7 +238,7 @@ pub(crate) fn check_key_value(key: &[u8], value: &[u8], limits: &Limits) -> Chec
     check_len("value", value.len(), limits.value_bytes_max)
 }
 
-/// Checks a bound of a range. A scan copies it whenever it skips deleted rows, which the meter cannot count.
+/// Checks a bound of a range. Scans copy and compare it, which the meter does not count.
 fn check_bound(bound: &Bound<Bytes>, limits: &Limits) -> Checked {
     let (Bound::Included(key) | Bound::Excluded(key)) = bound else { return Ok(()) };
 
