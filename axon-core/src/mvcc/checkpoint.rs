@@ -14,9 +14,9 @@
 //!   postponed until there is space, and can be cancelled meanwhile.
 
 use super::base::{Base, Position, Summary};
-use super::gaps::Gaps;
 use super::overlay::Overlay;
 use super::row_checksums::seal;
+use super::scan_cache::ScanCache;
 use super::{Core, SharedState};
 use crate::error::StorageError;
 use crate::runtime::{self, Pace, lock};
@@ -163,7 +163,7 @@ pub(crate) fn begin(inner: &Arc<SharedState>, core: &mut Core) {
     };
     core.running = Some(CheckpointPhase::Waits);
     core.dirty_since = None;
-    core.gaps = Gaps::default();
+    core.scan_cache = ScanCache::default();
     inner.pacer.set(Pace::Normal);
     inner.publish(core);
     runtime::spawn(wait_for_log(CheckpointJob { inner: inner.clone(), overlay, summary }));

@@ -9,7 +9,6 @@
 //! * A block states a fact about the store's history, so it holds for every view.
 //! * Writes do not touch the cache.
 
-use super::gaps::successor;
 use super::view::View;
 use crate::error::Error;
 use crate::machine::rows::Kind;
@@ -326,4 +325,9 @@ impl KeyCounter {
         }
         Ok(None)
     }
+}
+
+/// Returns the first key after `key`.
+fn successor(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
 }

@@ -16,13 +16,13 @@
 mod base;
 mod checkpoint;
 mod count;
-mod gaps;
 mod history_reads;
 mod merge;
 mod overlay;
 mod renumber;
 mod row_cache;
 mod row_checksums;
+mod scan_cache;
 mod scrub;
 mod throttle;
 pub mod transfer;
@@ -56,8 +56,8 @@ use crate::storage::{Result, Space, StateStore, StateView};
 use crate::types::{LeaseId, LogIndex, Revision};
 use bytes::Bytes;
 use checkpoint::{CheckpointJob, CheckpointPhase};
-use gaps::{CommandRows, Gaps};
 use row_checksums::RowHasher;
+use scan_cache::{CommandRows, ScanCache};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use throttle::Throttle;
@@ -108,8 +108,8 @@ struct Core {
     machine: StateMachine,
     batch: Batch,
     hasher: RowHasher,
-    /// The gaps that commands have found since the last checkpoint began.
-    gaps: Gaps,
+    /// It is cleared when a checkpoint begins, which will drop the deleted rows.
+    scan_cache: ScanCache,
     /// The layers and counters now. They are published after each batch.
     moment: Moment,
     /// The comparison of hashes in this batch.
@@ -144,7 +144,7 @@ impl Core {
             machine,
             batch: Batch::default(),
             hasher: RowHasher::default(),
-            gaps: Gaps::default(),
+            scan_cache: ScanCache::default(),
             comparison: None,
             lease_changes: Vec::new(),
             dirty_since: None,
@@ -175,8 +175,8 @@ impl Core {
             let command = command.map(|command| decode(*index, command)).transpose()?;
             let is_long = command.as_ref().is_some_and(|logged| logged.allowance >= LONG_COST);
             let apply = || {
-                let Self { machine, batch, moment, gaps, .. } = self;
-                let rows = CommandRows { layers: moment.layers(), gaps };
+                let Self { machine, batch, moment, scan_cache, .. } = self;
+                let rows = CommandRows { layers: moment.layers(), cache: scan_cache };
                 batch.position = position;
                 let outcome = machine.apply_decoded(&rows, batch, *index, *stamp, command);
                 self.take_changes();
@@ -238,7 +238,7 @@ impl Core {
     }
 
     fn take_changes(&mut self) {
-        let Self { batch, hasher, gaps, moment, lease_changes, .. } = self;
+        let Self { batch, hasher, scan_cache, moment, lease_changes, .. } = self;
         for change in batch.changes.drain(..) {
             let Change { space, ref key, ref old, ref new } = change;
             let is_history = matches!(space, Space::History | Space::Changes);
@@ -248,8 +248,9 @@ impl Core {
             }
             if let Some(new) = new {
                 moment.totals.add(hasher, space, key, new);
-                gaps.fill(space, key);
             }
+
+            scan_cache.update(space, key, new.as_ref());
             if space == Space::Sessions
                 && let Some(lease) = leases::lease_of(key)
             {

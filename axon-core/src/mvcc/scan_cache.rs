@@ -1,0 +1,286 @@
+//! The rows as commands read them: a deleted row is stepped over only once.
+//!
+//! A deleted row stays in an overlay until a checkpoint, and a scan must step over it. The meter cannot
+//! charge for that, because replicas make their checkpoints at different times. So some deletes would
+//! make any number of cheap scans slow. Instead, a scan that meets a deleted row caches the rest of its
+//! span with the live rows in it, and later scans read that span from the cache.
+//!
+//! * The cache is bounded, and is cleared when it is full. So the deleted rows may be stepped over again, but
+//!   only after commands have paid for reading as many bytes as the cache holds.
+//! * Writes keep it up to date.
+
+use super::merge::{Layers, Merge};
+use super::overlay::KeyRow;
+use crate::machine::ReadRows;
+use crate::machine::meter::row_cost;
+use crate::sizes::Sizes;
+use crate::storage::{Result, Row, Space};
+use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeBounds};
+
+/// Returns about how much memory an entry of the cache takes.
+fn memory(key: &[u8], value: &[u8]) -> u64 {
+    row_cost(key.len() + value.len())
+}
+
+/// The spans of one space, with all their live rows.
+#[derive(Default)]
+struct Spans {
+    /// The last key of each span by its first one. They do not overlap.
+    last_by_first: BTreeMap<Bytes, Bytes>,
+    rows: BTreeMap<Bytes, Bytes>,
+    bytes: u64,
+}
+
+impl Spans {
+    /// Returns the first and the last key of the span that has `key`.
+    fn around(&self, key: &Bytes) -> Option<(&Bytes, &Bytes)> {
+        let (first, last) = self.last_by_first.range::<Bytes, _>(..=key).next_back()?;
+        (key <= last).then_some((first, last))
+    }
+
+    /// Stores the row of `key`, or its absence.
+    fn set(&mut self, key: &Bytes, row: Option<&Bytes>) {
+        let old = match row {
+            Some(row) => self.rows.insert(key.clone(), row.clone()),
+            None => self.rows.remove(key),
+        };
+
+        self.bytes += row.map_or(0, |row| memory(key, row));
+        self.bytes -= old.map_or(0, |old| memory(key, &old));
+    }
+
+    /// Adds a span, and merges it with those that it overlaps.
+    fn add(&mut self, span: Span) {
+        for (key, row) in &span.rows {
+            self.set(key, Some(row));
+        }
+
+        let first = self.around(&span.first).map_or(&span.first, |(first, _)| first).clone();
+        let last = self.around(&span.last).map_or(&span.last, |(_, last)| last).clone();
+        for (first, last) in
+            self.last_by_first.extract_if(first.clone()..=last.clone(), |_, _| true)
+        {
+            self.bytes -= memory(&first, &last);
+        }
+
+        self.bytes += memory(&first, &last);
+        self.last_by_first.insert(first, last);
+    }
+}
+
+/// What a scan has read since its first deleted row.
+struct Span {
+    first: Bytes,
+    last: Bytes,
+    /// All live rows from the first key to the last.
+    rows: Vec<Row>,
+    bytes: u64,
+}
+
+/// Spans of keys in which scans have met deleted rows.
+#[derive(Default)]
+pub(super) struct ScanCache {
+    by_space: RefCell<[Spans; Space::ALL.len()]>,
+}
+
+impl ScanCache {
+    /// Records that `key` has `row` from now on.
+    pub(super) fn update(&mut self, space: Space, key: &Bytes, row: Option<&Bytes>) {
+        let spans = &mut self.by_space.get_mut()[space.place()];
+        if spans.around(key).is_some() {
+            spans.set(key, row);
+            self.clear_if_full();
+        }
+    }
+
+    fn add(&self, space: Space, span: Span) {
+        self.by_space.borrow_mut()[space.place()].add(span);
+        self.clear_if_full();
+    }
+
+    fn clear_if_full(&self) {
+        let bytes: u64 = self.by_space.borrow().iter().map(|spans| spans.bytes).sum();
+        if bytes > Sizes::current().scan_cache_bytes {
+            self.by_space.take();
+        }
+    }
+}
+
+/// The current rows, for commands.
+pub(super) struct CommandRows<'a> {
+    pub layers: Layers<'a>,
+    pub cache: &'a ScanCache,
+}
+
+impl ReadRows for CommandRows<'_> {
+    fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
+        self.layers.get(space, key)
+    }
+
+    fn scan(
+        &self,
+        space: Space,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>> {
+        let mut scan = Scan {
+            layers: self.layers,
+            cache: self.cache,
+            space,
+            end: end.map(Bytes::copy_from_slice),
+            source: Source::Layers(self.layers.scan(space, start, end, false)?),
+            span: None,
+        };
+        Ok(Box::new(std::iter::from_fn(move || scan.next_row().transpose())))
+    }
+}
+
+/// Where a scan finds its next row.
+enum Source<'a> {
+    Layers(Merge<'a>),
+    /// In the cache, after this key.
+    Cache(Bytes),
+}
+
+struct Scan<'a> {
+    layers: Layers<'a>,
+    cache: &'a ScanCache,
+    space: Space,
+    end: Bound<Bytes>,
+    source: Source<'a>,
+    /// It is cached when the scan is dropped.
+    span: Option<Span>,
+}
+
+impl Scan<'_> {
+    fn next_row(&mut self) -> Result<Option<Row>> {
+        loop {
+            let found = match &mut self.source {
+                Source::Layers(merge) => merge.next().transpose()?,
+                Source::Cache(after) => {
+                    let after = after.clone();
+                    self.next_cached(&after)?
+                }
+            };
+
+            match found {
+                Some((key, Some(row))) => {
+                    self.record_live(&key, &row);
+                    return Ok(Some((key, row)));
+                }
+                Some((key, None)) => self.record_deleted(key),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Returns the next row of the span that has `after`. At the end of that, continues in the layers.
+    fn next_cached(&mut self, after: &Bytes) -> Result<Option<KeyRow>> {
+        let spans = &self.cache.by_space.borrow()[self.space.place()];
+        let end: Bound<&[u8]> = self.end.as_ref().map(AsRef::as_ref);
+
+        // Another scan may have cleared the cache meanwhile.
+        let last = spans.around(after).map_or(after, |(_, last)| last);
+        let rest = (Bound::Excluded(after), Bound::Included(last));
+        if let Some((key, row)) = spans.rows.range::<Bytes, _>(rest).next() {
+            let is_in_range = RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), &key[..]);
+            self.source = Source::Cache(key.clone());
+            return Ok(is_in_range.then(|| (key.clone(), Some(row.clone()))));
+        }
+
+        let mut merge = self.layers.scan(self.space, Bound::Excluded(last), end, false)?;
+        let found = merge.next().transpose()?;
+        self.source = Source::Layers(merge);
+        Ok(found)
+    }
+
+    fn record_live(&mut self, key: &Bytes, row: &Bytes) {
+        let Some(span) = &mut self.span else { return };
+        span.last = key.clone();
+        span.rows.push((key.clone(), row.clone()));
+        span.bytes += memory(key, row);
+
+        if span.bytes > Sizes::current().scan_cache_bytes {
+            self.span = None;
+        }
+    }
+
+    fn record_deleted(&mut self, key: Bytes) {
+        if self.cache.by_space.borrow()[self.space.place()].around(&key).is_some() {
+            self.source = Source::Cache(key.clone());
+        }
+
+        match &mut self.span {
+            Some(span) => span.last = key,
+            None => {
+                self.span = Some(Span { first: key.clone(), last: key, rows: Vec::new(), bytes: 0 })
+            }
+        }
+    }
+}
+
+impl Drop for Scan<'_> {
+    fn drop(&mut self) {
+        if let Some(span) = self.span.take() {
+            self.cache.add(self.space, span);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::machine::Change;
+    use crate::mvcc::{base, overlay::Overlay};
+    use crate::runtime::simulation;
+    use crate::sizes::SHRINK_MAX;
+    use crate::storage::StateStore;
+    use crate::storage::memory::MemState;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    /// Every other key is the successor of the one before it.
+    fn key(number: u8) -> Bytes {
+        Bytes::copy_from_slice(&[number / 2, 0][..=usize::from(number % 2)])
+    }
+
+    proptest! {
+        #[test]
+        fn a_scan_through_the_cache_finds_the_same_rows(steps in vec((0..5_u8, 0..60_u8, 0..40_u8), 1..60)) {
+            // The cache is full after a few large rows.
+            simulation::set_shrink(SHRINK_MAX);
+
+            let (base, _) = base::load(MemState::new().view().unwrap(), false, 0).unwrap();
+            let active = Overlay::default();
+            let mut cache = ScanCache::default();
+            let mut sequence = 0;
+
+            for (kind, first, count) in steps {
+                let (numbers, new) = match kind {
+                    0 => (first..first + count, None),
+                    1 => (first..first + 1, None),
+                    2 => (first..first + count / 4, Some(Bytes::from(vec![first; 40 * usize::from(count)]))),
+                    _ => (0..0, None),
+                };
+                for key in numbers.map(key) {
+                    cache.update(Space::Sessions, &key, new.as_ref());
+                    sequence += 1;
+                    active.insert(Change { space: Space::Sessions, key, old: None, new: new.clone() }, sequence);
+                }
+
+                // Some scans end early.
+                let layers = Layers { active: &active, sequence, frozen: None, base: &base };
+                let bounds = [key(count), key(count + first)];
+                let scan = |rows: &dyn ReadRows| -> Vec<_> {
+                    let found = rows.scan(Space::Sessions, Bound::Included(&bounds[0]), Bound::Excluded(&bounds[1]));
+                    found.unwrap().take(if kind == 3 { 2 } else { usize::MAX }).collect()
+                };
+                prop_assert_eq!(scan(&CommandRows { layers, cache: &cache }), scan(&layers));
+            }
+        }
+    }
+}
