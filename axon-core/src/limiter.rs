@@ -6,9 +6,10 @@
 //!
 //! * A command first gets a small allowance, which is enough for nearly all of them. One that exceeds it
 //!   is proposed again with a higher one.
-//! * The sum of the allowances in flight is bounded for each [`Tenant`].
-//! * *Costly* commands, which have the highest allowances, share one bound instead. Tenants take turns, and a
-//!   pause follows each command.
+//! * Small, medium and costly commands each have a [`Lane`], which bounds the sum of their allowances in flight. So
+//!   what a write finds before it in the log is bounded, however many tenants there are.
+//! * When a lane is full, [tenants](Tenant) take turns in it.
+//! * A pause follows each costly command.
 
 use crate::error::Error;
 use crate::runtime::{self, lock};
@@ -60,53 +61,74 @@ pub(crate) enum Tenant {
     Local,
 }
 
+/// A class of commands. Small ones do not wait in line behind large ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    Small,
+    Medium,
+    Costly,
+}
+
+impl Lane {
+    const ALL: [Self; 3] = [Self::Small, Self::Medium, Self::Costly];
+
+    fn of(allowance: u64) -> Self {
+        let Sizes { small_allowance_max, medium_allowance_max, .. } = Sizes::current();
+        if allowance <= small_allowance_max {
+            Self::Small
+        } else if allowance <= medium_allowance_max {
+            Self::Medium
+        } else {
+            Self::Costly
+        }
+    }
+
+    /// Returns the sum of the allowances that it may have in flight.
+    fn capacity(self) -> u64 {
+        match self {
+            Self::Small | Self::Medium => Sizes::current().lane_allowance,
+            Self::Costly => Sizes::current().cost_max,
+        }
+    }
+}
+
+/// A lock for each lane. It is held while a command waits, so that each tenant has only one in the lane's queue.
+type Turns = [tokio::sync::Mutex<()>; Lane::ALL.len()];
+
 /// Admits the writes of one replica.
 pub(crate) struct Limiter {
-    tenants: Mutex<BTreeMap<Tenant, Arc<TenantLimits>>>,
-    /// One permit for each unit of allowance of the costly commands in flight.
-    costly: Arc<Semaphore>,
+    tenants: Mutex<BTreeMap<Tenant, Arc<Turns>>>,
+    /// For each lane, one permit for each unit of allowance.
+    lanes: [Arc<Semaphore>; Lane::ALL.len()],
     /// The end of the pause after the last costly commands.
     resume_at: Arc<Mutex<Option<Instant>>>,
 }
 
-/// The bounds on what one tenant has in flight.
-struct TenantLimits {
-    /// One permit for each unit of allowance of the other commands in flight.
-    ordinary: Arc<Semaphore>,
-    /// Held while a costly command waits, so that each tenant has only one of them in the queue.
-    turn: tokio::sync::Mutex<()>,
-}
-
 impl Limiter {
     pub(crate) fn new() -> Self {
-        let costly = Arc::new(Semaphore::new(Sizes::current().cost_max as usize));
-        Self { tenants: Mutex::default(), costly, resume_at: Arc::default() }
+        let lanes = Lane::ALL.map(|lane| Arc::new(Semaphore::new(lane.capacity() as usize)));
+        Self { tenants: Mutex::default(), lanes, resume_at: Arc::default() }
     }
 
     /// Returns the share of `tenant` for one write, unless too many of its writes are pending.
     pub(crate) fn share(&self, tenant: Tenant) -> Result<Share<'_>, Error> {
         let mut tenants = lock(&self.tenants);
         if tenants.len() > IDLE_TENANTS_MAX && !tenants.contains_key(&tenant) {
-            tenants.retain(|_, limits| {
-                Arc::strong_count(limits) > 1 || Arc::strong_count(&limits.ordinary) > 1
-            });
+            tenants.retain(|_, turns| Arc::strong_count(turns) > 1);
         }
 
-        let limits = tenants.entry(tenant).or_insert_with(|| {
-            let ordinary = Arc::new(Semaphore::new(Sizes::current().tenant_allowance as usize));
-            Arc::new(TenantLimits { ordinary, turn: tokio::sync::Mutex::default() })
-        });
-        if Arc::strong_count(limits) > TENANT_WRITES_MAX {
+        let turns = tenants.entry(tenant).or_default();
+        if Arc::strong_count(turns) > TENANT_WRITES_MAX {
             return Err(Error::Overloaded { retry_after: RETRY_AFTER });
         }
-        Ok(Share { limiter: self, limits: limits.clone() })
+        Ok(Share { limiter: self, turns: turns.clone() })
     }
 }
 
 /// A tenant's access to the limiter, for one write.
 pub(crate) struct Share<'a> {
     limiter: &'a Limiter,
-    limits: Arc<TenantLimits>,
+    turns: Arc<Turns>,
 }
 
 impl Share<'_> {
@@ -115,29 +137,29 @@ impl Share<'_> {
     /// # Errors
     /// [`Error::Overloaded`] at the deadline.
     pub(crate) async fn admit(&self, allowance: u64, deadline: Deadline) -> Result<Permit, Error> {
-        let is_costly = allowance > Sizes::current().ordinary_allowance_max;
+        let lane = Lane::of(allowance);
         let permits = allowance as u32;
 
         // Nearly all writes need not wait, and so need no timer.
-        if !is_costly
-            && let Ok(permit) = self.limits.ordinary.clone().try_acquire_many_owned(permits)
+        if lane != Lane::Costly
+            && let Ok(_turn) = self.turns[lane as usize].try_lock()
+            && let Ok(permit) =
+                self.limiter.lanes[lane as usize].clone().try_acquire_many_owned(permits)
         {
             return Ok(Permit { _pause: None, _allowance: permit });
         }
 
-        let waiting = async {
-            if is_costly {
-                return self.take_turn(permits).await;
-            }
-            Permit { _pause: None, _allowance: acquire(&self.limits.ordinary, permits).await }
-        };
-        let admitted = Box::pin(tokio::time::timeout(deadline.left(), waiting)).await;
-        admitted.map_err(|_| Error::Overloaded { retry_after: RETRY_AFTER })
+        let waiting = tokio::time::timeout(deadline.left(), self.take_turn(lane, permits));
+        Box::pin(waiting).await.map_err(|_| Error::Overloaded { retry_after: RETRY_AFTER })
     }
 
-    async fn take_turn(&self, permits: u32) -> Permit {
-        let _turn = self.limits.turn.lock().await;
-        let permit = acquire(&self.limiter.costly, permits).await;
+    async fn take_turn(&self, lane: Lane, permits: u32) -> Permit {
+        let _turn = self.turns[lane as usize].lock().await;
+        let acquiring = self.limiter.lanes[lane as usize].clone().acquire_many_owned(permits);
+        let permit = acquiring.await.expect("the semaphore is never closed");
+        if lane != Lane::Costly {
+            return Permit { _pause: None, _allowance: permit };
+        }
 
         let resume_at = *lock(&self.limiter.resume_at);
         if let Some(resume_at) = resume_at.filter(|resume_at| *resume_at > runtime::now()) {
@@ -149,10 +171,6 @@ impl Share<'_> {
             Pause { resume_at: self.limiter.resume_at.clone(), share, began: runtime::now() };
         Permit { _pause: Some(pause), _allowance: permit }
     }
-}
-
-async fn acquire(semaphore: &Arc<Semaphore>, permits: u32) -> OwnedSemaphorePermit {
-    semaphore.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
 }
 
 /// The admission of a command. It must be kept until the command has ended, even if its caller is gone.

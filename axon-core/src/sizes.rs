@@ -67,10 +67,14 @@ pub struct Sizes {
     pub step_cost: u64,
     /// The first allowance for each operation or compare of a command, and for the command itself.
     pub part_allowance: u64,
-    /// The sum of the allowances that one user or address may have in flight.
-    pub tenant_allowance: u64,
-    /// A command with a higher allowance is costly: tenants take turns with those.
-    pub ordinary_allowance_max: u64,
+    /// The highest allowance of a small command.
+    pub small_allowance_max: u64,
+    /// The highest allowance of a medium command. One with more is costly.
+    pub medium_allowance_max: u64,
+    /// The sum of the allowances in flight, for small commands and again for medium ones.
+    pub lane_allowance: u64,
+    /// The rows that are cached for scans which meet deleted rows.
+    pub scan_cache_bytes: u64,
 }
 
 impl Sizes {
@@ -103,8 +107,10 @@ impl Sizes {
             cost_max,
             entry_cost: cost_max / 8,
             step_cost: cost_max / 16,
-            tenant_allowance: cost_max / 2,
-            ordinary_allowance_max: cost_max / 4,
+            small_allowance_max: cost_max / 64,
+            medium_allowance_max: cost_max / 4,
+            lane_allowance: cost_max / 2,
+            scan_cache_bytes: cost_max / 4,
         }
     }
 
@@ -124,10 +130,10 @@ impl Sizes {
         // Compression may enlarge a chunk.
         assert!(2 * self.chunk_bytes <= self.frame_bytes_max);
 
-        // Small commands share an entry, and no ordinary one is too large for its tenant's share.
+        // Small commands share an entry, and no medium one is too large for its lane.
         assert!(16 * self.part_allowance <= self.entry_cost);
-        assert!(self.entry_cost <= self.ordinary_allowance_max);
-        assert!(self.ordinary_allowance_max <= self.tenant_allowance);
+        assert!(self.entry_cost <= self.medium_allowance_max);
+        assert!(self.medium_allowance_max <= self.lane_allowance);
 
         // Removing a key writes at most 7 times what it reads, and a step ends one key late.
         let key_bytes_max = self.command_bytes_max as u64 / 16;
@@ -136,9 +142,11 @@ impl Sizes {
 }
 
 const _: () = {
-    // One tenant fills at most half of the window of the replica's session.
-    let Sizes { tenant_allowance, part_allowance, .. } = Sizes::DEFAULT;
-    assert!(tenant_allowance / (2 * part_allowance) <= SessionId::WINDOW / 2);
+    // The commands in flight never fill the window of the replica's session.
+    let Sizes { lane_allowance, part_allowance, small_allowance_max, cost_max, .. } =
+        Sizes::DEFAULT;
+    let small = lane_allowance / (2 * part_allowance);
+    assert!(small + (lane_allowance + cost_max) / small_allowance_max < SessionId::WINDOW);
 
     let mut times = 0;
     while times <= SHRINK_MAX {

@@ -123,22 +123,29 @@ fn compares_of_versions_counts_and_lists_of_keys_touch_no_value() {
 
 #[test]
 fn deleted_keys_are_not_read_again_by_every_compare_of_their_range() {
-    simulate(1, async {
-        let node = OnDisk::with_large_values().await;
-        let store = node.replica.store();
-        let keys = (0..500).map(|number| Op::put(format!("c{number:01000}"), ""));
-        store.txn().then(keys).commit().await.unwrap();
-        node.replica.checkpoint().await.unwrap();
-        store.prefix("c").delete().await.unwrap();
+    // A live key before each run of so many deleted ones.
+    for run in [500, 4, 1] {
+        simulate(1, async {
+            let node = OnDisk::with_large_values().await;
+            let store = node.replica.store();
+            let live: Vec<_> = (0..500 / run).map(|number| format!("c{number:03}")).collect();
+            let deleted = (0..500).map(|number| format!("{}{number:01000}", live[number / run]));
 
-        let read_before = node.disk.bytes_read();
-        let target = Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(0)) };
-        let compare = Compare { key: "c".into(), target, relation: Relation::Equal };
-        assert!(store.txn().when(vec![compare; 128]).commit().await.unwrap().succeeded);
+            store.txn().then(live.iter().map(|key| Op::put(key, ""))).commit().await.unwrap();
+            store.txn().then(deleted.clone().map(|key| Op::put(key, ""))).commit().await.unwrap();
+            node.replica.checkpoint().await.unwrap();
+            store.txn().then(deleted.map(Op::delete)).commit().await.unwrap();
 
-        let read = node.disk.bytes_read() - read_before;
-        assert!(read < 4_000_000, "{read} bytes for keys of 500,000");
-    });
+            let read_before = node.disk.bytes_read();
+            let target =
+                Target::Each { end: Bound::Unbounded, target: Box::new(Target::Version(1)) };
+            let compare = Compare { key: "c".into(), target, relation: Relation::Equal };
+            assert!(store.txn().when(vec![compare; 128]).commit().await.unwrap().succeeded);
+
+            let read = node.disk.bytes_read() - read_before;
+            assert!(read < 5_000_000, "{read} bytes for keys of 500,000, in runs of {run}");
+        });
+    }
 }
 
 #[test]
@@ -239,7 +246,7 @@ fn writes_count_for_their_user_until_they_are_applied_although_they_time_out() {
     simulate(1, async {
         let Distant { store, before, .. } = &Distant::start().await;
 
-        // Seven of these fill the share of a user.
+        // Seven of these fill their lane.
         let hasty = store.with_timeout(Duration::from_millis(2));
         for _ in 0..50 {
             let puts = (0..512).map(|number| Op::put(number.to_string(), ""));
@@ -252,17 +259,18 @@ fn writes_count_for_their_user_until_they_are_applied_although_they_time_out() {
 }
 
 #[test]
-fn a_put_does_not_wait_for_the_writes_from_another_address() {
+fn a_put_does_not_wait_for_the_writes_from_other_addresses() {
     const WRITES: u64 = 28;
 
     simulate(1, async {
         let Distant { store, before, .. } = &Distant::start().await;
 
-        // Seven of these fill the share of an address.
+        // Seven of these fill their lane.
         let mut operations = vec![Op::get("absent"); 511];
         operations.push(Op::put("greedy", ""));
-        let greedy = store.for_address([10, 0, 0, 1].into());
-        let writes = (0..WRITES).map(|_| greedy.txn().then(operations.clone()).commit());
+        let greedy = |number| store.for_address([10, 0, 1, number as u8].into());
+        let writes =
+            (0..WRITES).map(|number| greedy(number).txn().then(operations.clone()).commit());
 
         let put = async {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -271,6 +279,21 @@ fn a_put_does_not_wait_for_the_writes_from_another_address() {
 
         let (_, after) = tokio::join!(join_all(writes), put);
         assert!(after.0 - before.0 < WRITES / 2, "{before} to {after}");
+    });
+}
+
+#[test]
+fn a_put_is_not_rejected_when_other_addresses_have_more_writes_than_a_session_holds() {
+    simulate(1, async {
+        let Distant { store, .. } = &Distant::start().await;
+        let greedy = [1, 2, 3].map(|number| store.for_address([10, 0, 1, number].into()));
+        let writes = greedy.iter().flat_map(|store| (0..1_500).map(|_| store.txn().commit()));
+
+        let put = async {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            store.for_address([10, 0, 0, 2].into()).put("modest", "").await
+        };
+        tokio::join!(join_all(writes), put).1.unwrap();
     });
 }
 
@@ -287,13 +310,13 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
         Write::Commit(Commit { revision: Revision(1), reads, writes: Vec::new(), memo: "".into() })
     };
     let writes = [
-        // A scan copies its bounds whenever it skips deleted rows, which the meter cannot count.
+        // Scans copy and compare their bounds, which the meter does not count.
         txn(vec![compare], Vec::new()),
         txn(Vec::new(), vec![Op::delete_range(long.clone())]),
         Write::DeleteStep(long.clone()),
         commit(long, 1),
         // Some millions of these would fit into a command, but could not be decoded.
-        commit(KeyRange::all(), 600_000),
+        commit(KeyRange::all(), 140_000),
         txn(Vec::new(), vec![Op::txn(Txn::default()); 600]),
     ];
 

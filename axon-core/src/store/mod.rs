@@ -195,8 +195,8 @@ impl Store {
 
     /// Returns a handle for the requests of an anonymous caller at `address`.
     ///
-    /// A replica bounds the writes in flight for each [user](Self::as_user), and without one for each address. So a
-    /// caller with many costly writes does not hold up the others. It has no effect on a client.
+    /// When a replica has too many writes in flight, [users](Self::as_user) and addresses take turns. So a caller with
+    /// many costly writes does not hold up the others. It has no effect on a client.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
