@@ -108,7 +108,7 @@ struct Core {
     machine: StateMachine,
     batch: Batch,
     hasher: RowHasher,
-    /// It is cleared when a checkpoint begins, which will drop the deleted rows.
+    /// The spans that commands have scanned since the last checkpoint began.
     scan_cache: ScanCache,
     /// The layers and counters now. They are published after each batch.
     moment: Moment,

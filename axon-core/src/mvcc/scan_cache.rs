@@ -1,4 +1,4 @@
-//! The rows as commands read them: a deleted row is stepped over only once.
+//! The rows as commands read them: scans do not step over the same deleted rows again.
 //!
 //! A deleted row stays in an overlay until a checkpoint, and a scan must step over it. The meter cannot
 //! charge for that, because replicas make their checkpoints at different times. So some deletes would
@@ -12,7 +12,7 @@
 use super::merge::{Layers, Merge};
 use super::overlay::KeyRow;
 use crate::machine::ReadRows;
-use crate::machine::meter::row_cost;
+use crate::machine::meter::{ROW_COST, row_cost};
 use crate::sizes::Sizes;
 use crate::storage::{Result, Row, Space};
 use bytes::Bytes;
@@ -28,7 +28,8 @@ fn memory(key: &[u8], value: &[u8]) -> u64 {
 /// The spans of one space, with all their live rows.
 #[derive(Default)]
 struct Spans {
-    /// The last key of each span by its first one. They do not overlap.
+    /// The last key of each span by its first one. They do not overlap. The keys share the memory
+    /// of a row here, or of a deleted one in an overlay.
     last_by_first: BTreeMap<Bytes, Bytes>,
     rows: BTreeMap<Bytes, Bytes>,
     bytes: u64,
@@ -60,13 +61,10 @@ impl Spans {
 
         let first = self.around(&span.first).map_or(&span.first, |(first, _)| first).clone();
         let last = self.around(&span.last).map_or(&span.last, |(_, last)| last).clone();
-        for (first, last) in
-            self.last_by_first.extract_if(first.clone()..=last.clone(), |_, _| true)
-        {
-            self.bytes -= memory(&first, &last);
-        }
+        let overlapped = self.last_by_first.extract_if(first.clone()..=last.clone(), |_, _| true);
+        self.bytes -= ROW_COST * overlapped.count() as u64;
 
-        self.bytes += memory(&first, &last);
+        self.bytes += ROW_COST;
         self.last_by_first.insert(first, last);
     }
 }
@@ -126,6 +124,8 @@ impl ReadRows for CommandRows<'_> {
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
     ) -> Result<Box<dyn Iterator<Item = Result<Row>> + '_>> {
+        assert_ne!(space, Space::Values, "changes of values do not update the cache");
+
         let mut scan = Scan {
             layers: self.layers,
             cache: self.cache,
@@ -151,7 +151,7 @@ struct Scan<'a> {
     space: Space,
     end: Bound<Bytes>,
     source: Source<'a>,
-    /// It is cached when the scan is dropped.
+    /// Dropping the scan adds this to the cache.
     span: Option<Span>,
 }
 
@@ -182,7 +182,7 @@ impl Scan<'_> {
         let spans = &self.cache.by_space.borrow()[self.space.place()];
         let end: Bound<&[u8]> = self.end.as_ref().map(AsRef::as_ref);
 
-        // Another scan may have cleared the cache meanwhile.
+        // If another scan has cleared the cache meanwhile, nothing is left of the span.
         let last = spans.around(after).map_or(after, |(_, last)| last);
         let rest = (Bound::Excluded(after), Bound::Included(last));
         if let Some((key, row)) = spans.rows.range::<Bytes, _>(rest).next() {
