@@ -11,9 +11,9 @@ use crate::types::{Limits, SessionId};
 
 /// The most that one write may cost.
 ///
-/// A write costs the bytes of the rows that it reads and writes, 128 more for each row, and four
-/// times the bytes that it returns. A write that would cost more fails with
-/// [`Error::TooCostly`](crate::Error::TooCostly), and changes nothing.
+/// A write costs the bytes of the rows that it reads and writes, 128 more for each row, 512 for
+/// each range or validated key, and four times the bytes that it returns. A write that would cost
+/// more fails with [`Error::TooCostly`](crate::Error::TooCostly), and changes nothing.
 ///
 /// This allows a transaction to store 16 MiB, to return 16 MiB, or to delete 40,000 to 100,000
 /// short keys, however large their values are.
@@ -107,7 +107,7 @@ impl Sizes {
             cost_max,
             entry_cost: cost_max / 8,
             step_cost: cost_max / 16,
-            small_allowance_max: cost_max / 64,
+            small_allowance_max: cost_max / 512,
             medium_allowance_max: cost_max / 4,
             lane_allowance: cost_max / 2,
             scan_cache_bytes: cost_max / 4,
@@ -145,8 +145,9 @@ const _: () = {
     // The commands in flight never fill the window of the replica's session.
     let Sizes { lane_allowance, part_allowance, small_allowance_max, cost_max, .. } =
         Sizes::DEFAULT;
-    let small = lane_allowance / (2 * part_allowance);
-    assert!(small + (lane_allowance + cost_max) / small_allowance_max < SessionId::WINDOW);
+    let small_commands = lane_allowance / (2 * part_allowance);
+    let other_commands = (lane_allowance + cost_max) / small_allowance_max;
+    assert!(small_commands + other_commands < SessionId::WINDOW);
 
     let mut times = 0;
     while times <= SHRINK_MAX {
