@@ -172,7 +172,9 @@ pub fn parse(
             .map(Command::Invite);
     }
 
-    let token = environment.get(OsStr::new(access::TOKEN_VARIABLE)).cloned();
+    // An empty variable is an invalid token, unless there is another one.
+    let token = environment.get(OsStr::new(access::TOKEN_VARIABLE));
+    let token = token.filter(|text| !text.is_empty() || values.token_file.is_none()).cloned();
     let settings = Settings::new(values, token, init)?;
     Ok(if init { Command::Init(settings) } else { Command::Run(settings) })
 }

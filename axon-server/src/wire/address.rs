@@ -69,6 +69,17 @@ pub struct Advertise {
     pub port: Option<u16>,
 }
 
+/// Parses a host name or an IP address.
+///
+/// # Errors
+/// One line, if it is malformed or has a port.
+pub fn parse_host(text: &str) -> Result<String, String> {
+    match text.parse()? {
+        Advertise { host, port: None } => Ok(host),
+        _ => Err(format!("expected a host without a port, got {text:?}")),
+    }
+}
+
 impl FromStr for Advertise {
     type Err = String;
 

@@ -18,7 +18,7 @@ pub mod problem;
 pub mod simple;
 pub mod usage;
 
-pub use address::{Advertise, HostPort};
+pub use address::{Advertise, HostPort, parse_host};
 pub use axon_core::wire::problem::{NOT_APPLIED, ProblemDocument};
 pub use axon_core::wire::{batch, counters, kv, text, txn, undo, watch};
 pub use cluster::{

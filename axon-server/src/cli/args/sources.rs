@@ -11,9 +11,6 @@ use toml::{Spanned, Value};
 /// The environment variables.
 pub(super) type Environment<'a> = &'a BTreeMap<OsString, OsString>;
 
-/// An unknown variable within so many edits of a known one is taken for a typo.
-const TYPO_EDITS_MAX: usize = 2;
-
 type Assign = dyn Fn(&mut Values, &OsStr) -> Result<(), String> + Send + Sync;
 
 /// An entry of the [table](super::table).
@@ -115,9 +112,13 @@ pub(super) fn reject_typos(known: &[String], environment: Environment<'_>) -> Re
             continue;
         }
 
+        // Two edits turn one short word into another, such as NODE into NAME.
+        let is_short = name.len() <= "AXON_".len() + 5;
+        let edits_max = if is_short { 1 } else { 2 };
+
         let edits = |known: &&String| strsim::damerau_levenshtein(known, name);
         let closest = known.iter().min_by_key(edits);
-        if let Some(closest) = closest.filter(|closest| edits(closest) <= TYPO_EDITS_MAX) {
+        if let Some(closest) = closest.filter(|closest| edits(closest) <= edits_max) {
             return Err(format!("unknown variable {name} (did you mean {closest}?)"));
         }
     }
@@ -137,7 +138,7 @@ pub(super) fn read(
                 Some(text) if !text.is_empty() => {
                     assign(&mut values, text).map_err(|error| format!("{variable}: {error}"))?;
                 }
-                Some(_) if !may_be_empty => {
+                Some(_) if !may_be_empty && flags.get_raw(flag).is_none() => {
                     return Err(format!("{variable} is empty: set a value, or unset it"));
                 }
                 _ => {}

@@ -2,7 +2,7 @@
 
 use super::values::LogFormat;
 use crate::net::tls::TlsVersion;
-use crate::wire::{Advertise, HostPort};
+use crate::wire::{HostPort, parse_host};
 use axon_core::config::Promotion;
 use bytesize::{ByteSize, GIB, KIB, MIB};
 use clap::{Arg, ArgAction};
@@ -63,13 +63,8 @@ pub(super) fn addresses() -> Syntax<Vec<HostPort>> {
 
 /// Comma-separated hosts without ports. The flag may be repeated.
 pub(super) fn hosts() -> Syntax<Vec<String>> {
-    let parse = |text: &OsStr| {
-        let host = |text: &str| match text.parse()? {
-            Advertise { host, port: None } => Ok(host),
-            _ => Err(format!("expected a host without a port, got {text:?}")),
-        };
-        text.to_string_lossy().split_terminator(',').map(host).collect()
-    };
+    let parse =
+        |text: &OsStr| text.to_string_lossy().split_terminator(',').map(parse_host).collect();
     Syntax { arg: takes("HOST,...").action(ArgAction::Append), parse, show: |_| None }
 }
 

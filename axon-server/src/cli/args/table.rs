@@ -36,7 +36,7 @@ settings! {
         /// Required. Each replica needs its own.
         "data-dir": path("DIR") => config.data_dir, common();
         /// TOML file with any of the other settings.
-        "config": path("FILE") => settings_file, common();
+        "config": path("FILE") => settings_file, common(), never_empty();
     }
 
     "Network" {

@@ -535,7 +535,7 @@ proptest! {
 #[test]
 fn the_variables_of_other_programs_are_no_typos() {
     let client = ["AXON_CA", "AXON_CONTEXT", "AXON_ENDPOINTS", "AXON_FENCING_TOKEN"];
-    let others = ["AXON_LAUNCHER_LOG", "AXON_LAUNCHER_TOKEN", "AXON_PORT", "AXON_SERVICE_HOST"];
+    let others = ["AXON_LAUNCHER_LOG", "AXON_NODE", "AXON_PORT", "AXON_SERVICE_HOST"];
     let environment: Vec<_> = client.into_iter().chain(others).map(|name| (name, "1")).collect();
     parse_with(&["--name", "n1", "--data-dir", "/d"], &environment).unwrap();
 }

@@ -122,7 +122,7 @@ impl Authority {
         names: Vec<String>,
         key: &impl PublicKeyData,
     ) -> CertificateDer<'static> {
-        // No client can ask for a name that a certificate cannot hold.
+        // Hosts are validated where they are parsed.
         let mut params = CertificateParams::new(names).unwrap_or_default();
         params.distinguished_name = named("Axon");
         params.serial_number = Some((rand::random::<u128>() >> 1).to_be_bytes().to_vec().into());

@@ -23,7 +23,8 @@ Each setting can be given in three ways. Flags override the environment, which o
 - A `SIZE` is a number of bytes, or has a unit: `4096`, `64KiB`, `8MiB`, `1GiB`. `KB`, `MB` and `GB` are powers of 1000.
 - A `DURATION` is a whole number with a unit: `500ms`, `5s`, `10m`, `12h`, `7d`.
 - A flag without a value is off by default. It also accepts `=true` and `=false`, the values of its variable and its key.
-- An empty variable counts as unset, but is an error for tokens, secrets, certificates and the archive. So is a misspelt variable.
+- An empty variable counts as unset, but is an error for `--config`, tokens, secrets, certificates and the archive.
+- An unknown variable is ignored, unless it differs from a known one by only a letter or two.
 - A list is comma-separated; in the file it can also be an array.
 - The token can be given as `AXON_TOKEN` instead of `--token-file`, but never as a flag or a key.
 ";
