@@ -38,14 +38,18 @@ pub use service::{Access, Class, Options, Route};
 
 use axon_core::Cluster;
 use axum::http::Version;
-use futures_util::future::{BoxFuture, Either, pending, ready};
+use futures_util::future::{BoxFuture, Either, pending, ready, select};
 use net::Connection;
 use service::{Node, Service};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+/// How long the running requests of a connection may take once its client certificate is invalid.
+const DISTRUST_GRACE: Duration = Duration::from_secs(1);
 
 /// Exit codes of the `axon-server` program, besides 0.
 pub mod exit_code {
@@ -134,17 +138,26 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
 
     // A certificate authenticates all requests of its connection, so they end with its validity.
     let chain = net::client_chain(&socket).to_vec();
-    let distrusted = async {
-        match &options.tls {
-            Some(tls) if !chain.is_empty() => Box::pin(tls.distrusts(&chain)).await,
-            _ => pending().await,
-        }
+    let Some(tls) = options.tls.as_ref().filter(|_| !chain.is_empty()) else {
+        return serve_requests(&service, socket, connection, draining).await;
     };
-    tokio::select! {
-        biased;
-        () = distrusted => {}
-        () = serve_requests(&service, socket, connection, draining) => {}
-    }
+
+    let address = connection.address();
+    let (close, closing) = watch::channel(false);
+    let distrusted = async {
+        tokio::select! {
+            () = tls.distrusts(&chain) => {}
+            () = net::drained(draining) => {
+                close.send_replace(true);
+                pending::<()>().await;
+            }
+        }
+        tracing::info!(%address, "closing a connection: its client certificate is no longer valid");
+        close.send_replace(true);
+        tokio::time::sleep(DISTRUST_GRACE).await;
+    };
+    select(Box::pin(distrusted), Box::pin(serve_requests(&service, socket, connection, closing)))
+        .await;
 }
 
 async fn serve_requests(
