@@ -321,7 +321,7 @@ pub enum Error {
     /// The client's user lacks a permission.
     #[error("permission denied: {reason}")]
     Forbidden {
-        /// What the node, or the state machine, reports.
+        /// What the node reports.
         reason: String,
     },
     /// A node has answered a client with an error that has no variant of its own.

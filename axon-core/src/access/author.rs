@@ -6,6 +6,9 @@
 use super::{Access, Edit, NewToken, Permission, TokenDigest, reason};
 use serde::{Deserialize, Serialize};
 
+/// An [`Authorization`] lists up to so many permissions as they are needed.
+const LISTED_MAX: usize = 16;
+
 /// The author of an [`Edit`] or a write, and how it has authenticated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Author {
@@ -43,25 +46,52 @@ impl Authorization {
     pub const TRUSTED: Self = Self { author: Author::Trusted, permissions: Vec::new() };
 }
 
+/// Why an [`Authorization`] does not hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Denial {
+    Unauthenticated,
+    Forbidden,
+}
+
 impl Access {
-    /// Reports whether `authorization` holds.
-    pub(crate) fn honours(&self, authorization: &Authorization) -> bool {
-        let Authorization { author, permissions } = authorization;
-        match author {
-            Author::Trusted => true,
-            _ if !self.is_enforced() => true,
-            Author::Anonymous | Author::Password { .. } => false,
-            Author::User { name, token } => {
-                self.authenticates(name, token.as_ref())
-                    && permissions.iter().all(|needed| self.allows(name, needed))
-            }
+    /// Returns the authorization for a write of `author` that needs the permissions `needed`.
+    ///
+    /// Those of a large transaction would take more of the log than the transaction itself. So
+    /// they are replaced by the user's permissions that cover them, if these are fewer.
+    #[must_use]
+    pub fn authorization(&self, author: Author, needed: Vec<Permission>) -> Authorization {
+        let name = match &author {
+            Author::User { name, .. } if needed.len() > LISTED_MAX => name,
+            _ => return Authorization { author, permissions: needed },
+        };
+
+        // The user's permissions say nothing about one that is lost already.
+        if let Some(lost) = needed.iter().find(|needed| !self.allows(name, needed)) {
+            return Authorization { author, permissions: vec![lost.clone()] };
         }
+
+        let is_used = |granted: &&Permission| needed.iter().any(|needed| granted.overlaps(needed));
+        let granted: Vec<_> = self.permissions(name).filter(is_used).cloned().collect();
+        let permissions = if granted.len() < needed.len() { granted } else { needed };
+        Authorization { author, permissions }
     }
 
-    /// Counts the pairs of a needed and a granted permission that [`honours`](Self::honours) may compare.
-    pub(crate) fn comparisons(&self, authorization: &Authorization) -> u64 {
-        let Author::User { name, .. } = &authorization.author else { return 0 };
-        authorization.permissions.len() as u64 * self.permissions(name).count() as u64
+    /// Checks that `authorization` holds.
+    pub(crate) fn check_authorization(&self, authorization: &Authorization) -> Result<(), Denial> {
+        let (name, token) = match &authorization.author {
+            Author::Trusted => return Ok(()),
+            _ if !self.is_enforced() => return Ok(()),
+            Author::Anonymous | Author::Password { .. } => return Err(Denial::Unauthenticated),
+            Author::User { name, token } => (name, token),
+        };
+
+        if !self.authenticates(name, token.as_ref()) {
+            return Err(Denial::Unauthenticated);
+        }
+        if !authorization.permissions.iter().all(|needed| self.allows(name, needed)) {
+            return Err(Denial::Forbidden);
+        }
+        Ok(())
     }
 
     /// Checks that `author` may make `edit`.
@@ -100,7 +130,8 @@ impl Access {
         }
 
         // Otherwise the thief of a token would stay inside after it has expired or was removed.
-        let has_named_token = token.is_some_and(|digest| self.tokens[digest].name.is_some());
+        let presented = token.and_then(|digest| self.tokens.get(digest));
+        let has_named_token = presented.is_some_and(|token| token.name.is_some());
         if has_named_token && is_own && matches!(edit, Edit::AddToken(_)) {
             return Err(reason::SELF_RENEWAL);
         }

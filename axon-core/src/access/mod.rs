@@ -15,6 +15,7 @@ mod author;
 mod tokens;
 
 pub use amendment::Amendment;
+pub(crate) use author::Denial;
 pub use author::{Author, Authorization};
 pub use tokens::{NewToken, Token, TokenDigest};
 
@@ -304,6 +305,32 @@ impl Access {
 }
 
 impl Permission {
+    /// Reports whether both are of the same kind, and may have a key in common.
+    fn overlaps(&self, other: &Self) -> bool {
+        let ((Self::Read(one), Self::Read(other)) | (Self::Write(one), Self::Write(other))) =
+            (self, other)
+        else {
+            // `Operator` includes `Monitor`.
+            return self == other || (self, other) == (&Self::Operator, &Self::Monitor);
+        };
+
+        let ends_before = |first: &KeyRange, second: &KeyRange| match (&first.end, &second.start) {
+            (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
+            (Bound::Included(end), Bound::Included(start)) => end < start,
+            (
+                Bound::Included(end) | Bound::Excluded(end),
+                Bound::Included(start) | Bound::Excluded(start),
+            ) => end <= start,
+        };
+        !ends_before(one, other) && !ends_before(other, one)
+    }
+
+    /// Reports whether it is for more than a single key.
+    pub(crate) fn is_for_range(&self) -> bool {
+        let (Self::Read(range) | Self::Write(range)) = self else { return false };
+        single_key(range).is_none()
+    }
+
     fn key_bytes(&self) -> usize {
         let (Self::Read(range) | Self::Write(range)) = self else { return 0 };
         let bytes = |bound: &Bound<Bytes>| match bound {
@@ -368,11 +395,10 @@ pub(crate) fn check_name(what: &str, name: &str) -> Result<(), String> {
 
 /// Reports whether the ranges of `granted` together contain all of `needed`.
 fn covers(granted: &[&KeyRange], needed: &KeyRange) -> bool {
-    if let (Bound::Included(start), Bound::Included(end)) = (&needed.start, &needed.end)
-        && start == end
-    {
-        return granted.iter().any(|range| range.contains(start));
+    if let Some(key) = single_key(needed) {
+        return granted.iter().any(|range| range.contains(key));
     }
+
     let (mut from, end) = positions(needed);
     let mut granted: Vec<_> = granted.iter().map(|range| positions(range)).collect();
     granted.sort_unstable();
@@ -386,6 +412,13 @@ fn covers(granted: &[&KeyRange], needed: &KeyRange) -> bool {
         }
     }
     is_empty(&from, end.as_ref())
+}
+
+fn single_key(range: &KeyRange) -> Option<&Bytes> {
+    match (&range.start, &range.end) {
+        (Bound::Included(start), Bound::Included(end)) if start == end => Some(start),
+        _ => None,
+    }
 }
 
 fn is_empty(start: &[u8], end: Option<&Vec<u8>>) -> bool {

@@ -234,6 +234,24 @@ fn an_edit_is_checked_against_its_author() {
 }
 
 #[test]
+fn a_large_write_carries_only_the_permissions_that_cover_it() {
+    let write = |prefix| Permission::Write(KeyRange::prefix(prefix));
+    let permissions = vec![write("a"), write("b"), write("c"), Permission::Read(KeyRange::all())];
+    let mut access = administered();
+    access.edit(Edit::SetRole { name: "writer".into(), permissions }).unwrap();
+    access.edit(set_user("ada", &["writer"])).unwrap();
+
+    let author = Author::User { name: "ada".into(), token: None };
+    let key = |prefix, number| Permission::Write(KeyRange::key(format!("{prefix}{number}")));
+    let mut needed: Vec<_> = (0..20).map(|number| key("b", number)).collect();
+    assert_eq!(access.authorization(author.clone(), needed.clone()).permissions, [write("b")]);
+
+    needed.push(key("d", 0));
+    let authorization = access.authorization(author, needed);
+    assert_eq!(access.check_authorization(&authorization), Err(Denial::Forbidden));
+}
+
+#[test]
 fn names_and_sizes_are_checked() {
     set_user("ada.lovelace@example-1.org", &[]).check().unwrap();
     for name in ["", "two words", "a/b", "é", &"a".repeat(NAME_BYTES_MAX + 1)] {

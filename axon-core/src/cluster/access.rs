@@ -55,8 +55,9 @@ impl Cluster {
 
     /// Returns a store for the requests of a client whose rights may end at any moment.
     ///
-    /// Each write carries what `authorize` returns when it is made. If that no longer holds at the write's place in the
-    /// log, the write fails with [`Error::Forbidden`] and changes nothing. Reads are not checked.
+    /// Each write carries what `authorize` returns when it is made. If that no longer holds at its
+    /// place in the log, it fails with [`Error::Unauthenticated`] or [`Error::Forbidden`], and
+    /// changes nothing. Reads are not checked, and neither is giving up a place in a queue.
     pub fn store_authorized_by(
         &self,
         authorize: impl Fn() -> Authorization + Send + Sync + 'static,

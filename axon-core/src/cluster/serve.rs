@@ -106,12 +106,14 @@ impl Cluster {
         self.inner.runtime.run(opening).await.map(drop)
     }
 
-    /// Applies one write, if `authorization` holds at its place in the log. If it has an id, it is applied once, whichever replicas it is sent to and however often.
+    /// Applies one write, if `authorization` holds at its place in the log. If it has an id, it is
+    /// applied once, whichever replicas it is sent to and however often.
     ///
     /// Not cancel safe: if the future is dropped, the write may still be applied.
     ///
     /// # Errors
-    /// [`Error::Forbidden`], and as [`Store::put`](crate::Store::put). They are those of this attempt, and say nothing about earlier ones.
+    /// [`Error::Unauthenticated`], [`Error::Forbidden`], and as [`Store::put`](crate::Store::put).
+    /// They are those of this attempt, and say nothing about earlier ones.
     pub async fn write(
         &self,
         request: WriteRequest,

@@ -232,6 +232,11 @@ impl Backend for Local {
         self.apply(request, self.authorization()).await
     }
 
+    fn trusted(&self) -> Option<Arc<dyn Backend>> {
+        self.authorize.as_ref()?;
+        Some(Arc::new(Self::new(self.handle.clone())))
+    }
+
     async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
         let view = self.snapshot(reading).await?.view().clone();
         let (newest, oldest) = (view.revision(), view.compacted_revision());

@@ -110,9 +110,15 @@ impl Local {
 
             let exceeded = match outcome {
                 Outcome::OverBudget(OverBudget { allowance }) => allowance,
-                Outcome::NotAuthorized => {
-                    let reason = "the credentials or the permission were revoked".into();
-                    return Err(Error::Forbidden { reason });
+                Outcome::Unauthenticated => {
+                    return Err(Error::Unauthenticated {
+                        reason: "the credentials are no longer valid".into(),
+                    });
+                }
+                Outcome::Forbidden => {
+                    return Err(Error::Forbidden {
+                        reason: "the user's permission was revoked".into(),
+                    });
                 }
                 _ => return Ok(outcome),
             };

@@ -71,6 +71,11 @@ pub(crate) trait Backend: Debug + Send + Sync {
         key: &Bytes,
     ) -> Result<Option<(Revision, Bytes)>>;
 
+    /// Returns a backend whose writes need no authorization, if those of this one do.
+    fn trusted(&self) -> Option<Arc<dyn Backend>> {
+        None
+    }
+
     /// Returns the times of each lease, after keeping it alive if `renew` is set; `None` for one that has ended.
     async fn lease_times(
         &self,

@@ -436,6 +436,12 @@ impl Store {
         Self { consistency, idempotency_key: None, ..self.clone() }
     }
 
+    /// Returns a handle for cleaning up, which must work after the caller has lost its permission.
+    fn trusted(&self) -> Self {
+        let backend = self.backend.trusted().unwrap_or_else(|| self.backend.clone());
+        Self { backend, ..self.clone() }
+    }
+
     fn reading(&self, at: Option<Revision>) -> Reading {
         Reading { consistency: self.consistency, at, timeout: self.timeout }
     }

@@ -121,7 +121,7 @@ impl QueueRequest {
         store.check_key(&key_of(&name, LeaseId(i64::MAX as u64), suffix))?;
         let lease = match lease {
             Some(lease) => lease,
-            None => store.lease(ttl).await?,
+            None => store.trusted().lease(ttl).await?,
         };
 
         // The place exists before the write: if that is cancelled or fails, dropping it removes the
@@ -349,7 +349,7 @@ pub(super) async fn change(
 }
 
 async fn remove(store: &Store, key: &Bytes, condition: Option<Compare>) -> Result<(), Error> {
-    store.txn().when(condition).then([Op::delete(key)]).commit().await.map(drop)
+    store.trusted().txn().when(condition).then([Op::delete(key)]).commit().await.map(drop)
 }
 
 /// Waits until `key` is deleted at `from` or later. Returns `false` if that is not certain, because the history

@@ -90,7 +90,11 @@ fn a_write_is_authorized_at_its_place_in_the_log() {
         let write = Authorized { authorization, command: Box::new(put(b"k", b"v")) };
         let outcome = replica.apply(None, write.into());
 
-        assert_eq!(outcome != Outcome::NotAuthorized, is_applied, "{author:?} after {meanwhile:?}");
+        assert_eq!(
+            matches!(outcome, Outcome::Put(_)),
+            is_applied,
+            "{author:?} after {meanwhile:?}"
+        );
         assert_eq!(replica.machine.metadata.revision > Revision(1), is_applied);
     }
 }

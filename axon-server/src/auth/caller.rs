@@ -29,8 +29,6 @@ use tokio::time::sleep;
 const USE_SECONDS: u64 = 3600;
 /// How many used permissions of one request are recorded one by one.
 const USED_MAX: usize = 4096;
-/// How many permissions a write carries one by one. More are replaced by those of its user, if these are fewer.
-const CARRIED_MAX: usize = 16;
 /// How often an idle stream is checked, at most. Each sign-in is a change that would wake all streams.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -200,7 +198,7 @@ impl Caller {
         self.name().map_or_else(|| Client::at(address), |name| Client::User(name.clone()))
     }
 
-    /// Returns who it is for a change of users, roles and tokens.
+    /// Returns who it is in the log.
     pub(crate) fn author(&self) -> Author {
         match self {
             Self::Stranger | Self::Anonymous => Author::Anonymous,
@@ -220,20 +218,11 @@ impl Caller {
         cluster: &Cluster,
         needed: Vec<Permission>,
     ) -> Authorization {
-        let mut permissions = needed;
-
-        // Those of a large transaction would take more of the log than the transaction itself.
-        if permissions.len() > CARRIED_MAX
-            && let Some(name) = self.name()
-            && let Ok(access) = cluster.access()
-        {
-            if let Some(missing) = permissions.iter().find(|needed| !access.allows(name, needed)) {
-                permissions = vec![missing.clone()];
-            } else if access.permissions(name).count() < permissions.len() {
-                permissions = access.permissions(name).cloned().collect();
-            }
+        let author = self.author();
+        match self.name().and_then(|_| cluster.access().ok()) {
+            Some(access) => access.authorization(author, needed),
+            None => Authorization { author, permissions: needed },
         }
-        Authorization { author: self.author(), permissions }
     }
 
     /// Checks that it has the permissions `needed`, and records that the request depends on them.

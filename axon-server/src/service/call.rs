@@ -102,7 +102,11 @@ impl Call {
             let cluster = node.cluster.clone();
             move || caller.authorization(&cluster, caller.used())
         };
-        let store = attributed(&node.cluster.store_authorized_by(authorize), &client);
+        let store = node.cluster.store_authorized_by(authorize);
+        let store = match &client {
+            Client::User(name) => store.as_user(name.clone()),
+            Client::Address(network) => store.for_address(*network),
+        };
 
         let notes = Mutex::default();
         Self { node, route, caller, address, is_grpc, store, connection, client, notes }
@@ -203,12 +207,6 @@ impl Call {
         self.notes().object = object.into();
     }
 
-    /// Returns the store for a place in a queue that the caller [waits](Self::wait) in. Its writes are not authorized
-    /// in the log, because the place must be removed after the caller has lost its permission.
-    pub(crate) fn queue_store(&self) -> Store {
-        attributed(&self.cluster.store(), &self.client)
-    }
-
     /// Waits in the queue of a lock or an election, until the server stops or the caller loses its permission. Then it
     /// drops `queued` or its result, which must leave the queue.
     pub(crate) async fn wait<T>(
@@ -257,14 +255,6 @@ impl Call {
                 Problem::new(Code::RequestTimeout, error).retryable()
             }
         }
-    }
-}
-
-/// Returns a handle of `store` whose writes are those of `client`.
-fn attributed(store: &Store, client: &Client) -> Store {
-    match client {
-        Client::User(name) => store.as_user(name.clone()),
-        Client::Address(network) => store.for_address(*network),
     }
 }
 

@@ -248,6 +248,12 @@ impl Drop for Exchange {
             call.usage.add(call, notes.prefix.as_deref(), load);
         }
 
+        // Only the state machine refuses a write without `Call::refuse`.
+        let is_denied = matches!(status, 401 | 403) && call.route.class == Class::Write;
+        if is_denied && !notes.is_refused {
+            call.audit.refused(call.entry(), "the credentials or the permission were revoked");
+        }
+
         // What a stranger did not achieve is a refusal, or nothing.
         let counts = !notes.is_refused && (status < 400 || !call.caller.is_stranger());
         if let Some(action) = call.route.audit.filter(|_| counts) {

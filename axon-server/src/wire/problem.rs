@@ -8,7 +8,7 @@ use crate::wire;
 use crate::wire::text::Text;
 use axon_core::{Error, ErrorOutcome};
 use axum::body::Body;
-use axum::http::header::{ALLOW, CONNECTION, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{ALLOW, CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use axum::response::IntoResponse;
 use bytes::Bytes;
@@ -335,6 +335,7 @@ impl From<Error> for Problem {
             UpgradeNeeded => UpgradeNeeded version;
             EmptyKey => BadRequest;
             Refused => BadRequest reason;
+            Unauthenticated => Unauthorized;
             Forbidden => Forbidden;
             InvalidTtl => BadRequest;
             KeyNotFound => NotFound;
@@ -362,6 +363,9 @@ impl From<Error> for Problem {
         problem.0.cause = Some(error.clone());
         match &error {
             Error::Timeout { waited, .. } => problem.detail("waited_ms", waited.as_millis() as u64),
+            Error::Unauthenticated { .. } => {
+                problem.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
+            }
             Error::DuplicateKey { key } => {
                 let text = Text::new(key);
                 let problem = problem.detail("key", json!(text));

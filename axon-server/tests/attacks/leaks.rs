@@ -33,6 +33,7 @@ async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
         ("POST /v1/batch", r#"{"op":{"put":{"key":"b/3","value":"v"}}}"#),
         ("POST /v3/kv/put", r#"{"key":"Yi80"}"#),
         ("POST /v1/leases", r#"{"ttl":60}"#),
+        ("POST /v1/elections/b/5", r#"{"value":"v"}"#),
     ];
     let mut clients = Vec::new();
     for _ in requests {
@@ -51,9 +52,13 @@ async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
 
     for (client, (request, _)) in clients.iter_mut().zip(requests) {
         let answer = client.answer(false).await.unwrap();
-        let is_refused = answer.status >= 400 || answer.text().contains(r#""error""#);
+        let is_refused = answer.status == 401 || answer.text().contains(r#""status":401"#);
         assert!(is_refused, "{request}: {}", answer.text());
     }
+
+    let last = site.ok("root", "GET", "/v1/history/b/0", &Value::Null).await;
+    let status = site.ok("root", "GET", "/v1/status", &Value::Null).await;
+    assert_eq!(status["revision"], last["versions"][0]["revision"], "nothing was written");
 }
 
 /// Returns a connection on which `node` has just applied a write of the user `other`.

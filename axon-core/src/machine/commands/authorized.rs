@@ -1,11 +1,15 @@
 //! Applies another command if its author still has the permissions for it.
 
 use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand};
-use crate::access::Authorization;
+use crate::access::{Access, Author, Authorization, Denial, Permission};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::Limits;
 use serde::{Deserialize, Serialize};
+
+/// The cost of comparing a granted permission with a needed key, and with a needed range.
+const KEY_COST: u64 = 2;
+const RANGE_COST: u64 = 64;
 
 /// Applies `command` if `authorization` holds at this place in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,12 +35,21 @@ impl ReplicatedCommand for Authorized {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        // Comparing two permissions takes about as long as reading a byte or two of a row.
-        context.rows.charge(context.access.comparisons(&self.authorization))?;
+        context.rows.charge(cost(context.access, &self.authorization))?;
 
-        if !context.access.honours(&self.authorization) {
-            return Ok(Outcome::NotAuthorized.into());
+        match context.access.check_authorization(&self.authorization) {
+            Ok(()) => self.command.apply(context),
+            Err(Denial::Unauthenticated) => Ok(Outcome::Unauthenticated.into()),
+            Err(Denial::Forbidden) => Ok(Outcome::Forbidden.into()),
         }
-        self.command.apply(context)
     }
+}
+
+/// Returns the cost of checking `authorization`: each needed permission meets each granted one.
+fn cost(access: &Access, authorization: &Authorization) -> u64 {
+    let Author::User { name, .. } = &authorization.author else { return 0 };
+
+    let cost = |needed: &Permission| if needed.is_for_range() { RANGE_COST } else { KEY_COST };
+    let cost_of_needed: u64 = authorization.permissions.iter().map(cost).sum();
+    cost_of_needed * access.permissions(name).count() as u64
 }

@@ -148,8 +148,10 @@ outcomes! {
     20 => Committed(Revision),
     /// The read at this position is out of date; nothing changed.
     21 => Conflict(u64),
-    /// The author has lost its credentials or a permission; nothing changed.
-    22 => NotAuthorized,
+    /// The author has no valid credentials; nothing changed.
+    22 => Unauthenticated,
+    /// The author has lost a permission; nothing changed.
+    23 => Forbidden,
 }
 
 /// The shortest time to live of a lease.

@@ -76,7 +76,8 @@ impl Outcome {
                 | Self::NotANumber
                 | Self::Overflow
                 | Self::Conflict(_)
-                | Self::NotAuthorized
+                | Self::Unauthenticated
+                | Self::Forbidden
         )
     }
 

@@ -22,9 +22,8 @@ pub(crate) async fn campaign(
 ) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
     let lease = session(&call, lease).await?;
-    let leadership = call
-        .wait(call.queue_store().election(name.clone()).reentrant(&lease).campaign(value))
-        .await?;
+    let leadership =
+        call.wait(call.store.election(name.clone()).reentrant(&lease).campaign(value)).await?;
     let rev = convert::revision(leadership.token());
     let lease = leadership.detach();
     let leader =

@@ -15,7 +15,7 @@ const TTL: Duration = Duration::from_mins(1);
 /// Waits for a lock. It ends with the client's lease.
 pub(crate) async fn lock(call: Arc<Call>, request: LockRequest) -> Result<LockResponse, Status> {
     let lease = session(&call, request.lease).await?;
-    let guard = call.wait(call.queue_store().lock(request.name.clone()).reentrant(&lease)).await?;
+    let guard = call.wait(call.store.lock(request.name.clone()).reentrant(&lease)).await?;
     let key = place_key(&request.name, guard.detach());
     Ok(LockResponse { header: current_header(&call).await, key })
 }

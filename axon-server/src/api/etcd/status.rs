@@ -157,6 +157,8 @@ impl From<Error> for Status {
             Error::NoQuorum { .. } | Error::Timeout { .. } => Self::TIMED_OUT,
             Error::Overloaded { .. } => Self::TOO_MANY_REQUESTS,
             Error::DiskFull => Self::NO_SPACE,
+            Error::Unauthenticated { .. } => Self::BAD_TOKEN,
+            Error::Forbidden { .. } => Self::PERMISSION_DENIED,
             Error::ShutDown | Error::Halted { .. } | Error::Removed { .. } => Self::STOPPED,
             Error::Conflict { .. } | Error::NotReady { .. } | Error::UpgradeNeeded { .. } => {
                 Self::new(Code::Unavailable, format!("etcdserver: {error}"))

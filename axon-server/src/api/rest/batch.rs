@@ -386,7 +386,11 @@ impl Batch {
             return Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied }.into());
         }
 
-        let authorization = call.caller.authorization(&call.cluster, needed.to_vec());
+        // The keys of a lease are known only to the checks above.
+        let is_revocation = matches!(request.write, Write::RevokeLease(_));
+        let needed = if is_revocation { call.caller.used() } else { needed.to_vec() };
+        let authorization = call.caller.authorization(&call.cluster, needed);
+
         let result: WriteResult = call.cluster.write(request, authorization).await?;
         let reply = Reply::of(&result, |error| Problem::from(error.clone()).to_document());
         Ok(Line::new(index, reply).charged(memory))

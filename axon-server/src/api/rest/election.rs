@@ -97,7 +97,7 @@ pub(crate) async fn campaign(call: Arc<Call>, request: Request) -> Answer {
     Params::parse(request.uri().query())?.finish()?;
     call.authorize_write(places(&name)).await?;
     let (value, times) = receive(&call, request, lease::CampaignRequest::parse).await?;
-    let election = call.queue_store().election(name).ttl(times.ttl);
+    let election = call.store.election(name).ttl(times.ttl);
     let leadership = call.wait(election.campaign_within(value, times.wait)).await?;
     // From here on the client keeps the lease alive: it gets the full time.
     call.store.leases().keep_alive(leadership.lease().id()).await?;

@@ -55,7 +55,7 @@ pub(crate) async fn acquire(call: Arc<Call>, request: Request) -> Answer {
     call.authorize_write(places(&name)).await?;
     let parse = lease::LockRequest::parse;
     let times = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
-    let guard = call.wait(call.queue_store().lock_within(name, times.wait).ttl(times.ttl)).await?;
+    let guard = call.wait(call.store.lock_within(name, times.wait).ttl(times.ttl)).await?;
     // From here on the client keeps the lease alive: it gets the full time.
     call.store.leases().keep_alive(guard.lease().id()).await?;
     let token = guard.token();
