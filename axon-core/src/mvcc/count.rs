@@ -1,14 +1,11 @@
 //! Counts the keys of a range, without reading most of them again.
 //!
-//! etcd's API returns the number of keys with every page of a list, and the engine has no order statistics. So a count
-//! leaves its partial sums in a cache, one for each block of adjacent keys. A later count adds up the blocks in its
-//! range, and reads only the rows between them.
-//!
-//! * A block knows its number of keys over an interval of revisions. A count at a later revision extends the interval
-//!   from the changes in between, unless reading the rows again is less work.
-//! * A block states a fact about the store's history, so it holds for every view.
-//! * Writes do not touch the cache.
+//! etcd's API returns the number of keys with every page of a list, and the engine has no order
+//! statistics. So a count leaves its partial sums in a [cache](super::count_cache). A later count
+//! adds up the blocks in its range, and reads only the rows between them. It brings older blocks
+//! forward from the changes since, unless reading their rows again is less work.
 
+use super::count_cache::{Block, Turnover};
 use super::view::View;
 use crate::error::Error;
 use crate::machine::rows::Kind;
@@ -17,15 +14,8 @@ use crate::sizes::Sizes;
 use crate::storage::{Result, Space};
 use crate::types::{KeyRange, Revision};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-/// The memory of the cache, which suffices for about 16 million short keys. A full cache is cleared.
-const CACHE_BYTES_MAX: usize = 8 << 20;
-/// The memory of a block besides its bounds.
-const BLOCK_BYTES: usize = 224;
-/// The sums that a block keeps. Lists page at the revision of their first page, while others count at newer ones.
-const SUMS_MAX: usize = 8;
 /// The bytes of keys after which a step ends.
 const STEP_BYTES: usize = 1 << 20;
 /// The changed keys after which a step ends.
@@ -33,116 +23,6 @@ const STEP_CHANGES: u64 = 2_000;
 
 /// The lowest possible key, since none is empty.
 const FIRST_KEY: &[u8] = b"\0";
-
-/// The number of keys that a block has had since a revision.
-#[derive(Clone, Copy)]
-struct Sum {
-    since: Revision,
-    keys: u64,
-}
-
-/// The keys from the block's start up to its end.
-struct Block {
-    /// Excluded.
-    end: Bytes,
-    /// Newest first. There is at least one.
-    sums: VecDeque<Sum>,
-    /// The last revision at which its number of keys is known.
-    until: Revision,
-}
-
-impl Block {
-    /// Returns its number of keys at `revision`, if that is known.
-    fn keys_at(&self, revision: Revision) -> Option<u64> {
-        if revision > self.until {
-            return None;
-        }
-        self.sums.iter().find(|sum| sum.since <= revision).map(|sum| sum.keys)
-    }
-
-    /// Records a key that is created or removed, in the order of revisions.
-    fn record(&mut self, turnover: &Turnover) {
-        let keys = self.sums[0].keys.saturating_add_signed(turnover.difference);
-        if self.sums[0].since == turnover.revision {
-            self.sums.pop_front();
-        }
-
-        self.sums.truncate(SUMS_MAX - 1);
-        self.sums.push_front(Sum { since: turnover.revision, keys });
-    }
-
-    fn memory(&self, start: &Bytes) -> usize {
-        BLOCK_BYTES + start.len() + self.end.len()
-    }
-}
-
-/// A key that a revision has created or removed.
-struct Turnover {
-    revision: Revision,
-    key: Bytes,
-    /// 1 or -1.
-    difference: i64,
-}
-
-/// The blocks that were counted. They do not overlap.
-#[derive(Default)]
-pub(crate) struct CountCache {
-    by_start: BTreeMap<Bytes, Block>,
-    bytes: usize,
-}
-
-impl CountCache {
-    /// Returns the blocks that start at `key` or later, in order.
-    fn starting_from(&self, key: &Bytes) -> impl Iterator<Item = (&Bytes, &Block)> + use<'_> {
-        self.by_start.range::<Bytes, _>(key..)
-    }
-
-    /// Returns the block that has `key`.
-    fn around(&mut self, key: &Bytes) -> Option<&mut Block> {
-        let (_, block) = self.by_start.range_mut::<Bytes, _>(..=key).next_back()?;
-        (*key < block.end).then_some(block)
-    }
-
-    /// Adds a block, and removes those that it overlaps.
-    fn insert(&mut self, start: Bytes, block: Block) {
-        while let Some((other_start, other)) =
-            self.by_start.range::<Bytes, _>(..&block.end).next_back()
-            && start < other.end
-        {
-            self.remove(&other_start.clone());
-        }
-
-        if self.bytes + block.memory(&start) > CACHE_BYTES_MAX {
-            *self = Self::default();
-        }
-        self.bytes += block.memory(&start);
-        self.by_start.insert(start, block);
-    }
-
-    fn remove(&mut self, start: &Bytes) {
-        if let Some(block) = self.by_start.remove(start) {
-            self.bytes -= block.memory(start);
-        }
-    }
-
-    /// Extends the blocks that are known at `from` up to `to`, by the turnover in between.
-    fn extend(&mut self, from: Revision, to: Revision, turnover: &[Turnover]) {
-        for change in turnover {
-            let Some(block) = self.around(&change.key) else { continue };
-
-            // An older block misses earlier changes, and a newer one may have this change already.
-            if from <= block.until && block.until < change.revision {
-                block.record(change);
-            }
-        }
-
-        for block in self.by_start.values_mut() {
-            if (from..to).contains(&block.until) {
-                block.until = to;
-            }
-        }
-    }
-}
 
 /// What a count must read before the cache helps again.
 enum Missing {
@@ -152,7 +32,8 @@ enum Missing {
     Rows { next_block: Option<Bytes> },
 }
 
-/// Counts the keys of a range in short steps. Created by [`LocalSnapshot::counter`](crate::LocalSnapshot::counter).
+/// Counts the keys of a range in short steps. Created by
+/// [`LocalSnapshot::counter`](crate::LocalSnapshot::counter).
 #[derive(Clone)]
 pub struct KeyCounter {
     view: View,
@@ -190,7 +71,8 @@ impl KeyCounter {
         counter
     }
 
-    /// Takes a step of a few milliseconds. Returns the number of keys after the last one. May block on the disk.
+    /// Takes a step of a few milliseconds. Returns the number of keys after the last one. May block
+    /// on the disk.
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
@@ -211,7 +93,7 @@ impl KeyCounter {
     fn cached_keys(&self) -> u64 {
         let cache = lock(&self.view.moment.counts);
         let blocks = cache.starting_from(&self.next).take_while(|(_, block)| self.covers(block));
-        blocks.map(|(_, block)| block.sums[0].keys).sum()
+        blocks.map(|(_, block)| block.keys()).sum()
     }
 
     /// Reports whether `block` ends within the range.
@@ -226,8 +108,8 @@ impl KeyCounter {
         is_old && !is_compacted && self.at.0 - block.until.0 <= self.changes_left
     }
 
-    /// Adds the blocks that follow the counted keys without a gap, and returns what to read next. Removes the blocks
-    /// whose rows must be read again.
+    /// Adds the blocks that follow the counted keys without a gap, and returns what to read next.
+    /// Removes the blocks whose rows must be read again.
     fn consult_cache(&mut self) -> Missing {
         let mut cache = lock(&self.view.moment.counts);
 
@@ -293,7 +175,8 @@ impl KeyCounter {
         Ok(())
     }
 
-    /// Counts the rows of one block, which ends before `next_block`. Returns the total at the end of the range.
+    /// Counts the rows of one block, which ends before `next_block`. Returns the total at the end
+    /// of the range.
     fn read_rows(&mut self, next_block: Option<Bytes>) -> Result<Option<u64>> {
         let limit = next_block.clone().or_else(|| self.end.clone());
         let range = KeyRange {
@@ -316,12 +199,12 @@ impl KeyCounter {
         }
         self.keys += keys;
 
-        // The rows next to a bound of the range are not cached, so clients cannot choose the bounds of blocks.
+        // The rows next to a bound of the range are not cached, so clients cannot choose the bounds
+        // of blocks.
         let Some(end) = block_end else { return Ok(Some(self.keys)) };
         let start = std::mem::replace(&mut self.next, end.clone());
         if start != self.start {
-            let sums = [Sum { since: self.at, keys }].into();
-            lock(&self.view.moment.counts).insert(start, Block { end, sums, until: self.at });
+            lock(&self.view.moment.counts).insert(start, Block::new(end, keys, self.at));
         }
         Ok(None)
     }

@@ -16,6 +16,7 @@
 mod base;
 mod checkpoint;
 mod count;
+mod count_cache;
 mod history_reads;
 mod merge;
 mod overlay;

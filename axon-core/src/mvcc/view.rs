@@ -7,7 +7,7 @@
 //! [`history_reads`](super::history_reads).
 
 use super::base::{Base, Position};
-use super::count::CountCache;
+use super::count_cache::CountCache;
 use super::merge::Layers;
 use super::overlay::Overlay;
 use super::row_checksums::Totals;
@@ -53,7 +53,7 @@ pub(crate) struct Moment {
     pub totals: Totals,
     /// The latest hashes that were noted, oldest first.
     pub notes: Arc<VecDeque<Note>>,
-    /// Shared by all moments.
+    /// The cached counts of keys, which all moments share.
     pub counts: Arc<Mutex<CountCache>>,
 }
 
