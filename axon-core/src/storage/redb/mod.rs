@@ -70,7 +70,7 @@ impl Directory {
 
         let tables = Tables::open(Arc::new(database))?;
         let manifest = Manifest::open(&tables, &self.values)?;
-        self.values.remove_uncommitted(&manifest)?;
+        manifest.remove_uncommitted(&self.values)?;
         Ok(RedbView { tables, manifest })
     }
 }

@@ -154,7 +154,7 @@ impl Appender {
 impl Drop for Appender {
     fn drop(&mut self) {
         if let Some(file) = &self.continued
-            && let Err(error) = self.directory.truncate(file)
+            && let Err(error) = file.truncate(&self.directory)
         {
             tracing::warn!(%error, "unused bytes remain in a value file until the next start");
         }

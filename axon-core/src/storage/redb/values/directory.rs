@@ -1,6 +1,5 @@
 //! The directory of the value files. Each is named by a number.
 
-use super::manifest::{Manifest, ValueFile};
 use crate::error::StorageError;
 use crate::storage::Result;
 use crate::storage::disk::{self, Disk, DiskFile};
@@ -90,9 +89,8 @@ impl ValueDirectory {
         removed.map_err(StorageError::wrap("cannot remove", &path))
     }
 
-    /// Deletes the files that `manifest` does not list, and [truncates](Self::truncate) the others.
-    /// Nothing else may write files meanwhile.
-    pub(crate) fn remove_uncommitted(&self, manifest: &Manifest) -> Result<()> {
+    /// Deletes the files whose numbers are not `listed`. Nothing else may write files meanwhile.
+    pub(super) fn remove_unlisted(&self, listed: &[u64]) -> Result<()> {
         let names =
             self.disk.list(&self.path).map_err(StorageError::wrap("cannot read", &self.path))?;
 
@@ -100,23 +98,10 @@ impl ValueDirectory {
             let Ok(number) = name.parse::<u64>() else { continue };
             self.next_number.fetch_max(number.saturating_add(1), Ordering::Relaxed);
 
-            if manifest.position(number).is_none() {
+            if !listed.contains(&number) {
                 self.remove(number)?;
             }
         }
-
-        manifest.files.iter().try_for_each(|file| self.truncate(file))
-    }
-
-    /// Removes the pages of `file` after its committed length.
-    pub(super) fn truncate(&self, file: &ValueFile) -> Result<()> {
-        let path = &file.open.path;
-        let bytes = file.open.file.len().map_err(StorageError::wrap("cannot truncate", path))?;
-        if bytes <= file.next_page() {
-            return Ok(());
-        }
-
-        let truncated = self.writer(&file.open).set_len(file.next_page());
-        truncated.map_err(StorageError::wrap("cannot truncate", path))
+        Ok(())
     }
 }

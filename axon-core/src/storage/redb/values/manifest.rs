@@ -49,10 +49,21 @@ impl ValueFile {
         Ok(value.into())
     }
 
-    /// Returns the offset from which it may be changed. A write may damage the whole page that it touches if
-    /// the power fails, so that is the first page without committed bytes.
+    /// Returns the offset from which it may be changed. A write may damage the whole page that it
+    /// touches if the power fails, so that is the first page without committed bytes.
     pub(super) fn next_page(&self) -> u64 {
         self.bytes.next_multiple_of(PAGE_BYTES)
+    }
+
+    /// Removes the pages after its committed length.
+    pub(super) fn truncate(&self, directory: &ValueDirectory) -> Result<()> {
+        let OpenFile { file, path } = &*self.open;
+        if file.len().map_err(StorageError::wrap("cannot truncate", path))? <= self.next_page() {
+            return Ok(());
+        }
+
+        let truncated = directory.writer(&self.open).set_len(self.next_page());
+        truncated.map_err(StorageError::wrap("cannot truncate", path))
     }
 
     /// Returns the share of its bytes that are live, from 0 to 1.
@@ -85,6 +96,14 @@ impl Manifest {
             files.push(ValueFile { number, first_id, bytes, live_bytes, open });
         }
         Ok(Self { files, next_id })
+    }
+
+    /// Deletes the files that it does not list, and truncates the others. Nothing else may write
+    /// files meanwhile.
+    pub(crate) fn remove_uncommitted(&self, directory: &ValueDirectory) -> Result<()> {
+        let listed: Vec<u64> = self.files.iter().map(|file| file.number).collect();
+        directory.remove_unlisted(&listed)?;
+        self.files.iter().try_for_each(|file| file.truncate(directory))
     }
 
     /// Returns the change that stores it. It has a checksum, because files that it lacks are deleted.
