@@ -40,6 +40,7 @@ async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
         clients.push(served_client(&site, &follower).await);
     }
 
+    let last = site.ok("root", "PUT", "/v1/kv/last", &json!(1)).await;
     follower.signal(Signal::STOP);
     site.ok("root", "DELETE", "/v1/users/other", &Value::Null).await;
     for (client, (request, body)) in clients.iter_mut().zip(requests) {
@@ -56,9 +57,8 @@ async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
         assert!(is_refused, "{request}: {}", answer.text());
     }
 
-    let last = site.ok("root", "GET", "/v1/history/b/0", &Value::Null).await;
     let status = site.ok("root", "GET", "/v1/status", &Value::Null).await;
-    assert_eq!(status["revision"], last["versions"][0]["revision"], "nothing was written");
+    assert_eq!(status["revision"], last["revision"], "nothing was written");
 }
 
 /// Returns a connection on which `node` has just applied a write of the user `other`.

@@ -119,6 +119,7 @@ async fn a_transaction_reads_what_its_earlier_operations_wrote() {
 }
 
 #[tokio::test]
+#[allow(clippy::too_many_lines, reason = "a table")]
 async fn errors_have_the_codes_and_texts_of_etcd() {
     let mut etcd = Gateway::start().await;
     etcd.put("a", "1").await;
