@@ -6,8 +6,9 @@
 //!
 //! * A command first gets a small allowance, which is enough for nearly all of them. One that exceeds it
 //!   is proposed again with a higher one.
-//! * Small, medium and costly commands each have a [`Lane`], which bounds the sum of their allowances in flight. So
-//!   what a write finds before it in the log is bounded, however many tenants there are.
+//! * Small, medium and costly commands each have a [`Lane`], which bounds the sum of their
+//!   allowances in flight. So what a write finds before it in the log is bounded, however many
+//!   tenants there are.
 //! * When a lane is full, [tenants](Tenant) take turns in it.
 //! * A pause follows each costly command.
 
@@ -92,7 +93,8 @@ impl Lane {
     }
 }
 
-/// A lock for each lane. It is held while a command waits, so that each tenant has only one in the lane's queue.
+/// A lock for each lane. It is held while a command waits, so that each tenant has only one in the
+/// lane's queue.
 type Turns = [tokio::sync::Mutex<()>; Lane::ALL.len()];
 
 /// Admits the writes of one replica.

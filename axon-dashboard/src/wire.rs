@@ -218,7 +218,8 @@ pub struct Event {
     pub node: Option<String>,
     pub term: Option<u64>,
     pub text: String,
-    /// `launcher`, the name of the reporting node, the user who made the request, or `api` for any other client.
+    /// `launcher`, the name of the reporting node, the user who made the request, or `api` for any
+    /// other client.
     pub actor: String,
     /// With `crashed`: how the process ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]

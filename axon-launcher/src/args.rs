@@ -70,7 +70,8 @@ pub struct Args {
     )]
     pub listen: SocketAddr,
 
-    /// Host names by which other machines reach the dashboard. Its certificate is valid for these, and for its address.
+    /// Host names by which other machines reach the dashboard. Its certificate is valid for these,
+    /// and for its address.
     #[arg(
         long,
         env = "AXON_LAUNCHER_PUBLIC_HOSTS",

@@ -6,7 +6,7 @@
 use super::{Access, Edit, NewToken, Permission, TokenDigest, reason};
 use serde::{Deserialize, Serialize};
 
-/// An [`Authorization`] lists up to so many permissions as they are needed.
+/// The most needed permissions that an [`Authorization`] always lists one by one.
 const LISTED_MAX: usize = 16;
 
 /// The author of an [`Edit`] or a write, and how it has authenticated.
@@ -32,7 +32,8 @@ pub enum Author {
     },
 }
 
-/// What must hold for a write to be applied: its author is still authenticated, and has these permissions.
+/// What must hold for a write to be applied: its author is still authenticated, and has these
+/// permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorization {
     /// Who sends the write.

@@ -7,7 +7,8 @@
 //! * Without a user there is nothing to check. While permissions are [enforced](Access::is_enforced), one user
 //!   is an administrator with a password.
 //! * Passwords and tokens are stored as hashes, which the caller computes.
-//! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its [`Authorization`].
+//! * An [`Edit`] is checked against its [`Author`] when it is applied, and a write against its
+//!   [`Authorization`].
 //! * A node rejects a token by its own wall clock. Only cluster time removes one, so a wrong clock harms no other node.
 
 mod amendment;

@@ -151,7 +151,8 @@ impl LocalSnapshot {
         }
     }
 
-    /// Like [`count`](Self::count), but in steps, between which other scans can run. Reads nothing yet.
+    /// Like [`count`](Self::count), but in steps, between which other scans can run. Reads nothing
+    /// yet.
     #[must_use]
     pub fn counter(&self, range: &KeyRange) -> KeyCounter {
         KeyCounter::new(self.view.clone(), range, self.at)

@@ -62,8 +62,8 @@ impl Local {
             (None, None) => Tenant::Local,
         };
 
-        match (self.propose_as(tenant, authorized(command, authorization), id, timeout).await?, txn)
-        {
+        let command = authorized(command, authorization);
+        match (self.propose_as(tenant, command, id, timeout).await?, txn) {
             (Outcome::Txn(outcome), Some(txn)) => {
                 Box::pin(self.complete(txn, outcome, timeout)).await.map(WriteResult::Txn)
             }

@@ -317,7 +317,8 @@ impl<'a> HistoryScan<'a> {
         let start = bound(&range.start, Revision(0), NEVER);
         let mut bounds = (start, bound(&range.end, NEVER, Revision(0)));
 
-        // Each seek copies the bound that the scan moves towards. If that is long, the last row replaces it.
+        // Each seek copies the bound that the scan moves towards. If that is long, the last row
+        // replaces it.
         let far = if reverse { &bounds.0 } else { &bounds.1 };
         let is_long = matches!(far, Bound::Included(key) | Bound::Excluded(key) if key.len() > BOUND_BYTES_MAX);
         if is_long

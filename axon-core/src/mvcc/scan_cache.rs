@@ -1,12 +1,13 @@
 //! The rows as commands read them: scans do not step over the same deleted rows again.
 //!
-//! A deleted row stays in an overlay until a checkpoint, and a scan must step over it. The meter cannot
-//! charge for that, because replicas make their checkpoints at different times. So some deletes would
-//! make any number of cheap scans slow. Instead, a scan that meets a deleted row caches the rest of its
-//! span with the live rows in it, and later scans read that span from the cache.
+//! A deleted row stays in an overlay until a checkpoint, and a scan must step over it. The meter
+//! cannot charge for that, because replicas make their checkpoints at different times. So some
+//! deletes would make any number of cheap scans slow. Instead, a scan that meets a deleted row
+//! caches the rest of its span with the live rows in it, and later scans read that span from the
+//! cache.
 //!
-//! * The cache is bounded, and is cleared when it is full. So the deleted rows may be stepped over again, but
-//!   only after commands have paid for reading as many bytes as the cache holds.
+//! * The cache is bounded, and is cleared when it is full. So the deleted rows may be stepped over
+//!   again, but only after commands have paid for reading as many bytes as the cache holds.
 //! * Writes keep it up to date.
 
 use super::merge::{Layers, Merge};
@@ -55,8 +56,8 @@ impl Spans {
 
     /// Adds a span, and merges it with those that it overlaps.
     fn add(&mut self, span: Span) {
-        for (key, row) in &span.rows {
-            self.set(key, Some(row));
+        for (key, row) in span.rows {
+            self.set(&key, Some(&row));
         }
 
         let first = self.around(&span.first).map_or(&span.first, |(first, _)| first).clone();
@@ -177,7 +178,8 @@ impl Scan<'_> {
         }
     }
 
-    /// Returns the next row of the span that has `after`. At the end of that, continues in the layers.
+    /// Returns the next row of the span that has `after`. At the end of that, continues in the
+    /// layers.
     fn next_cached(&mut self, after: &Bytes) -> Result<Option<KeyRow>> {
         let spans = &self.cache.by_space.borrow()[self.space.place()];
         let end: Bound<&[u8]> = self.end.as_ref().map(AsRef::as_ref);
@@ -216,7 +218,8 @@ impl Scan<'_> {
         match &mut self.span {
             Some(span) => span.last = key,
             None => {
-                self.span = Some(Span { first: key.clone(), last: key, rows: Vec::new(), bytes: 0 })
+                self.span =
+                    Some(Span { first: key.clone(), last: key, rows: Vec::new(), bytes: 0 });
             }
         }
     }

@@ -195,8 +195,9 @@ impl Store {
 
     /// Returns a handle for the requests of an anonymous caller at `address`.
     ///
-    /// When a replica has too many writes in flight, [users](Self::as_user) and addresses take turns. So a caller with
-    /// many costly writes does not hold up the others. It has no effect on a client.
+    /// When a replica has too many writes in flight, [users](Self::as_user) and addresses take
+    /// turns. So a caller with many costly writes does not hold up the others. It has no effect on
+    /// a client.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {

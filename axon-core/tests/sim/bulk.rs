@@ -1,5 +1,5 @@
-//! Clients whose writes meet the limits: many keys, long keys, large values, kept values, range deletes and
-//! large roles.
+//! Clients whose writes meet the limits: many keys, long keys, large values, kept values, range
+//! deletes and large roles.
 //!
 //! Each is a user with keys of its own, and knows exactly what they must be, now and in the history. A write
 //! is applied completely and once, or it is too large or too costly and changes nothing.
@@ -198,7 +198,8 @@ impl BulkWriter {
         self.keys.retain(|key, _| !range.contains(key));
     }
 
-    /// Adds a role whose permissions may be too large, and checks that any replica has it exactly if it was accepted.
+    /// Adds a role whose permissions may be too large, and checks that any replica has it exactly
+    /// if it was accepted.
     async fn set_role(&mut self, round: u64) {
         let name = format!("{}-{round}", self.user);
         let bytes_max = WRITE_BYTES_MAX.min(Sizes::current().command_bytes_max * 9 / 8);
@@ -224,7 +225,8 @@ impl BulkWriter {
         }
     }
 
-    /// Raises the fence as a remote client would, which sends one request of its session to any replicas.
+    /// Raises the fence as a remote client would, which sends one request of its session to any
+    /// replicas.
     async fn add_in_client_session(&mut self) {
         let session = SessionId::of_client(self.rng.next_u64());
         let open = |cluster: Cluster| async move { cluster.open_session(session).await };
@@ -245,7 +247,8 @@ impl BulkWriter {
             async move { cluster.write(request, authorization).await }
         };
 
-        // If it is applied twice, the fence rejects all later transactions, and a check misses their keys.
+        // If it is applied twice, the fence rejects all later transactions, and a check misses
+        // their keys.
         self.world.until_answered_by_cluster(&mut self.rng, write).await;
         self.applied += 1;
     }

@@ -234,7 +234,7 @@ impl World {
         T: Send + 'static,
         E: Send + 'static,
     {
-        self.until_answered_by_cluster(rng, |cluster| call(cluster.store())).await
+        self.until_answered_by_cluster(rng, |cluster| Box::pin(call(cluster.store()))).await
     }
 
     /// Like [`until_answered`](Self::until_answered), for a call that a [`Store`] does not offer.

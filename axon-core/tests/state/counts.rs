@@ -1,4 +1,5 @@
-//! Counts between writes, against a count of the listed keys: each one leaves blocks in the cache for the next.
+//! Counts between writes, against a count of the listed keys: each one leaves blocks in the cache
+//! for the next.
 
 use super::support::{Replica, logged, simulate};
 use axon_core::internals::machine::commands::Compact;

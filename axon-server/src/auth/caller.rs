@@ -198,7 +198,7 @@ impl Caller {
         self.name().map_or_else(|| Client::at(address), |name| Client::User(name.clone()))
     }
 
-    /// Returns who it is in the log.
+    /// Returns the author that its commands name.
     pub(crate) fn author(&self) -> Author {
         match self {
             Self::Stranger | Self::Anonymous => Author::Anonymous,

@@ -47,8 +47,8 @@ pub(crate) struct Call {
     pub(crate) address: IpAddr,
     /// Whether its messages are those of gRPC.
     pub(crate) is_grpc: bool,
-    /// Reads are linearizable. Writes name the caller, and are applied only if it still has the permissions that the
-    /// request has used.
+    /// Reads are linearizable. Writes name the caller, and are applied only if it still has the
+    /// permissions that the request has used.
     pub(crate) store: Store,
     pub(super) connection: Connection,
     pub(super) client: Client,

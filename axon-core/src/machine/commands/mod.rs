@@ -356,6 +356,7 @@ mod tests {
 
     /// These bytes are in logs and archives: a change needs a new format.
     #[test]
+    #[allow(clippy::too_many_lines, reason = "a table")]
     fn commands_keep_their_encoding() {
         let request = RequestId { session: SessionId(300), sequence: 2, lowest_unacknowledged: 1 };
         let reports = [Noted::Nothing, Noted::Hash(9), Noted::Damaged];

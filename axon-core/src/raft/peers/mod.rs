@@ -40,7 +40,8 @@ use tokio::time::Instant;
 const ALIVE_WITHIN: Duration = Duration::from_secs(1);
 /// How long too few voters must be alive before the quorum counts as lost.
 const QUORUM_GRACE: Duration = Duration::from_millis(750);
-/// The same before a round trip is measured. The first ping waits for a dial, and may take five round trips of 400 ms.
+/// The same before a round trip is measured. The first ping waits for a dial, and may take five
+/// round trips of 400 ms.
 const FIRST_QUORUM_GRACE: Duration = Duration::from_secs(2);
 /// Clients for addresses of no member: joining nodes, and members at unexpected addresses.
 const OTHER_CLIENTS_MAX: usize = 32;

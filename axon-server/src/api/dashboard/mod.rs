@@ -34,7 +34,8 @@ const QUERY_BYTES_MAX: usize = 1 << 20;
 type Answer = Result<Response, Problem>;
 
 /// Returns the routes of a monitor. Each request must carry an `Arc<Monitor>` and its [`Actor`] as
-/// extensions. The routes check no permission: [`routes_at`](crate::routes_at) says who may use each.
+/// extensions. The routes check no permission: [`routes_at`](crate::routes_at) says who may use
+/// each.
 pub fn routes() -> Router {
     Router::new()
         .route("/api/v1/stream", get(stream::follow))

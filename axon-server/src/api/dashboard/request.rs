@@ -27,7 +27,8 @@ impl<S: Send + Sync, T: FromStr<Err: ToString>> FromRequestParts<S> for Id<T> {
     }
 }
 
-/// Who requests an action, as events name it. An extension of the request, which authentication sets.
+/// Who requests an action, as events name it. An extension of the request, which authentication
+/// sets.
 #[derive(Debug, Clone)]
 pub struct Actor(pub String);
 

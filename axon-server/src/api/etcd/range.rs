@@ -32,7 +32,8 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Repl
     .await
 }
 
-/// Rejects a range with a bound of `bytes` if that is longer than the successor of any key. Each page copies it.
+/// Rejects a range with a bound of `bytes` if that is longer than the successor of any key. Each
+/// page copies it.
 pub(super) fn check_bound(call: &Call, bytes: usize) -> Result<(), Error> {
     let limit = call.options.limits.key_bytes_max + 1;
     if bytes > limit {

@@ -188,7 +188,8 @@ pub(crate) async fn login(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&call.sign_in(request.user, request.password).await?))
 }
 
-/// Ends the session of this request. A named token stays valid, because other programs may share it.
+/// Ends the session of this request. A named token stays valid, because other programs may share
+/// it.
 #[utoipa::path(
     post, path = "/v1/logout", tag = "access", operation_id = "logout",
     responses((status = 200, description = "The session has ended.", body = Success), EditProblems),

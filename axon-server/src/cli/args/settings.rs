@@ -174,16 +174,10 @@ fn server_options(values: &Values, config: &Config) -> Options {
     // Without --advertise, clients are told the host of --listen.
     let advertised =
         values.advertise.as_ref().map_or(&values.listen.host, |advertise| &advertise.host);
-    let mut options = Options {
-        name: config.name.clone(),
-        limits: config.limits,
-        public_hosts: [advertised]
-            .into_iter()
-            .chain(&values.options.public_hosts)
-            .cloned()
-            .collect(),
-        ..values.options.clone()
-    };
+    let mut options =
+        Options { name: config.name.clone(), limits: config.limits, ..values.options.clone() };
+    options.public_hosts.insert(0, advertised.clone());
+
     if !values.given.contains("client-memory-bytes") {
         let half = axon_core::config::memory_limit().map_or(usize::MAX, |bytes| bytes / 2);
         options.client_memory_bytes =

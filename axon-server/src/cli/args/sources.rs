@@ -56,7 +56,8 @@ impl Setting {
         Self { is_common: true, ..self }
     }
 
-    /// Rejects an empty variable, for a setting without which the node would silently lack a protection.
+    /// Rejects an empty variable, for a setting without which the node would silently lack a
+    /// protection.
     pub(super) fn never_empty(self) -> Self {
         Self { may_be_empty: false, ..self }
     }
@@ -105,7 +106,8 @@ pub(super) fn variable(flag: &str) -> String {
 
 /// Rejects a variable that is almost one of the `known` ones.
 ///
-/// Others are ignored: `axon` and the launcher have variables of their own, and Kubernetes sets some for a service named `axon`.
+/// Others are ignored: `axon` and the launcher have variables of their own, and Kubernetes sets
+/// some for a service named `axon`.
 pub(super) fn reject_typos(known: &[String], environment: Environment<'_>) -> Result<(), String> {
     for name in environment.keys().filter_map(|name| name.to_str()) {
         if !name.starts_with("AXON_") || known.iter().any(|known| known == name) {

@@ -5,9 +5,10 @@
 //! operator can give a certificate of another authority instead, and one that clients' certificates come from.
 //!
 //! * TLS 1.3, and 1.2 only if that is allowed.
-//! * [`Tls::set`] replaces everything for new connections. Open ones continue, unless their client's certificate is
-//!   [no longer valid](Tls::distrusts).
-//! * The cluster's authority certifies only the names that the server was given, whatever a client asks for.
+//! * [`Tls::set`] replaces everything for new connections. Open ones continue, unless their
+//!   client's certificate is [no longer valid](Tls::distrusts).
+//! * The cluster's authority certifies only the names that the server was given, whatever a client
+//!   asks for.
 //! * A client that shows no certificate is served like one without TLS. One that shows a bad certificate is rejected.
 //! * Clients that ask for [`MEMBER`] get a certificate of the cluster's authority, whatever the operator has given.
 
@@ -191,7 +192,8 @@ impl Tls {
         accepted.inspect_err(report).ok()
     }
 
-    /// Waits until a client's certificate `chain` has expired, or its authority is withdrawn. Cancel safe.
+    /// Waits until a client's certificate `chain` has expired, or its authority is withdrawn.
+    /// Cancel safe.
     pub(crate) async fn distrusts(&self, chain: &[CertificateDer<'_>]) {
         let Some((certificate, intermediates)) = chain.split_first() else {
             return pending().await;
@@ -287,7 +289,8 @@ impl Current {
     }
 }
 
-/// Returns what accepts the certificates of the authorities in the file `client_ca`, and clients that show none.
+/// Returns what accepts the certificates of the authorities in the file `client_ca`, and clients
+/// that show none.
 fn client_verifier(client_ca: Option<&Path>) -> Result<Arc<dyn ClientCertVerifier>, String> {
     let Some(file) = client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
 
