@@ -280,7 +280,8 @@ export type Event = {
 	term: number | null;
 	text: string;
 	/**
-	 * `launcher`, the name of the reporting node, the user who made the request, or `api` for any other client.
+	 * `launcher`, the name of the reporting node, the user who made the request, or `api` for any
+	 * other client.
 	 */
 	actor: string;
 	/**
