@@ -12,21 +12,19 @@ async function list(cluster: Cluster, query = ''): Promise<Event[]> {
 	return events;
 }
 
-/** Sends a request as `actor`, and waits for the end of the operation. */
-async function requestAs(cluster: Cluster, actor: string, path: string): Promise<void> {
-	const response = await cluster.send('POST', `${path}?wait=true`, undefined, {
-		'x-axon-actor': actor
-	});
-	expect(response.status, await response.text()).toBeLessThan(300);
+/** Restarts a node, and returns the text of the request's event. */
+async function restart(cluster: Cluster, node: string): Promise<string> {
+	const operation = await cluster.act(node, 'restart');
+	return `An API client asked to restart ${node} (operation ${operation.id})`;
 }
 
 test('requests are listed with their actor, filtered, kept in the URL and exported @smoke', async ({
 	page,
 	cluster
 }) => {
-	await requestAs(cluster, 'ada', '/api/v1/nodes/node2/actions/restart');
+	const requested = await restart(cluster, 'node2');
 	await page.goto('/events');
-	await expect(rows(page).filter({ hasText: 'ada asked to restart node2' })).toBeVisible();
+	await expect(rows(page).filter({ hasText: requested })).toBeVisible();
 
 	await page.getByRole('button', { name: 'All kinds' }).click();
 	await page.getByRole('checkbox', { name: 'Restart requested' }).check();
@@ -75,17 +73,17 @@ test('new events appear at the top, or are held back while the list is scrolled 
 	await page.setViewportSize({ width: 1280, height: 600 });
 	await page.goto('/events');
 	await expect(rows(page).first()).toBeVisible();
-	await requestAs(cluster, 'grace', '/api/v1/nodes/node2/actions/restart');
-	await expect(rows(page).filter({ hasText: 'grace asked to restart node2' })).toBeInViewport();
+	const shown = await restart(cluster, 'node2');
+	await expect(rows(page).filter({ hasText: shown })).toBeInViewport();
 
 	await rows(page).first().hover();
 	await page.mouse.wheel(0, 200);
 	const pill = page.getByRole('button', { name: /^\d+ new$/ });
-	await requestAs(cluster, 'linus', '/api/v1/nodes/node3/actions/restart');
+	const held = await restart(cluster, 'node3');
 	await expect(pill).toBeVisible();
-	await expect(rows(page).filter({ hasText: 'linus' })).toHaveCount(0);
+	await expect(rows(page).filter({ hasText: held })).toHaveCount(0);
 	await pill.click();
-	await expect(rows(page).filter({ hasText: 'linus asked to restart node3' })).toBeInViewport();
+	await expect(rows(page).filter({ hasText: held })).toBeInViewport();
 	await expect(pill).toBeHidden();
 });
 
