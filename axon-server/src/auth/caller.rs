@@ -219,9 +219,14 @@ impl Caller {
         needed: Vec<Permission>,
     ) -> Authorization {
         let author = self.author();
-        match self.name().and_then(|_| cluster.access().ok()) {
-            Some(access) => access.authorization(author, needed),
-            None => Authorization { author, permissions: needed },
+        if self.name().is_none() {
+            // Nobody else has permissions to lose.
+            return Authorization { author, permissions: Vec::new() };
+        }
+
+        match cluster.access() {
+            Ok(access) => access.authorization(author, needed),
+            Err(_) => Authorization { author, permissions: needed },
         }
     }
 
