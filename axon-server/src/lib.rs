@@ -138,8 +138,9 @@ async fn serve_connection(service: Arc<Service>, stream: TcpStream, connection: 
 
     // A certificate authenticates all requests of its connection, so they end with its validity.
     let chain = net::client_chain(&socket).to_vec();
-    let Some(tls) = options.tls.as_ref().filter(|_| !chain.is_empty()) else {
-        return serve_requests(&service, socket, connection, draining).await;
+    let tls = match &options.tls {
+        Some(tls) if !chain.is_empty() => tls,
+        _ => return serve_requests(&service, socket, connection, draining).await,
     };
 
     let address = connection.address();

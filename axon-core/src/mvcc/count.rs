@@ -115,7 +115,11 @@ impl KeyCounter {
 
         for (start, block) in cache.starting_from(&self.next) {
             let is_next = *start == self.next && self.covers(block);
-            let Some(keys) = block.keys_at(self.at).filter(|_| is_next) else { break };
+            if !is_next {
+                break;
+            }
+
+            let Some(keys) = block.keys_at(self.at) else { break };
             self.keys += keys;
             self.next = block.end.clone();
         }

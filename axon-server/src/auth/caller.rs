@@ -185,7 +185,10 @@ impl Caller {
 
     /// Returns the token of a user who has signed in.
     pub(crate) fn session(&self) -> Option<TokenDigest> {
-        self.token().filter(|_| matches!(self, Self::User(user) if user.is_session))
+        match self {
+            Self::User(user) if user.is_session => user.token,
+            _ => None,
+        }
     }
 
     /// Returns the token of a user.
