@@ -125,8 +125,8 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::Forbidden { .. } => "`axon whoami` shows your permissions",
         Error::NoQuorum { .. }
         | Error::NoLeader { .. }
-        | Error::NotReady { .. }
-        | Error::DiskFull => "`axon doctor` shows what is wrong with the cluster",
+        | Error::NotReady { .. } => "`axon doctor` shows what is wrong with the cluster",
+        Error::DiskFull => "`axon du` shows what takes the space, and `axon rm` still works",
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
         Error::Compacted { .. } => {
             "the history does not reach back that far; `axon backup restore` reads the archive"

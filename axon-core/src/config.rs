@@ -197,10 +197,10 @@ pub struct Config {
     pub secret: Option<Secret>,
     /// The interval between gossip rounds. Default 500 ms.
     pub gossip_interval: Duration,
-    /// Bytes reserved on its disk, released when the disk is nearly full; at most a tenth of the disk.
-    /// Default 32 MiB.
+    /// Bytes reserved on its disk, and released for deletes when the disk is full; at most a tenth of
+    /// the disk. Default 64 MiB, which is enough for the largest delete.
     pub disk_reserve_bytes: u64,
-    /// Free bytes on its disk below which it accepts no writes; at most 5 % of the disk. Default 512 MiB.
+    /// Free bytes on its disk below which it accepts no more data; at most 5 % of the disk. Default 512 MiB.
     pub disk_low_bytes: u64,
     /// A leader hands over leadership if the 99th percentile of its log syncs stays above this, and another
     /// voter's is at most half as long. Default 500 ms.
@@ -250,7 +250,7 @@ impl Default for Config {
             #[cfg(feature = "tcp")]
             secret: None,
             gossip_interval: Duration::from_millis(500),
-            disk_reserve_bytes: 32 << 20,
+            disk_reserve_bytes: 64 << 20,
             disk_low_bytes: 512 << 20,
             sync_p99_max: Duration::from_millis(500),
             archive_interval: Duration::from_secs(5),

@@ -242,8 +242,8 @@ pub enum Error {
         /// How long to wait before a retry.
         retry_after: Duration,
     },
-    /// No majority has disk space for more writes. Reads still work.
-    #[error("not enough disk space for more writes and their checkpoint: free space, then retry")]
+    /// No majority has disk space for this write. Reads and deletes still work.
+    #[error("not enough disk space for this write: delete keys or enlarge the disks, then retry")]
     DiskFull,
     /// The request's session is unknown or expired, so it is not known whether the write was applied.
     #[error(

@@ -88,7 +88,8 @@ impl Remove {
         let advice = "the keys may have been deleted: check with `axon ls`";
         let atomic = interrupt::writing(advice, async {
             match query.clone().delete().await {
-                Err(Error::TooCostly { .. }) => Ok(None),
+                // On a small disk that is full, only the steps may fit.
+                Err(Error::TooCostly { .. } | Error::DiskFull) => Ok(None),
                 done => done.map(Some),
             }
         });

@@ -14,13 +14,14 @@
 //!   postponed until there is space, and can be cancelled meanwhile.
 
 use super::base::{Base, Position, Summary};
+use super::footprint::Footprint;
 use super::overlay::Overlay;
 use super::row_checksums::seal;
 use super::scan_cache::ScanCache;
 use super::{Core, SharedState};
 use crate::error::StorageError;
 use crate::runtime::{self, Pace, lock};
-use crate::storage::{Result, RowChange, Space};
+use crate::storage::{Reclaim, Result, RowChange, Space};
 use bytes::BytesMut;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -29,10 +30,6 @@ use tokio::time::Instant;
 
 /// How often a postponed checkpoint checks the disk space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
-/// Bytes that an engine may write for each row besides the row: its page, and one above it.
-const ROW_BYTES: u64 = 2 * 4096;
-/// Bytes that it may write for each commit.
-const COMMIT_BYTES: u64 = 4 << 20;
 /// Rows with their checksums are allocated from blocks of this size.
 const ARENA_BYTES: usize = 8 << 10;
 /// Memory is returned to the operating system when checkpoints have freed so much, and the overlay is smaller than
@@ -90,7 +87,45 @@ impl Checkpointer {
     /// Reports whether the disk has space for a checkpoint now.
     pub fn has_disk_space(&self) -> bool {
         let moment = self.inner.moment();
-        self.inner.has_disk_space_for(moment.frozen.as_ref().unwrap_or(&moment.active))
+        let overlay = moment.frozen.as_ref().unwrap_or(&moment.active);
+        Footprint::worst_case(overlay, &moment.base).fits(&*self.inner.store)
+    }
+
+    /// Returns the free disk space that the checkpoints of everything applied may need.
+    pub(crate) fn needed_bytes(&self) -> u64 {
+        let moment = self.inner.moment();
+        let mut footprint = Footprint::worst_case(&moment.active, &moment.base);
+        if let Some(frozen) = &moment.frozen {
+            footprint = footprint.and(Footprint::worst_case(frozen, &moment.base));
+        }
+        footprint.needed_bytes(&*self.inner.store)
+    }
+
+    /// Returns the unused space inside of the engine's files.
+    pub(crate) fn reusable_bytes(&self) -> u64 {
+        self.inner.store.reusable_bytes()
+    }
+
+    /// Starts a checkpoint because disk space is short: only then can the log be purged, and the
+    /// space of removed rows be returned. Until [`relax`](Self::relax) is called, checkpoints run at
+    /// full speed and return all the space that they can. May block while a command is applied.
+    pub(crate) fn hurry(&self) {
+        let inner = &self.inner;
+        let mut core = inner.core();
+
+        // Earlier checkpoints may have left garbage, even if nothing has changed since.
+        let was_urgent = inner.is_urgent.swap(true, Ordering::Relaxed);
+        if !was_urgent && !core.moment.position.is_start() {
+            core.dirty_since.get_or_insert_with(runtime::now);
+        }
+
+        begin(inner, &mut core);
+        inner.pacer.set(Pace::Full);
+    }
+
+    /// Undoes [`hurry`](Self::hurry).
+    pub(crate) fn relax(&self) {
+        self.inner.is_urgent.store(false, Ordering::Relaxed);
     }
 
     /// Reports whether a checkpoint waits for disk space.
@@ -110,19 +145,6 @@ impl Checkpointer {
     }
 }
 
-impl SharedState {
-    /// Reports whether the free space suffices to commit the rows of `overlay`. In the worst case each
-    /// row changes a page of its own, but together never more pages than there are.
-    fn has_disk_space_for(&self, overlay: &Overlay) -> bool {
-        let Some(free) = self.store.free_bytes() else { return true };
-
-        // Not the size of the store: most of that may be values, which are never written again.
-        let all_pages = 2 * self.moment().base.totals.table_bytes();
-        let pages = (overlay.rows() as u64 * ROW_BYTES).min(all_pages);
-        free >= 2 * overlay.bytes() as u64 + pages + COMMIT_BYTES
-    }
-}
-
 /// Starts a checkpoint if the overlay is large enough, and paces the running one and the writes. Called
 /// after each batch.
 pub(crate) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
@@ -137,6 +159,7 @@ pub(crate) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
     let has_time =
         core.dirty_since.is_none_or(|since| since.elapsed() < inner.config.checkpoint_interval);
     inner.pacer.set(match core.moment.active.bytes() {
+        _ if inner.is_urgent.load(Ordering::Relaxed) => Pace::Full,
         bytes if bytes < due / 5 && has_time => Pace::Slow,
         bytes if bytes < due / 3 => Pace::Normal,
         _ => Pace::Full,
@@ -191,10 +214,26 @@ impl CheckpointJob {
         core.running.is_some() && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.overlay))
     }
 
+    /// Returns a bound for what it writes. Takes the time to measure only if the worst case does not
+    /// fit.
+    async fn footprint(&self) -> Footprint {
+        let base = self.inner.moment().base.clone();
+        let worst_case = Footprint::worst_case(&self.overlay, &base);
+        if worst_case.fits(&*self.inner.store) {
+            return worst_case;
+        }
+
+        let overlay = self.overlay.clone();
+        let measured = runtime::blocking(move || Footprint::measure(&overlay, &base)).await;
+        measured.inspect_err(|error| self.inner.faults.latch(error)).unwrap_or(worst_case)
+    }
+
     /// Waits for disk space. Returns `false` when the checkpoint was cancelled meanwhile.
     async fn wait_for_space(&self) -> bool {
         let inner = &self.inner;
-        while !inner.has_disk_space_for(&self.overlay) {
+        let footprint = self.footprint().await;
+
+        while !footprint.fits(&*inner.store) {
             let wanted = self.is_wanted(&inner.core());
             if inner.postponed.swap(wanted, Ordering::Relaxed) != wanted && wanted {
                 tracing::warn!("checkpoint postponed: not enough disk space");
@@ -265,7 +304,9 @@ impl CheckpointJob {
         inner.store.commit(&mut changes)?;
 
         // Before the new base is opened, which would keep the old files.
-        let has_garbage = inner.store.reclaim(totals.table_bytes())?;
+        let is_urgent = inner.is_urgent.load(Ordering::Relaxed);
+        let has_garbage =
+            inner.store.reclaim(Reclaim { live_bytes: totals.table_bytes(), is_urgent })?;
 
         let view = inner.store.view()?;
         let cache = inner.moment().base.cache.successor(overlay.newest(Space::Kv));

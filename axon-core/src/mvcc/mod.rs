@@ -17,6 +17,7 @@ mod base;
 mod checkpoint;
 mod count;
 mod count_cache;
+mod footprint;
 mod history_reads;
 mod merge;
 mod overlay;
@@ -35,6 +36,7 @@ pub use base::Position;
 pub(crate) use base::Summary;
 pub use checkpoint::Checkpointer;
 pub use count::KeyCounter;
+pub(crate) use footprint::COMMIT_BYTES;
 #[cfg(feature = "testing")]
 pub use row_checksums::Totals;
 #[cfg(any(test, feature = "testing"))]
@@ -298,6 +300,8 @@ pub(crate) struct SharedState {
     scrubbed_at_open: bool,
     /// A checkpoint waits for disk space.
     postponed: AtomicBool,
+    /// Disk space is short: see [`Checkpointer::hurry`].
+    is_urgent: AtomicBool,
     checkpoint_micros: Mutex<Histogram>,
 }
 
@@ -402,6 +406,7 @@ impl State {
             applied_entries: AtomicU64::new(0),
             scrubbed_at_open: scrub,
             postponed: AtomicBool::new(false),
+            is_urgent: AtomicBool::new(false),
             checkpoint_micros: Mutex::default(),
             core: Mutex::new(core),
         });

@@ -39,6 +39,7 @@ pub(crate) type KeyRow = (Bytes, Option<Bytes>);
 pub(crate) struct Overlay {
     spaces: [SpaceRows; Space::ALL.len()],
     bytes: AtomicUsize,
+    value_bytes: AtomicUsize,
     rows: AtomicUsize,
 }
 
@@ -119,6 +120,10 @@ impl Overlay {
         assert_ne!(space, Space::Meta, "only a checkpoint writes these rows");
         let length = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
         let mut bytes = self.bytes() + VERSION_OVERHEAD + length(&new);
+        if space == Space::Values {
+            self.value_bytes.store(self.value_bytes() + length(&new), Ordering::Relaxed);
+        }
+
         let Table { keys, superseded } = &mut *write_lock(&self.spaces[space.place()].table);
         match keys.entry(key) {
             Entry::Occupied(mut known) => {
@@ -180,6 +185,11 @@ impl Overlay {
     /// Returns the memory in use, roughly.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the part of [`bytes`](Self::bytes) that separate values take.
+    pub(crate) fn value_bytes(&self) -> usize {
+        self.value_bytes.load(Ordering::Relaxed)
     }
 
     /// Counts the versions, including superseded ones.

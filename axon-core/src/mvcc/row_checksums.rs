@@ -86,9 +86,14 @@ impl Totals {
     /// Estimates the size of the rows in an engine, without the bytes of separate values: an overhead
     /// for each, and partly filled pages.
     pub(crate) fn table_bytes(&self) -> u64 {
-        let rows: u64 = self.rows.iter().sum();
-        let bytes: u64 = self.bytes[TABLES].iter().sum();
-        (bytes + rows * ROW_OVERHEAD_BYTES) * 3 / 2
+        Space::ALL.into_iter().map(|space| self.table_bytes_of(space)).sum()
+    }
+
+    /// Returns the share of one space in [`table_bytes`](Self::table_bytes).
+    pub(crate) fn table_bytes_of(&self, space: Space) -> u64 {
+        let place = space.place();
+        let bytes = if TABLES.contains(&place) { self.bytes[place] } else { 0 };
+        (bytes + self.rows[place] * ROW_OVERHEAD_BYTES) * 3 / 2
     }
 
     /// Estimates the size of all rows in an engine.

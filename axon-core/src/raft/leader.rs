@@ -6,14 +6,14 @@
 use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
 use super::engine::types::{Proposal, TypeConfig, without_log};
-use super::health::admission::WriteAdmission;
+use super::health::admission::{Verdict, WriteAdmission};
 use super::health::lag::Lag;
 use super::peers::Peers;
 use super::peers::message::{BatchTraces, Proposed};
 use crate::error::{Error, ErrorOutcome};
 use crate::machine::clock::Stamp;
 use crate::machine::commands;
-use crate::machine::commands::{LoggedCommand, Outcome, packed};
+use crate::machine::commands::{Command, LoggedCommand, Outcome, packed};
 use crate::mvcc::StateReader;
 use crate::runtime;
 use crate::runtime::codec;
@@ -35,6 +35,8 @@ use tokio::time::Instant;
 
 /// How long the leader waits for the results of a forwarded batch.
 const FORWARDED_DEADLINE: Duration = Duration::from_secs(10);
+/// The longest time for a step of housekeeping.
+const STEP_DEADLINE: Duration = Duration::from_secs(5);
 /// How often a request to the leader checks that it is still the leader.
 const LEADER_INTERVAL: Duration = Duration::from_millis(50);
 /// A write with a trace id is logged as slow after this time.
@@ -123,18 +125,29 @@ impl LeaderClient {
     ///
     /// Not cancel safe: the commands may still be applied after this future is dropped.
     pub(crate) async fn write_local(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
-        if !self.admission.policy().rejects_writes {
-            return self.append(commands).await;
+        let mut verdicts = Vec::with_capacity(commands.len());
+        let mut admitted = Vec::with_capacity(commands.len());
+        for command in commands {
+            let verdict = self.admission.admit(&command);
+            if verdict == Verdict::Admitted {
+                admitted.push(command);
+            }
+            verdicts.push(verdict);
         }
-        let admitted: Vec<bool> =
-            commands.iter().map(|command| self.admission.admits(command)).collect();
-        let allowed = commands.into_iter().zip(&admitted).filter(|(_, admitted)| **admitted);
-        let allowed: Vec<Bytes> = allowed.map(|(command, _)| command).collect();
-        let results = if allowed.is_empty() { Vec::new() } else { self.append(allowed).await };
-        let mut results = results.into_iter();
-        let mut next = || results.next().unwrap_or(Proposed::Unknown);
-        let result = |admitted| if admitted { next() } else { Proposed::DiskFull };
-        admitted.into_iter().map(result).collect()
+
+        // Their sender repeats them at once, which is of no use before the next tick.
+        if verdicts.iter().all(|verdict| *verdict == Verdict::Deferred) {
+            self.admission.next_tick().await;
+        }
+
+        let appended = if admitted.is_empty() { Vec::new() } else { self.append(admitted).await };
+        let mut appended = appended.into_iter();
+        let results = verdicts.into_iter().map(|verdict| match verdict {
+            Verdict::Admitted => appended.next().unwrap_or(Proposed::Unknown),
+            Verdict::Deferred => Proposed::Deferred,
+            Verdict::Rejected => Proposed::DiskFull,
+        });
+        results.collect()
     }
 
     async fn append(&self, commands: Vec<Bytes>) -> Vec<Proposed> {
@@ -211,6 +224,30 @@ impl LeaderClient {
         Ok(written.await.ok().and_then(Result::ok).and_then(|mut response| response.data.pop()))
     }
 
+    /// Writes a step of this leader's housekeeping, as soon as there is room for it, and waits until it
+    /// is applied. The step must be safe to apply twice.
+    pub(crate) async fn write_step(&self, step: Command) -> Result<(), Error> {
+        let begun = runtime::now();
+        let writing = async {
+            while !self.admission.allows_step() {
+                self.admission.next_tick().await;
+            }
+            self.admission.charge_step();
+            self.reader.throttle_writes().await;
+
+            if !self.peers.is_acknowledged() {
+                return Ok(None);
+            }
+            self.write_in_term(self.term(), &LoggedCommand::repeatable(step)).await
+        };
+
+        match tokio::time::timeout(STEP_DEADLINE, writing).await {
+            Ok(Ok(Some(_))) => Ok(()),
+            Ok(Err(error)) => Err(error),
+            Ok(Ok(None)) | Err(_) => Err(self.unavailable(begun, ErrorOutcome::Unknown)),
+        }
+    }
+
     /// Serves a batch that the replica named `from` forwarded.
     ///
     /// A command that cannot be decoded must not enter the log: every replica would halt at it, again at each
@@ -275,6 +312,9 @@ fn log_result(node: &str, from: &str, trace: &Trace, took: Duration, result: &Pr
         // The sender sends it again, to the right replica.
         Proposed::NotLeader => {
             tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write arrived, but this replica is not the leader");
+        }
+        Proposed::Deferred => {
+            tracing::debug!(node, from, request_id = %trace, millis, "a forwarded write waits for disk space");
         }
         _ => {
             tracing::warn!(node, from, request_id = %trace, millis, "a forwarded write has an unknown outcome");

@@ -309,7 +309,7 @@ impl BatchSender {
                 Proposed::DiskFull if !pending.attempted => pending.finish(Err(Error::DiskFull)),
                 // After `DiskFull` an earlier attempt may still have been applied: only its session, which
                 // goes through the log, can tell.
-                Proposed::NotLeader | Proposed::DiskFull => again.push(pending),
+                Proposed::NotLeader | Proposed::Deferred | Proposed::DiskFull => again.push(pending),
                 Proposed::Unknown => {
                     pending.attempted = true;
                     again.push(pending);

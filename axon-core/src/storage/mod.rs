@@ -274,13 +274,19 @@ pub trait StateStore: Send + Sync + 'static {
     /// Returns unused space to the disk, as far as that takes little time. Returns `true` if there is more
     /// to return: it is then called again, even if no row changes.
     ///
-    /// Called after commits. `live_bytes` is the estimated size of the rows outside of [`Space::Values`].
+    /// Called after commits.
     ///
     /// # Errors
     /// If the disk fails or is full.
-    fn reclaim(&self, live_bytes: u64) -> Result<bool> {
-        let _ = live_bytes;
+    fn reclaim(&self, request: Reclaim) -> Result<bool> {
+        let _ = request;
         Ok(false)
+    }
+
+    /// Estimates the unused part of [`disk_bytes`](Self::disk_bytes) that later commits can fill with
+    /// rows outside of [`Space::Values`].
+    fn reusable_bytes(&self) -> u64 {
+        0
     }
 
     /// Stops writing: the replica has stopped, and another one may open the same files. Views stay readable.
@@ -291,6 +297,16 @@ pub trait StateStore: Send + Sync + 'static {
     fn free_bytes(&self) -> Option<u64> {
         None
     }
+}
+
+/// The argument of [`StateStore::reclaim`].
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Reclaim {
+    /// The estimated size of the rows outside of [`Space::Values`].
+    pub live_bytes: u64,
+    /// Whether the disk is nearly full, so that even a little space is worth rewriting files for.
+    pub is_urgent: bool,
 }
 
 /// An immutable view of a state store after a commit.

@@ -1,7 +1,8 @@
-//! The reserve: disk space that is allocated early, and released when the disk fills up.
+//! The headroom of a disk, and the reserve: space that is allocated early, and released when the disk
+//! is full.
 //!
-//! It is the file `reserve` in the data directory. Its release lets running work finish: the commit of a
-//! checkpoint, or a new segment of the log.
+//! The reserve is the file `reserve` in the data directory. Its release makes room for the deletes that
+//! empty the store, and for their checkpoints.
 //!
 //! * Its blocks are really allocated. The length of the file proves it, because a file whose blocks could
 //!   not be allocated is removed immediately.
@@ -10,6 +11,7 @@
 use super::Result;
 use super::disk::{Disk, DiskSpace};
 use crate::error::StorageError;
+use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +20,43 @@ use std::sync::Arc;
 pub(crate) const RESERVE_NAME: &str = "reserve";
 /// With less free space, a starting replica releases its reserve before it opens anything.
 const START_BYTES: u64 = 16 << 20;
+
+/// How much space is left on a disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum SpaceLevel {
+    /// Enough, or not monitored.
+    #[default]
+    Ample,
+    /// The log is purged as far as possible.
+    Scarce,
+    /// The history is compacted early, and garbage is collected eagerly.
+    Tight,
+    /// Too little for more data.
+    Low,
+}
+
+/// The space on the disk of a replica, or the least that a majority of the voters has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Headroom {
+    pub(crate) level: SpaceLevel,
+    /// The bytes that a checkpoint could write.
+    pub(crate) capacity: u64,
+    /// What is left of them after the checkpoints of the entries that are applied.
+    pub(crate) room: u64,
+}
+
+impl Default for Headroom {
+    /// That of a disk which is not monitored.
+    fn default() -> Self {
+        Self { level: SpaceLevel::Ample, capacity: u64::MAX, room: u64::MAX }
+    }
+}
+
+impl Headroom {
+    pub(crate) fn is_low(&self) -> bool {
+        self.level == SpaceLevel::Low
+    }
+}
 
 /// The reserve of one data directory.
 #[derive(Clone)]

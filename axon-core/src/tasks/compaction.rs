@@ -12,25 +12,26 @@
 //! * Once the history exceeds its bytes, the oldest revisions are compacted until it is a tenth below
 //!   the limit. Their number is estimated from the average size. Since the oldest may be larger than
 //!   that, at most [`REVISIONS_PER_COMPACT`] are compacted before it checks again.
+//! * While the disks of a majority are tight, the history gives way in rounds, oldest first. After each
+//!   round, the replicas get the time to return the space and to report it.
 //!
 //! Its commands are safe to apply twice, so that they need no request id. After an error, such as an
-//! election or a member that does not know these commands, it tries again later.
+//! election, it tries again later.
 
 use crate::config::History;
 use crate::error::Error;
 use crate::machine::clock::ClusterTime;
-use crate::machine::commands::{Command, Compact, LoggedCommand, SWEEP_REVISIONS_MAX, Sweep};
+use crate::machine::commands::{Command, Compact, SWEEP_REVISIONS_MAX, Sweep};
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
+use crate::storage::space::SpaceLevel;
 use crate::types::Revision;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum of the exponential backoff after an error.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The longest time for a step.
-const STEP_DEADLINE: Duration = Duration::from_secs(5);
 /// Revisions swept in one step. A put behind a step in the log waits for all of it: some hundreds take
 /// apply a millisecond or two, and a hundred steps a second delete more than a disk can write.
 const STEP_REVISIONS: u64 = 250;
@@ -39,46 +40,67 @@ const REVISIONS_PER_COMPACT: u64 = 1_000;
 /// With more revisions than this to sweep, or a sixteenth over its bytes, steps are larger.
 const BACKLOG_MAX: u64 = 50_000;
 
+/// The least history that gives way in a round: a value file.
+const YIELD_BYTES_MIN: u64 = 32 << 20;
+/// The pause after such a round.
+const YIELD_PAUSE: Duration = Duration::from_secs(1);
+/// The history that never gives way, so that watches and paged reads keep working.
+const KEPT_BYTES: u64 = 1 << 20;
+
 /// Keeps the history within `history` while this replica is the leader. Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>, history: History) {
     let mut pause = TICK;
     let mut draining = false;
     let mut ticks = replica.ticks();
+
     loop {
         ticks.after(pause).await;
-        match round(&replica, history, &mut draining).await {
-            Ok(()) => pause = TICK,
+        if !replica.is_leader() {
+            continue;
+        }
+
+        let (mut budget, age) = match history {
+            History::Keep { bytes, age } => (bytes, age),
+            History::LatestOnly => (u64::MAX, Duration::ZERO),
+        };
+        let is_tight = replica.admission().policy().majority.level >= SpaceLevel::Tight;
+        if is_tight {
+            budget = budget.min(after_yield(replica.reader().view().history_bytes()));
+        }
+
+        pause = match round(&replica, age, budget, &mut draining).await {
+            Ok(()) if is_tight => YIELD_PAUSE,
+            Ok(()) => TICK,
             Err(error) => {
                 tracing::debug!("compaction postponed: {error}");
-                pause = (pause * 2).min(PAUSE_MAX);
+                (pause * 2).min(PAUSE_MAX)
             }
-        }
+        };
     }
 }
 
-/// Compacts and sweeps until there is nothing left to do, or this replica is not the leader.
-async fn round(replica: &Replica, history: History, draining: &mut bool) -> Result<(), Error> {
-    if !replica.is_leader() {
-        return Ok(());
-    }
-    let due = due(replica, history);
+/// Returns what is left of a history of `bytes` after it has given way once.
+fn after_yield(bytes: u64) -> u64 {
+    let yielded = YIELD_BYTES_MIN.max(bytes / 4);
+    bytes.saturating_sub(yielded).max(KEPT_BYTES)
+}
+
+/// Compacts and sweeps until the history is within `age` and `budget`, or this replica is not the leader.
+async fn round(
+    replica: &Replica,
+    age: Duration,
+    budget: u64,
+    draining: &mut bool,
+) -> Result<(), Error> {
+    let now = ClusterTime::at(replica.cluster_clock().now_millis());
+    let due = replica.reader().metadata().older_than(age, now).unwrap_or_default();
+
     while replica.is_leader() {
         let extent = HistoryExtent::of(&replica.reader().view());
-        let Some(command) = extent.next(due, history, draining) else { break };
-        replica.propose(&LoggedCommand::repeatable(command), STEP_DEADLINE).await?;
+        let Some(step) = extent.next(due, budget, draining) else { break };
+        replica.write_step(step).await?;
     }
     Ok(())
-}
-
-/// Returns the newest revision that is old enough to be compacted.
-fn due(replica: &Replica, history: History) -> Revision {
-    match history {
-        History::LatestOnly => replica.reader().view().revision(),
-        History::Keep { age, .. } => {
-            let now = ClusterTime::at(replica.cluster_clock().now_millis());
-            replica.reader().metadata().older_than(age, now).unwrap_or_default()
-        }
-    }
 }
 
 /// The extent of the history.
@@ -102,18 +124,16 @@ impl HistoryExtent {
 
     /// Returns the next command; `None` when the history is within its limits. `draining` is set while
     /// the history, once over its bytes, is not yet a tenth below them.
-    fn next(self, due: Revision, history: History, draining: &mut bool) -> Option<Command> {
+    fn next(self, due: Revision, budget: u64, draining: &mut bool) -> Option<Command> {
         let Self { compacted, swept, bytes, .. } = self;
-        let budget = match history {
-            History::Keep { bytes, .. } => bytes,
-            History::LatestOnly => u64::MAX,
-        };
+
         let backlog = compacted.0 - swept.0;
         if backlog > 0 {
             let behind = backlog > BACKLOG_MAX || bytes > budget.saturating_add(budget / 16);
             let limit = if behind { SWEEP_REVISIONS_MAX } else { STEP_REVISIONS };
             return Some(Command::Sweep(Sweep { limit }));
         }
+
         let target = budget - budget / 10;
         *draining = bytes > if *draining { target } else { budget };
         let too_many = if *draining { self.oldest(bytes - target) } else { Revision(0) };
@@ -134,7 +154,7 @@ impl HistoryExtent {
 mod tests {
     use super::*;
 
-    const BUDGET: History = History::Keep { bytes: 1_000_000, age: Duration::from_secs(1) };
+    const BUDGET: u64 = 1_000_000;
 
     fn extent(revision: u64, compacted: u64, swept: u64, bytes: u64) -> HistoryExtent {
         let (revision, compacted, swept) =
@@ -184,18 +204,5 @@ mod tests {
         );
         let huge = extent(12, 10, 10, u64::MAX);
         assert_eq!(huge.next(Revision(0), BUDGET, &mut false), Some(compact(12)));
-    }
-
-    #[test]
-    fn latest_only_ignores_bytes() {
-        let next = |extent: HistoryExtent, due| {
-            extent.next(Revision(due), History::LatestOnly, &mut false)
-        };
-        assert_eq!(next(extent(100, 90, 90, u64::MAX), 100), Some(compact(100)));
-        assert_eq!(next(extent(100, 100, 100, 0), 100), None);
-        assert_eq!(
-            next(extent(100, 100, 90, 5), 100),
-            Some(Command::Sweep(Sweep { limit: STEP_REVISIONS }))
-        );
     }
 }

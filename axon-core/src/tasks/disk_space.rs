@@ -1,172 +1,260 @@
-//! Reactions of a replica to a full disk.
+//! Keeps a replica working as its disk fills up.
 //!
-//! One task checks the free space at each tick, and decides which writes are allowed
-//! (`raft/health/admission.rs` enforces it). `leadership.rs` transfers leadership away from a full disk.
+//! One task measures the disk at each tick, and sets the policy that `raft/health/admission.rs` enforces.
+//! Each [level](SpaceLevel) gives up something more valuable than the one before:
 //!
-//! * Below the watermark, a replica takes no commands as long as a majority of voters has space without it.
-//!   If there is no such majority, the leader rejects commands before they are in its log.
-//! * Votes, blank entries, membership changes and reads continue: a full disk stops only writes.
-//! * The reserve is released before anything fails for lack of space, and created again before the replica
-//!   accepts writes. So there is always a reserve when writes are accepted.
-//! * When space is available again, the replica recovers without a restart or a command.
+//! * **Scarce**: the log that nobody needs (`raft/replica/purge.rs`).
+//! * **Tight**: the garbage in the state, and the oldest history if a majority is tight (`compaction.rs`).
+//! * **Low**: new data. A leader hands over (`leadership.rs`), and a follower takes no commands while a
+//!   majority has space without it. If there is no such majority, the leader rejects commands that add
+//!   data. The reserve is released, so that deletes and their checkpoints fit.
 //!
-//! Voters report their disk space when they are pinged. One that does not answer counts as full. The log and
-//! the checkpoints wait for space instead of failing: see `storage/wal/pool.rs` and `mvcc/checkpoint.rs`.
+//! When space is available again, the replica recovers without a restart or a command. Voters report
+//! their disks when they are pinged; one that does not answer counts as full. The log and the checkpoints
+//! wait for space instead of failing: see `storage/wal/pool.rs` and `mvcc/checkpoint.rs`.
 
 use crate::config::Config;
-use crate::raft::health::admission::{SpaceLevel, WritePolicy};
-use crate::raft::peers::is_majority;
+use crate::error::StorageError;
+use crate::mvcc::{COMMIT_BYTES, Checkpointer};
+use crate::raft::health::admission::WritePolicy;
+use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;
+use crate::raft::ticker::TICK;
 use crate::runtime;
 use crate::status::events::{EventKind, Events};
 use crate::storage::disk::DiskSpace;
-use crate::storage::space::Reserve;
-use crate::storage::wal::WalConfig;
+use crate::storage::space::{Headroom, Reserve, SpaceLevel};
 use crate::types::NodeId;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// The thresholds of free space for a disk of one size.
+/// The distance between two watermarks: two segments of the log, or two value files.
+const STEP_BYTES: u64 = 64 << 20;
+/// How long writes wait for the log and the history to give way, before they are rejected.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// The thresholds of free space for a disk of one size. Each includes the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Watermarks {
-    /// Below this, space is scarce.
     scarce: u64,
-    /// Below this, the disk is low.
+    tight: u64,
     low: u64,
-    /// From this on, in addition to the reserve, it is no longer low. Slightly higher than `low`, so that it
-    /// does not flap.
+    /// From this on a disk is no longer low. Slightly higher than `low`, so that it does not flap.
     ok: u64,
-    /// Below this, the reserve is released.
-    exhausted: u64,
     /// The size of the reserve.
     reserve: u64,
 }
 
+/// The state of a disk.
+#[derive(Debug, Clone, Copy)]
+struct Measurement {
+    space: DiskSpace,
+    /// The current size of the reserve.
+    reserved: u64,
+    /// The unused space inside of the state's files.
+    reusable: u64,
+    /// Whether a checkpoint waits for space.
+    is_postponed: bool,
+}
+
 impl Watermarks {
     fn of(config: &Config, total: u64) -> Self {
-        let low = config.disk_low_bytes.min(total / 20);
+        let free_min = config.disk_low_bytes.min(total / 20);
         let reserve = config.disk_reserve_bytes.min(total / 10);
-        // On a small disk, the next segment of the log must not take it from ample to low.
-        let scarce = low + low.max(2 * WalConfig::default().segment_bytes);
-        Self { scarce, low, ok: low + low / 10, exhausted: low / 4, reserve }
+
+        let low = free_min + reserve;
+        let tight = low + STEP_BYTES.min(total / 5);
+        let scarce = tight + STEP_BYTES.max(free_min);
+        Self { scarce, tight, low, ok: low + free_min / 10, reserve }
     }
 
-    /// Decides what to do with `free` bytes next to a reserve of `reserved` bytes.
-    fn check(self, was_low: bool, postponed: bool, free: u64, reserved: u64) -> DiskCheck {
-        let enough = free.saturating_add(reserved) >= self.ok + self.reserve;
-        let low = postponed || if was_low { !enough } else { free < self.low };
-        DiskCheck {
-            low,
-            release_reserve: low && reserved > 0 && (postponed || free < self.exhausted),
-            create_reserve: !low && enough && reserved != self.reserve,
+    fn level(self, disk: Measurement, before: SpaceLevel) -> SpaceLevel {
+        let free = disk.space.free + disk.reserved;
+        let low = if before == SpaceLevel::Low { self.ok } else { self.low };
+
+        // Deleting small values frees pages, but the file stays as large. These pages can stand in
+        // for the reserve only: the log and large values need the rest.
+        if disk.is_postponed || free + disk.reusable.min(self.reserve) < low {
+            SpaceLevel::Low
+        } else if free + disk.reusable < self.tight {
+            SpaceLevel::Tight
+        } else if free < self.scarce {
+            SpaceLevel::Scarce
+        } else {
+            SpaceLevel::Ample
         }
+    }
+
+    /// Returns the size that the reserve should have.
+    fn reserve_at(self, disk: Measurement, level: SpaceLevel) -> u64 {
+        let is_needed = level == SpaceLevel::Low || disk.space.free + disk.reserved < self.low;
+        if is_needed { 0 } else { self.reserve }
     }
 }
 
-/// The result of a check of the disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct DiskCheck {
-    low: bool,
-    release_reserve: bool,
-    create_reserve: bool,
+/// The disk of this replica.
+#[derive(Clone)]
+struct OwnDisk {
+    reserve: Reserve,
+    checkpointer: Checkpointer,
+    config: Arc<Config>,
 }
 
-/// Checks the disk, and creates or releases the reserve. Returns the space before that, and whether it is low. May
-/// block on the disk.
-fn check_disk(
-    reserve: &Reserve,
-    config: &Config,
-    was_low: bool,
-    postponed: bool,
-) -> Option<(DiskSpace, bool)> {
-    let measured = reserve.space().and_then(|space| Ok((space, reserve.bytes()?)));
-    let measured = measured.inspect_err(|error| {
-        if !error.is_shortage() {
+impl OwnDisk {
+    /// Measures it, and creates or releases the reserve. Blocks on the disk.
+    fn check(&self, before: SpaceLevel) -> Result<(DiskSpace, Headroom), StorageError> {
+        let disk = Measurement {
+            space: self.reserve.space()?,
+            reserved: self.reserve.bytes()?,
+            reusable: self.checkpointer.reusable_bytes(),
+            is_postponed: self.checkpointer.is_postponed(),
+        };
+        let marks = Watermarks::of(&self.config, disk.space.total);
+        let level = marks.level(disk, before);
+
+        let wanted = marks.reserve_at(disk, level);
+        let resized = match wanted {
+            _ if wanted == disk.reserved => Ok(()),
+            0 => self.reserve.release(),
+            _ => self.reserve.allocate(wanted),
+        };
+
+        // Another process may have taken the space in between. The next check tries again.
+        if let Err(error) = resized {
             tracing::warn!("{error}");
         }
-    });
-    let (space, reserved) = measured.ok()?;
-    let marks = Watermarks::of(config, space.total);
-    let checked = marks.check(was_low, postponed, space.free, reserved);
-    let changed = match checked {
-        DiskCheck { release_reserve: true, .. } => reserve.release(),
-        DiskCheck { create_reserve: true, .. } if marks.reserve == 0 => reserve.release(),
-        DiskCheck { create_reserve: true, .. } => reserve.allocate(marks.reserve),
-        _ => return Some((space, checked.low)),
-    };
-    // Another process may have taken the space in between: nothing changes until the next check.
-    let low = changed.map_or_else(
-        |error| {
-            tracing::warn!("{error}");
-            was_low || checked.low
-        },
-        |()| checked.low,
-    );
-    Some((space, low))
+
+        let free = (disk.space.free + disk.reserved).saturating_sub(wanted);
+        let usable = if disk.is_postponed { 0 } else { free };
+        let capacity = usable.saturating_sub(COMMIT_BYTES);
+        let room = usable.saturating_sub(self.checkpointer.needed_bytes());
+        Ok((DiskSpace { free, ..disk.space }, Headroom { level, capacity, room }))
+    }
+
+    /// Returns `policy` with the current state of this disk.
+    async fn update(&self, policy: WritePolicy, events: &Events) -> WritePolicy {
+        let disk = self.clone();
+        let (space, own) = match runtime::blocking(move || disk.check(policy.own.level)).await {
+            Ok(checked) => checked,
+            Err(error) if error.is_shortage() => return policy,
+            Err(error) => {
+                tracing::warn!("{error}");
+                return policy;
+            }
+        };
+
+        if own.is_low() != policy.own.is_low() {
+            record_change(events, space, own);
+        }
+        WritePolicy { space: Some(space), own, ..policy }
+    }
 }
 
 /// Checks the disk of `reserve`, if there is one, and the disks of the other voters, until the replica stops.
 pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, config: Arc<Config>) {
+    let checkpointer = replica.checkpointer().clone();
+    let disk =
+        reserve.map(|reserve| OwnDisk { reserve, checkpointer: checkpointer.clone(), config });
     let mut ticks = replica.ticks();
+    let mut low_since: Option<Instant> = None;
+
     loop {
-        let before = replica.admission().policy();
-        let mut allowed = before;
-        if let Some(reserve) = reserve.clone() {
-            let (settings, postponed) = (config.clone(), replica.checkpointer().is_postponed());
-            let changed = runtime::blocking(move || {
-                check_disk(&reserve, &settings, before.is_low(), postponed)
-            })
-            .await;
-            if let Some((space, low)) = changed {
-                let marks = Watermarks::of(&config, space.total);
-                let level = match () {
-                    () if low => SpaceLevel::Low,
-                    () if space.free < marks.scarce => SpaceLevel::Scarce,
-                    () => SpaceLevel::Ample,
-                };
-                allowed = WritePolicy { space: Some(space), level, ..before };
-                if before.is_low() != low {
-                    record_change(replica.events(), marks, space, low, postponed);
-                }
-            }
+        let mut policy = replica.admission().policy();
+        if let Some(disk) = &disk {
+            policy = disk.update(policy, replica.events()).await;
         }
-        replica.admission().set_policy(among_voters(&replica, allowed));
-        ticks.next().await;
+        policy = among_voters(&replica, policy);
+
+        low_since = policy.majority.is_low().then(|| low_since.unwrap_or_else(runtime::now));
+        policy.rejects_writes = low_since.is_some_and(|since| since.elapsed() >= GRACE);
+        replica.admission().set_policy(policy);
+
+        let Headroom { level, capacity, room } = policy.own;
+        if level >= SpaceLevel::Tight || room < capacity / 2 {
+            runtime::block_in_place(|| checkpointer.hurry());
+
+            // A replica whose log does not change ticks rarely, and writes may be waiting.
+            let _ = tokio::time::timeout(TICK, ticks.next()).await;
+        } else {
+            checkpointer.relax();
+            ticks.next().await;
+        }
     }
 }
 
-fn record_change(events: &Events, marks: Watermarks, space: DiskSpace, low: bool, postponed: bool) {
-    let space_text = format!("{} MiB of {} MiB are free", space.free >> 20, space.total >> 20);
-    if !low {
-        events.record(EventKind::DiskBack, format!("{space_text}: writes are accepted again"));
-    } else if postponed {
-        let text = format!("{space_text}, not enough for a checkpoint: writes are paused");
+fn record_change(events: &Events, space: DiskSpace, own: Headroom) {
+    let free = format!("{} MiB of {} MiB are free", space.free >> 20, space.total >> 20);
+    if !own.is_low() {
+        events.record(EventKind::DiskBack, format!("{free}: writes are accepted again"));
+    } else if own.capacity == 0 {
+        let text = format!("{free}, not enough for a checkpoint: writes are paused");
         events.record(EventKind::DiskLow, text);
     } else {
-        let text = format!("{space_text}, less than {} MiB: writes are paused", marks.low >> 20);
+        let text = format!("{free}, which are kept for deletes: other writes are paused");
         events.record(EventKind::DiskLow, text);
     }
 }
 
-/// Combines what this disk allows with the state of the other voters' disks.
-fn among_voters(replica: &Replica, allowed: WritePolicy) -> WritePolicy {
-    let configs = replica.configs();
-    let myself = replica.id();
-    let other_has_space = |id: NodeId| id != myself && replica.peers().has_space(id);
-    let low = allowed.is_low();
-    let spacious = |id: NodeId| other_has_space(id) || (id == myself && !low);
-    WritePolicy {
-        pauses_replication: low && !replica.is_leader() && is_majority(&configs, other_has_space),
-        // Without a reachable majority, writes fail for another reason, with another error.
-        rejects_writes: is_majority(&configs, |id| replica.peers().is_alive(id))
-            && !is_majority(&configs, spacious),
-        ..allowed
+/// Combines what this disk allows with the disks of the other members.
+fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
+    let own_bytes = replica.reader().view().totals().all_bytes();
+    let mut disks = BTreeMap::from([(replica.id(), policy.own)]);
+    let mut would_shrink = false;
+
+    for (id, ..) in replica.members() {
+        let Some(report) = replica.peers().report(id).filter(PeerReport::is_alive) else {
+            continue;
+        };
+        disks.insert(id, report.pong.disk);
+
+        // Otherwise a replica that data has filled would never receive the deletes.
+        let is_smaller = report.pong.state_bytes < own_bytes - own_bytes / 32;
+        let is_ahead = report.pong.applied_index > replica.reader().applied().borrow().0;
+        would_shrink |= is_smaller && is_ahead;
     }
+
+    let configs = replica.configs();
+    let is_full = policy.own.is_low() && !(would_shrink && policy.own.room > 0);
+    let other_has_space = |id: NodeId| id != replica.id() && replica.peers().has_space(id);
+    let is_dispensable = !replica.is_leader() && is_majority(&configs, other_has_space);
+
+    WritePolicy {
+        // Without a reachable majority, writes fail for another reason, with another error.
+        majority: of_majority(&configs, &disks).unwrap_or_default(),
+        is_full,
+        pauses_replication: is_full && is_dispensable,
+        ..policy
+    }
+}
+
+/// Returns the headroom that a majority of the voters has at least; `None` if `disks` lacks a majority.
+fn of_majority(configs: &[BTreeSet<u64>], disks: &BTreeMap<NodeId, Headroom>) -> Option<Headroom> {
+    Some(Headroom {
+        level: majority_reaches(configs, disks, |disk| Reverse(disk.level))?.0,
+        capacity: majority_reaches(configs, disks, |disk| disk.capacity)?,
+        room: majority_reaches(configs, disks, |disk| disk.room)?,
+    })
+}
+
+/// Returns the highest `figure` that the disks of a majority reach.
+fn majority_reaches<T: Ord>(
+    configs: &[BTreeSet<u64>],
+    disks: &BTreeMap<NodeId, Headroom>,
+    figure: fn(&Headroom) -> T,
+) -> Option<T> {
+    let is_reached = |candidate: &T| {
+        is_majority(configs, |id| disks.get(&id).is_some_and(|disk| figure(disk) >= *candidate))
+    };
+    disks.values().map(figure).filter(is_reached).max()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
+    use SpaceLevel::{Ample, Low, Scarce, Tight};
 
     const MIB: u64 = 1 << 20;
 
@@ -175,56 +263,54 @@ mod tests {
     }
 
     #[test]
-    fn the_watermark_of_a_small_disk_is_a_share_of_its_size() {
+    fn the_watermarks_of_a_small_disk_are_shares_of_its_size() {
         let large = marks(1 << 20);
-        assert_eq!((large.low, large.reserve), (512 * MIB, 32 * MIB));
+        assert_eq!((large.low, large.reserve), (576 * MIB, 64 * MIB));
+
         let small = marks(200);
-        assert_eq!((small.low, small.ok, small.reserve), (10 * MIB, 11 * MIB, 20 * MIB));
+        assert_eq!((small.low, small.ok, small.reserve), (30 * MIB, 31 * MIB, 20 * MIB));
     }
 
     #[test]
-    fn a_low_disk_recovers_only_well_above_the_watermark() {
-        let marks = marks(1_000);
-        let low = |was_low, free_mib: u64, reserved| {
-            marks.check(was_low, false, free_mib * MIB, reserved).low
-        };
-        assert!(!low(false, 50, marks.reserve));
-        assert!(low(false, 49, marks.reserve));
-        assert!(low(true, 54, marks.reserve), "no flapping");
-        assert!(!low(true, 55, marks.reserve));
-        assert!(low(true, 86, 0), "the reserve needs space too");
-        assert!(!low(true, 87, 0));
-    }
+    fn the_level_and_the_reserve_follow_the_free_space() {
+        // In MiB: free, reserved and reusable; the level before; and the level and reserve after.
+        for (figures, before, expected) in [
+            ([178, 64, 0], Ample, (Ample, 64)),
+            ([177, 64, 0], Ample, (Scarce, 64)),
+            ([113, 64, 0], Scarce, (Tight, 64)),
+            ([49, 64, 0], Tight, (Low, 0)),
+            ([118, 0, 0], Low, (Low, 0)),
+            ([119, 0, 0], Low, (Tight, 64)),
+            // Free pages in the state stand in for the reserve, but for nothing else.
+            ([100, 0, 19], Low, (Tight, 0)),
+            ([100, 0, 500], Low, (Scarce, 0)),
+            ([49, 0, 500], Scarce, (Low, 0)),
+            // The size of the reserve has changed.
+            ([500, 7, 0], Ample, (Ample, 64)),
+        ] {
+            let [free, reserved, reusable] = figures.map(|mib| mib * MIB);
+            let space = DiskSpace { free, total: 1_000 * MIB };
+            let disk = Measurement { space, reserved, reusable, is_postponed: false };
 
-    #[test]
-    fn the_reserve_is_released_when_space_is_nearly_exhausted_and_created_again_first() {
-        let marks = marks(1_000);
-        let low = marks.check(false, false, 40 * MIB, marks.reserve);
-        assert_eq!(low, DiskCheck { low: true, release_reserve: false, create_reserve: false });
-        let gone = marks.check(true, false, 12 * MIB, marks.reserve);
-        assert_eq!(gone, DiskCheck { low: true, release_reserve: true, create_reserve: false });
-        let still = marks.check(true, false, 44 * MIB, 0);
-        assert_eq!(still, DiskCheck { low: true, release_reserve: false, create_reserve: false });
-        let back = marks.check(true, false, 100 * MIB, 0);
-        assert_eq!(back, DiskCheck { low: false, release_reserve: false, create_reserve: true });
-        let resized = marks.check(false, false, 500 * MIB, 7);
-        assert!(resized.create_reserve);
-    }
-
-    #[test]
-    fn a_postponed_checkpoint_makes_the_disk_low_and_releases_the_reserve() {
-        let marks = marks(1_000);
-        let checked = marks.check(false, true, 70 * MIB, marks.reserve);
-        assert_eq!(checked, DiskCheck { low: true, release_reserve: true, create_reserve: false });
+            let marks = marks(1_000);
+            let level = marks.level(disk, before);
+            assert_eq!((level, marks.reserve_at(disk, level) / MIB), expected, "{figures:?}");
+            assert_eq!(marks.level(Measurement { is_postponed: true, ..disk }, before), Low);
+        }
     }
 
     #[test]
     fn a_membership_change_needs_a_majority_of_both_configurations() {
         let configs = [BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5])];
-        let of = |ids: &'static [u64]| move |id: NodeId| ids.contains(&id.0);
-        assert!(is_majority(&configs, of(&[1, 3, 4])));
-        assert!(!is_majority(&configs, of(&[1, 2, 3])));
-        assert!(is_majority(&configs[..1], of(&[1, 2])));
-        assert!(!is_majority(&configs[..1], of(&[1, 4])));
+        let disk = |id: u64| (NodeId(id), Headroom { room: 10 * id, ..Headroom::default() });
+        let room = |configs: &[BTreeSet<u64>], ids: &[u64]| {
+            let disks = ids.iter().copied().map(disk).collect();
+            of_majority(configs, &disks).map(|majority| majority.room)
+        };
+
+        assert_eq!(room(&configs, &[1, 2, 3, 4, 5]), Some(20));
+        assert_eq!(room(&configs, &[1, 3, 4]), Some(10));
+        assert_eq!(room(&configs, &[1, 2, 3]), None);
+        assert_eq!(room(&configs[1..], &[1, 2, 3, 4, 5]), Some(40));
     }
 }

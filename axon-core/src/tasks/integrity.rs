@@ -349,7 +349,7 @@ async fn scrub_once(replica: &Replica, bytes_per_second: u64) -> Result<bool, St
     let Some(mut scrub) = Scrub::begin(replica.reader()) else { return Ok(true) };
     let begun = runtime::now();
     loop {
-        if replica.admission().policy().is_low() || replica.checkpointer().is_postponed() {
+        if replica.admission().policy().own.is_low() || replica.checkpointer().is_postponed() {
             return Ok(false);
         }
         let before = scrub.read().1;

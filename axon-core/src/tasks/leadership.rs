@@ -45,7 +45,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
             continue;
         }
         let allowed = replica.admission().policy();
-        if (is_stalled || allowed.is_low() && !allowed.rejects_writes)
+        if (is_stalled || allowed.own.is_low() && !allowed.majority.is_low())
             && runtime::now() >= unfit_retry_at
         {
             unfit_retry_at = runtime::now() + RETRY_INTERVAL;

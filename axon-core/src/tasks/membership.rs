@@ -360,7 +360,7 @@ fn check_promotable(replica: &Replica, id: NodeId, member: &Member) -> Result<()
     if !report.is_alive() {
         return Err(unavailable(format!("{name} is unreachable")));
     }
-    if report.pong.disk_low {
+    if report.pong.disk.is_low() {
         return Err(rejected(format!("{name} is low on disk space: free some first")));
     }
     Ok(())
@@ -431,7 +431,7 @@ async fn check_quorum_without(
     rest: &BTreeSet<u64>,
 ) -> Result<(), Reply> {
     let (voters, needed) = (rest.len(), rest.len() / 2 + 1);
-    let is_full = |id| replica.report(id).is_some_and(|report| report.pong.disk_low);
+    let is_full = |id| replica.report(id).is_some_and(|report| report.pong.disk.is_low());
     // Removing a dead or full voter stops no write, and may be the only way to a majority with space.
     let needs_space = replica.peers().is_alive(removed) && !is_full(removed);
     let (full, ids): (Vec<NodeId>, Vec<NodeId>) =

@@ -104,7 +104,7 @@ fn no_fault_tolerance(replica: &Replica, due: LogIndex) -> Option<String> {
         let is_behind = replica.is_leader() && replica.matched_index(id).unwrap_or(0) < due.0;
         match replica.report(id).filter(PeerReport::is_alive) {
             None => dead.push(member.name),
-            Some(report) if is_behind || report.pong.disk_low => lagging.push(member.name),
+            Some(report) if is_behind || report.pong.disk.is_low() => lagging.push(member.name),
             Some(_) => fit.push(id),
         }
     }

@@ -10,7 +10,7 @@ use crate::archive::objects::{Base, Point, Verification};
 use crate::archive::replay::{Files, Reached, Replay, RestorePoint, Scratch};
 use crate::config::Config;
 use crate::error::StorageError;
-use crate::raft::health::admission::SpaceLevel;
+use crate::storage::space::SpaceLevel;
 use crate::runtime;
 use crate::storage::StorageEngine;
 use crate::storage::identity::SCRATCH;
@@ -104,7 +104,7 @@ async fn verify(
 async fn out_of_space(archiver: &Archiver, path: PathBuf, bytes: u64) -> ArchiveError {
     let (replica, mut ticks) = (&archiver.replica, archiver.replica.ticks());
     let fits = replica.disk_status().is_none_or(|disk| disk.free > 2 * bytes);
-    while fits && replica.admission().policy().level == SpaceLevel::Ample {
+    while fits && replica.admission().policy().own.level == SpaceLevel::Ample {
         ticks.next().await;
     }
     StorageError::mismatch(path, "not enough disk space for a second copy of the state").into()

@@ -1,6 +1,6 @@
 //! Gives a joining node its id.
 
-use super::{CommandResult, Outcome, ReplicatedCommand};
+use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::Member;
@@ -16,7 +16,9 @@ pub struct AllocateNode {
 }
 
 impl ReplicatedCommand for AllocateNode {
-    const ALLOWED_ON_FULL_DISK: bool = true;
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         // `Bootstrap` records the id of the first node. Before it, that id could be handed out again.

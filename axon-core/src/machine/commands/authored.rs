@@ -1,6 +1,6 @@
 //! Applies another command in the name of a user.
 
-use super::{Checked, Command, CommandResult, ReplicatedCommand, refused};
+use super::{Checked, Command, CommandResult, ReplicatedCommand, SpaceUse, refused};
 use crate::access::check_name;
 use crate::machine::Context;
 use crate::machine::abort::Result;
@@ -18,6 +18,10 @@ pub struct Authored {
 }
 
 impl ReplicatedCommand for Authored {
+    fn space_use(&self) -> SpaceUse {
+        self.command.space_use()
+    }
+
     fn cluster_version(&self) -> u16 {
         self.command.cluster_version()
     }

@@ -1,6 +1,6 @@
 //! Applies another command if its author still has the permissions for it.
 
-use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand};
+use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::access::{Access, Author, Authorization, Denial, Permission};
 use crate::machine::Context;
 use crate::machine::abort::Result;
@@ -22,6 +22,10 @@ pub struct Authorized {
 }
 
 impl ReplicatedCommand for Authorized {
+    fn space_use(&self) -> SpaceUse {
+        self.command.space_use()
+    }
+
     fn cluster_version(&self) -> u16 {
         self.command.cluster_version()
     }

@@ -1,6 +1,6 @@
 //! Writes the identity of a new cluster into its state.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::{ClusterId, Limits, NodeId};
@@ -16,7 +16,9 @@ pub struct Bootstrap {
 }
 
 impl ReplicatedCommand for Bootstrap {
-    const ALLOWED_ON_FULL_DISK: bool = true;
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
 
     /// The first node proposes it as the leader, so that it is never forwarded.
     fn check(&self, _: &Limits) -> Checked {

@@ -6,8 +6,8 @@
 //! A range is unchanged if none of its keys is newer than the snapshot, and it has as many keys as before. That
 //! finds inserts, updates and deletes, and needs no history.
 
-use super::txn::check_arguments;
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_range};
+use super::txn::{self, check_arguments};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
 use crate::error::check_len;
 use crate::machine::Context;
 use crate::machine::abort::Result;
@@ -49,6 +49,10 @@ impl Read {
 
 impl ReplicatedCommand for Commit {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn space_use(&self) -> SpaceUse {
+        txn::space_use(&self.writes)
+    }
 
     fn parts(&self) -> usize {
         self.reads.len().min(OPERATIONS_MAX) + self.writes.len()

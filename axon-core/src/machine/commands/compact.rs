@@ -1,6 +1,6 @@
 //! Compacts the history: old revisions can no longer be read.
 
-use super::{CommandResult, Outcome, ReplicatedCommand};
+use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::abort::Result;
 use crate::machine::{Context, Metadata};
 use crate::types::Revision;
@@ -32,6 +32,10 @@ impl Compact {
 }
 
 impl ReplicatedCommand for Compact {
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
+
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         self.raise(context.metadata);
         Ok(Outcome::Compacted(context.metadata.compacted_revision).into())

@@ -1,7 +1,7 @@
 //! Removes a key.
 
 use super::outcome::stored;
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_key_value};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_key_value};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, KeyEdit};
@@ -29,6 +29,10 @@ stored!(DeleteOutcome { revision, previous });
 
 impl ReplicatedCommand for Delete {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Frees
+    }
 
     fn check(&self, limits: &Limits) -> Checked {
         check_key_value(&self.key, &[], limits)

@@ -1,7 +1,7 @@
 //! Removes the keys of a range, one step at a time.
 
 use super::outcome::stored;
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, check_range};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
 use crate::machine::abort::Result;
 use crate::machine::{Context, kv};
 use crate::txn::OPERATIONS_MAX;
@@ -34,6 +34,10 @@ stored!(DeleteRangeOutcome { revision, deleted, more });
 
 impl ReplicatedCommand for DeleteRange {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Frees
+    }
 
     fn parts(&self) -> usize {
         self.limit.min(OPERATIONS_MAX as u64) as usize

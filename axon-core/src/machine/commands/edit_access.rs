@@ -1,6 +1,6 @@
 //! Changes users, roles and tokens.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
 use crate::access::{Applied, Author, Edit};
 use crate::machine::abort::Result;
 use crate::machine::{Context, access};
@@ -19,8 +19,10 @@ pub struct EditAccess {
 }
 
 impl ReplicatedCommand for EditAccess {
-    // A stolen token must be revocable at any time.
-    const ALLOWED_ON_FULL_DISK: bool = true;
+    /// A stolen token must be revocable at any time.
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
 
     fn check(&self, _: &Limits) -> Checked {
         self.edit.check().map_err(|reason| refused(&reason))

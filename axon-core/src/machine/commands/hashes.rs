@@ -1,6 +1,6 @@
 //! Compares the hashes of the members' states. Both commands leave the data as it is.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
 use crate::machine::abort::Result;
 use crate::machine::{Context, HashRequest};
 use crate::types::{Limits, LogIndex, NodeId};
@@ -46,6 +46,10 @@ pub enum Noted {
 }
 
 impl ReplicatedCommand for NoteHash {
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
+
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.batch.hash_request = Some(HashRequest::Note);
         Ok(Outcome::Done.into())
@@ -53,6 +57,10 @@ impl ReplicatedCommand for NoteHash {
 }
 
 impl ReplicatedCommand for CompareHashes {
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
+
     /// It makes replicas halt, so that only the leader that gathered the reports may propose it.
     fn check(&self, _: &Limits) -> Checked {
         Err(refused("only a leader compares hashes"))

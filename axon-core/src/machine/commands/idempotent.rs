@@ -1,6 +1,6 @@
 //! Applies another command under an idempotency key.
 
-use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, idempotency};
+use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, SpaceUse, idempotency};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::Limits;
@@ -20,6 +20,10 @@ pub struct Idempotent {
 }
 
 impl ReplicatedCommand for Idempotent {
+    fn space_use(&self) -> SpaceUse {
+        self.command.space_use()
+    }
+
     fn cluster_version(&self) -> u16 {
         self.command.cluster_version()
     }

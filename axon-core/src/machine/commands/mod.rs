@@ -162,12 +162,21 @@ const TTL_MILLIS_MAX: u64 = 9_000_000_000 * 1_000;
 /// The result of a check of a command.
 pub(crate) type Checked = Result<(), Error>;
 
+/// What a command does to the disk space. That decides whether it passes when the disk is full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SpaceUse {
+    /// It may add data.
+    Takes,
+    /// It removes data, or is needed for that. It takes space only until the history is swept.
+    Frees,
+    /// It is small, and the cluster needs it at any time.
+    Essential,
+}
+
 /// The interface of a command.
 pub(crate) trait ReplicatedCommand: Sized {
     /// Whether a client may send it under an idempotency key.
     const TAKES_IDEMPOTENCY_KEY: bool = false;
-    /// Whether the cluster needs it even when the disk is full.
-    const ALLOWED_ON_FULL_DISK: bool = false;
 
     /// Returns the first cluster version that has the command with these arguments.
     fn cluster_version(&self) -> u16 {
@@ -177,6 +186,11 @@ pub(crate) trait ReplicatedCommand: Sized {
     /// Counts the operations and compares that it has. Each one raises its first allowance.
     fn parts(&self) -> usize {
         1
+    }
+
+    /// Returns what it does to the disk space.
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Takes
     }
 
     /// Checks a command of a client or of another replica, before it enters the log.

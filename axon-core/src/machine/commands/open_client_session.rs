@@ -1,6 +1,6 @@
 //! Opens a session for a client of a server.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::{Limits, SessionId};
@@ -14,6 +14,10 @@ pub struct OpenClientSession {
 }
 
 impl ReplicatedCommand for OpenClientSession {
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Frees
+    }
+
     fn check(&self, _: &Limits) -> Checked {
         if self.id.is_of_client() { Ok(()) } else { Err(refused("not the id of a client session")) }
     }

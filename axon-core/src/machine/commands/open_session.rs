@@ -1,6 +1,6 @@
 //! Opens a session, in which each request is applied once.
 
-use super::{CommandResult, Outcome, ReplicatedCommand};
+use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::SessionId;
@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 pub struct OpenSession;
 
 impl ReplicatedCommand for OpenSession {
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
+
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let id = SessionId(context.index.0);
         context.sessions.open(id, context.metadata.clock);

@@ -1,7 +1,7 @@
 //! Revokes a lease at the request of a client.
 
 use super::outcome::stored;
-use super::{CommandResult, Outcome, ReplicatedCommand};
+use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Step};
 use crate::machine::leases::{LeaseRow, key_rows_after, leased_key, row_key};
@@ -34,6 +34,10 @@ stored!(RevokeLeaseOutcome { revision, deleted, more });
 
 impl ReplicatedCommand for RevokeLease {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
+
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Frees
+    }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Some(revocation) = Revocation::prepare(context, self.lease)? else {

@@ -1,6 +1,6 @@
 //! Ends the join of a node.
 
-use super::{CommandResult, Outcome, ReplicatedCommand};
+use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::NodeId;
@@ -14,7 +14,9 @@ pub struct SettleNode {
 }
 
 impl ReplicatedCommand for SettleNode {
-    const ALLOWED_ON_FULL_DISK: bool = true;
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         context.joiners.settle(self.id);

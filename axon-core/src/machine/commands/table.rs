@@ -32,9 +32,8 @@ macro_rules! commands {
                 match self { $(Self::$name(_) => <$name as ReplicatedCommand>::TAKES_IDEMPOTENCY_KEY,)* }
             }
 
-            /// Reports whether the cluster needs it even when the disk is full.
-            pub(crate) const fn allowed_on_full_disk(&self) -> bool {
-                match self { $(Self::$name(_) => <$name as ReplicatedCommand>::ALLOWED_ON_FULL_DISK,)* }
+            pub(crate) fn space_use(&self) -> SpaceUse {
+                match self { $(Self::$name(command) => ReplicatedCommand::space_use(command),)* }
             }
 
             pub(crate) fn parts(&self) -> usize {

@@ -10,7 +10,7 @@
 
 use super::outcome::Stored;
 use super::{
-    Checked, CommandResult, Outcome, ReplicatedCommand, check_bound, check_key_value, check_lease,
+    Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_bound, check_key_value, check_lease,
     check_range, check_ttl,
 };
 use crate::error::Error;
@@ -79,6 +79,10 @@ pub enum OpOutcome {
 impl ReplicatedCommand for Txn {
     const TAKES_IDEMPOTENCY_KEY: bool = true;
 
+    fn space_use(&self) -> SpaceUse {
+        space_use(self.then.iter().chain(&self.or_else))
+    }
+
     fn parts(&self) -> usize {
         Self::parts(self)
     }
@@ -116,6 +120,16 @@ impl ReplicatedCommand for Txn {
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
         Ok(CommandResult { reads, ..stored.into() })
     }
+}
+
+/// Returns what `ops` may do to the disk space, whichever branches are chosen.
+pub(super) fn space_use<'a>(ops: impl IntoIterator<Item = &'a Op>) -> SpaceUse {
+    let may_store = |op: &Op| match op {
+        Op::Put { .. } | Op::PutLeased { .. } | Op::Add { .. } => true,
+        Op::Get { .. } | Op::Delete { .. } | Op::DeleteRange { .. } => false,
+        Op::Txn(inner) => inner.space_use() == SpaceUse::Takes,
+    };
+    if ops.into_iter().any(may_store) { SpaceUse::Takes } else { SpaceUse::Frees }
 }
 
 /// Checks the keys, values, ranges and leases of all branches.

@@ -1,6 +1,6 @@
 //! Raises the cluster version.
 
-use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
 use crate::machine::abort::Result;
 use crate::machine::{Context, check_cluster_version};
 use crate::types::Limits;
@@ -14,6 +14,10 @@ pub struct Upgrade {
 }
 
 impl ReplicatedCommand for Upgrade {
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
+
     /// No version is skipped.
     fn cluster_version(&self) -> u16 {
         self.version.saturating_sub(1)

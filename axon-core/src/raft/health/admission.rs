@@ -1,21 +1,25 @@
-//! Holds back or rejects commands while the disk is low on space.
+//! Holds back or rejects commands while disk space is short.
 //!
-//! A follower pauses replication, and a leader rejects writes. `tasks/disk_space.rs` sets the policy several
-//! times a second. Invariants:
+//! `tasks/disk_space.rs` sets the policy at each tick. Invariants:
 //!
-//! * Only commands are held back, never heartbeats, votes, blank entries or changes of membership.
-//! * A pause ends when the other replicas do not commit the held entries without this one: a wrong
+//! * A leader accepts only commands whose checkpoint fits on a majority. Their allowances bound what
+//!   they write, and each tick has a budget of allowances. So writes slow down as the disks fill.
+//! * Without a majority that has space, only commands that add data are rejected.
+//! * Heartbeats, votes, blank entries and changes of membership are never held back.
+//! * A follower's pause ends when the other replicas do not commit the held entries without it: a wrong
 //!   assumption about the others costs a second, not the cluster.
 //! * A rejected command has not entered the log.
 
-use crate::machine::commands::LoggedCommand;
+use crate::machine::commands::{LoggedCommand, SpaceUse, packed};
 use crate::raft::engine::types::TypeConfig;
-use crate::runtime;
-use crate::runtime::codec;
+use crate::runtime::{self, codec, lock};
+use crate::sizes::Sizes;
 use crate::storage::disk::DiskSpace;
+use crate::storage::space::Headroom;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -30,33 +34,45 @@ const NEEDED_FOR: Duration = Duration::from_secs(5);
 /// How often a held append is checked.
 const HOLD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How much space is left on the disk.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SpaceLevel {
-    /// Enough, or not monitored.
-    #[default]
-    Ample,
-    /// Soon too little: the log is purged as far as possible.
-    Scarce,
-    /// Too little for writes.
-    Low,
-}
+/// The share of the room that clients may use at each tick, and housekeeping again. Reports of disks
+/// are up to three ticks old.
+const ROOM_DIVISOR: u64 = 4;
 
 /// What this replica does with commands, depending on the disk space of the voters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct WritePolicy {
     /// The space of this replica's disk; `None` if it is not monitored.
     pub(crate) space: Option<DiskSpace>,
-    pub(crate) level: SpaceLevel,
-    /// This follower holds commands back: a majority manages without it.
+    pub(crate) own: Headroom,
+    pub(crate) majority: Headroom,
+    /// This replica's disk is low, and catching up would free nothing.
+    pub(crate) is_full: bool,
+    /// This follower holds commands back: it is full, and a majority manages without it.
     pub(crate) pauses_replication: bool,
-    /// The leader rejects commands: no majority has space.
+    /// The leader rejects commands that add data: the majority has been low for a while.
     pub(crate) rejects_writes: bool,
 }
 
-impl WritePolicy {
-    pub(crate) fn is_low(&self) -> bool {
-        self.level == SpaceLevel::Low
+/// Whether a command may enter the leader's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Admitted,
+    /// Not before the next tick.
+    Deferred,
+    Rejected,
+}
+
+/// What may still enter the log until the next tick.
+struct Budget {
+    /// The sum of the allowances of proposed commands. The last one may exceed it.
+    allowance: u64,
+    /// The steps of housekeeping. They are counted apart, so that clients cannot starve them.
+    steps: u64,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self { allowance: u64::MAX, steps: u64::MAX }
     }
 }
 
@@ -64,6 +80,7 @@ impl WritePolicy {
 #[derive(Default)]
 pub(crate) struct WriteAdmission {
     policy: watch::Sender<WritePolicy>,
+    budget: Mutex<Budget>,
     /// The highest commit index that a leader has reported, whether or not this replica has the entry.
     committed: AtomicU64,
     /// Disk I/O is stalled.
@@ -79,8 +96,18 @@ impl WriteAdmission {
         *self.policy.borrow()
     }
 
+    /// Sets the policy and the budget for one tick.
     pub(crate) fn set_policy(&self, policy: WritePolicy) {
-        self.policy.send_if_modified(|current| std::mem::replace(current, policy) != policy);
+        let allowance = policy.majority.room / ROOM_DIVISOR;
+        let steps = allowance.div_ceil(Sizes::current().step_cost);
+        *lock(&self.budget) = Budget { allowance, steps };
+        self.policy.send_replace(policy);
+    }
+
+    /// Waits until the policy is set again. Cancel safe.
+    pub(crate) async fn next_tick(&self) {
+        // The sender is in `self`, so this cannot fail.
+        let _ = self.policy.subscribe().changed().await;
     }
 
     /// Reports whether a write to the log, or its sync, is long overdue.
@@ -127,11 +154,43 @@ impl WriteAdmission {
         true
     }
 
-    /// Reports whether a command may enter the log of this leader.
-    pub(crate) fn admits(&self, command: &Bytes) -> bool {
-        !self.policy().rejects_writes
-            || codec::decode::<LoggedCommand>(command)
-                .is_ok_and(|command| command.command.allowed_on_full_disk())
+    /// Decides whether an encoded command may enter the log of this leader, and charges it if so.
+    pub(crate) fn admit(&self, command: &Bytes) -> Verdict {
+        let WritePolicy { majority, rejects_writes, .. } = self.policy();
+        let allowance = packed::allowance(command);
+        let try_charge = || allowance <= majority.room && self.try_charge(allowance);
+
+        // Nearly all commands pass here, without being decoded.
+        if !majority.is_low() && try_charge() {
+            return Verdict::Admitted;
+        }
+
+        let Ok(decoded) = codec::decode::<LoggedCommand>(command) else { return Verdict::Rejected };
+        match decoded.command.space_use() {
+            SpaceUse::Essential => Verdict::Admitted,
+            _ if allowance > majority.capacity => Verdict::Rejected,
+            SpaceUse::Takes if rejects_writes => Verdict::Rejected,
+            SpaceUse::Frees if try_charge() => Verdict::Admitted,
+            SpaceUse::Takes | SpaceUse::Frees => Verdict::Deferred,
+        }
+    }
+
+    fn try_charge(&self, allowance: u64) -> bool {
+        let left = &mut lock(&self.budget).allowance;
+        let has_budget = *left > 0;
+        *left = left.saturating_sub(allowance);
+        has_budget
+    }
+
+    /// Reports whether the leader may write another step of housekeeping in this tick.
+    pub(crate) fn allows_step(&self) -> bool {
+        lock(&self.budget).steps > 0
+    }
+
+    /// Charges a step of housekeeping.
+    pub(crate) fn charge_step(&self) {
+        let steps = &mut lock(&self.budget).steps;
+        *steps = steps.saturating_sub(1);
     }
 }
 
@@ -140,7 +199,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::machine::clock::Stamp;
-    use crate::machine::commands::{Command, Put, SettleNode, Sweep};
+    use crate::machine::commands::{Command, Delete, Put, SettleNode};
     use crate::raft::engine::entry;
     use crate::raft::engine::types::{Entry, Membership, Proposal, Vote};
     use crate::types::NodeId;
@@ -208,16 +267,52 @@ mod tests {
         assert!(!admission.wait_to_append(&command(), &mut bypass).await);
     }
 
+    fn encoded(allowance: u64, command: impl Into<Command>) -> Bytes {
+        codec::encode(&LoggedCommand { allowance, request: None, command: command.into() })
+    }
+
     #[test]
-    fn without_space_only_commands_of_the_cluster_itself_are_accepted() {
+    fn a_command_passes_by_what_it_does_and_by_what_its_checkpoint_may_need() {
+        use crate::storage::space::SpaceLevel::{Low, Tight};
+        use Verdict::{Admitted, Deferred, Rejected};
+
+        let put = Command::from(Put { key: "k".into(), value: "v".into() });
+        let delete = Command::from(Delete { key: "k".into() });
+        let settle = Command::from(SettleNode { id: NodeId(3) });
+
+        for (level, rejects_writes, allowance, expected) in [
+            (Tight, false, 400, [Admitted, Admitted, Admitted]),
+            (Tight, false, 401, [Deferred, Deferred, Admitted]),
+            (Tight, false, 1_001, [Rejected, Rejected, Admitted]),
+            (Low, false, 400, [Deferred, Admitted, Admitted]),
+            (Low, true, 400, [Rejected, Admitted, Admitted]),
+        ] {
+            let majority = Headroom { level, capacity: 1_000, room: 400 };
+            let policy = WritePolicy { majority, rejects_writes, ..WritePolicy::default() };
+
+            let verdicts = [&put, &delete, &settle].map(|command| {
+                let admission = WriteAdmission::default();
+                admission.set_policy(policy);
+                admission.admit(&encoded(allowance, command.clone()))
+            });
+            assert_eq!(verdicts, expected, "{level:?} with an allowance of {allowance}");
+        }
+    }
+
+    #[test]
+    fn each_tick_has_a_budget_for_clients_and_one_for_housekeeping() {
         let admission = WriteAdmission::default();
-        let encoded = |op| codec::encode(&LoggedCommand::repeatable(op));
-        let put = encoded(Command::Put(Put { key: "k".into(), value: "v".into() }));
-        assert!(admission.admits(&put));
-        admission.set_policy(WritePolicy { rejects_writes: true, ..WritePolicy::default() });
-        assert!(!admission.admits(&put));
-        assert!(!admission.admits(&encoded(Command::Sweep(Sweep { limit: 1 }))));
-        assert!(!admission.admits(&Bytes::from_static(b"no command")));
-        assert!(admission.admits(&encoded(Command::SettleNode(SettleNode { id: NodeId(3) }))));
+        let majority = Headroom { room: 400, ..Headroom::default() };
+        let delete = encoded(60, Delete { key: "k".into() });
+
+        for _ in 0..2 {
+            admission.set_policy(WritePolicy { majority, ..WritePolicy::default() });
+            let verdicts = [(); 3].map(|()| admission.admit(&delete));
+            assert_eq!(verdicts, [Verdict::Admitted, Verdict::Admitted, Verdict::Deferred]);
+
+            assert!(admission.allows_step());
+            admission.charge_step();
+            assert!(!admission.allows_step());
+        }
     }
 }

@@ -160,11 +160,13 @@ impl<'a> Lessor<'a> {
         }
         self.update()?;
         let now = self.clock.now();
-        if self.leader_client.admission.policy().rejects_writes {
+        if !self.leader_client.admission.allows_step() {
             return Ok(());
         }
+
         let leases = self.deadlines.take_expired(now, EXPIRED_PER_COMMAND);
         if !leases.is_empty() {
+            self.leader_client.admission.charge_step();
             self.write(ExpireLeases { leases }).await?;
         }
         if now >= self.checkpoint_at {
@@ -181,7 +183,7 @@ impl<'a> Lessor<'a> {
         let (next, now) = (self.deadlines.next_due()?, self.clock.now());
         let until = |due: u64| Duration::from_millis(due.saturating_sub(now));
         let idle = match () {
-            () if self.leader_client.admission.policy().rejects_writes => Duration::MAX,
+            () if !self.leader_client.admission.allows_step() => Duration::MAX,
             () if next <= now => Duration::ZERO,
             () => until(self.checkpoint_at).min(until(next) + EXPIRY_DELAY),
         };

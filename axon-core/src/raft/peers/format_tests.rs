@@ -9,6 +9,7 @@ use crate::raft::engine::entry::log_id;
 use crate::raft::engine::types::{Entry, Proposal, Vote};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
+use crate::storage::space::{Headroom, SpaceLevel};
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
@@ -65,7 +66,8 @@ fn replies() -> Vec<Reply> {
             applied_index: 4,
             promotion: Promotion::Never,
             prefers_follower: true,
-            disk_low: false,
+            disk: Headroom { level: SpaceLevel::Tight, capacity: 9, room: 7 },
+            state_bytes: 3,
             sync_p99_micros: 5,
             clock_millis: 6,
             archive: Some(8),
@@ -128,6 +130,7 @@ fn messages_keep_their_encoding() {
         Proposed::Stopped,
         refused,
         Proposed::DiskFull,
+        Proposed::Deferred,
     ];
     let mut lines = Vec::new();
     let mut check = |kind, frames: Vec<Bytes>, decodes: fn(Bytes) -> bool| {

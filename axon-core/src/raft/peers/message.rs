@@ -14,6 +14,7 @@ use crate::raft::engine::entry;
 use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
+use crate::storage::space::Headroom;
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
@@ -188,8 +189,9 @@ pub(crate) struct Pong {
     pub(crate) promotion: Promotion,
     /// It would rather not be the leader.
     pub(crate) prefers_follower: bool,
-    /// Its disk has too little space left for writes.
-    pub(crate) disk_low: bool,
+    pub(crate) disk: Headroom,
+    /// The bytes of its rows.
+    pub(crate) state_bytes: u64,
     /// The 99th percentile of its log's latest syncs, in microseconds.
     pub(crate) sync_p99_micros: u64,
     /// Its wall clock, in milliseconds since 1970.
@@ -212,6 +214,8 @@ pub(crate) enum Proposed {
     Refused(String),
     /// Not appended to the log: no majority has disk space.
     DiskFull,
+    /// Not appended to the log: the leader waits for disk space. The command may be sent again.
+    Deferred,
 }
 
 /// The trace ids of the commands in a batch that have one, each with the command's position in the batch.

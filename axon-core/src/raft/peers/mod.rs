@@ -330,7 +330,7 @@ impl Peers {
 
     /// Reports whether another replica is alive and has disk space.
     pub(crate) fn has_space(&self, id: NodeId) -> bool {
-        self.report(id).is_some_and(|report| report.is_alive() && !report.pong.disk_low)
+        self.report(id).is_some_and(|report| report.is_alive() && !report.pong.disk.is_low())
     }
 
     /// Pings the current members at each tick, and keeps the state of the quorum up to date. `members` returns the

@@ -72,7 +72,17 @@ impl Replica {
     /// Opens a snapshot with every write that was acknowledged before the call.
     pub(crate) async fn snapshot(&self, timeout: Duration) -> Result<SnapshotSource, Error> {
         self.bootstrap(timeout).await?;
-        self.checkpointer.checkpoint_now().await?;
+
+        // A large checkpoint may take long, but one that waits for space may wait for ever.
+        let mut checkpoint = std::pin::pin!(self.checkpointer.checkpoint_now());
+        loop {
+            match tokio::time::timeout(timeout, &mut checkpoint).await {
+                Ok(written) => break drop(written?),
+                Err(_) if self.checkpointer.is_postponed() => return Err(Error::DiskFull),
+                Err(_) => {}
+            }
+        }
+
         let store = self.state_store.clone();
         Ok(runtime::blocking(move || SnapshotSource::open(&*store)).await?)
     }

@@ -40,7 +40,7 @@ use super::ticker::Ticks;
 use crate::config::Config;
 use crate::error::{Error, ErrorOutcome};
 use crate::limiter::Permit;
-use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, LoggedCommand, Outcome};
+use crate::machine::commands::{Bootstrap, CLUSTER_VERSION, Command, LoggedCommand, Outcome};
 use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
@@ -253,6 +253,12 @@ impl Replica {
         let result = self.proposer.propose(encoded, permit, timeout, Some(trace.clone())).await;
         log_result(&self.peers.myself().name, &trace, begun.elapsed(), &result);
         result
+    }
+
+    /// Writes a step of housekeeping, if this replica is the leader. The step must be safe to apply
+    /// twice.
+    pub(crate) async fn write_step(&self, step: impl Into<Command>) -> Result<(), Error> {
+        self.leader_client.write_step(step.into()).await
     }
 
     /// Returns once this replica has applied every write that was acknowledged before the call. A replica
@@ -485,7 +491,7 @@ impl Replica {
     /// Returns the space of the disk, if it is monitored.
     pub(crate) fn disk_status(&self) -> Option<DiskStatus> {
         let policy = self.leader_client.admission.policy();
-        let low = policy.is_low();
+        let low = policy.own.is_low();
         policy.space.map(|DiskSpace { free, total }| DiskStatus { free, total, low })
     }
 

@@ -1,11 +1,13 @@
 //! Purges the log down to its retention.
 //!
 //! * A purge never goes beyond the last checkpoint.
-//! * It spares what the archive and the followers that are alive still need, each up to a limit, unless disk space is scarce.
+//! * It spares what the archive and the followers that are alive still need, each up to a limit.
+//! * When disk space is scarce, nothing else stays, and that limit is low.
 
 use super::Replica;
 use crate::raft::engine::types::without_log;
-use crate::raft::health::admission::SpaceLevel;
+use crate::raft::ticker::TICK;
+use crate::storage::space::SpaceLevel;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,14 +20,16 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn run(replica: Arc<Replica>) {
     let mut ticks = replica.ticks();
     loop {
-        ticks.after(PURGE_INTERVAL).await;
-        let retention = replica.config.log_retention_bytes;
-        let upto = if replica.leader_client.admission.policy().level >= SpaceLevel::Scarce {
-            replica.log.purgeable(retention.min(replica.config.memory().checkpoint_bytes as u64))
+        let is_scarce = replica.admission().policy().own.level >= SpaceLevel::Scarce;
+        ticks.after(if is_scarce { TICK } else { PURGE_INTERVAL }).await;
+
+        let upto = if is_scarce {
+            unneeded(&replica)
         } else {
-            let upto = spare_followers(&replica, replica.log.purgeable(retention));
-            spare_archive(&replica, upto)
+            let beyond_retention = replica.log.purgeable(replica.config.log_retention_bytes);
+            spare_archive(&replica, spare_followers(&replica, beyond_retention))
         };
+
         // Does not make a checkpoint for this: the next one is soon enough, and each costs as much as many
         // writes.
         let upto = upto.min(replica.reader.checkpoint_position().index.0);
@@ -41,6 +45,21 @@ pub(super) async fn run(replica: Arc<Replica>) {
             replica.peers.purge_index.fetch_max(upto.min(known), Ordering::Relaxed);
         }
     }
+}
+
+/// Returns the index up to which neither a member nor the archive needs the log, or up to which it must
+/// go to leave one checkpoint's worth.
+///
+/// A follower spares the members, too: it may be the next leader, and on a full disk they have no space
+/// for a snapshot.
+fn unneeded(replica: &Replica) -> u64 {
+    let applied = |id| replica.report(id).map_or(0, |report| report.pong.applied_index);
+    let members = replica.members().into_iter().map(|(id, ..)| applied(id));
+    let archived = replica.archiving.state().needed.map(|needed| needed.0.saturating_sub(1));
+    let unneeded = members.chain(archived).min().unwrap_or(0);
+
+    let checkpoint_bytes = replica.config.memory().checkpoint_bytes as u64;
+    unneeded.max(replica.log.purgeable(replica.config.log_retention_bytes.min(checkpoint_bytes)))
 }
 
 /// Lowers the index `upto` of a purge so that the entries that are not archived yet stay, within their limit.

@@ -18,7 +18,7 @@ mod values;
 pub use values::VALUES_NAME;
 
 use super::disk::Disk;
-use super::{Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
+use super::{Reclaim, Replacement, Result, RowChange, Rows, Space, StateStore, StateView};
 use crate::error::StorageError;
 use crate::runtime::lock;
 use crate::sizes::Sizes;
@@ -26,11 +26,11 @@ use bytes::Bytes;
 use database::{Database, Repair, Tables};
 use load::{RedbReplacement, remove_leftover};
 use paced::Closed;
-use shrink::Shrinker;
+use shrink::{FreePages, Shrinker};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use values::{Edit, Manifest, ValueDirectory, Values};
+use values::{Edit, Manifest, Tolerance, ValueDirectory, Values};
 
 /// The file's name in the data directory.
 pub const FILE_NAME: &str = "state.redb";
@@ -100,6 +100,7 @@ pub struct RedbState {
     shared: Arc<Shared>,
     /// Locked during a commit, and to start a new file.
     shrinker: Mutex<Shrinker>,
+    free_pages: Mutex<FreePages>,
 }
 
 opaque_debug!(RedbState);
@@ -123,7 +124,8 @@ impl RedbState {
         remove_leftover(&directory)?;
 
         let current = Mutex::new(Arc::new(directory.open()?));
-        Ok(Self { shared: Arc::new(Shared { directory, current }), shrinker: Mutex::default() })
+        let shared = Arc::new(Shared { directory, current });
+        Ok(Self { shared, shrinker: Mutex::default(), free_pages: Mutex::default() })
     }
 
     /// Commits changes of the tables, then the edit of the values that `edit_values` makes from the
@@ -152,7 +154,7 @@ impl RedbState {
 
     /// Moves values out of the files with the most garbage, and deletes the files that are then empty.
     /// Returns `true` if there may be more to move.
-    fn collect_values(&self) -> Result<bool> {
+    fn collect_values(&self, tolerance: Tolerance) -> Result<bool> {
         let shrinker = &mut *lock(&self.shrinker);
         let directory = &self.shared.directory.values;
         let step_bytes = Sizes::current().move_bytes;
@@ -167,7 +169,7 @@ impl RedbState {
             let room = self.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(COMMIT_BYTES));
 
             // Older views keep a deleted file open. Once they are dropped, another victim may fit.
-            let Some(position) = urgent.or_else(|| view.manifest.victim(room)) else {
+            let Some(position) = urgent.or_else(|| view.manifest.victim(room, tolerance)) else {
                 return Ok(has_deleted);
             };
             if urgent.is_none() && moved_bytes >= MOVE_STEPS_MAX * step_bytes {
@@ -212,10 +214,20 @@ impl StateStore for RedbState {
         self.write(shrinker, changes, |values| view.values().apply(directory, values))
     }
 
-    fn reclaim(&self, live_bytes: u64) -> Result<bool> {
-        let has_garbage = self.collect_values()?;
+    fn reclaim(&self, request: Reclaim) -> Result<bool> {
+        let Reclaim { live_bytes, is_urgent } = request;
+
+        let tolerance = if is_urgent { Tolerance::URGENT } else { Tolerance::NORMAL };
+        let has_garbage = self.collect_values(tolerance)?;
         let is_shrinking = self.shrink(live_bytes, shrink::FILE_BYTES_MIN, shrink::STEP_BYTES)?;
+
+        let allocated_bytes = self.allocated_bytes();
+        lock(&self.free_pages).update(allocated_bytes, live_bytes);
         Ok(has_garbage || is_shrinking)
+    }
+
+    fn reusable_bytes(&self) -> u64 {
+        lock(&self.free_pages).bytes
     }
 
     fn replace(&self) -> Result<Box<dyn Replacement>> {

@@ -23,7 +23,7 @@ pub(super) const STEP_BYTES: u64 = 32 << 20;
 /// A file below this size is left alone.
 pub(super) const FILE_BYTES_MIN: u64 = 64 << 20;
 /// Bytes that must be free on the disk in addition to the copy.
-const FREE_BYTES_MIN: u64 = 64 << 20;
+const FREE_BYTES_MIN: u64 = 16 << 20;
 /// The cache of the copy while it is being made.
 const CACHE_BYTES: usize = 8 << 20;
 
@@ -61,6 +61,35 @@ impl Shrinker {
     fn needed(&self, live_bytes: u64) -> u64 {
         let share = (live_bytes as f64 / self.last_live_bytes.max(1) as f64).min(1.0);
         live_bytes.max((self.last_bytes as f64 * share) as u64)
+    }
+}
+
+/// An estimate of the free pages in the file. redb can count them only by reading the whole file.
+#[derive(Default)]
+pub(super) struct FreePages {
+    pub bytes: u64,
+    /// The size of the file, and of its rows, after the last commit.
+    allocated_bytes: u64,
+    live_bytes: u64,
+}
+
+impl FreePages {
+    /// Records the size of the file, and of its rows, after a commit.
+    pub(super) fn update(&mut self, allocated_bytes: u64, live_bytes: u64) {
+        if live_bytes <= self.live_bytes {
+            self.bytes += self.live_bytes - live_bytes;
+        } else {
+            // If the file has grown for the new rows, the estimate was too high.
+            let added = live_bytes - self.live_bytes;
+            let grown = allocated_bytes.saturating_sub(self.allocated_bytes);
+            self.bytes = self.bytes.saturating_sub(added.max(grown));
+        }
+
+        // Rows take at most twice their estimate. After a restart, nothing else is known.
+        let least = (allocated_bytes / 2).saturating_sub(live_bytes);
+        self.bytes = self.bytes.clamp(least, allocated_bytes.saturating_sub(live_bytes));
+        self.allocated_bytes = allocated_bytes;
+        self.live_bytes = live_bytes;
     }
 }
 
@@ -141,7 +170,7 @@ impl RedbState {
     }
 
     /// Not the file's length: redb doubles that when the file is full, and the new half takes no space yet.
-    fn allocated_bytes(&self) -> u64 {
+    pub(super) fn allocated_bytes(&self) -> u64 {
         self.shared.current().tables.database.file.allocated().unwrap_or_default()
     }
 

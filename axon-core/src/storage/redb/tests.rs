@@ -79,7 +79,7 @@ impl Workload {
             key: id.to_be_bytes().to_vec().into(),
             value,
         }))?;
-        while store.reclaim(0)? {}
+        while store.reclaim(Reclaim::default())? {}
         Ok(())
     }
 }
@@ -142,7 +142,7 @@ fn reclaiming_copies_a_large_file_in_bounded_steps() {
     let mut has_garbage = true;
     while has_garbage {
         let before = lengths();
-        has_garbage = store.reclaim(0).unwrap();
+        has_garbage = store.reclaim(Reclaim::default()).unwrap();
 
         let growth = |(number, bytes): (u64, u64)| bytes - before.get(&number).unwrap_or(&0);
         let copied: u64 = lengths().into_iter().map(growth).sum();
@@ -161,7 +161,7 @@ fn with_little_space_reclaiming_finishes_a_file_that_fits_and_asks_to_be_called_
 
     // The emptiest file does not fit, and each of those that do takes more steps than a call usually makes.
     disk.leave_free(COMMIT_BYTES + 195_000, 1 << 40);
-    assert!(store.reclaim(0).unwrap());
+    assert!(store.reclaim(Reclaim::default()).unwrap());
     assert!(store.disk_bytes() < before);
 }
 
@@ -174,8 +174,8 @@ fn reclaiming_is_repeated_after_it_has_deleted_a_file() {
     store.commit(&mut [change(None)].into_iter()).unwrap();
 
     // Its space is free only when the older views are dropped, and may then suffice for another file.
-    assert!(store.reclaim(0).unwrap());
-    assert!(!store.reclaim(0).unwrap());
+    assert!(store.reclaim(Reclaim::default()).unwrap());
+    assert!(!store.reclaim(Reclaim::default()).unwrap());
 }
 
 #[test]

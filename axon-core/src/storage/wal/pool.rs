@@ -9,7 +9,7 @@
 //! * A purged file is durably renamed before anything is written to it: after no crash does a file have an
 //!   old name and a new header.
 //! * A failed preparation is only an error if the writer fails to create the segment, too.
-//! * A full disk is not an error. A new segment takes at most a quarter of the free space, if it can be that
+//! * A full disk is not an error. A new segment takes at most a sixteenth of the free space, if it can be that
 //!   small; if nothing is free, the writer waits. It also waits for file descriptors and memory.
 
 use super::WalConfig;
@@ -177,7 +177,7 @@ impl SegmentPool {
     /// Returns the disk space that a new segment may take, in whole sectors.
     fn allowed_bytes(&self) -> u64 {
         let space = self.disk.space(&self.directory);
-        space.map_or(u64::MAX, |space| space.free / 4 / 512 * 512)
+        space.map_or(u64::MAX, |space| space.free / 16 / 512 * 512)
     }
 
     fn retire(&self, files: &mut PoolFiles, segments: &[Arc<Segment>]) -> Result<()> {

@@ -23,6 +23,20 @@ const PAGE_BYTES: u64 = 4 << 10;
 /// The row before its checksum: the next id, and number, first id, bytes and live bytes of each file.
 type Stored = (u64, Vec<[u64; 4]>);
 
+/// The share of garbage that is left alone, both in a file and in all files together.
+#[derive(Clone, Copy)]
+pub(crate) struct Tolerance {
+    in_file: f64,
+    in_total: f64,
+}
+
+impl Tolerance {
+    /// Moves at most two bytes for each one that it frees.
+    pub(crate) const NORMAL: Self = Self { in_file: 1.0 / 3.0, in_total: 1.0 / 3.0 };
+    /// Moves up to nine.
+    pub(crate) const URGENT: Self = Self { in_file: 0.1, in_total: 0.0 };
+}
+
 /// A value file after a commit.
 #[derive(Clone)]
 pub(crate) struct ValueFile {
@@ -127,17 +141,17 @@ impl Manifest {
     }
 
     /// Returns the position of the file to empty next, if there is one whose values fit into `room` bytes.
-    pub(crate) fn victim(&self, room: u64) -> Option<usize> {
+    pub(crate) fn victim(&self, room: u64, tolerance: Tolerance) -> Option<usize> {
         let fits = |position: &usize| self.files[*position].live_bytes <= room;
-        self.emptiest(room).or_else(|| self.mergeable().filter(fits))
+        self.emptiest(room, tolerance).or_else(|| self.mergeable().filter(fits))
     }
 
-    /// Returns the position of the emptiest file that fits, if more than a third of its bytes are garbage,
-    /// and more than a third of all bytes.
-    fn emptiest(&self, room: u64) -> Option<usize> {
+    /// Returns the position of the emptiest file that fits, if there is more garbage than tolerated.
+    fn emptiest(&self, room: u64, tolerance: Tolerance) -> Option<usize> {
         let live_bytes: u64 = self.files.iter().map(|file| file.live_bytes).sum();
         let garbage_bytes = self.bytes().saturating_sub(live_bytes);
-        let tolerated_bytes = (live_bytes / 2).max(Sizes::current().value_file_bytes / 32);
+        let share_bytes = (self.bytes() as f64 * tolerance.in_total) as u64;
+        let tolerated_bytes = share_bytes.max(Sizes::current().value_file_bytes / 32);
         if garbage_bytes <= tolerated_bytes {
             return None;
         }
@@ -145,7 +159,7 @@ impl Manifest {
         let fitting = self.files.iter().enumerate().filter(|(_, file)| file.live_bytes <= room);
         let shares = fitting.map(|(position, file)| (position, file.live_share()));
         let (position, share) = shares.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
-        (share < 2.0 / 3.0).then_some(position)
+        (1.0 - share > tolerance.in_file).then_some(position)
     }
 
     /// Returns the position of the first file whose values would leave its predecessor half empty.

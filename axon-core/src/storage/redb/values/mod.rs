@@ -19,7 +19,7 @@ mod manifest;
 pub(super) use appender::Appender;
 pub use directory::VALUES_NAME;
 pub(super) use directory::ValueDirectory;
-pub(super) use manifest::Manifest;
+pub(super) use manifest::{Manifest, Tolerance};
 
 use super::database::Tables;
 use crate::error::StorageError;

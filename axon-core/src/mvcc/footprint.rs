@@ -1,0 +1,97 @@
+//! Bounds the disk space that a checkpoint needs while it commits.
+//!
+//! A separate value is written once. Any other row goes into a page that may be half empty, and the
+//! engine copies each page that it changes. How many pages that are depends on how scattered the rows
+//! are: [`Footprint::worst_case`] assumes the worst, and [`Footprint::measure`] finds out.
+
+use super::base::Base;
+use super::overlay::Overlay;
+use crate::storage::{Result, Space, StateStore};
+use bytes::Bytes;
+use std::ops::Bound;
+
+/// Bytes that an engine may copy for a run of adjacent rows: their page, and one above it.
+const RUN_BYTES: u64 = 2 * 4096;
+/// Bytes that it may write for each commit.
+pub(crate) const COMMIT_BYTES: u64 = 4 << 20;
+/// Bytes that it stores for a row besides the row and its key.
+const ROW_BYTES: u64 = 16;
+
+/// What a commit writes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Footprint {
+    value_bytes: u64,
+    page_bytes: u64,
+}
+
+impl Footprint {
+    /// Assumes that each row changes a page of its own, as far as there are pages.
+    pub(super) fn worst_case(overlay: &Overlay, base: &Base) -> Self {
+        let value_bytes = overlay.value_bytes() as u64;
+        let row_bytes = (overlay.bytes() as u64).saturating_sub(value_bytes);
+        let copied_bytes = (overlay.rows() as u64 * RUN_BYTES).min(2 * base.totals.table_bytes());
+
+        Self { value_bytes, page_bytes: 2 * row_bytes + copied_bytes }
+    }
+
+    /// Counts the runs of adjacent rows in a frozen overlay. Blocks on the disk.
+    pub(super) fn measure(overlay: &Overlay, base: &Base) -> Result<Self> {
+        let mut footprint = Self::default();
+
+        for space in Space::ALL {
+            let copied_bytes_max = 2 * base.totals.table_bytes_of(space);
+            let mut copied_bytes = 0;
+            let mut previous = None;
+
+            for (key, row) in overlay.newest(space) {
+                match row {
+                    Some(value) if space == Space::Values => {
+                        footprint.value_bytes += value.len() as u64;
+                    }
+                    Some(row) => {
+                        footprint.page_bytes += 2 * (ROW_BYTES + (key.len() + row.len()) as u64);
+                    }
+                    None => {}
+                }
+
+                if copied_bytes < copied_bytes_max && starts_run(base, space, previous, &key)? {
+                    copied_bytes += RUN_BYTES;
+                }
+                previous = Some(key);
+            }
+            footprint.page_bytes += copied_bytes;
+        }
+        Ok(footprint)
+    }
+
+    /// Returns what two commits write together.
+    pub(super) fn and(self, other: Self) -> Self {
+        Self {
+            value_bytes: self.value_bytes + other.value_bytes,
+            page_bytes: self.page_bytes + other.page_bytes,
+        }
+    }
+
+    /// Returns the bytes that must be free on the disk of `store`.
+    pub(super) fn needed_bytes(self, store: &dyn StateStore) -> u64 {
+        self.value_bytes + self.page_bytes.saturating_sub(store.reusable_bytes()) + COMMIT_BYTES
+    }
+
+    /// Reports whether the disk of `store` has space for it.
+    pub(super) fn fits(self, store: &dyn StateStore) -> bool {
+        store.free_bytes().is_none_or(|free| free >= self.needed_bytes(store))
+    }
+}
+
+/// Reports whether `base` may have a row between the `previous` changed key and `key`.
+fn starts_run(base: &Base, space: Space, previous: Option<Bytes>, key: &[u8]) -> Result<bool> {
+    // A scan of values would read one, and their index is small anyway.
+    if space == Space::Values {
+        return Ok(true);
+    }
+    let Some(previous) = previous else { return Ok(true) };
+
+    let start = Bound::Excluded(&previous[..]);
+    let mut between = base.view.scan(space, start, Bound::Excluded(key), false)?;
+    Ok(between.next().transpose()?.is_some())
+}
