@@ -5,7 +5,7 @@
 //! adds up the blocks in its range, and reads only the rows between them. It brings older blocks
 //! forward from the changes since, unless reading their rows again is less work.
 
-use super::count_cache::{Block, Turnover};
+use super::count_cache::{Block, CountCache, Turnover};
 use super::view::View;
 use crate::error::Error;
 use crate::machine::rows::Kind;
@@ -47,6 +47,8 @@ pub struct KeyCounter {
     keys: u64,
     /// How many more changes may be read: no more than the rows that this saves.
     changes_left: u64,
+    /// The position of the cache that it uses.
+    cache: usize,
 }
 
 opaque_debug!(KeyCounter);
@@ -66,8 +68,8 @@ impl KeyCounter {
         };
 
         let next = start.clone();
-        let mut counter = Self { view, at, start, next, end, keys: 0, changes_left: 0 };
-        counter.changes_left = counter.cached_keys();
+        let mut counter = Self { view, at, start, next, end, keys: 0, changes_left: 0, cache: 0 };
+        counter.choose_cache();
         counter
     }
 
@@ -89,11 +91,33 @@ impl KeyCounter {
         Ok(None)
     }
 
-    /// Returns the keys of all blocks in the rest of the range, whatever their revisions are.
-    fn cached_keys(&self) -> u64 {
-        let cache = lock(&self.view.moment.counts);
-        let blocks = cache.starting_from(&self.next).take_while(|(_, block)| self.covers(block));
-        blocks.map(|(_, block)| block.keys()).sum()
+    /// Chooses the cache that saves the most rows, or else the one that was used longest ago.
+    fn choose_cache(&mut self) {
+        let moment = self.view.moment.clone();
+        let mut caches = lock(&moment.counts);
+
+        let last_used = caches.last_used;
+        let other = 1 - last_used;
+        let saved = |position: usize| self.saved_rows(&caches.both[position]);
+        self.cache = if saved(last_used) > saved(other) { last_used } else { other };
+
+        caches.last_used = self.cache;
+        self.changes_left = self.blocks(&caches.both[self.cache]).map(Block::keys).sum();
+    }
+
+    /// Returns the blocks of `cache` in the rest of the range, whatever their revisions are.
+    fn blocks<'a>(&'a self, cache: &'a CountCache) -> impl Iterator<Item = &'a Block> {
+        let blocks = cache.starting_from(&self.next).map(|(_, block)| block);
+        blocks.take_while(|block| self.covers(block))
+    }
+
+    /// Estimates how many rows this count need not read because of `cache`.
+    fn saved_rows(&self, cache: &CountCache) -> u64 {
+        let changes_max = self.blocks(cache).map(Block::keys).sum();
+        let is_useful = |block: &&Block| {
+            block.keys_at(self.at).is_some() || self.can_extend(block, changes_max)
+        };
+        self.blocks(cache).filter(is_useful).map(Block::keys).sum()
     }
 
     /// Reports whether `block` ends within the range.
@@ -101,17 +125,17 @@ impl KeyCounter {
         self.end.as_ref().is_none_or(|end| block.end <= *end)
     }
 
-    /// Reports whether `block` is old, and worth extending to the revision of this count.
-    fn can_extend(&self, block: &Block) -> bool {
+    /// Reports whether `block` is old, and at most `changes_max` revisions behind this count.
+    fn can_extend(&self, block: &Block, changes_max: u64) -> bool {
         let is_old = block.until < self.at;
         let is_compacted = block.until < self.view.compacted_revision();
-        is_old && !is_compacted && self.at.0 - block.until.0 <= self.changes_left
+        is_old && !is_compacted && self.at.0 - block.until.0 <= changes_max
     }
 
     /// Adds the blocks that follow the counted keys without a gap, and returns what to read next.
     /// Removes the blocks whose rows must be read again.
     fn consult_cache(&mut self) -> Missing {
-        let mut cache = lock(&self.view.moment.counts);
+        let cache = &mut lock(&self.view.moment.counts).both[self.cache];
 
         for (start, block) in cache.starting_from(&self.next) {
             let is_next = *start == self.next && self.covers(block);
@@ -133,7 +157,7 @@ impl KeyCounter {
             if block.keys_at(self.at).is_some() {
                 return Missing::Rows { next_block: Some(start.clone()) };
             }
-            if self.can_extend(block) {
+            if self.can_extend(block, self.changes_left) {
                 return Missing::Changes(block.until);
             }
 
@@ -175,7 +199,7 @@ impl KeyCounter {
         }
 
         self.changes_left = self.changes_left.saturating_sub(changed_keys);
-        lock(&self.view.moment.counts).extend(after, reached, &turnover);
+        lock(&self.view.moment.counts).both[self.cache].extend(after, reached, &turnover);
         Ok(())
     }
 
@@ -191,9 +215,10 @@ impl KeyCounter {
         let mut keys = 0;
         let mut bytes = 0;
         let mut block_end = next_block;
-        for (rows, found) in (1..).zip(self.view.walk(&range, self.at, false)?) {
-            let (key, version) = found?;
-            keys += u64::from(version.is_some());
+        let mut walk = self.view.walk(&range, self.at, false)?;
+        for rows in 1.. {
+            let Some((key, existed)) = walk.next_existence()? else { break };
+            keys += u64::from(existed);
             bytes += key.len();
 
             if rows >= Sizes::current().count_block_rows || bytes >= STEP_BYTES {
@@ -201,6 +226,7 @@ impl KeyCounter {
                 break;
             }
         }
+        drop(walk);
         self.keys += keys;
 
         // The rows next to a bound of the range are not cached, so clients cannot choose the bounds
@@ -208,7 +234,8 @@ impl KeyCounter {
         let Some(end) = block_end else { return Ok(Some(self.keys)) };
         let start = std::mem::replace(&mut self.next, end.clone());
         if start != self.start {
-            lock(&self.view.moment.counts).insert(start, Block::new(end, keys, self.at));
+            let block = Block::new(end, keys, self.at);
+            lock(&self.view.moment.counts).both[self.cache].insert(start, block);
         }
         Ok(None)
     }

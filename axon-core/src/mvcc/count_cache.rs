@@ -8,7 +8,7 @@ use crate::types::Revision;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The memory of the cache, which suffices for about 16 million short keys. A full cache is
+/// The memory of a cache, which suffices for about 16 million short keys. A full cache is
 /// cleared.
 const CACHE_BYTES_MAX: usize = 8 << 20;
 /// The memory of a block besides its bounds.
@@ -77,9 +77,18 @@ pub(super) struct Turnover {
     pub difference: i64,
 }
 
+/// Two caches, so that a long list at an old revision and the counts at new ones do not replace
+/// each other's blocks.
+#[derive(Default)]
+pub(crate) struct CountCaches {
+    pub(super) both: [CountCache; 2],
+    /// The position of the one that the last count has used.
+    pub(super) last_used: usize,
+}
+
 /// The blocks that were counted. They do not overlap.
 #[derive(Default)]
-pub(crate) struct CountCache {
+pub(super) struct CountCache {
     by_start: BTreeMap<Bytes, Block>,
     bytes: usize,
 }

@@ -85,6 +85,31 @@ fn check(steps: Vec<Step>) {
     }
 }
 
+#[test]
+fn counts_at_two_distant_revisions_keep_their_blocks() {
+    simulate(async {
+        simulation::set_shrink(SHRINK_MAX);
+        let mut replica = Replica::open(MemState::new()).unwrap();
+        let put = |key| logged(Txn { then: vec![Op::put([key], "v")], ..Txn::default() });
+
+        // More revisions lie between the two than the range has keys.
+        let revisions = [1, 3].map(|rounds| {
+            for key in KEYS.cycle().take(rounds * KEYS.len()) {
+                replica.apply(&[put(key)]);
+            }
+            replica.reader().view().revision()
+        });
+
+        let view = replica.reader().view();
+        let steps = |at| {
+            let mut counter = view.snapshot_at(at).counter(&range(&KEYS)).unwrap();
+            (1..10_000).find(|_| counter.step().unwrap().is_some()).unwrap()
+        };
+        assert!(revisions.map(steps).iter().all(|first| *first > 20));
+        assert_eq!(revisions.map(steps), [2, 2], "only the blocks at the bounds are read again");
+    });
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         failure_persistence: None, cases: axon_testkit::size(32, 2_000), ..ProptestConfig::default()
