@@ -94,17 +94,45 @@ impl View {
         Neighbours::search(self, &escaped, at)?.resolve(self, key, current, at)
     }
 
-    /// Reads the key-values of `range` in key order, at most `items_max` of them and, after the first,
-    /// none that would exceed `bytes_max` (keys and values).
+    /// Returns the first revision after `after` that has changed `key`. `after` must not be below
+    /// the swept revision.
+    pub(crate) fn next_change(&self, key: &Bytes, after: Revision) -> Result<Option<Revision>> {
+        let find = || {
+            let current = decode_history(self.row(Space::Kv, key)?)?;
+            if current.as_ref().is_some_and(|version| version.mod_revision <= after) {
+                return Ok(None);
+            }
+
+            let mut escaped = BytesMut::new();
+            rows::put_escaped(&mut escaped, key);
+            Neighbours::search(self, &escaped, after)?.next_change(self, key, current, after)
+        };
+        find().inspect_err(|error| self.faults.latch(error))
+    }
+
+    /// Reads the first key-values of `range`.
+    #[cfg(any(test, feature = "testing"))]
     pub fn page(
         &self,
         range: &KeyRange,
         items_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<KeyValue>> {
+        self.page_at(range, self.revision(), items_max, bytes_max)
+    }
+
+    /// Reads the key-values of `range` at revision `at` in key order, at most `items_max` of them
+    /// and, after the first, none that would exceed `bytes_max` (keys and values).
+    pub(crate) fn page_at(
+        &self,
+        range: &KeyRange,
+        at: Revision,
+        items_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<KeyValue>> {
         let mut page = Vec::new();
         let mut bytes_left = bytes_max;
-        let mut walk = self.walk(range, self.revision(), false)?;
+        let mut walk = self.walk(range, at, false)?;
 
         while page.len() < items_max {
             let Some(next) = walk.next() else { break };
@@ -197,27 +225,72 @@ impl Neighbours {
         current: Option<Version>,
         at: Revision,
     ) -> Result<Option<KeyEvent>> {
-        let older = match self.older {
-            Some((encoded, row)) => {
-                Some((rows::split_history_key(&encoded)?.1, rows::history(&row)?))
-            }
-            None => None,
-        };
+        let older = decode_event(self.older)?;
         let younger = self.younger.map_or(Ok(current), |(_, row)| rows::history(&row))?;
+
         // Nothing is inlined before a removal or a creation.
         let Some(mut version) = younger.filter(|younger| younger.create_revision <= at) else {
             return Ok(older);
         };
+
         while version.mod_revision > at {
-            if let Some((_, Some(before))) = &older
-                && before.version + 1 == version.version
-            {
+            if follows(&version, older.as_ref()) {
                 return Ok(older);
             }
             version = inlined(view, key, version.mod_revision)?;
         }
         Ok(Some((version.mod_revision, Some(version))))
     }
+
+    /// Like [`resolve`](Self::resolve), but only reports whether the key existed. That needs no
+    /// further row.
+    fn existed(self, current: Option<Version>, at: Revision) -> Result<bool> {
+        let younger = self.younger.map_or(Ok(current), |(_, row)| rows::history(&row))?;
+        if younger.is_some_and(|younger| younger.create_revision <= at) {
+            return Ok(true);
+        }
+        Ok(matches!(decode_event(self.older)?, Some((_, Some(_)))))
+    }
+
+    /// Returns the first revision after `at` that has changed `key`. Its `current` version must be
+    /// younger than that.
+    fn next_change(
+        self,
+        view: &View,
+        key: &[u8],
+        current: Option<Version>,
+        at: Revision,
+    ) -> Result<Option<Revision>> {
+        let older = decode_event(self.older)?;
+        let mut version = match (decode_event(self.younger)?, current) {
+            (Some((removed, None)), _) => return Ok(Some(removed)),
+            (Some((_, Some(version))), _) | (None, Some(version)) => version,
+            (None, None) => return Ok(None),
+        };
+
+        if version.create_revision > at {
+            return Ok(Some(version.create_revision));
+        }
+
+        while !follows(&version, older.as_ref()) {
+            let previous = inlined(view, key, version.mod_revision)?;
+            if previous.mod_revision <= at {
+                break;
+            }
+            version = previous;
+        }
+        Ok(Some(version.mod_revision))
+    }
+}
+
+fn decode_event(row: Option<Row>) -> Result<Option<KeyEvent>> {
+    let Some((encoded, row)) = row else { return Ok(None) };
+    Ok(Some((rows::split_history_key(&encoded)?.1, rows::history(&row)?)))
+}
+
+/// Reports whether `version` has superseded the `older` one.
+fn follows(version: &Version, older: Option<&KeyEvent>) -> bool {
+    matches!(older, Some((_, Some(older))) if older.version + 1 == version.version)
 }
 
 /// Reads the version of `key` that `revision` has superseded and inlined.
@@ -248,13 +321,50 @@ pub(crate) struct Walk<'a> {
     escaped: BytesMut,
 }
 
+/// The rows of a key that a walk has passed.
+struct KeyRows {
+    key: Bytes,
+    current: Option<Version>,
+    /// `None` if `current` is the version at the revision of the walk.
+    neighbours: Option<(Neighbours, Revision)>,
+}
+
 impl Walk<'_> {
+    /// Returns the next key, and whether it existed. That is cheaper than finding its version.
+    pub(crate) fn next_existence(&mut self) -> Result<Option<(Bytes, bool)>> {
+        let view = self.view;
+        let mut step = || {
+            let Some(KeyRows { key, current, neighbours }) = self.next_rows()? else {
+                return Ok(None);
+            };
+            let existed = match neighbours {
+                Some((neighbours, at)) => neighbours.existed(current, at)?,
+                None => current.is_some(),
+            };
+            Ok(Some((key, existed)))
+        };
+        step().inspect_err(|error| view.faults.latch(error))
+    }
+
     fn step(&mut self) -> Result<Option<KeyAtRevision>> {
-        let Self { view, current, head, history, escaped } = self;
+        let Some(KeyRows { key, current, neighbours }) = self.next_rows()? else { return Ok(None) };
+        let Some((neighbours, at)) = neighbours else { return Ok(Some((key, current))) };
+
+        let change = neighbours.resolve(self.view, &key, current, at)?;
+        Ok(Some((key, change.and_then(|(_, version)| version))))
+    }
+
+    fn next_rows(&mut self) -> Result<Option<KeyRows>> {
+        let Self { current, head, history, escaped, .. } = self;
         if head.is_none() {
             *head = current.next().transpose()?;
         }
-        let Some(history) = history else { return head.take().map(decode_current).transpose() };
+
+        let Some(history) = history else {
+            let found = head.take().map(decode_current).transpose()?;
+            return Ok(found.map(|(key, current)| KeyRows { key, current, neighbours: None }));
+        };
+
         let order = match (&*head, history.peek()?) {
             (None, None) => return Ok(None),
             (Some(_), None) => Ordering::Less,
@@ -271,14 +381,12 @@ impl Walk<'_> {
             // The key is deleted in `kv`: it has only history.
             None => (history.key()?, None),
         };
+
         let is_current = current.as_ref().is_some_and(|version| version.mod_revision <= history.at);
         let neighbours =
             if order.is_lt() { Neighbours::default() } else { history.take(!is_current)? };
-        if is_current {
-            return Ok(Some((key, current)));
-        }
-        let change = neighbours.resolve(view, &key, current, history.at)?;
-        Ok(Some((key, change.and_then(|(_, version)| version))))
+        let neighbours = (!is_current).then_some((neighbours, history.at));
+        Ok(Some(KeyRows { key, current, neighbours }))
     }
 }
 
@@ -406,134 +514,4 @@ fn scan_history<'a>(
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-    use crate::config::Config;
-    use crate::machine::Change;
-    use crate::machine::clock::Stamp;
-    use crate::machine::commands::packed;
-    use crate::machine::commands::{Command, Delete, LoggedCommand, Put};
-    use crate::machine::rows::{KeyChange, Kind};
-    use crate::mvcc::{Position, State, StateEntry};
-    use crate::runtime::simulation;
-    use crate::storage::memory::MemState;
-    use crate::types::LogIndex;
-    use std::sync::Arc;
-    use tokio::sync::watch;
-
-    fn simulate<F: Future>(test: F) -> F::Output {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        runtime.block_on(async {
-            simulation::begin(1);
-            let output = test.await;
-            simulation::end();
-            output
-        })
-    }
-
-    /// A state after some puts, and deletes where there is no value.
-    fn state(changes: &[(&'static str, Option<String>)]) -> State {
-        let (_, durable) = watch::channel(LogIndex(u64::MAX));
-        let store = Arc::new(MemState::new());
-        let mut state = State::open(store, durable, Config::default()).unwrap();
-        let entries: Vec<_> = (1..)
-            .zip(changes)
-            .map(|(index, (key, value))| {
-                let key = Bytes::from_static(key.as_bytes());
-                let op = match value.clone() {
-                    Some(value) => Command::Put(Put { key, value: value.into() }),
-                    None => Command::Delete(Delete { key }),
-                };
-                let command = Some(packed::single(&LoggedCommand::repeatable(op)));
-                StateEntry { index: LogIndex(index), stamp: Stamp::default(), command }
-            })
-            .collect();
-        let index = LogIndex(entries.len() as u64);
-        let opaque = Bytes::from_static(b"opaque");
-        let position = Position { index, log_id: opaque.clone(), membership: opaque };
-        state.apply(&entries, position).unwrap();
-        state
-    }
-
-    /// The results of all reads of a view whose history is compacted up to `compacted`.
-    fn answers(view: &View, compacted: Revision) -> Vec<String> {
-        let mut answers = Vec::new();
-        for at in (compacted.0..=view.revision().0).map(Revision) {
-            for reverse in [false, true] {
-                let keys = view.walk(&KeyRange::all(), at, reverse).unwrap().map(Result::unwrap);
-                let present: Vec<_> = keys.filter(|(_, version)| version.is_some()).collect();
-                answers.push(format!("at {at}, {reverse}: {present:?}"));
-            }
-        }
-        for key in ["a", "b", "c"] {
-            for below in (0..=view.revision().0 + 1).map(Revision) {
-                let versions: Vec<_> = view.history(key.as_bytes(), Some(below)).unwrap().collect();
-                answers.push(format!("{key} below {below}: {versions:?}"));
-            }
-        }
-        answers
-    }
-
-    /// Deletes the rows that a sweep up to `compacted` deletes: superseded versions and tombstones.
-    fn sweep(state: &State, compacted: Revision) -> View {
-        let view = state.reader().view();
-        let mut core = state.inner.core();
-        for change in view.changes(Revision(1)).unwrap() {
-            let (revision, changed) = change.unwrap();
-            for KeyChange { kind, previous, key, .. } in changed {
-                let tombstone = (kind == Kind::Delete).then_some(revision);
-                for gone in previous.into_iter().chain(tombstone) {
-                    if revision <= compacted {
-                        let key = rows::encode_history_key(&key, gone);
-                        core.moment.sequence += 1;
-                        let change = Change { space: Space::History, key, old: None, new: None };
-                        core.moment.active.insert(change, core.moment.sequence);
-                    }
-                }
-            }
-        }
-        let swept = View { moment: Arc::new(core.moment.clone()), faults: view.faults.clone() };
-        swept.with_revisions(compacted, view.revision())
-    }
-
-    #[test]
-    fn compacted_versions_are_hidden_before_and_after_the_sweep() {
-        simulate(async {
-            let put = |text: &str| Some(text.to_owned());
-            let changes =
-                [("a", put("1")), ("b", put("2")), ("a", put("3")), ("a", None), ("c", put("5"))];
-            let later = [("a", put("6")), ("b", None), ("a", put("8")), ("c", put("9"))];
-            let changes: Vec<_> = changes.into_iter().chain(later).collect();
-            for compacted in (1..=10).map(Revision) {
-                let state = state(&changes);
-                let view = state.reader().view();
-                let unswept = view.with_revisions(compacted, view.revision());
-                let swept = sweep(&state, compacted);
-                assert_eq!(answers(&unswept, compacted), answers(&swept, compacted));
-            }
-        });
-    }
-
-    #[test]
-    fn the_oldest_version_is_the_one_current_at_the_compacted_revision() {
-        simulate(async {
-            let put = |text: &str| Some(text.to_owned());
-            let changes = [("a", put("1")), ("a", put("2")), ("a", None), ("a", put("4"))];
-            let view = state(&changes).reader().view();
-            let shown = |compacted, below| {
-                let view = view.with_revisions(Revision(compacted), Revision(5));
-                let versions = view.history(b"a", below).unwrap();
-                versions.map(|version| version.unwrap().0.0).collect::<Vec<_>>()
-            };
-            assert_eq!(shown(1, None), [5, 4, 3, 2]);
-            assert_eq!(shown(2, None), [5, 4, 3, 2], "2 was current at 2");
-            assert_eq!(shown(3, None), [5, 4, 3]);
-            assert_eq!(shown(4, None), [5], "the key was absent at 4");
-            assert_eq!(shown(5, None), [5]);
-            assert_eq!(shown(3, Some(Revision(4))), [3]);
-            assert_eq!(shown(3, Some(Revision(3))), [0; 0], "2 is compacted");
-            assert_eq!(shown(5, Some(Revision(5))), [0; 0]);
-        });
-    }
-}
+mod tests;

@@ -219,15 +219,20 @@ fn a_search_for_a_rare_key_sends_progress() {
     simulate(async {
         const REVISIONS: u64 = 30_000;
         let mut world = World::new();
-        for _ in 0..REVISIONS / 100 {
+
+        // Too many to look up their changes key by key.
+        let rare: Vec<_> = (0..100).map(|number| put(&format!("rare/{number}"), "x")).collect();
+        world.replica.apply(&rare);
+
+        for _ in 1..REVISIONS / 100 {
             let batch: Vec<_> = (0..100).map(|_| put("often", "x")).collect();
             world.replica.apply(&batch);
         }
         world.replica.apply(&[put("rare", "1")]);
-        let range = KeyRange::key("rare");
+        let range = KeyRange::prefix("rare");
         let progress_interval = Duration::from_millis(1);
         let interest = Interest { range, with_previous: false, progress_interval, budget: None };
-        let mut feed = Feed::from(&world.hub, interest, Revision(2)).unwrap();
+        let mut feed = Feed::from(&world.hub, interest, Revision(102)).unwrap();
         let mut progress = 0;
         loop {
             match next(&mut feed).await {

@@ -8,7 +8,7 @@ use crate::sizes::Sizes;
 use crate::storage::Result;
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::{Bytes, BytesMut};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Revisions read in a step.
 const SCANNED_MAX: usize = 4096;
@@ -16,6 +16,10 @@ const SCANNED_MAX: usize = 4096;
 const FOUND_MAX: usize = 256;
 /// Bytes after which a step ends: what a feed buffers while it is not polled.
 const FOUND_BYTES_MAX: usize = 64 << 10;
+/// The most keys of a range whose changes are looked up key by key.
+const LOOKUP_KEYS_MAX: u64 = 64;
+/// How many revisions can be scanned in the time of one such lookup.
+const LOOKUP_REVISIONS: u64 = 16;
 /// Revisions in a chunk.
 const CHUNK_REVISIONS_MAX: usize = 256;
 /// Bytes of keys, and of the versions inlined with them, after which a step or a chunk ends.
@@ -45,7 +49,7 @@ impl Chunk {
 /// The result of a step.
 pub(super) struct ScanResult {
     pub(super) events: VecDeque<WatchEvent>,
-    /// The last revision that was read; the one before the first when there was none.
+    /// The revision up to which `events` are complete.
     pub(super) through: Revision,
 }
 
@@ -57,17 +61,22 @@ pub(super) fn step(
     upto: Revision,
     with_previous: bool,
 ) -> Result<ScanResult> {
-    let mut found = ScanResult { events: VecDeque::new(), through: Revision(from.0 - 1) };
+    let last = upto.min(view.revision());
+    let mut found = ScanResult { events: VecDeque::new(), through: last.max(Revision(from.0 - 1)) };
     let mut bytes = 0;
     let mut keys = 0;
 
-    for (scanned, revision) in view.changes(from)?.enumerate() {
+    for (scanned, revision) in candidates(view, range, from, last)?.enumerate() {
         let (revision, mut changes) = revision?;
-        let is_full = found.events.len() >= FOUND_MAX || bytes >= FOUND_BYTES_MAX;
-        if revision > upto || scanned >= SCANNED_MAX || keys >= KEYS_BYTES_MAX || is_full {
+        if revision > last {
             break;
         }
-        found.through = revision;
+
+        let is_full = found.events.len() >= FOUND_MAX || bytes >= FOUND_BYTES_MAX;
+        if is_full || scanned >= SCANNED_MAX || keys >= KEYS_BYTES_MAX {
+            found.through = Revision(revision.0 - 1);
+            break;
+        }
 
         keys += keys_bytes(&changes);
         changes.retain(|change| range.contains(&change.key));
@@ -86,6 +95,63 @@ pub(super) fn step(
         }
     }
     Ok(found)
+}
+
+/// Revisions with all their changes, in order.
+type Revisions<'a> = Box<dyn Iterator<Item = Result<(Revision, Vec<KeyChange>)>> + 'a>;
+
+/// Returns the revisions from `from` on that may have changed `range`.
+///
+/// Many watchers resume at once after a restart, and most have few keys. The histories of those
+/// keys spare each watcher all revisions up to `last` that do not concern it.
+fn candidates<'a>(
+    view: &'a View,
+    range: &KeyRange,
+    from: Revision,
+    last: Revision,
+) -> Result<Revisions<'a>> {
+    let before = Revision(from.0 - 1);
+    let keys_max = (last.0.saturating_sub(before.0) / LOOKUP_REVISIONS).min(LOOKUP_KEYS_MAX);
+    if keys_max == 0 || before < view.swept_revision() {
+        return Ok(Box::new(view.changes(from)?));
+    }
+
+    let mut walk = view.walk(range, before, false)?;
+    let mut keys = Vec::new();
+    while let Some((key, _)) = walk.next_existence()? {
+        if keys.len() as u64 == keys_max {
+            return Ok(Box::new(view.changes(from)?));
+        }
+        keys.push(key);
+    }
+
+    let mut upcoming = Upcoming { view, by_revision: BTreeMap::new() };
+    upcoming.add(keys, before)?;
+    Ok(Box::new(std::iter::from_fn(move || upcoming.take().transpose())))
+}
+
+/// Some keys, each under the revision that changes it next.
+struct Upcoming<'a> {
+    view: &'a View,
+    by_revision: BTreeMap<Revision, Vec<Bytes>>,
+}
+
+impl Upcoming<'_> {
+    fn add(&mut self, keys: Vec<Bytes>, after: Revision) -> Result<()> {
+        for key in keys {
+            if let Some(revision) = self.view.next_change(&key, after)? {
+                self.by_revision.entry(revision).or_default().push(key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the next revision that changes one of the keys.
+    fn take(&mut self) -> Result<Option<(Revision, Vec<KeyChange>)>> {
+        let Some((revision, keys)) = self.by_revision.pop_first() else { return Ok(None) };
+        self.add(keys, revision)?;
+        self.view.changes(revision)?.next().transpose()
+    }
 }
 
 /// Reads the values that `changes` of `revision` stored and, `with_previous`, those they superseded.
