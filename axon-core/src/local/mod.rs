@@ -15,8 +15,8 @@ use crate::error::{Error, ErrorOutcome};
 use crate::lifecycle::handle::Handle;
 use crate::machine::commands::{Compact, Outcome};
 use crate::machine::leases;
-use crate::mvcc::View;
 use crate::mvcc::watch::Feed;
+use crate::mvcc::{HeldView, View};
 use crate::raft::lease::client::CALL_QUERIES_MAX;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::replica::Replica;
@@ -90,7 +90,7 @@ impl Local {
             }
             (None, ReadConsistency::Local) => {}
         }
-        replica.fault().map_or_else(|| Ok(LocalSnapshot::new(replica.reader().view())), Err)
+        replica.fault().map_or_else(|| Ok(LocalSnapshot::new(replica.reader().held_view())), Err)
     }
 
     /// Runs a long read on a thread that may block.
@@ -133,7 +133,7 @@ impl Local {
         read: impl FnOnce(&LocalSnapshot) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let snapshot = self.snapshot(reading).await?;
-        self.scan(move || read(&snapshot)).await
+        self.scan(move || read(&snapshot.pinned()?)).await
     }
 
     /// Returns the replica, and the rest of `timeout`. If the replica is still joining, waits for it up to
@@ -162,7 +162,8 @@ impl Local {
     ) -> Result<Vec<Bytes>> {
         self.read(reading, move |snapshot| {
             let (start, end) = (start.as_ref().map(AsRef::as_ref), end.as_ref().map(AsRef::as_ref));
-            let rows = snapshot.view().rows(Space::Sessions, start, end)?;
+            let view = snapshot.view()?;
+            let rows = view.rows(Space::Sessions, start, end)?;
             rows.take(limit).map(|row| Ok(row?.0)).collect()
         })
         .await
@@ -176,7 +177,7 @@ impl Local {
         from: Revision,
         timeout: Duration,
     ) -> Result<Revision> {
-        let view = view_of(replica, Revision(from.0.saturating_sub(1)), timeout).await?;
+        let view = view_of(replica, Revision(from.0.saturating_sub(1)), timeout).await?.get();
         let (newest, oldest) = (view.revision(), view.compacted_revision());
         if from > newest.next() {
             return Err(Error::FutureRevision { requested: from, newest });
@@ -190,14 +191,14 @@ impl Local {
 }
 
 /// Returns a view that has `revision`, or else one as fresh as a linearizable read.
-async fn view_of(replica: &Replica, revision: Revision, timeout: Duration) -> Result<View> {
+async fn view_of(replica: &Replica, revision: Revision, timeout: Duration) -> Result<HeldView> {
     if replica.reader().view().revision() < revision {
         tokio::select! {
             reached = await_revision(replica, revision, timeout) => reached?,
             linearized = replica.linearize(timeout) => linearized.map(drop)?,
         }
     }
-    replica.fault().map_or_else(|| Ok(replica.reader().view()), Err)
+    replica.fault().map_or_else(|| Ok(replica.reader().held_view()), Err)
 }
 
 async fn await_revision(replica: &Replica, revision: Revision, timeout: Duration) -> Result<()> {
@@ -225,7 +226,7 @@ impl Backend for Local {
     }
 
     fn key_bytes_max(&self) -> usize {
-        self.handle.config().limits.key_bytes_max
+        self.highest_limits().key_bytes_max
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
@@ -238,7 +239,7 @@ impl Backend for Local {
     }
 
     async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
-        let view = self.snapshot(reading).await?.view().clone();
+        let view = self.snapshot(reading).await?.view()?;
         let (newest, oldest) = (view.revision(), view.compacted_revision());
         if revision > newest {
             return Err(Error::FutureRevision { requested: revision, newest });
@@ -247,7 +248,7 @@ impl Backend for Local {
             return Err(Error::Compacted { requested: revision, oldest });
         }
         let compact = Compact { upto: revision, is_requested: true };
-        match self.propose(compact.into(), None, reading.timeout).await? {
+        match self.propose(compact.into(), reading.timeout).await? {
             Outcome::Compacted(_) => Ok(()),
             other => Err(unexpected(&other)),
         }
@@ -257,7 +258,7 @@ impl Backend for Local {
         let snapshot = self.snapshot(reading).await?;
         let pinned = Self {
             handle: self.handle.clone(),
-            pinned: Some(snapshot.view().clone()),
+            pinned: Some(snapshot.view()?),
             authorize: self.authorize.clone(),
         };
         Ok((snapshot.revision(), Arc::new(pinned)))
@@ -295,7 +296,7 @@ impl Backend for Local {
         };
         let hub = self.handle.hub()?;
         let feed = if start == WatchStart::InitialState {
-            Feed::with_initial_state(&hub, interest, replica.reader().view())?
+            Feed::with_initial_state(&hub, interest, replica.reader().held_view())?
         } else {
             Feed::from(&hub, interest, next)?
         };

@@ -45,7 +45,7 @@ impl Local {
         let revision = started.snapshot.revision();
         let Some(rest) = &started.rest else { return Ok(Counted { count: 0, revision }) };
 
-        let mut counter = started.snapshot.counter(rest);
+        let mut counter = started.snapshot.counter(rest)?;
         loop {
             started.deadline.check()?;
 
@@ -65,7 +65,7 @@ impl Local {
         read: &RangeRead,
     ) -> Result<KeyValueStream, Error> {
         let (started, keys_only) = (self.start_query(reading, read, &[]).await?, read.keys_only);
-        let first = started.scan().map(|scan| read_chunk(scan, keys_only));
+        let first = started.scan()?.map(|scan| read_chunk(scan, keys_only));
         let chunks = stream::try_unfold(first, move |reading| async move {
             let Some(reading) = reading else { return Ok(None) };
             let (key_values, rest) = match reading.await {
@@ -118,13 +118,13 @@ struct StartedQuery {
 }
 
 impl StartedQuery {
-    fn scan(&self) -> Option<Scan> {
-        Some(self.snapshot.scan(self.rest.clone()?, self.reverse))
+    fn scan(&self) -> Result<Option<Scan>, Error> {
+        self.rest.clone().map(|rest| self.snapshot.scan(rest, self.reverse)).transpose()
     }
 
     /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
     async fn collect<C: Collector>(&self, collector: C) -> Result<(C, bool), Error> {
-        match self.scan() {
+        match self.scan()? {
             Some(scan) => scan.collect(collector, self.deadline).await,
             None => Ok((collector, false)),
         }

@@ -13,6 +13,7 @@ use crate::store::cursor::CursorPosition;
 use crate::store::{Child, Deadline};
 use crate::types::{KeyRange, KeyValue, Revision};
 use bytes::Bytes;
+use std::collections::VecDeque;
 
 /// The limits of a step: a few milliseconds of a thread.
 const STEP_ROWS: usize = 1_000;
@@ -116,6 +117,21 @@ impl Scan {
             .await?;
         }
         Ok((collector, step == StepEnd::Full))
+    }
+}
+
+/// Collects keys with the lengths of their values.
+#[derive(Default)]
+pub(super) struct ValueSizes(pub(super) VecDeque<(Bytes, usize)>);
+
+impl Collector for ValueSizes {
+    fn keys_only(&self) -> bool {
+        true
+    }
+
+    fn take(&mut self, _: &View, key: Bytes, version: &Version) -> storage::Result<Flow> {
+        self.0.push_back((key, version.value.size()));
+        Ok(Flow::Continue)
     }
 }
 

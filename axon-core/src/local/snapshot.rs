@@ -1,14 +1,14 @@
 //! Snapshots of this replica, with reads that block.
 //!
 //! A snapshot is a view of the state, and the revision at which it is read: the view's own, or an older
-//! one that is not compacted. A view never changes, so that neither writes nor compaction affect a
-//! snapshot.
+//! one that is not compacted. Writes never affect it. Compaction does only if it is held for so
+//! long that it loses its view ([`HeldView`]).
 
-use super::scan::{Capacity, KeyValues, Scan, StepEnd};
+use super::scan::{Capacity, KeyValues, Scan, StepEnd, ValueSizes};
 use crate::error::Error;
 use crate::machine::leases;
 use crate::machine::rows::Header;
-use crate::mvcc::{KeyCounter, View};
+use crate::mvcc::{HeldView, KeyCounter, View};
 use crate::storage::Space;
 use crate::store::KeyVersion;
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
@@ -32,12 +32,18 @@ pub struct PageOptions {
 /// This replica's store at one revision. Created by [`Cluster::snapshot`](crate::Cluster::snapshot) and
 /// [`Cluster::snapshot_at`](crate::Cluster::snapshot_at).
 ///
-/// It holds memory and disk space until it is dropped. Its reads may block on the disk: run short ones in
+/// It holds memory and disk space until it is dropped, but all snapshots together hold only about a
+/// third of [`Config::memory_bytes`](crate::Config::memory_bytes). Beyond that, the oldest ones
+/// read the history instead, and their reads fail with [`Error::Compacted`] once their revision is
+/// compacted.
+///
+/// Its reads may block on the disk: run short ones in
 /// [`Cluster::lookup`](crate::Cluster::lookup), and longer ones in [`Cluster::scan`](crate::Cluster::scan).
 #[derive(Clone)]
 pub struct LocalSnapshot {
-    view: View,
+    view: HeldView,
     at: Revision,
+    applied_index: LogIndex,
 }
 
 impl fmt::Debug for LocalSnapshot {
@@ -47,24 +53,26 @@ impl fmt::Debug for LocalSnapshot {
 }
 
 impl LocalSnapshot {
-    pub(super) fn new(view: View) -> Self {
-        Self { at: view.revision(), view }
+    pub(super) fn new(view: HeldView) -> Self {
+        let current = view.get();
+        Self { view, at: current.revision(), applied_index: current.position().index }
     }
 
     /// Reads `view` at `at`, which must be neither in the future nor compacted.
-    pub(super) fn of(view: View, at: Revision) -> Result<Self, Error> {
-        let (newest, oldest) = (view.revision(), view.compacted_revision());
-        if at > newest {
-            return Err(Error::FutureRevision { requested: at, newest });
-        }
-        if at < oldest {
-            return Err(Error::Compacted { requested: at, oldest });
-        }
-        Ok(Self { view, at })
+    pub(super) fn of(view: impl Into<HeldView>, at: Revision) -> Result<Self, Error> {
+        let view = view.into();
+        let applied_index = view.readable_at(at)?.position().index;
+        Ok(Self { view, at, applied_index })
     }
 
-    pub(super) fn view(&self) -> &View {
-        &self.view
+    /// Returns a view that has its revision. The next call may return a newer one.
+    pub(super) fn view(&self) -> Result<View, Error> {
+        self.view.readable_at(self.at)
+    }
+
+    /// Returns a snapshot that keeps its view, for several reads that depend on each other.
+    pub(super) fn pinned(&self) -> Result<Self, Error> {
+        Ok(Self { view: self.view()?.into(), ..*self })
     }
 
     /// Returns the revision of the snapshot.
@@ -76,7 +84,7 @@ impl LocalSnapshot {
     /// Returns the last entry of the log that the replica had applied when it was taken.
     #[must_use]
     pub fn applied_index(&self) -> LogIndex {
-        self.view.position().index
+        self.applied_index
     }
 
     /// Returns the [user](crate::Store::as_user) who has created `lease`; `None` if it was no user. Leases have no
@@ -85,7 +93,7 @@ impl LocalSnapshot {
     /// # Errors
     /// [`Error::LeaseNotFound`].
     pub fn lease_owner(&self, lease: LeaseId) -> Result<Option<String>, Error> {
-        let row = self.view.row(Space::Sessions, &leases::row_key(lease))?;
+        let row = self.view()?.row(Space::Sessions, &leases::row_key(lease))?;
         let owner = leases::LeaseRow::decode(&row.ok_or(Error::LeaseNotFound { lease })?)?.owner;
         Ok((!owner.is_empty()).then(|| String::from_utf8_lossy(&owner).into_owned()))
     }
@@ -95,7 +103,7 @@ impl LocalSnapshot {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
-        self.view.get_at(key.as_ref(), self.at).map_err(Error::from)
+        self.view()?.get_at(key.as_ref(), self.at).map_err(Error::from)
     }
 
     /// Like [`get`](Self::get), but returns `None` if the read could block on the disk.
@@ -103,7 +111,7 @@ impl LocalSnapshot {
     /// # Errors
     /// If the row is corrupt.
     pub fn cached(&self, key: impl AsRef<[u8]>) -> Option<Result<Option<KeyValue>, Error>> {
-        Some(self.view.cached_at(key.as_ref(), self.at)?.map_err(Error::from))
+        Some(self.view.get().cached_at(key.as_ref(), self.at)?.map_err(Error::from))
     }
 
     /// Reads the first key-values of `range`. May block on the disk.
@@ -117,7 +125,7 @@ impl LocalSnapshot {
         let capacity = Capacity { items: items_max, bytes: bytes_max };
         let mut page = KeyValues { items: Vec::new(), capacity, keys_only };
 
-        let mut scan = self.scan(range.clone(), reverse);
+        let mut scan = self.scan(range.clone(), reverse)?;
         while scan.step(&mut page)? == StepEnd::More {}
         Ok(page.items)
     }
@@ -127,15 +135,24 @@ impl LocalSnapshot {
     ///
     /// # Errors
     /// If the state cannot be read from the disk.
-    pub fn value_sizes<'a>(
-        &'a self,
+    pub fn value_sizes(
+        &self,
         range: &KeyRange,
-    ) -> Result<impl Iterator<Item = Result<(Bytes, usize), Error>> + use<'a>, Error> {
-        let sizes = self.view.walk(range, self.at, false)?.map(|found| {
-            let (key, version) = found?;
-            Ok(version.map(|version| (key, version.value.size())))
-        });
-        Ok(sizes.filter_map(Result::transpose))
+    ) -> Result<impl Iterator<Item = Result<(Bytes, usize), Error>> + use<>, Error> {
+        let mut scan = self.scan(range.clone(), false)?;
+        let mut sizes = ValueSizes::default();
+        let mut has_more = true;
+
+        Ok(std::iter::from_fn(move || {
+            while sizes.0.is_empty() && has_more {
+                let step = scan.step(&mut sizes);
+                has_more = matches!(step, Ok(StepEnd::More));
+                if let Err(error) = step {
+                    return Some(Err(error.into()));
+                }
+            }
+            sizes.0.pop_front().map(Ok)
+        }))
     }
 
     /// Counts the keys of `range`. May block on the disk.
@@ -143,7 +160,7 @@ impl LocalSnapshot {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn count(&self, range: &KeyRange) -> Result<u64, Error> {
-        let mut counter = self.counter(range);
+        let mut counter = self.counter(range)?;
         loop {
             if let Some(count) = counter.step()? {
                 return Ok(count);
@@ -153,9 +170,11 @@ impl LocalSnapshot {
 
     /// Like [`count`](Self::count), but in steps, between which other scans can run. Reads nothing
     /// yet.
-    #[must_use]
-    pub fn counter(&self, range: &KeyRange) -> KeyCounter {
-        KeyCounter::new(self.view.clone(), range, self.at)
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if the snapshot was held for too long.
+    pub fn counter(&self, range: &KeyRange) -> Result<KeyCounter, Error> {
+        Ok(KeyCounter::new(self.view()?, range, self.at))
     }
 
     /// Reads the versions of `key` that are older than `below` (all of them when `None`), newest first,
@@ -176,14 +195,15 @@ impl LocalSnapshot {
         let below = below.map_or(later, |below| below.min(later));
         let key = key_bytes(key.as_ref());
 
-        let versions = self.view.history(&key, Some(below))?.take(versions_max);
+        let view = self.view()?;
+        let versions = view.history(&key, Some(below))?.take(versions_max);
         versions
             .map(|found| {
                 let (revision, version) = found?;
-                let key_value = version.map(|version| self.view.key_value(key.clone(), &version));
+                let key_value = version.map(|version| view.key_value(key.clone(), &version));
                 let key_value = key_value.transpose()?;
 
-                let header = self.view.header(revision)?;
+                let header = view.header(revision)?;
                 let time = header.as_ref().map(Header::time);
                 let user = header.and_then(|header| header.author);
                 Ok(KeyVersion { revision, key_value, user, time })
@@ -197,7 +217,7 @@ impl LocalSnapshot {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn time_of(&self, revision: Revision) -> Result<Option<SystemTime>, Error> {
-        let header = self.view.header(revision)?.filter(|_| revision <= self.at);
+        let header = self.view()?.header(revision)?.filter(|_| revision <= self.at);
         Ok(header.as_ref().map(Header::time))
     }
 
@@ -207,8 +227,9 @@ impl LocalSnapshot {
     /// [`Error::Compacted`] if that revision is compacted.
     pub fn revision_at(&self, time: SystemTime) -> Result<Revision, Error> {
         let millis = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let found = self.view.revision_at(millis.try_into().unwrap_or(u64::MAX))?;
-        let oldest = self.view.compacted_revision();
+        let view = self.view()?;
+        let found = view.revision_at(millis.try_into().unwrap_or(u64::MAX))?;
+        let oldest = view.compacted_revision();
         match found {
             Some(revision) if revision >= oldest => Ok(revision.min(self.at)),
             _ => {
@@ -218,8 +239,8 @@ impl LocalSnapshot {
     }
 
     /// Returns a scan of `range`.
-    pub(super) fn scan(&self, range: KeyRange, reverse: bool) -> Scan {
-        Scan { view: self.view.clone(), at: self.at, rest: range, reverse }
+    pub(super) fn scan(&self, range: KeyRange, reverse: bool) -> Result<Scan, Error> {
+        Ok(Scan { view: self.view()?, at: self.at, rest: range, reverse })
     }
 }
 
@@ -227,7 +248,7 @@ impl LocalSnapshot {
 impl View {
     /// Returns a snapshot at `at`, which must be neither compacted nor in the future.
     pub fn snapshot_at(&self, at: Revision) -> LocalSnapshot {
-        LocalSnapshot { view: self.clone(), at }
+        LocalSnapshot { view: self.clone().into(), at, applied_index: self.position().index }
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn plan(
     undo: &Undo,
     deadline: Deadline,
 ) -> Result<(Vec<Restore>, Vec<Skipped>), Error> {
-    let (view, mut restore, mut skipped) = (snapshot.view(), Vec::new(), Vec::new());
+    let (view, mut restore, mut skipped) = (snapshot.view()?, Vec::new(), Vec::new());
     for (key, run) in selected(snapshot, undo, deadline)? {
         deadline.check()?;
         let to = Revision(run.first.0 - 1);
@@ -53,7 +53,7 @@ fn selected(
     undo: &Undo,
     deadline: Deadline,
 ) -> Result<BTreeMap<Bytes, Run>, Error> {
-    let (view, newest) = (snapshot.view(), snapshot.revision());
+    let (view, newest) = (snapshot.view()?, snapshot.revision());
     let until = undo.until.unwrap_or(newest);
     if until > newest {
         return Err(Error::FutureRevision { requested: until, newest });
@@ -65,7 +65,7 @@ fn selected(
             snapshot.revision_at(before)?.next()
         }
     };
-    check_readable(view, Revision(first.0.saturating_sub(1)))?;
+    check_readable(&view, Revision(first.0.saturating_sub(1)))?;
     let (mut runs, mut bytes) = (BTreeMap::<Bytes, Run>::new(), 0);
     for changed in view.changes(first)?.take(until.0.saturating_sub(first.0 - 1) as usize) {
         deadline.check()?;
@@ -81,7 +81,7 @@ fn selected(
             if let Some(known) = runs.get_mut(&change.key) {
                 let continues = match change.previous {
                     Some(previous) => previous == known.last,
-                    None => last_change(view, &change.key, Some(revision))? == Some(known.last),
+                    None => last_change(&view, &change.key, Some(revision))? == Some(known.last),
                 };
                 *known = if continues { Run { first: known.first, ..run } } else { run };
             } else {
@@ -107,8 +107,8 @@ fn obstacle(
     old: Option<&KeyValue>,
     current: Option<&KeyValue>,
 ) -> Result<Option<SkipReason>, Error> {
-    let view = snapshot.view();
-    if let Some(revision) = last_change(view, key, None)?.filter(|last| *last > until) {
+    let view = snapshot.view()?;
+    if let Some(revision) = last_change(&view, key, None)?.filter(|last| *last > until) {
         let user = view.header(revision)?.and_then(|header| header.author);
         return Ok(Some(SkipReason::Changed { revision, user }));
     }

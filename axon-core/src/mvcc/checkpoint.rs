@@ -107,8 +107,8 @@ impl Checkpointer {
     }
 
     /// Starts a checkpoint because disk space is short: only then can the log be purged, and the
-    /// space of removed rows be returned. Until [`relax`](Self::relax) is called, checkpoints run at
-    /// full speed and return all the space that they can. May block while a command is applied.
+    /// space of removed rows be returned. Until [`relax`](Self::relax) is called, checkpoints run
+    /// at full speed and return all the space that they can. May block while a command is applied.
     pub(crate) fn hurry(&self) {
         let inner = &self.inner;
         let mut core = inner.core();
@@ -214,8 +214,8 @@ impl CheckpointJob {
         core.running.is_some() && frozen.is_some_and(|frozen| Arc::ptr_eq(frozen, &self.overlay))
     }
 
-    /// Returns a bound for what it writes. Takes the time to measure only if the worst case does not
-    /// fit.
+    /// Returns a bound for what it writes. Takes the time to measure only if the worst case does
+    /// not fit.
     async fn footprint(&self) -> Footprint {
         let base = self.inner.moment().base.clone();
         let worst_case = Footprint::worst_case(&self.overlay, &base);
@@ -285,6 +285,7 @@ impl CheckpointJob {
         core.running = None;
         drop(core);
         drop(obsolete);
+        inner.renew_held_views();
         inner.ticks.send_replace(());
     }
 

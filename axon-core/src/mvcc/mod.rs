@@ -18,6 +18,7 @@ mod checkpoint;
 mod count;
 mod count_cache;
 mod footprint;
+mod held;
 mod history_reads;
 mod merge;
 mod overlay;
@@ -37,6 +38,7 @@ pub(crate) use base::Summary;
 pub use checkpoint::Checkpointer;
 pub use count::KeyCounter;
 pub(crate) use footprint::COMMIT_BYTES;
+pub(crate) use held::HeldView;
 #[cfg(feature = "testing")]
 pub use row_checksums::Totals;
 #[cfg(any(test, feature = "testing"))]
@@ -140,6 +142,8 @@ impl Core {
                 position: base.position.clone(),
                 metadata: machine.metadata.clone(),
                 totals: base.totals,
+                settings: machine.settings.clone(),
+                quotas: machine.quotas.clone(),
                 base: Arc::new(base),
                 notes: Arc::default(),
                 counts: Arc::default(),
@@ -166,6 +170,8 @@ impl Core {
         self.finish()?;
         self.moment.position = position;
         self.moment.metadata = self.machine.metadata.clone();
+        self.moment.settings.clone_from(&self.machine.settings);
+        self.moment.quotas = self.machine.quotas.clone();
         Ok(outcomes)
     }
 
@@ -282,7 +288,8 @@ pub(crate) struct SharedState {
     store: Arc<dyn StateStore>,
     config: Arc<Config>,
     core: Mutex<Core>,
-    published: RwLock<Arc<Moment>>,
+    published: RwLock<HeldView>,
+    held: Mutex<held::HeldViews>,
     /// The published changes of leases; `None` if nobody follows them. Not in `core`, which a long command holds.
     lease_changes: Mutex<Option<Vec<LeaseChange>>>,
     leases_changed: Notify,
@@ -305,6 +312,13 @@ pub(crate) struct SharedState {
     checkpoint_micros: Mutex<Histogram>,
 }
 
+impl StateReader {
+    /// Like [`view`](Self::view), for a reader who may keep it for long.
+    pub(crate) fn held_view(&self) -> HeldView {
+        self.inner.published.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
 impl SharedState {
     fn core(&self) -> MutexGuard<'_, Core> {
         self.core.lock().unwrap_or_else(|poisoned| {
@@ -324,7 +338,7 @@ impl SharedState {
             }
             is_new
         });
-        let moment = Arc::new(core.moment.clone());
+        let view = View { moment: Arc::new(core.moment.clone()), faults: self.faults.clone() };
         let mut followed = lock(&self.lease_changes);
         let changes = std::mem::take(&mut core.lease_changes);
         if let Some(followed) = &mut *followed
@@ -335,13 +349,28 @@ impl SharedState {
         }
         followed.take_if(|changes| changes.len() > LEASE_CHANGES_MAX);
         let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
-        let former = std::mem::replace(&mut *published, moment);
+        let former = std::mem::replace(&mut *published, view.into());
         drop((published, followed));
-        drop(former);
+        lock(&self.held).track(&former);
     }
 
     fn moment(&self) -> Arc<Moment> {
-        self.published.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.published.read().unwrap_or_else(PoisonError::into_inner).moment()
+    }
+
+    /// Bounds the memory of the overlays that only slow readers keep.
+    fn renew_held_views(&self) {
+        let bytes_max = self.config.memory().overlay_bytes_max;
+
+        // In this order, so that no tracked view is newer.
+        let mut tracked = lock(&self.held);
+        let newest = View { moment: self.moment(), faults: self.faults.clone() };
+        let over_limit = tracked.over_limit(&newest.moment, bytes_max);
+        drop(tracked);
+
+        for view in &over_limit {
+            held::renew(view, &newest);
+        }
     }
 
     /// Calls `check` until it returns something: now, and after each checkpoint and the first fault.
@@ -382,13 +411,17 @@ impl State {
         let scrub = store.disk_bytes().max(rows * SCRUB_ROW_BYTES) < config.scrub_bytes_max;
         let core = Core::load(view, scrub, &config)?;
         let pacer = Pacer::default();
+        let faults = FaultLatch::default();
+        let view = View { moment: Arc::new(core.moment.clone()), faults: faults.clone() };
+
         let inner = Arc::new(SharedState {
             store,
             config,
-            published: RwLock::new(Arc::new(core.moment.clone())),
+            published: RwLock::new(view.into()),
+            held: Mutex::default(),
             lease_changes: Mutex::default(),
             leases_changed: Notify::new(),
-            faults: FaultLatch::default(),
+            faults,
             applied: Sender::new(core.moment.position.index),
             access: Sender::new(core.machine.access.clone()),
             compared: Sender::default(),

@@ -7,7 +7,7 @@
 //! [`history_reads`](super::history_reads).
 
 use super::base::{Base, Position};
-use super::count_cache::CountCache;
+use super::count_cache::CountCaches;
 use super::merge::Layers;
 use super::overlay::Overlay;
 use super::row_checksums::Totals;
@@ -15,7 +15,9 @@ use super::{LeaseChange, SharedState, StateMetrics};
 use crate::access::Access;
 use crate::error::StorageError;
 use crate::machine::commands::Comparison;
+use crate::machine::quotas::Quotas;
 use crate::machine::rows::{self, Header, KeyChange, Version};
+use crate::machine::settings::StoredSettings;
 use crate::machine::{Metadata, corrupt, values};
 use crate::runtime::{FaultLatch, lock};
 use crate::storage::{Result, Row, Space};
@@ -51,10 +53,12 @@ pub(crate) struct Moment {
     pub position: Position,
     pub metadata: Metadata,
     pub totals: Totals,
+    pub settings: Option<Arc<StoredSettings>>,
+    pub quotas: Quotas,
     /// The latest hashes that were noted, oldest first.
     pub notes: Arc<VecDeque<Note>>,
     /// The cached counts of keys, which all moments share.
-    pub counts: Arc<Mutex<CountCache>>,
+    pub counts: Arc<Mutex<CountCaches>>,
 }
 
 impl Moment {
@@ -62,6 +66,10 @@ impl Moment {
     pub(crate) fn layers(&self) -> Layers<'_> {
         let Self { active, sequence, frozen, base, .. } = self;
         Layers { active, sequence: *sequence, frozen: frozen.as_deref(), base }
+    }
+
+    pub(super) fn overlays(&self) -> impl Iterator<Item = &Arc<Overlay>> {
+        self.frozen.iter().chain([&self.active])
     }
 }
 
@@ -342,6 +350,16 @@ impl StateReader {
     /// Returns the counters after the last applied batch.
     pub fn metadata(&self) -> Metadata {
         self.inner.moment().metadata.clone()
+    }
+
+    /// Returns the settings of the cluster after the last applied batch; `None` if it has none yet.
+    pub(crate) fn settings(&self) -> Option<Arc<StoredSettings>> {
+        self.inner.moment().settings.clone()
+    }
+
+    /// Returns the quotas after the last applied batch.
+    pub(crate) fn quotas(&self) -> Quotas {
+        self.inner.moment().quotas.clone()
     }
 
     /// Returns the cluster version after the last applied batch.

@@ -4,7 +4,7 @@ use super::hub::{Hub, NextAction, halted};
 use super::index::WatcherId;
 use super::read;
 use crate::error::{Error, StorageError};
-use crate::mvcc::View;
+use crate::mvcc::HeldView;
 use crate::runtime;
 use crate::types::{KeyRange, KeyValue, Revision};
 use crate::watch::{
@@ -60,16 +60,19 @@ impl Feed {
     pub fn with_initial_state(
         hub: &Arc<Hub>,
         interest: Interest,
-        view: View,
+        view: impl Into<HeldView>,
     ) -> Result<Self, Error> {
-        Self::start(hub, interest, view.revision().next(), Some(view))
+        let view = view.into();
+        let at = view.get().revision();
+        let initial = InitialState { view, at, rest: interest.range.clone() };
+        Self::start(hub, interest, at.next(), Some(initial))
     }
 
     fn start(
         hub: &Arc<Hub>,
         interest: Interest,
         next: Revision,
-        initial: Option<View>,
+        initial: Option<InitialState>,
     ) -> Result<Self, Error> {
         let Interest { range, with_previous, progress_interval, budget } = interest;
         let range = Arc::new(range);
@@ -78,7 +81,7 @@ impl Feed {
         let state = FeedState {
             id: hub.register(&range, next, with_previous)?,
             hub: hub.clone(),
-            initial: initial.map(|view| (view, KeyRange::clone(&range))),
+            initial,
             range,
             with_previous,
             ready: VecDeque::new(),
@@ -111,14 +114,21 @@ impl Stream for Feed {
     }
 }
 
+/// The key-values that a feed delivers before any change.
+struct InitialState {
+    view: HeldView,
+    at: Revision,
+    /// The part of the range that was not delivered yet.
+    rest: KeyRange,
+}
+
 /// The position of a feed, and what it delivers next.
 struct FeedState {
     hub: Arc<Hub>,
     id: WatcherId,
     range: Arc<KeyRange>,
     with_previous: bool,
-    /// The initial state, and the part of the range that was not delivered yet.
-    initial: Option<(View, KeyRange)>,
+    initial: Option<InitialState>,
     /// Events of the last read that were not delivered yet.
     ready: VecDeque<WatchEvent>,
     budget: Option<Arc<dyn WatchBudget>>,
@@ -141,8 +151,8 @@ impl FeedState {
             if let Some(event) = self.ready.pop_front() {
                 break event;
             }
-            if let Some((view, rest)) = self.initial.take() {
-                break Box::pin(self.read_initial(view, rest)).await?;
+            if let Some(initial) = self.initial.take() {
+                break Box::pin(self.read_initial(initial)).await?;
             }
             match self.next_action().await {
                 NextAction::Event(event) if self.budget.is_some() && event.size() > SMALL_BYTES => {
@@ -274,19 +284,28 @@ impl FeedState {
         Ok(())
     }
 
-    /// Reads the next part of the initial state: of `rest` in `view`.
-    async fn read_initial(&mut self, view: View, mut rest: KeyRange) -> Result<WatchEvent, Error> {
+    /// Reads the next part of the initial state.
+    async fn read_initial(&mut self, mut initial: InitialState) -> Result<WatchEvent, Error> {
         self.hub.reader()?;
-        let (reader, range) = (view.clone(), rest.clone());
-        let reading = move || reader.page(&range, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX);
-        let size = |pairs: &Vec<KeyValue>| {
-            pairs.iter().map(|key_value| key_value.key.len() + key_value.value.len()).sum()
+
+        // The view is taken only when the budget has room: that may be much later.
+        let revision = initial.at;
+        let (held, range) = (initial.view.clone(), initial.rest.clone());
+        let reading = move || match held.readable_at(revision) {
+            Ok(view) => {
+                view.page_at(&range, revision, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX).map(Ok)
+            }
+            Err(compacted) => Ok(Err(compacted)),
         };
-        let pairs = self.read_state(reading, size).await?;
-        let revision = view.revision();
+        let size = |page: &Result<Vec<KeyValue>, Error>| {
+            page.iter().flatten().map(|key_value| key_value.key.len() + key_value.value.len()).sum()
+        };
+        let pairs = self.read_state(reading, size).await??;
+
         let Some(last) = pairs.last() else { return Ok(WatchEvent::Progress(revision)) };
-        rest.start = Bound::Excluded(last.key.clone());
-        self.initial = Some((view, rest));
+        initial.rest.start = Bound::Excluded(last.key.clone());
+        self.initial = Some(initial);
+
         let put = |key_value| WatchChange::Put { key_value, previous: None };
         let changes = pairs.into_iter().map(put).collect();
         Ok(WatchEvent::Batch { revision, changes, user: None, time: None })

@@ -128,11 +128,14 @@ impl Listing {
 
     /// Continues to count the range. Returns the bytes that take as long to read.
     fn count_keys(&mut self) -> Result<usize, Error> {
-        let counter = self.counter.get_or_insert_with(|| {
+        let begin = || {
             let range = convert::range(&self.request.key, &self.request.range_end);
             self.source.snapshot.counter(&range)
-        });
+        };
+        let mut counter = self.counter.take().map_or_else(begin, Ok)?;
+
         self.count = counter.step()?;
+        self.counter = self.count.is_none().then_some(counter);
         Ok(STEP_BYTES / 4)
     }
 

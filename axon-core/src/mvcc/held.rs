@@ -1,0 +1,92 @@
+//! Views for readers who take their time, such as the clients of a server.
+//!
+//! A view keeps its overlays in memory, also after they are checkpointed. Slow readers that began
+//! at different times would keep an overlay each. So their views are held through a slot, and when
+//! the obsolete overlays exceed a limit, the oldest slots get the newest view instead. Their
+//! readers go on in its history, unless their revision is compacted.
+
+use super::view::{Moment, View};
+use crate::error::Error;
+use crate::runtime::{read_lock, write_lock};
+use crate::types::Revision;
+use std::collections::HashSet;
+use std::sync::{Arc, RwLock, Weak};
+
+/// A view that may be replaced by a newer one at any time. Cheap to clone.
+#[derive(Clone)]
+pub struct HeldView(Arc<RwLock<View>>);
+
+impl HeldView {
+    /// Returns the view that it has now.
+    pub(crate) fn get(&self) -> View {
+        read_lock(&self.0).clone()
+    }
+
+    /// Like [`get`](Self::get), if that view can be read at revision `at`.
+    pub(crate) fn readable_at(&self, at: Revision) -> Result<View, Error> {
+        let view = self.get();
+        let newest = view.revision();
+        let oldest = view.compacted_revision();
+
+        if at > newest {
+            return Err(Error::FutureRevision { requested: at, newest });
+        }
+        if at < oldest {
+            return Err(Error::Compacted { requested: at, oldest });
+        }
+        Ok(view)
+    }
+
+    pub(super) fn moment(&self) -> Arc<Moment> {
+        read_lock(&self.0).moment.clone()
+    }
+}
+
+impl From<View> for HeldView {
+    /// It keeps `view`, unless it is [tracked](HeldViews::track).
+    fn from(view: View) -> Self {
+        Self(Arc::new(RwLock::new(view)))
+    }
+}
+
+/// The views that readers hold, and that are no longer the newest. Oldest first.
+#[derive(Default)]
+pub(super) struct HeldViews(Vec<Weak<RwLock<View>>>);
+
+impl HeldViews {
+    /// Tracks a view that is no longer handed out, if a reader holds it.
+    pub(super) fn track(&mut self, held: &HeldView) {
+        if Arc::strong_count(&held.0) > 1 {
+            self.0.push(Arc::downgrade(&held.0));
+        }
+    }
+
+    /// Returns the oldest views, as far as those after them keep overlays of `bytes_max` that
+    /// `newest` does not have. Forgets the views that nobody holds any more.
+    pub(super) fn over_limit(&mut self, newest: &Moment, bytes_max: usize) -> Vec<HeldView> {
+        self.0.retain(|slot| slot.strong_count() > 0);
+
+        let mut counted: HashSet<_> = newest.overlays().map(Arc::as_ptr).collect();
+        let mut bytes = 0;
+        let mut over_limit = Vec::new();
+
+        for held in self.0.iter().rev().filter_map(Weak::upgrade).map(HeldView) {
+            let moment = held.moment();
+            let new = moment.overlays().filter(|overlay| counted.insert(Arc::as_ptr(overlay)));
+            bytes += new.map(|overlay| overlay.bytes()).sum::<usize>();
+
+            if bytes > bytes_max {
+                over_limit.push(held);
+            }
+        }
+        over_limit
+    }
+}
+
+/// Gives the readers of `held` the `newest` view.
+pub(super) fn renew(held: &HeldView, newest: &View) {
+    let obsolete = std::mem::replace(&mut *write_lock(&held.0), newest.clone());
+
+    // Not under the lock: freeing an overlay takes a while.
+    drop(obsolete);
+}
