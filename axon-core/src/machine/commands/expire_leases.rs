@@ -4,13 +4,15 @@ use super::revoke_lease::Revocation;
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
 use crate::machine::abort::Result;
 use crate::machine::kv::KeyEdit;
+use crate::machine::meter::row_cost;
 use crate::machine::{Context, rows};
 use crate::sizes::Sizes;
 use crate::storage::Space;
-use crate::types::{LeaseId, Limits};
+use crate::types::{LeaseId, Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Keys after which a command ends no further lease. The lessor proposes those again.
 const EXPIRED_KEYS_MAX: u64 = 1_000;
@@ -36,6 +38,7 @@ impl ReplicatedCommand for ExpireLeases {
 
         let mut deleted = 0;
         let mut last = None;
+        let mut authors = Authors::default();
         for lease in self.leases {
             // Rows that this command has changed cannot be read again: a repeated lease is skipped.
             let is_repeated = last.replace(lease) >= Some(lease);
@@ -50,7 +53,7 @@ impl ReplicatedCommand for ExpireLeases {
                 break;
             }
 
-            context.batch.author = attached_by(context, &revocation.step.removals)?;
+            context.batch.author = authors.attached_by(context, &revocation.step.removals)?;
             let ended = revocation.commit(context);
             context.batch.author = None;
             deleted += ended?.deleted;
@@ -63,31 +66,54 @@ impl ReplicatedCommand for ExpireLeases {
     }
 }
 
-/// Returns the user who has attached all keys of `removals`; `None` if there were several, or that is
-/// not known any more.
-fn attached_by(context: &Context<'_>, removals: &[KeyEdit]) -> Result<Option<Bytes>> {
-    if context.access.users.is_empty() {
-        return Ok(None);
-    }
+/// Looks up who has made revisions.
+///
+/// Their rows may be large. So they have a budget of their own, a step for the whole command: a
+/// name is not worth that leases end late.
+#[derive(Default)]
+struct Authors {
+    known: BTreeMap<Revision, Option<Arc<str>>>,
+    bytes_read: u64,
+}
 
-    let revisions: BTreeSet<_> = removals.iter().filter_map(KeyEdit::previous).collect();
-    let mut known = None;
-    let mut bytes_read = 0;
-
-    for revision in revisions {
-        let row = context.rows.get(Space::Changes, &rows::number_key(revision.0))?;
-        let Some(row) = row else { return Ok(None) };
-
-        // Each of these rows may be large, and the name is not worth more than one further step.
-        bytes_read += row.len() as u64;
-        let is_too_costly = bytes_read > Sizes::current().step_cost;
-
-        let author = rows::header(&row)?.author;
-        let differs = known.is_some() && known != author;
-        if author.is_none() || differs || is_too_costly {
+impl Authors {
+    /// Returns the user who has attached all keys of `removals`; `None` if there were several, or
+    /// that is not known.
+    fn attached_by(
+        &mut self,
+        context: &Context<'_>,
+        removals: &[KeyEdit],
+    ) -> Result<Option<Bytes>> {
+        if context.access.users.is_empty() {
             return Ok(None);
         }
-        known = author;
+
+        let mut common = None;
+        for revision in removals.iter().filter_map(KeyEdit::previous) {
+            let author = self.of(context, revision)?;
+            let differs = common.is_some() && common != author;
+            if author.is_none() || differs {
+                return Ok(None);
+            }
+            common = author;
+        }
+        Ok(common.map(|author| Bytes::copy_from_slice(author.as_bytes())))
     }
-    Ok(known.map(|author| Bytes::copy_from_slice(author.as_bytes())))
+
+    fn of(&mut self, context: &Context<'_>, revision: Revision) -> Result<Option<Arc<str>>> {
+        if let Some(author) = self.known.get(&revision) {
+            return Ok(author.clone());
+        }
+        if self.bytes_read > Sizes::current().step_cost {
+            return Ok(None);
+        }
+
+        let unmetered = context.rows.prepay(0)?;
+        let row = unmetered.get(Space::Changes, &rows::number_key(revision.0))?;
+        self.bytes_read += row_cost(row.as_ref().map_or(0, Bytes::len));
+
+        let author = row.map(|row| rows::header(&row)).transpose()?.and_then(|it| it.author);
+        self.known.insert(revision, author.clone());
+        Ok(author)
+    }
 }
