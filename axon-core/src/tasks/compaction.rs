@@ -6,27 +6,30 @@
 //!
 //! * The task has no state that matters: the compacted and the swept revision are in the store, so that
 //!   the next leader continues where this one stopped.
-//! * It waits for each step before it proposes the next, so that writes are applied in between.
+//! * It waits for each step before it proposes the next, so that writes are applied in between. If
+//!   the history still grows beyond its limit, it proposes ever more steps at once, which the
+//!   writes then wait behind.
 //! * Nothing is compacted before its age. Age is cluster time: the stamps of the log and, since the
 //!   last of them, the leader's monotonic clock. Wall clocks are not used.
 //! * Once the history exceeds its bytes, the oldest revisions are compacted until it is a tenth below
 //!   the limit. Their number is estimated from the average size. Since the oldest may be larger than
-//!   that, at most [`REVISIONS_PER_COMPACT`] are compacted before it checks again.
-//! * While the disks of a majority are tight, the history gives way in rounds, oldest first. After each
-//!   round, the replicas get the time to return the space and to report it.
+//!   that, at most [`REVISIONS_PER_COMPACT`] for each step are compacted before it checks again.
+//! * While the disks of a majority are tight, the history gives way in rounds, oldest first. After
+//!   each round, the replicas get the time to return the space and to report it.
 //!
 //! Its commands are safe to apply twice, so that they need no request id. After an error, such as an
 //! election, it tries again later.
 
-use crate::config::History;
 use crate::error::Error;
 use crate::machine::clock::ClusterTime;
 use crate::machine::commands::{Command, Compact, SWEEP_REVISIONS_MAX, Sweep};
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
+use crate::settings::Settings;
 use crate::storage::space::SpaceLevel;
 use crate::types::Revision;
+use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +42,8 @@ const STEP_REVISIONS: u64 = 250;
 const REVISIONS_PER_COMPACT: u64 = 1_000;
 /// With more revisions than this to sweep, or a sixteenth over its bytes, steps are larger.
 const BACKLOG_MAX: u64 = 50_000;
+/// The most steps at once. They remove more than all the writes that can be in flight add.
+const WIDTH_MAX: u64 = 32;
 
 /// The least history that gives way in a round: a value file.
 const YIELD_BYTES_MIN: u64 = 32 << 20;
@@ -47,10 +52,11 @@ const YIELD_PAUSE: Duration = Duration::from_secs(1);
 /// The history that never gives way, so that watches and paged reads keep working.
 const KEPT_BYTES: u64 = 1 << 20;
 
-/// Keeps the history within `history` while this replica is the leader. Runs until the replica stops.
-pub(crate) async fn run(replica: Arc<Replica>, history: History) {
+/// Keeps the history within the cluster's settings while this replica is the leader. Runs until the
+/// replica stops.
+pub(crate) async fn run(replica: Arc<Replica>) {
     let mut pause = TICK;
-    let mut draining = false;
+    let mut progress = Progress::default();
     let mut ticks = replica.ticks();
 
     loop {
@@ -59,16 +65,14 @@ pub(crate) async fn run(replica: Arc<Replica>, history: History) {
             continue;
         }
 
-        let (mut budget, age) = match history {
-            History::Keep { bytes, age } => (bytes, age),
-            History::LatestOnly => (u64::MAX, Duration::ZERO),
-        };
+        let Some(settings) = replica.reader().settings() else { continue };
+        let Settings { history_bytes: mut budget, history_age: age, .. } = settings.current;
         let is_tight = replica.admission().policy().majority.level >= SpaceLevel::Tight;
         if is_tight {
             budget = budget.min(after_yield(replica.reader().view().history_bytes()));
         }
 
-        pause = match round(&replica, age, budget, &mut draining).await {
+        pause = match round(&replica, age, budget, &mut progress).await {
             Ok(()) if is_tight => YIELD_PAUSE,
             Ok(()) => TICK,
             Err(error) => {
@@ -85,22 +89,42 @@ fn after_yield(bytes: u64) -> u64 {
     bytes.saturating_sub(yielded).max(KEPT_BYTES)
 }
 
-/// Compacts and sweeps until the history is within `age` and `budget`, or this replica is not the leader.
+/// Compacts and sweeps until the history is within `age` and `budget`, or this replica is not the
+/// leader.
 async fn round(
     replica: &Replica,
     age: Duration,
     budget: u64,
-    draining: &mut bool,
+    progress: &mut Progress,
 ) -> Result<(), Error> {
     let now = ClusterTime::at(replica.cluster_clock().now_millis());
     let due = replica.reader().metadata().older_than(age, now).unwrap_or_default();
 
     while replica.is_leader() {
         let extent = HistoryExtent::of(&replica.reader().view());
-        let Some(step) = extent.next(due, budget, draining) else { break };
-        replica.write_step(step).await?;
+        let steps = extent.next(due, budget, progress);
+        if steps.is_empty() {
+            break;
+        }
+        try_join_all(steps.into_iter().map(|step| replica.write_step(step))).await?;
     }
     Ok(())
+}
+
+/// What the task remembers of its last steps.
+struct Progress {
+    /// Set while the history, once over its bytes, is not yet a tenth below them.
+    is_draining: bool,
+    /// How many steps it proposes at once.
+    width: u64,
+    /// The size of the history before the last sweep.
+    bytes_before: u64,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Self { is_draining: false, width: 1, bytes_before: u64::MAX }
+    }
 }
 
 /// The extent of the history.
@@ -122,31 +146,42 @@ impl HistoryExtent {
         }
     }
 
-    /// Returns the next command; `None` when the history is within its limits. `draining` is set while
-    /// the history, once over its bytes, is not yet a tenth below them.
-    fn next(self, due: Revision, budget: u64, draining: &mut bool) -> Option<Command> {
+    /// Returns the next commands; none when the history is within its limits.
+    fn next(self, due: Revision, budget: u64, progress: &mut Progress) -> Vec<Command> {
         let Self { compacted, swept, bytes, .. } = self;
 
         let backlog = compacted.0 - swept.0;
         if backlog > 0 {
-            let behind = backlog > BACKLOG_MAX || bytes > budget.saturating_add(budget / 16);
-            let limit = if behind { SWEEP_REVISIONS_MAX } else { STEP_REVISIONS };
-            return Some(Command::Sweep(Sweep { limit }));
+            let is_behind = backlog > BACKLOG_MAX || bytes > budget.saturating_add(budget / 16);
+            let has_grown = bytes >= std::mem::replace(&mut progress.bytes_before, bytes);
+            if !is_behind {
+                progress.width = 1;
+            } else if has_grown {
+                progress.width = WIDTH_MAX.min(2 * progress.width);
+            }
+
+            let limit = if is_behind { SWEEP_REVISIONS_MAX } else { STEP_REVISIONS };
+            return vec![Command::Sweep(Sweep { limit }); progress.width.min(backlog) as usize];
         }
 
         let target = budget - budget / 10;
-        *draining = bytes > if *draining { target } else { budget };
-        let too_many = if *draining { self.oldest(bytes - target) } else { Revision(0) };
-        let upto = due.max(too_many);
-        (upto > compacted).then_some(Command::Compact(Compact { upto, is_requested: false }))
+        progress.is_draining = bytes > if progress.is_draining { target } else { budget };
+
+        let mut upto = due;
+        if progress.is_draining {
+            upto = upto.max(self.oldest(bytes - target, progress.width * REVISIONS_PER_COMPACT));
+        }
+
+        let compact = Command::Compact(Compact { upto, is_requested: false });
+        if upto > compacted { vec![compact] } else { Vec::new() }
     }
 
     /// Returns the last of the oldest revisions that hold about `bytes`, or of the first
-    /// [`REVISIONS_PER_COMPACT`] of them.
-    fn oldest(self, bytes: u64) -> Revision {
+    /// `revisions_max` of them.
+    fn oldest(self, bytes: u64, revisions_max: u64) -> Revision {
         let revisions = u128::from(self.revision.0 - self.swept.0);
         let average_share = (u128::from(bytes) * revisions).div_ceil(u128::from(self.bytes.max(1)));
-        Revision(self.swept.0 + (average_share as u64).min(REVISIONS_PER_COMPACT))
+        Revision(self.swept.0 + (average_share as u64).min(revisions_max))
     }
 }
 
@@ -168,7 +203,9 @@ mod tests {
 
     #[test]
     fn sweeps_before_it_compacts_more_and_in_larger_steps_when_behind() {
-        let next = |extent: HistoryExtent| extent.next(Revision(900), BUDGET, &mut false);
+        let next = |extent: HistoryExtent| {
+            extent.next(Revision(900), BUDGET, &mut Progress::default()).pop()
+        };
         let steps = Some(Command::Sweep(Sweep { limit: STEP_REVISIONS }));
         let large_steps = Some(Command::Sweep(Sweep { limit: SWEEP_REVISIONS_MAX }));
         assert_eq!(next(extent(1_000, 500, 499, 5)), steps);
@@ -181,8 +218,9 @@ mod tests {
 
     #[test]
     fn a_history_over_its_bytes_is_compacted_to_a_tenth_below_them() {
-        let mut draining = false;
-        let mut next = |extent: HistoryExtent| extent.next(Revision(0), BUDGET, &mut draining);
+        let mut progress = Progress::default();
+        let mut next =
+            |extent: HistoryExtent| extent.next(Revision(0), BUDGET, &mut progress).pop();
         assert_eq!(next(extent(5_000, 0, 0, 1_000_000)), None);
         // 101 KB too many, of 200.2 B a revision: 505 revisions.
         assert_eq!(next(extent(5_000, 0, 0, 1_001_000)), Some(compact(505)));
@@ -199,10 +237,41 @@ mod tests {
     fn compacts_a_bounded_number_of_revisions_for_their_bytes() {
         let tiny = extent(1_000_000, 10, 10, 2_000_000);
         assert_eq!(
-            tiny.next(Revision(0), BUDGET, &mut false),
+            tiny.next(Revision(0), BUDGET, &mut Progress::default()).pop(),
             Some(compact(10 + REVISIONS_PER_COMPACT))
         );
         let huge = extent(12, 10, 10, u64::MAX);
-        assert_eq!(huge.next(Revision(0), BUDGET, &mut false), Some(compact(12)));
+        assert_eq!(
+            huge.next(Revision(0), BUDGET, &mut Progress::default()).pop(),
+            Some(compact(12))
+        );
+    }
+
+    #[test]
+    fn the_history_stays_bounded_however_many_writes_come_between_two_steps() {
+        const REVISION_BYTES: u64 = 300;
+        const BUDGET: u64 = 64 << 20;
+
+        for writes in [100, 3_000, 12_000] {
+            let mut history = extent(0, 0, 0, 0);
+            let mut progress = Progress::default();
+
+            for _ in 0..5_000 {
+                for step in history.next(Revision(0), BUDGET, &mut progress) {
+                    match step {
+                        Command::Compact(Compact { upto, .. }) => history.compacted = upto,
+                        Command::Sweep(Sweep { limit }) => {
+                            history.swept =
+                                history.compacted.min(Revision(history.swept.0 + limit));
+                        }
+                        other => panic!("{other:?}"),
+                    }
+                }
+
+                history.revision.0 += writes;
+                history.bytes = (history.revision.0 - history.swept.0) * REVISION_BYTES;
+                assert!(history.bytes < 2 * BUDGET, "{history:?} with {writes} writes");
+            }
+        }
     }
 }
