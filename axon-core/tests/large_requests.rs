@@ -1,16 +1,17 @@
 //! What a request becomes: the bytes that it reads, writes and returns, and who waits for it.
 
-use axon_core::access::Authorization;
+use axon_core::access::{Author, Authorization};
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
 use axon_core::serve::{Commit, Read, RequestId, SessionId, Write, WriteRequest};
 use axon_core::testing::FaultyDisk;
 use axon_core::{
-    Cluster, Compare, Error, ErrorKind, KeyLease, KeyRange, Op, Relation, Revision, Store, Target,
-    Txn,
+    Cluster, Compare, Error, ErrorKind, KeyLease, KeyRange, Op, ReadConsistency, Relation,
+    Revision, Store, Target, Txn, WatchEvent,
 };
 use axon_testkit::{replicas, simulate, until};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -142,10 +143,66 @@ fn deleted_keys_are_not_read_again_by_every_compare_of_their_range() {
             let compare = Compare { key: "c".into(), target, relation: Relation::Equal };
             assert!(store.txn().when(vec![compare; 128]).commit().await.unwrap().succeeded);
 
+            // The first compare reads the pages of the keys. Each further one would read as many
+            // again.
             let read = node.disk.bytes_read() - read_before;
             assert!(read < 5_000_000, "{read} bytes for keys of 500,000, in runs of {run}");
         });
     }
+}
+
+#[test]
+fn a_watch_of_few_keys_resumes_without_reading_the_changes_of_all_others() {
+    simulate(1, async {
+        let node = OnDisk::with_large_values().await;
+        let store = node.replica.store();
+        let from = store.put("few/1", "").await.unwrap().revision.next();
+
+        let put = async |number| store.put(format!("other/{number:01000}"), "").await.unwrap();
+        join_all((0..2_000).map(put)).await;
+        let last = store.txn().then([Op::put("few/2", ""), Op::put("z", "")]).commit().await;
+        let last = last.unwrap().revision;
+        node.replica.checkpoint().await.unwrap();
+
+        let bytes_read = async |prefix: &str| {
+            let read_before = node.disk.bytes_read();
+            let mut events = store.prefix(prefix).watch().from(from).start().await.unwrap();
+            while !matches!(
+                events.next().await.unwrap().unwrap(),
+                WatchEvent::Batch { revision, .. } if revision == last
+            ) {}
+            node.disk.bytes_read() - read_before
+        };
+        let (few, all) = (bytes_read("few/").await, bytes_read("").await);
+        assert!(few < all / 20, "{few} bytes for two keys, and {all} for all");
+    });
+}
+
+#[test]
+fn old_snapshots_give_up_their_overlays_and_read_the_history_until_it_is_compacted() {
+    simulate(1, async {
+        let builder = Cluster::builder().in_memory();
+        let builder = builder.settings(|config| config.memory_bytes = Some(8 << 20));
+        let replica = replicas::start(1, |_| builder.clone()).await.remove(0);
+        let store = replica.store();
+
+        // Each is in an overlay of its own, of 0.4 MB. Six of those fit into the limit.
+        let mut snapshots = Vec::new();
+        for number in 0..20 {
+            store.put("key", vec![number; VALUE_BYTES]).await.unwrap();
+            snapshots.push(replica.snapshot(ReadConsistency::Local).await.unwrap());
+            replica.checkpoint().await.unwrap();
+        }
+        let read =
+            |number: usize| snapshots[number].get("key").map(|found| found.unwrap().value[0]);
+        assert!((0..20).all(|number| read(number) == Ok(number as u8)));
+
+        store.compact(snapshots[19].revision()).await.unwrap();
+        store.put("key", large_value()).await.unwrap();
+        replica.checkpoint().await.unwrap();
+        assert!(matches!(read(0), Err(Error::Compacted { .. })));
+        assert_eq!(read(18), Ok(18));
+    });
 }
 
 #[test]
@@ -192,7 +249,7 @@ fn a_put_does_not_wait_for_all_costly_writes_of_another_user() {
         let network = MemNetwork::new();
         let replica = replicas::start(1, |number| replicas::in_memory(&network, number)).await;
         let store = replica[0].store();
-        let keys = (0..40).map(|number| Op::put(format!("{number:04000}"), ""));
+        let keys = (0..10).map(|number| Op::put(format!("{number:04000}"), ""));
         store.txn().then(keys).commit().await.unwrap();
 
         // Each visits all keys 128 times.
@@ -347,7 +404,7 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
     simulate(1, async {
         let node = OnDisk::with_large_values().await;
         let session = SessionId::of_client(4);
-        node.replica.open_session(session).await.unwrap();
+        node.replica.open_session(session, Author::Trusted, None).await.unwrap();
 
         let gets = async |key: &'static str| {
             let write = Write::Txn(Txn { then: vec![Op::get(key); 50], ..Txn::default() });
@@ -379,7 +436,7 @@ fn a_replica_can_join_after_the_largest_delete_that_is_admitted() {
         let first = replicas::start(1, describe).await.remove(0);
         let store = first.store();
         for group in 0..10 {
-            let keys = (0..500).map(|number| Op::put(format!("{group}{number:04000}"), ""));
+            let keys = (0..150).map(|number| Op::put(format!("{group}{number:04000}"), ""));
             store.txn().then(keys).commit().await.unwrap();
         }
 
@@ -394,7 +451,7 @@ fn a_replica_can_join_after_the_largest_delete_that_is_admitted() {
                 Err(error) => assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}"),
             }
         }
-        assert!(store.prefix("").count().await.unwrap().count <= 2_500);
+        assert!(store.prefix("").count().await.unwrap().count <= 750);
 
         // Let the log be purged.
         tokio::time::sleep(Duration::from_secs(30)).await;

@@ -14,7 +14,7 @@
 //!   a read finds a key that no longer exists, and reaches any version in a few steps.
 
 use super::abort::Result;
-use super::meter::{MeteredRows, row_cost};
+use super::meter::{MeteredRows, keyed_row_cost};
 use super::rows::{self, KeyChange, Kind, Value, ValueRef, Version};
 use super::{Batch, Metadata, corrupt, leases, values};
 use crate::storage::Space;
@@ -71,7 +71,7 @@ impl KeyEdit {
         let row_bytes = self.before.as_ref().map_or(0, |before| before.row.len());
 
         // The old version, a tombstone, the removal from `kv`, and the key in `changes`.
-        3 * row_cost(self.key.len()) + (row_bytes + self.key.len()) as u64
+        3 * keyed_row_cost(&self.key, 0) + (row_bytes + self.key.len()) as u64
     }
 
     /// Returns the version that it makes as part of `revision`; `None` when it removes the key. A new

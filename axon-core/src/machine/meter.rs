@@ -30,6 +30,22 @@ pub fn row_cost(bytes: usize) -> u64 {
     ROW_COST + bytes as u64
 }
 
+/// Returns what a key of `bytes` costs besides them. Only a few long keys fit into a page of the
+/// engine, and the pages above repeat them. So a checkpoint takes several times as long as for
+/// other bytes.
+pub fn long_key_cost(bytes: usize) -> u64 {
+    const SHORT_BYTES: usize = 256;
+    // A key of this length has pages of its own, like a large row.
+    const LONG_BYTES: usize = 8 << 10;
+
+    3 * bytes.min(LONG_BYTES).saturating_sub(SHORT_BYTES) as u64
+}
+
+/// Returns the cost of reading or writing a row of `row_bytes` under `key`.
+pub fn keyed_row_cost(key: &[u8], row_bytes: usize) -> u64 {
+    row_cost(key.len() + row_bytes) + long_key_cost(key.len())
+}
+
 /// Returns the cost of reading and returning a key-value that has `bytes`.
 pub fn returned_cost(bytes: usize) -> u64 {
     RETURNED_BYTE_COST * bytes as u64
@@ -50,7 +66,7 @@ impl<'a> MeteredRows<'a> {
     /// Reads one row.
     pub fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>> {
         let row = self.rows.get(space, key)?;
-        self.charge(row_cost(key.len() + row.as_ref().map_or(0, Bytes::len)))?;
+        self.charge(keyed_row_cost(key, row.as_ref().map_or(0, Bytes::len)))?;
         Ok(row)
     }
 
@@ -69,7 +85,7 @@ impl<'a> MeteredRows<'a> {
 
         Ok(rows.map(|row| {
             let (key, row) = row?;
-            self.charge(row_cost(key.len() + row.len()))?;
+            self.charge(keyed_row_cost(&key, row.len()))?;
             Ok((key, row))
         }))
     }

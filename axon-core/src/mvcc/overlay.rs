@@ -13,6 +13,7 @@
 //! rows only at a checkpoint.
 
 use crate::machine::Change;
+use crate::machine::meter::long_key_cost;
 use crate::runtime::{read_lock, write_lock};
 use crate::storage::{Space, is_inverted};
 use bytes::Bytes;
@@ -140,7 +141,10 @@ impl Overlay {
                 superseded.push(before);
             }
             Entry::Vacant(unknown) => {
-                bytes += KEY_OVERHEAD + unknown.key().len();
+                // Long keys count for more, so that a checkpoint of them takes no longer than
+                // others.
+                let key_bytes = unknown.key().len();
+                bytes += KEY_OVERHEAD + key_bytes + long_key_cost(key_bytes) as usize;
                 unknown.insert(RowVersion { sequence, row: new, older: None });
             }
         }
