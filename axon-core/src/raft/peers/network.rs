@@ -34,8 +34,12 @@ use std::time::Duration;
 const PIPELINE_BYTES_MAX: usize = 8 << 20;
 /// Unacknowledged appends to one follower: more than are sent within a long round trip.
 const PIPELINE_APPENDS_MAX: usize = 256;
-/// How long the oldest append may stay unacknowledged. It has to cover the sync of a slow disk.
+/// How long the oldest append may stay unacknowledged, besides the time for its bytes. It has to
+/// cover the sync of a slow disk.
 const APPEND_DEADLINE: Duration = Duration::from_secs(5);
+/// The slowest link. An append counts as sent when it is in the buffers of the kernel and of
+/// proxies, so most of it may still be on its way.
+const LINK_BYTES_PER_SECOND_MIN: f64 = 256.0 * 1024.0;
 /// The pause after a failed snapshot doubles between these. Its cause, such as a full disk, tends to last.
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -186,18 +190,16 @@ where
                 && (self.unacknowledged.is_empty() || self.bytes < PIPELINE_BYTES_MAX);
             let Self { channel, input, unacknowledged, bytes, term, .. } = self;
             let answer = async {
-                match channel.as_mut().filter(|_| !unacknowledged.is_empty()) {
-                    Some(channel) => {
-                        tokio::time::timeout(APPEND_DEADLINE, channel.stream.next()).await
-                    }
-                    None => std::future::pending().await,
+                match (channel, unacknowledged.front()) {
+                    (Some(channel), Some(bytes)) => next_answer(channel, *bytes).await,
+                    _ => std::future::pending().await,
                 }
             };
             tokio::select! {
                 biased;
                 frame = answer => {
                     *bytes -= unacknowledged.pop_front().unwrap_or(0);
-                    return Ok(Some(received(*term, frame)));
+                    return Ok(Some(frame.map_err(rpc_error).and_then(|frame| appended(*term, &frame))));
                 }
                 request = input.next(), if may_send => match request {
                     Some(request) => self.send(&request).await?,
@@ -236,19 +238,19 @@ where
     }
 }
 
-fn received(
-    term: u64,
-    frame: std::result::Result<
-        Option<std::result::Result<bytes::Bytes, TransportError>>,
-        tokio::time::error::Elapsed,
-    >,
-) -> Result<AppendResult<TypeConfig>> {
-    let closed = || TransportError::Closed { message: "by the follower".into() };
-    let frame = frame
-        .map_err(|_| TransportError::Timeout { waited: APPEND_DEADLINE })
-        .and_then(|frame| frame.ok_or_else(closed)?)
-        .map_err(rpc_error)?;
-    appended(term, &frame)
+/// Waits for the answer to an append of `bytes`.
+async fn next_answer(
+    channel: &mut Channel,
+    bytes: usize,
+) -> std::result::Result<bytes::Bytes, TransportError> {
+    let waited =
+        APPEND_DEADLINE + Duration::from_secs_f64(bytes as f64 / LINK_BYTES_PER_SECOND_MIN);
+
+    match tokio::time::timeout(waited, channel.stream.next()).await {
+        Ok(Some(frame)) => frame,
+        Ok(None) => Err(TransportError::Closed { message: "by the follower".into() }),
+        Err(_) => Err(TransportError::Timeout { waited }),
+    }
 }
 
 impl NetStreamAppend<TypeConfig> for PeerConnection {
