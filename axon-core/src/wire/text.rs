@@ -1,4 +1,4 @@
-//! Bytes in JSON: as text if they are UTF-8, otherwise in base64.
+//! Bytes in JSON: as text if they are UTF-8 and not mostly control characters, otherwise in base64.
 //!
 //! A client can send back what it received. So a member `encoding` (for a value) or `key_encoding` (for a key
 //! or prefix) accompanies the string if and only if it is base64.
@@ -10,6 +10,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
 use utoipa::ToSchema;
+
+/// Escapes of this size are always tolerated, so that short texts stay readable.
+const SHORT_ESCAPE_BYTES: usize = 64;
 
 /// Bytes that are encoded as a JSON string.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,10 +32,15 @@ pub enum Encoding {
 }
 
 impl<'a> Text<'a> {
-    /// Wraps `bytes`.
+    /// Wraps `bytes`. They take at most about twice their length in JSON.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        std::str::from_utf8(bytes).map_or(Self::Base64(bytes), |text| Self::Plain(text.into()))
+        match std::str::from_utf8(bytes) {
+            Ok(text) if escape_bytes(bytes) <= bytes.len() + SHORT_ESCAPE_BYTES => {
+                Self::Plain(text.into())
+            }
+            _ => Self::Base64(bytes),
+        }
     }
 
     /// Returns the encoding; `None` for text.
@@ -77,13 +85,20 @@ impl Serialize for Text<'_> {
     }
 }
 
+/// Returns how much longer `text` is in JSON than it is itself.
+fn escape_bytes(text: &[u8]) -> usize {
+    let of_byte = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    text.iter().map(of_byte).sum()
+}
+
 /// Encodes `bytes` as a JSON string in a request. Text is in base64 too if its escapes would take more space.
 pub(super) fn encode(bytes: &[u8]) -> (String, Option<Encoding>) {
-    let escape = |byte: &u8| if *byte < b' ' { 5 } else { usize::from(b"\"\\".contains(byte)) };
     match std::str::from_utf8(bytes) {
-        Ok(text) if bytes.iter().map(escape).sum::<usize>() <= bytes.len() / 3 => {
-            (text.to_owned(), None)
-        }
+        Ok(text) if escape_bytes(bytes) <= bytes.len() / 3 => (text.to_owned(), None),
         _ => (STANDARD.encode(bytes), Some(Encoding::Base64)),
     }
 }
@@ -134,6 +149,16 @@ mod tests {
             let next = text[cut.len()..].chars().next();
             prop_assert!(next.is_none_or(|next| cut.len() + next.len_utf8() > bytes));
         }
+    }
+
+    #[test]
+    fn no_bytes_take_much_more_than_twice_their_length() {
+        for byte in 0..=u8::MAX {
+            let json = serde_json::to_string(&Text::new(&[byte; 1_000])).unwrap();
+            assert!(json.len() <= 2_002, "{} bytes for 1,000 times {byte}", json.len());
+        }
+        assert_eq!(Text::new(b"a\0").encoding(), None);
+        assert_eq!(Text::new(&[b'\n'; 1_000]).encoding(), None);
     }
 
     #[test]
