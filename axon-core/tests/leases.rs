@@ -269,6 +269,25 @@ fn locks_can_share_a_lease_and_names_do_not_overlap() {
 }
 
 #[test]
+fn large_values_of_candidates_are_read_only_for_those_who_ask() {
+    simulate(|world| async move {
+        let store = world.store(1);
+        let lease = store.lease(TTL).await.unwrap();
+        for number in 0..5 {
+            let key = format!("scheduler/{}-{number}", lease.id());
+            store.put(key, vec![number; 1 << 20]).lease(&lease).await.unwrap();
+        }
+
+        let election = store.election("scheduler");
+        assert_eq!(election.leader().await.unwrap().unwrap().value, vec![0; 1 << 20]);
+        assert!(matches!(election.candidates().await, Err(Error::TooLarge { .. })));
+
+        let queue = store.lock_queue("scheduler").await.unwrap();
+        assert_eq!(queue.iter().map(|place| place.value.len()).collect::<Vec<_>>(), [0; 5]);
+    });
+}
+
+#[test]
 fn observers_of_an_election_get_each_leader() {
     simulate(|world| async move {
         let election = world.store(3).election("scheduler").ttl(TTL);

@@ -92,7 +92,7 @@ impl Election {
     /// # Errors
     /// As [`Store::get`].
     pub async fn leader(&self) -> Result<Option<KeyValue>, Error> {
-        Ok(self.candidates().await?.into_iter().next())
+        Ok(queue::first_place(&self.0.store, &self.0.name).await?.1)
     }
 
     /// Returns the leader and the candidates after it, in their order.
@@ -100,9 +100,9 @@ impl Election {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`Store::get`].
+    /// [`Error::TooLarge`] if their keys and values exceed 4 MiB; and as [`Store::get`].
     pub async fn candidates(&self) -> Result<Vec<KeyValue>, Error> {
-        Ok(queue::places(&self.0.store, &self.0.name).await?.1)
+        queue::places_with_values(&self.0.store, &self.0.name).await
     }
 
     /// Changes the value of the candidate with `token`, whichever process it is.
@@ -136,7 +136,7 @@ impl Election {
     /// The stream yields the errors of [`Store::get`] and of [`Watcher`].
     #[must_use]
     pub fn observe(&self) -> BoxStream<'static, Result<Option<KeyValue>, Error>> {
-        let observer = Observer { election: self.clone(), changes: None, begun: false, last: None };
+        let observer = Observer { election: self.clone(), last: None };
         Box::pin(stream::try_unfold(observer, |mut observer| async move {
             let leader = observer.next().await?;
             Ok(Some((leader, observer)))
@@ -144,39 +144,50 @@ impl Election {
     }
 }
 
+/// Keeps neither a value nor a watch between two calls, so that one which is not polled takes no
+/// memory.
 struct Observer {
     election: Election,
-    changes: Option<Watcher>,
-    /// Whether it has returned anything.
-    begun: bool,
-    /// The leader that it returned last.
-    last: Option<KeyValue>,
+    /// What it returned last; `None` before the first call.
+    last: Option<Seen>,
+}
+
+/// Tells a leader from others, and from itself with another value.
+#[derive(PartialEq, Eq)]
+enum Seen {
+    Nobody,
+    Leader { token: Revision, mod_revision: Revision },
 }
 
 impl Observer {
     async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         let QueueRequest { store, name, .. } = &self.election.0;
         loop {
-            if let Some(changes) = &mut self.changes {
-                match changes.next().await.ok_or(Error::ShutDown)?? {
-                    WatchEvent::Batch { .. } => {}
-                    WatchEvent::Progress(_) => continue,
-                    WatchEvent::Resync { .. } => self.changes = None,
-                }
-            }
-            let (revision, places) = queue::places(store, name).await?;
-            if self.changes.is_none() {
-                let watch = store.prefix(queue::key_prefix(name)).watch().from(revision.next());
-                self.changes = Some(watch.start().await?);
-            }
-            let leader = places.into_iter().next();
-            if !self.begun || self.last != leader {
-                self.begun = true;
-                self.last.clone_from(&leader);
+            let (revision, leader) = queue::first_place(store, name).await?;
+            let seen = Some(leader.as_ref().map_or(Seen::Nobody, |leader| Seen::Leader {
+                token: leader.create_revision,
+                mod_revision: leader.mod_revision,
+            }));
+            if self.last != seen {
+                self.last = seen;
                 return Ok(leader);
+            }
+
+            drop(leader);
+            let watch = store.prefix(queue::key_prefix(name)).watch().from(revision.next());
+            match watch.start().await {
+                Ok(watcher) => next_change(watcher).await?,
+                Err(Error::Compacted { .. }) => {}
+                Err(error) => return Err(error),
             }
         }
     }
+}
+
+/// Waits until `watcher` reports a change, or may have missed one.
+async fn next_change(mut watcher: Watcher) -> Result<(), Error> {
+    while let WatchEvent::Progress(_) = watcher.next().await.ok_or(Error::ShutDown)?? {}
+    Ok(())
 }
 
 /// The leadership that this process has. Dropping it resigns in the background. If the process dies instead, the

@@ -6,9 +6,10 @@
 //! * Places are ordered by the revisions that created them: their tokens. The first one holds the lock, or leads.
 //!   So every next holder has a higher token.
 //! * A place ends with its lease, or when its key is deleted.
+//! * Values are read only for those who ask for them, so that large ones do not hinder the queue.
 
-use super::{Lease, OpResult, Store, Transaction, TxnRequest};
-use crate::error::{Error, ErrorOutcome};
+use super::{Lease, OpResult, PAGE_BYTES_MAX, Query, Snapshot, Store, Transaction, TxnRequest};
+use crate::error::{Error, ErrorOutcome, check_len};
 use crate::runtime;
 use crate::txn::{Compare, KeyLease, Op, Relation};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
@@ -25,7 +26,8 @@ const PAGE_ITEMS: usize = 1_000;
 /// The pause after a read that failed, for example because there is no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns the places of the queue `name`, first come first, and the revision of the store.
+/// Returns the places of the queue `name` without their values, first come first, and the revision
+/// of the store.
 ///
 /// The token of a place is its `create_revision`.
 pub(super) async fn places(
@@ -33,16 +35,54 @@ pub(super) async fn places(
     name: &Bytes,
 ) -> Result<(Revision, Vec<KeyValue>), Error> {
     let snapshot = store.snapshot().await?;
+    Ok((snapshot.revision(), read_places(&snapshot, name, Query::keys_only).await?))
+}
+
+/// Like [`places`], with their values.
+pub(super) async fn places_with_values(
+    store: &Store,
+    name: &Bytes,
+) -> Result<Vec<KeyValue>, Error> {
+    read_places(&store.snapshot().await?, name, |query| query).await
+}
+
+/// Returns the first place of the queue `name` with its value, and the revision of the store.
+pub(super) async fn first_place(
+    store: &Store,
+    name: &Bytes,
+) -> Result<(Revision, Option<KeyValue>), Error> {
+    let snapshot = store.snapshot().await?;
+    let first = read_places(&snapshot, name, Query::keys_only).await?.into_iter().next();
+
+    let Some(first) = first else { return Ok((snapshot.revision(), None)) };
+    Ok((snapshot.revision(), snapshot.get(first.key).await?))
+}
+
+/// Reads the places of the queue `name` as `shape` says. They must fit into the bytes of one page.
+async fn read_places(
+    snapshot: &Snapshot,
+    name: &Bytes,
+    shape: fn(Query) -> Query,
+) -> Result<Vec<KeyValue>, Error> {
     let prefix = key_prefix(name);
-    let (mut places, mut query) = (Vec::new(), snapshot.prefix(&prefix).limit(PAGE_ITEMS));
+    let mut query = shape(snapshot.prefix(&prefix).limit(PAGE_ITEMS));
+    let mut places = Vec::new();
+    let mut bytes = 0;
+
     loop {
         let page = query.clone().page().await?;
-        places.extend(page.items.into_iter().filter(|item| queue_of(item) == Some(&prefix)));
+        for place in page.items.into_iter().filter(|item| queue_of(item) == Some(&prefix)) {
+            bytes += place.key.len() + place.value.len();
+            places.push(place);
+        }
+        check_len("queue", bytes, PAGE_BYTES_MAX)?;
+
         let Some(next) = page.next else { break };
         query = query.cursor(next);
     }
+
     places.sort_unstable_by_key(|place| place.create_revision);
-    Ok((snapshot.revision(), places))
+    Ok(places)
 }
 
 pub(super) fn key_prefix(name: &[u8]) -> Bytes {
@@ -121,6 +161,7 @@ impl QueueRequest {
         store.check_key(&key_of(&name, LeaseId(i64::MAX as u64), suffix))?;
         let lease = match lease {
             Some(lease) => lease,
+            // Its guard must be able to revoke it, even after the caller has lost its rights.
             None => store.trusted().lease(ttl).await?,
         };
 
@@ -208,12 +249,16 @@ impl Place {
                 return Err(Error::Held { lease, token: holder.create_revision });
             }
 
+            // Otherwise each of those who wait would keep the whole queue in memory.
+            let predecessor = places[before].key.clone();
+            drop(places);
+
             // Whatever ends this wait, the next read of the queue decides.
             tokio::select! {
                 biased;
                 () = self.lease.lost() => {}
                 () = tokio::time::sleep(time_left()) => {}
-                gone = deleted(&self.store, &places[before].key, revision.next()) => {
+                gone = deleted(&self.store, &predecessor, revision.next()) => {
                     if gone.is_err() {
                         tokio::time::sleep(RETRY_INTERVAL).await;
                     }
