@@ -9,17 +9,16 @@
 //!   more.
 //! * A client that sent `Expect: 100-continue` is not asked for a body that nobody reads.
 
+use super::Permit;
+use super::unread::RecvBody;
 use bytes::Bytes;
-use h2::RecvStream;
 use http_body_util::BodyExt;
-use hyper::HeaderMap;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::header::CONTENT_LENGTH;
 use parking_lot::Mutex;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -81,6 +80,14 @@ impl RequestBody {
         let shared = (!body.is_end_stream()).then(|| Arc::new(Mutex::new(body)));
         (Self(shared.clone().map_or(Source::Empty, Source::Http1)), Rest(shared))
     }
+
+    /// Charges what arrives before it is read. With HTTP/1.1 that stays in the kernel, and needs no
+    /// `permit`.
+    pub(crate) fn charge_unread(&self, permit: impl FnOnce() -> Permit) {
+        if let Source::Http2(body) = &self.0 {
+            body.charge_to(permit());
+        }
+    }
 }
 
 impl From<RecvBody> for RequestBody {
@@ -131,44 +138,6 @@ impl Body for RequestBody {
             Source::Http2(body) => body.size_hint(),
             Source::Nested(body) => body.lock().size_hint(),
         }
-    }
-}
-
-/// The body of a request over HTTP/2. It fails if the client resets the stream, whatever the reason: the rest is missing.
-#[derive(Debug)]
-pub(super) struct RecvBody {
-    stream: RecvStream,
-    /// The bytes that were announced and have not been read. The `h2` crate enforces them.
-    left: Option<u64>,
-}
-
-impl RecvBody {
-    pub(super) fn new(headers: &HeaderMap, stream: RecvStream) -> Self {
-        let announced = headers.get(CONTENT_LENGTH).and_then(|bytes| bytes.to_str().ok());
-        Self { stream, left: announced.and_then(|bytes| bytes.parse().ok()) }
-    }
-}
-
-impl Body for RecvBody {
-    type Data = Bytes;
-    type Error = h2::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let Some(data) = ready!(self.stream.poll_data(context)?) else { return Poll::Ready(None) };
-        self.stream.flow_control().release_capacity(data.len())?;
-        self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
-        Poll::Ready(Some(Ok(Frame::data(data))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.left.map(SizeHint::with_exact).unwrap_or_default()
     }
 }
 

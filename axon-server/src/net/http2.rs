@@ -9,14 +9,17 @@
 //!   one gets no task. Little is read at a time, so that few wait to be admitted.
 //! * A client that stops reading within a large message is disconnected, and so is one that sends more and more
 //!   requests without reading.
+//! * What a client has sent and no handler has read is charged to its request, but for
+//!   [`UNCHARGED_BYTES`].
 //!
 //! An open connection may be idle: gRPC clients keep theirs for later calls.
 
 mod cork;
 mod stream;
 
-use super::drain::{RecvBody, RequestBody};
+use super::drain::RequestBody;
 use super::open::{Socket, encryption};
+use super::unread::Bodies;
 use super::{Connection, HEAD_BYTES_MAX, Timeouts, drained};
 use crate::net::tls::HTTP_2;
 use bytes::Bytes;
@@ -50,6 +53,8 @@ const STREAMS_MAX: u32 = 10_000;
 const WINDOW_BYTES: u32 = 1 << 20;
 /// The same for all requests of a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Bytes that a connection receives before it charges what is still unread.
+const UNCHARGED_BYTES: usize = 64 << 10;
 /// Bytes of a response that are queued for the socket. The rest waits in its body.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
 /// Requests that may arrive while the client reads nothing, on an admitted connection and on a stranger's. The heads of
@@ -142,13 +147,7 @@ pub(crate) async fn serve<F, B>(
     // The same for each stream that lingers.
     let lingering = Arc::new(());
     let serving = async {
-        let handshake = Builder::new()
-            .max_concurrent_streams(STREAMS_MAX)
-            .max_header_list_size(HEAD_BYTES_MAX as u32)
-            .initial_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_send_buffer_size(SEND_BUFFER_BYTES)
-            .handshake(&socket);
+        let handshake = builder().handshake(&socket);
         let connection = tokio::select! {
             biased;
             connection = timeout(timeouts.head, handshake) => connection,
@@ -163,6 +162,7 @@ pub(crate) async fn serve<F, B>(
             signals.stalled.notified().map(|()| End::Immediate).boxed(),
             unresponsive(pings).map(|()| End::Immediate).boxed(),
         ]);
+        let mut bodies = Bodies::default();
         loop {
             tokio::select! {
                 biased;
@@ -189,13 +189,25 @@ pub(crate) async fn serve<F, B>(
                         unanswered: unanswered.clone(),
                         lingering: (!body.is_end_stream()).then(|| Arc::downgrade(&lingering)),
                     };
-                    let body = RecvBody::new(&head.headers, body).into();
+                    let body = bodies.open(&head.headers, body).into();
                     exchange.start(handle(Request::from_parts(head, body)));
                 }
+                () = socket.received(UNCHARGED_BYTES) => bodies.charge(),
             }
         }
     };
     socket.drive(serving, || Arc::strong_count(&unanswered) > 1).await;
+}
+
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buffer_size(SEND_BUFFER_BYTES);
+    builder
 }
 
 /// Completes when the client does not answer a ping in time.

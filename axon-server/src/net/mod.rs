@@ -27,6 +27,7 @@ pub(crate) mod stream_permits;
 mod throttle;
 pub mod tls;
 mod turns;
+mod unread;
 
 pub use accept::{Connection, Connections, raise_open_files_limit};
 pub use body::{Arrival, map_data};

@@ -94,7 +94,10 @@ impl Service {
         let call = &exchange.call;
         let checked = checked.map_err(|problem| call.refuse(problem));
         match checked.and_then(|()| call.admit(head_bytes(&request)?)) {
-            Ok(()) => Ok(exchange.run(request, trace)),
+            Ok(()) => {
+                request.body().charge_unread(|| call.body_permit());
+                Ok(exchange.run(request, trace))
+            }
             Err(problem) => {
                 let refusal = (route.api.refuse)(call, problem);
                 Err(Box::new(exchange.finish(refusal)))

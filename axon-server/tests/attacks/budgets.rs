@@ -46,6 +46,7 @@ attacks!(
     lock_queues,
     unread_responses,
     unread_history,
+    unread_requests,
     nested_ranges,
     empty_operations
 );
@@ -179,6 +180,31 @@ async fn unread_history(site: &Site) -> Vec<Exchange> {
         held.extend(reader.send("POST", "/etcdserverpb.Watch/Watch", Some(&create)).await);
         reader.settle().await;
     }
+    held
+}
+
+/// Fills the windows of many connections with requests that the node cannot read: their responses
+/// are not read either.
+async fn unread_requests(site: &Site) -> Vec<Exchange> {
+    let create = field(1, &field(1, b"a/none"));
+    // Asks for progress. Field 9 is unknown, and only makes the message long.
+    let progress = framed(&[field(3, &[]), field(9, &[0; 1_000])].concat());
+    let window = Bytes::from(progress.repeat(1_000));
+
+    let mut held = Vec::new();
+    for _ in 0..100 {
+        let reader = Http2::of(site, "reader", 0).await;
+        for _ in 0..4 {
+            let stream = reader.send("POST", "/etcdserverpb.Watch/Watch", Some(&create)).await;
+            let Some((response, mut requests)) = stream else { continue };
+            // The node may have closed the connection.
+            let _ = requests.send_data(window.clone(), false);
+            held.push((response, requests));
+        }
+        reader.settle().await;
+    }
+    // The last windows are still on their way.
+    sleep(Duration::from_secs(1)).await;
     held
 }
 

@@ -25,6 +25,8 @@ struct State<S> {
     socket: BufWriter<S>,
     /// The bytes that were read in this poll.
     read: usize,
+    /// The bytes that were read since [`Corked::received`] last completed.
+    received: usize,
     /// The requests since the socket stopped accepting bytes; `None` while it accepts them.
     backlog: Option<usize>,
 }
@@ -40,7 +42,7 @@ impl<S> State<S> {
 impl<S: AsyncWrite + Unpin> Corked<S> {
     pub(super) fn new(socket: S) -> Self {
         let socket = BufWriter::with_capacity(BUFFER_BYTES, socket);
-        Self(Mutex::new(State { socket, read: 0, backlog: None }))
+        Self(Mutex::new(State { socket, read: 0, received: 0, backlog: None }))
     }
 
     /// Counts a request. Returns how many have arrived since the client last read anything, if it lets writes wait.
@@ -48,6 +50,19 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         self.0.lock().backlog.as_mut().map_or(0, |backlog| {
             *backlog += 1;
             *backlog
+        })
+    }
+
+    /// Completes once `bytes` were read since it last did. It wakes nobody: poll it after whatever
+    /// reads the socket.
+    pub(super) fn received(&self, bytes: usize) -> impl Future<Output = ()> {
+        poll_fn(move |_| {
+            let mut state = self.0.lock();
+            if state.received < bytes {
+                return Poll::Pending;
+            }
+            state.received = 0;
+            Poll::Ready(())
         })
     }
 
@@ -96,7 +111,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for &Corked<S> {
         }
         let before = buffer.filled().len();
         let outcome = Pin::new(&mut state.socket).poll_read(context, buffer);
-        state.read += buffer.filled().len() - before;
+
+        let bytes = buffer.filled().len() - before;
+        state.read += bytes;
+        state.received += bytes;
         outcome
     }
 }
