@@ -7,7 +7,7 @@ pub use crate::transport::certificate::Certificate;
 pub use crate::transport::secret::Secret;
 pub use crate::types::Limits;
 
-use crate::sizes::KEY_BYTES_MAX;
+use crate::settings::{Settings, check_ranges, check_sizes};
 use crate::types::ClusterId;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -62,9 +62,9 @@ impl Origin {
     }
 }
 
-/// How much history the store retains for reads at a revision, cursors and watches.
+/// How much history a new cluster retains for reads at a revision, cursors and watches.
 ///
-/// The leader's setting applies. Age is measured in cluster time, which stops without a leader.
+/// Age is measured in cluster time, which stops without a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum History {
@@ -74,23 +74,16 @@ pub enum History {
         /// Bytes of superseded versions and change records. Default 1 GiB.
         bytes: u64,
         /// How long a superseded version is retained, if the bytes allow: a few percent longer, never
-        /// shorter. Default 1 h.
+        /// shorter. Default 24 h.
         age: Duration,
     },
     /// Only the latest version of each key: others are compacted as soon as possible.
     LatestOnly,
 }
 
-impl History {
-    /// The default of `bytes`: 1 GiB.
-    pub const BYTES_DEFAULT: u64 = 1 << 30;
-    /// The default of `age`: 1 h.
-    pub const AGE_DEFAULT: Duration = Duration::from_hours(1);
-}
-
 impl Default for History {
     fn default() -> Self {
-        Self::Keep { bytes: Self::BYTES_DEFAULT, age: Self::AGE_DEFAULT }
+        Self::Keep { bytes: Settings::HISTORY_BYTES_DEFAULT, age: Settings::HISTORY_AGE_DEFAULT }
     }
 }
 
@@ -153,7 +146,8 @@ pub struct Config {
     pub remove_after: Option<Duration>,
     /// No voter is removed automatically if fewer than this many would be left. Default 3.
     pub voters_min: usize,
-    /// Size limits of keys and values.
+    /// Size limits of keys and values, if it creates a cluster. Afterwards they are among the
+    /// cluster's [`Settings`].
     pub limits: Limits,
     /// The timeout of a call. Default 5 s: longer than the slowest election.
     pub request_timeout: Duration,
@@ -177,7 +171,8 @@ pub struct Config {
     /// The age of a change at which a checkpoint is due, and the longest time that one is slowed down for the sake
     /// of writes. Default 5 s.
     pub checkpoint_interval: Duration,
-    /// How much history is retained.
+    /// How much history is retained, if it creates a cluster. Afterwards that is among the
+    /// cluster's [`Settings`].
     pub history: History,
     /// Members compare the hashes of their states each time this many revisions were written; 0 disables it.
     /// The leader's setting applies. Default 10,000: a comparison costs a log entry and a request to each
@@ -197,10 +192,11 @@ pub struct Config {
     pub secret: Option<Secret>,
     /// The interval between gossip rounds. Default 500 ms.
     pub gossip_interval: Duration,
-    /// Bytes reserved on its disk, and released for deletes when the disk is full; at most a tenth of
-    /// the disk. Default 64 MiB, which is enough for the largest delete.
+    /// Bytes reserved on its disk, and released for deletes when the disk is full; at most a tenth
+    /// of the disk. Default 64 MiB, which is enough for the largest delete.
     pub disk_reserve_bytes: u64,
-    /// Free bytes on its disk below which it accepts no more data; at most 5 % of the disk. Default 512 MiB.
+    /// Free bytes on its disk below which it accepts no more data; at most 5 % of the disk. Default
+    /// 512 MiB.
     pub disk_low_bytes: u64,
     /// A leader hands over leadership if the 99th percentile of its log syncs stays above this, and another
     /// voter's is at most half as long. Default 500 ms.
@@ -275,6 +271,17 @@ impl Config {
         }
     }
 
+    /// Returns the settings of a cluster that it creates.
+    pub(crate) fn initial_settings(&self) -> Settings {
+        let defaults = Settings { limits: self.limits, ..Settings::default() };
+        match self.history {
+            History::Keep { bytes, age } => {
+                Settings { history_bytes: bytes, history_age: age, ..defaults }
+            }
+            History::LatestOnly => Settings { history_age: Duration::ZERO, ..defaults },
+        }
+    }
+
     /// Reports whether it listens for peers, and does not authenticate them.
     pub(crate) fn admits_any_peer(&self) -> bool {
         #[cfg(feature = "tcp")]
@@ -312,12 +319,7 @@ impl Config {
         };
         validate_name(&self.name)?;
         self.validate_ranges()?;
-        let Limits { key_bytes_max, value_bytes_max } = self.limits;
-        check(
-            key_bytes_max + value_bytes_max <= Limits::COMMAND_BYTES_MAX - 1024,
-            "value_bytes_max",
-            "a key and a value together must fit into a command of 16MiB",
-        )?;
+        self.initial_settings().validate()?;
         check(
             self.heartbeat_interval * 2 < self.election_timeout_min,
             "heartbeat_interval",
@@ -341,10 +343,6 @@ impl Config {
 
     /// Rejects values with which a replica would do little else than housekeeping, or refuse every write.
     fn validate_ranges(&self) -> Result<(), ConfigError> {
-        let (bytes, age) = match self.history {
-            History::Keep { bytes, age } => (bytes, age),
-            History::LatestOnly => (History::BYTES_DEFAULT, History::AGE_DEFAULT),
-        };
         let (millis, seconds) = (Duration::from_millis, Duration::from_secs);
         let durations = [
             ("request_timeout", self.request_timeout, millis(50), Some(seconds(3_600))),
@@ -359,26 +357,18 @@ impl Config {
             ("archive_interval", self.archive_interval, millis(100), Some(seconds(60))),
             ("archive_base_interval", self.archive_base_interval, seconds(1), None),
             ("archive_retention", self.archive_retention, seconds(1), None),
-            // The ages of revisions have a resolution of about a second.
-            ("history_age", age, seconds(1), None),
         ];
         let command = Limits::COMMAND_BYTES_MAX as u64;
         let sizes = [
-            ("key_bytes_max", self.limits.key_bytes_max as u64, 1, Some(KEY_BYTES_MAX as u64)),
-            ("value_bytes_max", self.limits.value_bytes_max as u64, 1, Some(command)),
             ("inflight_bytes_max", self.inflight_bytes_max as u64, command, Some(256 << 30)),
             ("memory_bytes", self.memory_bytes.unwrap_or(usize::MAX) as u64, 8 << 10, None),
             ("disk_reserve_bytes", self.disk_reserve_bytes, 0, Some(1 << 30)),
             ("disk_low_bytes", self.disk_low_bytes, 1 << 20, None),
             // A scrub prevents the reuse of freed pages, so it must end.
             ("scrub_bytes_per_second", self.scrub_bytes_per_second, 64 << 10, None),
-            ("history_bytes", bytes, 1 << 20, None),
         ];
         check_ranges(&durations, |duration| format!("{duration:?}"))?;
-        check_ranges(&sizes, |bytes| {
-            let unit = (bytes.trailing_zeros() % 64 / 10).min(3) as usize;
-            format!("{}{}", bytes >> (10 * unit), ["", "KiB", "MiB", "GiB"][unit])
-        })
+        check_sizes(&sizes)
     }
 
     /// Rejects settings with which a replica would start, and never reach or be reached by another one.
@@ -438,24 +428,6 @@ impl Config {
         }
         Ok(())
     }
-}
-
-/// Checks settings, each with its name, its value, its minimum and its maximum.
-fn check_ranges<T: Copy + Ord>(
-    settings: &[(&'static str, T, T, Option<T>)],
-    show: fn(T) -> String,
-) -> Result<(), ConfigError> {
-    for &(setting, value, min, max) in settings {
-        let reason = match max {
-            None if value < min => format!("must be at least {}", show(min)),
-            Some(max) if value < min || value > max => {
-                format!("must be between {} and {}", show(min), show(max))
-            }
-            _ => continue,
-        };
-        return Err(ConfigError { setting, reason });
-    }
-    Ok(())
 }
 
 /// Validates a replica's name, which may be any host name: `[A-Za-z0-9][A-Za-z0-9._-]{0,252}`.

@@ -245,6 +245,16 @@ pub enum Error {
     /// No majority has disk space for this write. Reads and deletes still work.
     #[error("not enough disk space for this write: delete keys or enlarge the disks, then retry")]
     DiskFull,
+    /// The write would exceed a quota. Writes that do not raise its usage still work.
+    #[error("quota exceeded: {} is limited to {limit} {what}", quota_name(prefix))]
+    QuotaExceeded {
+        /// The prefix of the quota; empty for the whole store.
+        prefix: Bytes,
+        /// What is limited: `bytes` or `keys`.
+        what: Cow<'static, str>,
+        /// The limit.
+        limit: u64,
+    },
     /// The request's session is unknown or expired, so it is not known whether the write was applied.
     #[error(
         "the request's session has expired: read the key to find out whether the write was applied"
@@ -412,6 +422,7 @@ impl Error {
             | Self::NotHeld { .. }
             | Self::NotANumber
             | Self::Overflow
+            | Self::QuotaExceeded { .. }
             | Self::Refused { .. }
             | Self::WouldLoseQuorum { .. }
             | Self::Conflict { .. } => ErrorKind::Conflict,
@@ -466,6 +477,17 @@ impl From<serde_json::Error> for Error {
 /// Checks the length of `what`.
 pub(crate) fn check_len(what: &'static str, got: usize, limit: usize) -> Result<(), Error> {
     if got > limit { Err(Error::TooLarge { what: what.into(), limit, got }) } else { Ok(()) }
+}
+
+/// Names the keys of the quota with `prefix`.
+pub(crate) fn quota_name(prefix: &[u8]) -> String {
+    if prefix.is_empty() {
+        return "the store".into();
+    }
+    match str::from_utf8(prefix) {
+        Ok(text) => format!("the prefix {text:?}"),
+        Err(_) => format!("the prefix \"{}\"", prefix.escape_ascii()),
+    }
 }
 
 fn humanized(duration: Duration) -> String {

@@ -37,8 +37,8 @@
 //! # Limits
 //!
 //! * Keys have 1 B to 4 KiB, values up to 1.5 MiB by default, commands at most 16 MiB.
-//! * History is retained for 1 h and up to 1 GiB by default ([`config::History`]). Older revisions cannot be
-//!   read or watched ([`Error::Compacted`]).
+//! * History is retained for 24 h and up to 1 GiB by default ([`settings::Settings`]). Older
+//!   revisions cannot be read or watched ([`Error::Compacted`]).
 //! * Replicas authenticate each other and encrypt their traffic with a shared secret ([`Builder::secret`]).
 //!   Whoever has it is trusted.
 //! * An old copy of a data directory that replaces the current one of a running cluster cannot be detected.
@@ -54,9 +54,11 @@
 //!
 //! # Modules
 //!
-//! What a service names is here at the root. [`config`] has the settings, [`status`] what a replica reports, and
-//! [`limits`] the bounds of calls. [`access`] has the users and roles, which servers of a replica enforce. [`backup`]
-//! and [`recovery`] work on data directories offline. `client` connects to servers, which use [`serve`] and `wire`. Plug-ins implement the traits of [`storage`] and [`transport`].
+//! What a service names is here at the root. [`config`] has the settings of a replica, [`settings`]
+//! those of the cluster and its quotas, [`status`] what a replica reports, and [`limits`] the
+//! bounds of calls. [`access`] has the users and roles, which servers of a replica enforce.
+//! [`backup`] and [`recovery`] work on data directories offline. `client` connects to servers,
+//! which use [`serve`] and `wire`. Plug-ins implement the traits of [`storage`] and [`transport`].
 //! `ARCHITECTURE.md` follows a write and a read through the rest.
 
 #![deny(missing_docs, missing_debug_implementations)]
@@ -125,6 +127,8 @@ mod machine;
 mod mvcc;
 #[cfg(feature = "replica")]
 mod raft;
+#[cfg(feature = "replica")]
+pub mod settings;
 #[cfg(feature = "replica")]
 pub mod status;
 #[cfg(feature = "replica")]

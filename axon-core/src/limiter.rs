@@ -62,6 +62,16 @@ pub(crate) enum Tenant {
     Local,
 }
 
+impl Tenant {
+    pub(crate) fn of(user: Option<Arc<str>>, address: Option<IpAddr>) -> Self {
+        match (user, address) {
+            (Some(user), _) => Self::User(user),
+            (None, Some(address)) => Self::Address(address),
+            (None, None) => Self::Local,
+        }
+    }
+}
+
 /// A class of commands. Small ones do not wait in line behind large ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {

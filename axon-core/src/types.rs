@@ -231,7 +231,7 @@ fn successor(prefix: &[u8]) -> Option<Bytes> {
 }
 
 /// Size limits of keys and values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// The longest key in bytes; the shortest is 1. Default 4 KiB, at most 1 MiB.
     pub key_bytes_max: usize,

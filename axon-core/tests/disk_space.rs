@@ -7,7 +7,7 @@ use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::{EventKind, Status, WarningKind};
 use axon_core::testing::{Fault, FaultyDisk};
 use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex};
-use axon_testkit::{replicas, until};
+use axon_testkit::{replicas, simulate, until};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -184,6 +184,67 @@ async fn without_a_majority_with_space_writes_are_rejected_and_reads_continue() 
         node.put("k").await.unwrap();
     }
     converge(&nodes).await;
+}
+
+/// Starts a single replica on a disk of 100 MiB that nothing else uses. Time is simulated.
+async fn on_a_small_disk(root: &Path) -> Cluster {
+    let disk = FaultyDisk::new();
+    disk.set_size(100 << 20);
+
+    let network = MemNetwork::new();
+    let describe = |number| {
+        let builder = describe(root, &network, number, &disk);
+        builder.settings(|config| config.disk_reserve_bytes = 64 << 20)
+    };
+    replicas::start(1, describe).await.remove(0)
+}
+
+#[test]
+fn a_full_store_can_be_emptied_and_then_takes_writes_again() {
+    for ttl in [None, Some(Duration::from_mins(5))] {
+        simulate(1, async {
+            let root = tempfile::tempdir().unwrap();
+            let cluster = on_a_small_disk(root.path()).await;
+            let store = cluster.store();
+            let lock = store.lock("lock").await.unwrap();
+
+            let put = async |number: u64| {
+                let put = store.put(format!("key/{number}"), vec![0; 500_000]);
+                if let Some(ttl) = ttl { put.ttl(ttl).await } else { put.await }
+            };
+            let mut stored = 0;
+            while put(stored).await.is_ok() {
+                stored += 1;
+            }
+            assert_eq!(put(stored).await, Err(Error::DiskFull));
+            assert!(stored > 130, "only {stored} values of 0.5 MB fit");
+
+            lock.release().await.unwrap();
+            store.compact(store.snapshot().await.unwrap().revision()).await.unwrap();
+            cluster.backup().await.unwrap().next().await.unwrap();
+            match ttl {
+                Some(ttl) => tokio::time::sleep(ttl).await,
+                None => drop(store.prefix("key/1").delete().await.unwrap()),
+            }
+
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            put(stored).await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn history_gives_way_before_a_write_is_rejected() {
+    simulate(1, async {
+        let root = tempfile::tempdir().unwrap();
+        let cluster = on_a_small_disk(root.path()).await;
+        for _ in 0..250 {
+            cluster.store().put("key", vec![0; 1_000_000]).await.unwrap();
+        }
+
+        let history_bytes = cluster.metrics().history_bytes;
+        assert!(history_bytes > 5_000_000, "only {history_bytes} bytes of history are left");
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

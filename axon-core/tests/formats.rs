@@ -6,6 +6,7 @@ use axon_core::access::Permission;
 use axon_core::archive::{Archive, Decryptor, Key, RestorePoint, Selection};
 use axon_core::backup::{self, RestoreOptions};
 use axon_core::config::Origin;
+use axon_core::settings::Change;
 use axon_core::{Cluster, Config, Error, KeyRange, LeaseId, Revision, recovery};
 use axon_testkit::{ARCHIVE_KEY, fill};
 use std::collections::BTreeMap;
@@ -55,8 +56,8 @@ fn assert_refused<T>(result: Result<T, Error>) {
 /// In the fixture, revision N stored N under `even`, or N a thousand times under `odd`. The state has the revisions up
 /// to 20, and the log 10 more.
 #[tokio::test]
-async fn a_directory_of_format_2_keeps_its_history_and_continues_it() {
-    let dir = unpack("data-2.tar.gz");
+async fn a_directory_of_format_3_keeps_its_history_and_continues_it() {
+    let dir = unpack("data-3.tar.gz");
     let value = |revision: u64| {
         revision.to_string().repeat(if revision.is_multiple_of(2) { 1 } else { 1_000 })
     };
@@ -99,11 +100,34 @@ async fn an_encrypted_backup_of_format_1_restores_its_keys_leases_and_users() {
     cluster.shutdown().await.unwrap();
 }
 
+/// The fixture has no settings, and three idempotency keys that belong to no user.
+#[tokio::test]
+async fn a_backup_of_format_1_gets_settings_and_its_idempotency_keys_make_room_for_new_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let file: &[u8] = include_bytes!("fixtures/backup-1-idempotency-keys.axon");
+    restore(file, dir.path()).unwrap();
+
+    let cluster = Cluster::open(dir.path()).await.unwrap();
+    cluster.change_settings([Change::IdempotencyBytes(64 << 10)]).await.unwrap();
+    let adds = (0..500).map(async |number| {
+        let store = cluster.store().with_idempotency_key(format!("{number:0100}")).unwrap();
+        store.add("counter", 1).await.unwrap();
+    });
+    futures_util::future::join_all(adds).await;
+    cluster.shutdown().await.unwrap();
+
+    // Opening it compares the counts of all rows.
+    let cluster = Cluster::open(dir.path()).await.unwrap();
+    assert_eq!(cluster.settings().unwrap().idempotency_bytes, 64 << 10);
+    assert_eq!(cluster.store().get("counter").await.unwrap().unwrap().value, "505");
+    cluster.shutdown().await.unwrap();
+}
+
 /// In the fixture, revision N stored N a thousand times under `key`. The base has the revisions up to 5, and the log
 /// 5 more.
 #[tokio::test]
-async fn an_archive_of_format_2_is_replayed() {
-    let dir = unpack("archive-2.tar.gz");
+async fn an_archive_of_format_3_is_replayed() {
+    let dir = unpack("archive-3.tar.gz");
     let scratch = tempfile::tempdir().unwrap();
     let archive =
         Archive::open(dir.path().to_str().unwrap(), Key::new(ARCHIVE_KEY).unwrap()).unwrap();
@@ -119,7 +143,7 @@ async fn an_archive_of_format_2_is_replayed() {
 
 #[tokio::test]
 async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
-    let dir = unpack("archive-1.tar.gz");
+    let dir = unpack("archive-2.tar.gz");
     let before = contents(dir.path());
 
     let key = Key::new(ARCHIVE_KEY).unwrap();
@@ -134,7 +158,7 @@ async fn an_archive_of_an_older_format_is_refused_with_the_way_out() {
 
 #[tokio::test]
 async fn a_directory_of_an_older_format_is_refused_with_the_way_out() {
-    let dir = unpack("data-1.tar.gz");
+    let dir = unpack("data-2.tar.gz");
     assert_refused_untouched(dir.path()).await;
 
     let error = Cluster::check_data_dir(dir.path()).unwrap_err();
@@ -180,7 +204,7 @@ fn a_backup_of_an_earlier_build_is_refused_and_creates_nothing() {
 
 #[test]
 fn a_recovery_does_not_pass_over_a_directory_of_a_newer_axon() {
-    let dirs = ["data-2.tar.gz"; 2].map(unpack);
+    let dirs = ["data-3.tar.gz"; 2].map(unpack);
     let mut identity = [&b"AXONIDEN"[..], &u32::MAX.to_le_bytes()].concat();
     identity.extend(crc32c::crc32c(&identity).to_le_bytes());
     fs::write(dirs[1].path().join("identity"), identity).unwrap();

@@ -97,7 +97,7 @@ async fn a_test_cluster_can_advance_cluster_time() {
     let cluster = TestCluster::start().await.unwrap();
     let old = cluster.store(0).put("k", "old").await.unwrap().revision;
     cluster.store(0).put("k", "new").await.unwrap();
-    cluster.advance(Duration::from_hours(3)).await.unwrap();
+    cluster.advance(Duration::from_hours(30)).await.unwrap();
     let expired = async {
         while cluster.store(0).snapshot_at(old).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(50)).await;

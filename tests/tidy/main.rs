@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
-        "types error runtime sizes txn watch session store limiter wire client access transport storage config status machine \
-         mvcc raft backup archive discovery tasks lifecycle local cluster testing",
+        "types error runtime sizes txn watch session store limiter wire client access transport storage settings config status \
+         machine mvcc raft backup archive discovery tasks lifecycle local cluster testing",
     ),
     (
         "axon-dashboard",

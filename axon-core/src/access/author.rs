@@ -4,6 +4,7 @@
 //! before the command is in the log. So every replica checks it again, at its place in the log.
 
 use super::{Access, Edit, NewToken, Permission, TokenDigest, reason};
+use crate::types::LeaseId;
 use serde::{Deserialize, Serialize};
 
 /// The most needed permissions that an [`Authorization`] always lists one by one.
@@ -14,6 +15,11 @@ const LISTED_MAX: usize = 16;
 pub enum Author {
     /// A process that holds a replica, or a client with the token of its node. May do everything.
     Trusted,
+    /// Like `Trusted`, in the name of a user who need not exist.
+    Delegate {
+        /// The name under which its changes are recorded.
+        name: String,
+    },
     /// A client without credentials. May do everything while permissions are not enforced.
     Anonymous,
     /// A user. For an edit it needs [`Permission::Admin`], except for its own tokens.
@@ -32,6 +38,18 @@ pub enum Author {
     },
 }
 
+impl Author {
+    /// Returns the name under which its changes are recorded.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Trusted | Self::Anonymous => None,
+            Self::Delegate { name } | Self::User { name, .. } | Self::Password { name, .. } => {
+                Some(name)
+            }
+        }
+    }
+}
+
 /// What must hold for a write to be applied: its author is still authenticated, and has these
 /// permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,11 +58,21 @@ pub struct Authorization {
     pub author: Author,
     /// The permissions with which it was admitted.
     pub permissions: Vec<Permission>,
+    /// A lease of the write that did not exist when it was admitted, so that its use could not be
+    /// checked. The write then fails, unless it repeats one that was applied before the lease
+    /// ended.
+    pub missing_lease: Option<LeaseId>,
 }
 
 impl Authorization {
     /// That of a process which holds a replica. It always holds.
-    pub const TRUSTED: Self = Self { author: Author::Trusted, permissions: Vec::new() };
+    pub const TRUSTED: Self = Self::new(Author::Trusted, Vec::new());
+
+    /// Returns the authorization of `author` with `permissions`.
+    #[must_use]
+    pub const fn new(author: Author, permissions: Vec<Permission>) -> Self {
+        Self { author, permissions, missing_lease: None }
+    }
 }
 
 /// Why an [`Authorization`] does not hold.
@@ -63,24 +91,24 @@ impl Access {
     pub fn authorization(&self, author: Author, needed: Vec<Permission>) -> Authorization {
         let name = match &author {
             Author::User { name, .. } if needed.len() > LISTED_MAX => name,
-            _ => return Authorization { author, permissions: needed },
+            _ => return Authorization::new(author, needed),
         };
 
         // The user's permissions say nothing about one that is lost already.
         if let Some(lost) = needed.iter().find(|needed| !self.allows(name, needed)) {
-            return Authorization { author, permissions: vec![lost.clone()] };
+            return Authorization::new(author, vec![lost.clone()]);
         }
 
         let is_used = |granted: &&Permission| needed.iter().any(|needed| granted.overlaps(needed));
         let granted: Vec<_> = self.permissions(name).filter(is_used).cloned().collect();
         let permissions = if granted.len() < needed.len() { granted } else { needed };
-        Authorization { author, permissions }
+        Authorization::new(author, permissions)
     }
 
     /// Checks that `authorization` holds.
     pub(crate) fn check_authorization(&self, authorization: &Authorization) -> Result<(), Denial> {
         let (name, token) = match &authorization.author {
-            Author::Trusted => return Ok(()),
+            Author::Trusted | Author::Delegate { .. } => return Ok(()),
             _ if !self.is_enforced() => return Ok(()),
             Author::Anonymous | Author::Password { .. } => return Err(Denial::Unauthenticated),
             Author::User { name, token } => (name, token),
@@ -101,7 +129,7 @@ impl Access {
     /// The [`reason`] why not.
     pub(crate) fn check_author(&self, author: &Author, edit: &Edit) -> Result<(), &'static str> {
         let is_permitted = match author {
-            Author::Trusted => true,
+            Author::Trusted | Author::Delegate { .. } => true,
             Author::Password { name, hash } => {
                 let password = self.users.get(name).and_then(|user| user.password.as_ref());
                 let is_session = matches!(edit, Edit::AddToken(NewToken { user, name: None, .. }) if user == name);

@@ -13,11 +13,15 @@
 
 mod amendment;
 mod author;
+mod invitations;
 mod tokens;
 
 pub use amendment::Amendment;
 pub(crate) use author::Denial;
 pub use author::{Author, Authorization};
+pub use invitations::{
+    INVITATION_LIFETIME, INVITATIONS_MAX, InvitationId, InvitationRecord, OpenInvitation,
+};
 pub use tokens::{NewToken, Token, TokenDigest};
 
 use crate::types::{KeyRange, LogIndex};
@@ -69,6 +73,8 @@ pub mod reason {
     /// A named token would create a token of its own user, which could outlive it.
     pub const SELF_RENEWAL: &str =
         "a named token cannot create tokens for its own user: sign in with a password";
+    /// The invitation is no longer open.
+    pub const INVITATION_USED: &str = "the invitation was already used or revoked";
     /// Nobody could manage users any more.
     pub const NO_ADMINISTRATOR: &str = "no administrator with a password would be left";
 }
@@ -117,6 +123,8 @@ pub struct Access {
     pub roles: BTreeMap<String, Vec<Permission>>,
     /// The tokens by their hash. Some may be expired.
     pub tokens: BTreeMap<TokenDigest, Token>,
+    /// The invitations of the last day.
+    pub invitations: BTreeMap<InvitationId, InvitationRecord>,
     /// Permissions are not enforced, even if there are users: see [`Amendment`].
     pub disabled: bool,
 }
@@ -174,6 +182,10 @@ pub enum Edit {
     },
     /// Changes one detail.
     Amend(Amendment),
+    /// Lists an invitation.
+    Invite(InvitationId, OpenInvitation),
+    /// Uses or revokes an invitation, listed or not. It is rejected the second time.
+    CloseInvitation(InvitationId),
 }
 
 /// Identifies a part of [`Access`] that is stored by itself.
@@ -182,6 +194,7 @@ pub(crate) enum Item {
     User(String),
     Role(String),
     Token(TokenDigest),
+    Invitation(InvitationId),
     Disabled,
 }
 
@@ -255,6 +268,8 @@ impl Access {
                     .ok_or(reason::NO_TOKEN)?
             }
             Edit::Revoke(digest) => self.revoke(digest, at),
+            Edit::Invite(id, open) => self.record_invitation(id, Some(open), at)?,
+            Edit::CloseInvitation(id) => self.record_invitation(id, None, at)?,
             Edit::RecordUse { digest, at } => {
                 if let Some(token) = self.tokens.get_mut(&digest) {
                     token.used = token.used.max(Some(at));
@@ -376,6 +391,9 @@ impl Edit {
             }
             Self::AddToken(token) => {
                 token.name.as_ref().map_or(Ok(()), |name| check_name("token", name))
+            }
+            Self::Invite(_, OpenInvitation { host: Some(host), .. }) if host.len() > 255 => {
+                Err("a host has at most 255 bytes".into())
             }
             _ => Ok(()),
         }

@@ -107,7 +107,7 @@ impl Cluster {
             });
         }
         let command = EditAccess { edit, author }.into();
-        let editing = self.local.propose(command, None, self.request_timeout());
+        let editing = self.local.propose(command, self.request_timeout());
         if let Outcome::Refused(reason) = self.inner.runtime.run(editing).await? {
             return Err(Error::Refused { reason });
         }

@@ -13,6 +13,7 @@ mod hosts;
 mod observe;
 mod seen_nodes;
 mod serve;
+mod settings;
 
 pub use builder::Builder;
 

@@ -2,12 +2,13 @@
 //! the sessions of its clients.
 
 use super::Cluster;
-use crate::access::Authorization;
+use crate::access::{Author, Authorization};
 use crate::error::Error;
 use crate::local::LocalSnapshot;
 use crate::machine::commands::OpenClientSession;
 use crate::store::{Deadline, ReadConsistency, Reading, WriteRequest, WriteResult};
-use crate::types::{KeyValue, Revision, SessionId};
+use crate::types::{KeyValue, Limits, Revision, SessionId};
+use std::net::IpAddr;
 use std::time::Duration;
 
 impl Cluster {
@@ -93,17 +94,34 @@ impl Cluster {
         self.inner.runtime.run(self.local.scan(read)).await
     }
 
-    /// Opens a session in which a client numbers its writes. The caller makes sure that no other client can name `id`.
+    /// Opens a session in which a client numbers its writes. It is charged to `author`, or to
+    /// `address` if that is no user. The caller makes sure that no other client can name `id`.
     ///
     /// Not cancel safe: if the future is dropped, the session may be open until it expires.
     ///
     /// # Errors
     /// [`Error::Refused`] unless `id` is [that of a client](SessionId::of_client); and as
-    /// [`Store::put`](crate::Store::put).
-    pub async fn open_session(&self, id: SessionId) -> Result<(), Error> {
+    /// [`write`](Self::write).
+    pub async fn open_session(
+        &self,
+        id: SessionId,
+        author: Author,
+        address: Option<IpAddr>,
+    ) -> Result<(), Error> {
+        let authorization = Authorization::new(author, Vec::new());
         let command = OpenClientSession { id }.into();
-        let opening = self.local.propose(command, None, self.request_timeout());
+
+        let opening =
+            self.local.propose_for(authorization, address, command, self.request_timeout());
         self.inner.runtime.run(opening).await.map(drop)
+    }
+
+    /// Returns the highest size limits that the cluster has ever had. No stored key or value is
+    /// larger, and no larger one was accepted by an earlier attempt. So a server may reject
+    /// requests, and size its buffers, by these.
+    #[must_use]
+    pub fn highest_limits(&self) -> Limits {
+        self.local.highest_limits()
     }
 
     /// Applies one write, if `authorization` holds at its place in the log. If it has an id, it is

@@ -18,12 +18,13 @@ use crate::raft::peers::host::Responder;
 use crate::raft::replica::Replica;
 use crate::raft::{self, Parts};
 use crate::runtime;
+use crate::settings::Settings;
 use crate::storage::StorageEngine;
 use crate::storage::identity::DataDir;
 use crate::tasks::membership::{self, Departure};
 use crate::tasks::{
-    compaction, dead_members, disk_space, integrity, leadership, other_clusters, stale_watches,
-    warnings,
+    compaction, dead_members, disk_space, integrity, leadership, other_clusters, settings,
+    stale_watches, warnings,
 };
 use crate::transport::Transport;
 use crate::types::Member;
@@ -245,7 +246,6 @@ impl Life {
         opened: OpenedReplica,
         transport: Arc<dyn Transport>,
         member: Member,
-        #[cfg_attr(not(feature = "archive"), allow(unused_variables, reason = "has the archive"))]
         plugins: Plugins,
     ) -> Result<StartedReplica, Error> {
         let config = self.config.clone();
@@ -257,7 +257,17 @@ impl Life {
             peer_address: member.peer_address.clone(),
         };
         let responder = self.responder.clone();
-        let parts = Parts { myself, storage, transport, config: config.clone(), responder };
+        let parts = Parts {
+            myself,
+            storage,
+            transport,
+            config: config.clone(),
+            initial_settings: Settings {
+                archive_expected: plugins.has_archive(),
+                ..config.initial_settings()
+            },
+            responder,
+        };
         let (replica, changes) = raft::start(parts).await?;
         #[cfg(feature = "archive")]
         if let Some(archive) = plugins.archive {
@@ -282,7 +292,8 @@ impl Life {
             replica.initialize(member.clone()).await?;
         }
         replica.spawn(membership::serve(replica.clone(), changes, member.clone()));
-        replica.spawn(compaction::run(replica.clone(), config.history));
+        replica.spawn(compaction::run(replica.clone()));
+        replica.spawn(settings::run(replica.clone()));
         integrity::start(&replica, &config, quarantine, directory.as_ref());
         replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
         replica.spawn(leadership::run(replica.clone(), config.clone()));

@@ -49,6 +49,20 @@ pub(crate) struct Plugins {
     pub(crate) archive: Option<crate::archive::Archive>,
 }
 
+impl Plugins {
+    #[cfg_attr(
+        not(feature = "archive"),
+        allow(clippy::unused_self, reason = "as with the feature")
+    )]
+    pub(crate) fn has_archive(&self) -> bool {
+        #[cfg(feature = "archive")]
+        if self.archive.is_some() {
+            return true;
+        }
+        false
+    }
+}
+
 /// A replica with an identity, its storage open.
 pub(crate) struct OpenedReplica {
     pub(crate) identity: Identity,

@@ -1,7 +1,8 @@
 //! Turns writes into commands, and their outcomes into results.
 //!
-//! Limits are checked here, before anything is proposed. The outcome of a transaction may lack the values
-//! that it read; this replica reads them then, at the revision that the outcome names.
+//! What no attempt could have passed is rejected here, before anything is proposed. The outcome of
+//! a transaction may lack the values that it read; this replica reads them then, at the revision
+//! that the outcome names.
 
 use super::{Local, LocalSnapshot};
 use crate::access::{Author, Authorization, NAME_BYTES_MAX};
@@ -9,9 +10,9 @@ use crate::error::Error;
 use crate::limiter::{self, Permit, Tenant};
 use crate::machine::commands::idempotency::{self, STORED_KEY_BYTES_MAX};
 use crate::machine::commands::{
-    Authored, Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome,
-    GrantLease, Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome,
-    OverBudget, Put, PutOutcome, RevokeLease, RevokeLeaseOutcome, TxnOutcome,
+    Authorized, Command, Delete, DeleteOutcome, DeleteRange, DeleteRangeOutcome, GrantLease,
+    Idempotent, LoggedCommand, MEMO_BYTES_MAX, OpOutcome, OpenSession, Outcome, OverBudget, Put,
+    PutOutcome, QuotaExceeded, RevokeLease, RevokeLeaseOutcome, TooLarge, TxnOutcome,
 };
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
@@ -23,8 +24,9 @@ use crate::store::{
     TxnResult, Write, WriteRequest, WriteResult, Written, unexpected,
 };
 use crate::txn::{KeyLease, Op, Txn};
-use crate::types::{KeyValue, RequestId, Revision, SessionId};
+use crate::types::{KeyValue, Limits, RequestId, Revision, SessionId};
 use bytes::Bytes;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
@@ -42,7 +44,7 @@ impl Local {
     pub(crate) async fn apply(
         &self,
         request: WriteRequest,
-        authorization: Authorization,
+        mut authorization: Authorization,
     ) -> Result<WriteResult, Error> {
         let WriteRequest { write, user, address, idempotency_key, id, timeout } = request;
         let txn = if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None };
@@ -52,16 +54,13 @@ impl Local {
             let fingerprint = xxh3_128(&codec::encode(&command));
             command = Idempotent { key, fingerprint, command: Box::new(command) }.into();
         }
-        if let Some(user) = &user {
-            command = Authored { user: (**user).into(), command: Box::new(command) }.into();
+        if let Some(user) = &user
+            && authorization.author == Author::Trusted
+        {
+            authorization.author = Author::Delegate { name: (**user).into() };
         }
 
-        let tenant = match (user, address) {
-            (Some(user), _) => Tenant::User(user),
-            (None, Some(address)) => Tenant::Address(address),
-            (None, None) => Tenant::Local,
-        };
-
+        let tenant = Tenant::of(user, address);
         let command = authorized(command, authorization);
         match (self.propose_as(tenant, command, id, timeout).await?, txn) {
             (Outcome::Txn(outcome), Some(txn)) => {
@@ -71,18 +70,29 @@ impl Local {
         }
     }
 
-    /// Applies `command` once: as the request `id` of a client, or else in this replica's session.
+    /// Applies `command` once, in this replica's session.
     pub(crate) async fn propose(
         &self,
         command: Command,
-        id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
-        let command = authorized(command, self.authorization());
-        self.propose_as(Tenant::Local, command, id, timeout).await
+        self.propose_for(self.authorization(), None, command, timeout).await
     }
 
-    /// Like [`propose`](Self::propose), at the expense of `tenant`.
+    /// Like [`propose`](Self::propose), for the client with `authorization` at `address`.
+    pub(crate) async fn propose_for(
+        &self,
+        authorization: Authorization,
+        address: Option<IpAddr>,
+        command: Command,
+        timeout: Duration,
+    ) -> Result<Outcome, Error> {
+        let tenant = Tenant::of(authorization.author.name().map(Arc::from), address);
+        self.propose_as(tenant, authorized(command, authorization), None, timeout).await
+    }
+
+    /// Applies `command` once, at the expense of `tenant`: as the request `id` of a client, or else
+    /// in this replica's session.
     async fn propose_as(
         &self,
         tenant: Tenant,
@@ -90,7 +100,7 @@ impl Local {
         id: Option<RequestId>,
         timeout: Duration,
     ) -> Result<Outcome, Error> {
-        command.check(&self.handle.config().limits)?;
+        let timeout = self.check(&command, timeout).await?;
         let (replica, timeout) = self.replica(timeout, timeout).await?;
         replica.check_split_brain()?;
 
@@ -125,6 +135,29 @@ impl Local {
             let Some(higher) = limiter::next_allowance(exceeded) else { return Ok(outcome) };
             command.allowance = higher;
         }
+    }
+
+    /// Rejects a command that no attempt could have passed. Returns what is left of `timeout`.
+    async fn check(&self, command: &Command, timeout: Duration) -> Result<Duration, Error> {
+        let error = match command.check(&self.highest_limits()) {
+            Ok(()) => return Ok(timeout),
+            Err(error @ Error::TooLarge { .. }) => error,
+            Err(error) => return Err(error),
+        };
+
+        // The limit may have been raised, and this replica may not know yet.
+        let deadline = Deadline::after(timeout);
+        let Ok(replica) = self.handle.replica() else { return Err(error) };
+        let _ = Box::pin(replica.linearize(timeout)).await;
+
+        command.check(&self.highest_limits())?;
+        Ok(deadline.left())
+    }
+
+    /// Returns the highest limits that the cluster has ever had, as far as this replica knows.
+    pub(crate) fn highest_limits(&self) -> Limits {
+        let stored = self.handle.replica().ok().and_then(|replica| replica.reader().settings());
+        stored.map_or(self.handle.config().limits, |stored| stored.highest_limits)
     }
 
     /// Applies `command` once, as the next request of this replica's session.
@@ -188,7 +221,7 @@ impl LocalSnapshot {
         user: Option<&str>,
         key: &[u8],
     ) -> Result<Option<(Revision, Bytes)>, Error> {
-        let (view, key) = (self.view(), stored_key(user, key, 0));
+        let (view, key) = (self.view()?, stored_key(user, key, 0));
         let row = |row: &Bytes| view.row(Space::Sessions, row);
         let Some(record) = idempotency::used(&key, view.moment.metadata.clock, row)? else {
             return Ok(None);
@@ -201,6 +234,11 @@ impl LocalSnapshot {
 }
 
 async fn open_session(replica: &Replica, timeout: Duration) -> Result<SessionId, Error> {
+    // Every write needs a session, so none comes before the settings.
+    if replica.reader().settings().is_none() {
+        replica.bootstrap(timeout).await?;
+    }
+
     match replica.propose(&LoggedCommand::repeatable(OpenSession), timeout).await? {
         Outcome::SessionOpened(session) => Ok(session),
         other => Err(unexpected(&other)),
@@ -259,6 +297,14 @@ fn result(outcome: Outcome) -> Result<WriteResult, Error> {
         Outcome::Refused(reason) => WriteResult::Rejected(Error::Refused { reason }),
         Outcome::LeaseExists(lease) => WriteResult::Rejected(Error::LeaseExists { lease }),
         Outcome::LeaseNotFound(lease) => WriteResult::Rejected(Error::LeaseNotFound { lease }),
+        Outcome::TooLarge(TooLarge { what, limit, got }) => {
+            let error =
+                Error::TooLarge { what: what.into(), limit: limit as usize, got: got as usize };
+            WriteResult::Rejected(error)
+        }
+        Outcome::QuotaExceeded(QuotaExceeded { prefix, what, limit }) => {
+            WriteResult::Rejected(Error::QuotaExceeded { prefix, what: what.into(), limit })
+        }
         Outcome::KeyNotFound => WriteResult::Rejected(Error::KeyNotFound),
         Outcome::NotANumber => WriteResult::Rejected(Error::NotANumber),
         Outcome::Overflow => WriteResult::Rejected(Error::Overflow),

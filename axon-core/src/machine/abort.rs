@@ -2,6 +2,7 @@
 
 use crate::error::StorageError;
 use crate::types::LeaseId;
+use bytes::Bytes;
 
 /// The result of a part of a command.
 pub(crate) type Result<T> = std::result::Result<T, Abort>;
@@ -23,6 +24,9 @@ pub(crate) enum Rejection {
     LeaseNotFound(LeaseId),
     NotANumber,
     Overflow,
+    Refused(String),
+    TooLarge { what: &'static str, limit: usize, got: usize },
+    QuotaExceeded { prefix: Bytes, what: &'static str, limit: u64 },
 }
 
 impl From<StorageError> for Abort {

@@ -1,10 +1,10 @@
-//! The rows of users, roles and tokens, one each, in `sessions`.
+//! The rows of users, roles, tokens and invitations, one each, in `sessions`.
 //!
 //! The key is `fb`, a letter for the kind, and the name or the hash. The row is encoded by
 //! [`codec`]. All rows are in memory as well ([`Access`]).
 
 use super::corrupt;
-use crate::access::{Access, Item, TokenDigest};
+use crate::access::{Access, InvitationId, Item, TokenDigest};
 use crate::runtime::codec::{self, DecodeError};
 use crate::storage::Result;
 use bytes::Bytes;
@@ -16,6 +16,7 @@ pub const PREFIX: u8 = 0xfb;
 const USER: u8 = b'u';
 const ROLE: u8 = b'r';
 const TOKEN: u8 = b't';
+const INVITATION: u8 = b'i';
 /// The row exists while permissions are disabled.
 const DISABLED: u8 = b'd';
 
@@ -25,6 +26,7 @@ pub(crate) fn key(item: &Item) -> Bytes {
         Item::User(name) => (USER, name.as_bytes()),
         Item::Role(name) => (ROLE, name.as_bytes()),
         Item::Token(digest) => (TOKEN, &digest.0[..]),
+        Item::Invitation(id) => (INVITATION, &id.0.to_be_bytes()[..]),
         Item::Disabled => (DISABLED, &[][..]),
     };
     [&[PREFIX, kind], name].concat().into()
@@ -36,6 +38,7 @@ pub(crate) fn row(access: &Access, item: &Item) -> Option<Bytes> {
         Item::User(name) => access.users.get(name).map(codec::encode),
         Item::Role(name) => access.roles.get(name).map(codec::encode),
         Item::Token(digest) => access.tokens.get(digest).map(codec::encode),
+        Item::Invitation(id) => access.invitations.get(id).map(codec::encode),
         Item::Disabled => access.disabled.then(|| codec::encode(&())),
     }
 }
@@ -45,7 +48,9 @@ pub(crate) fn all_rows(access: &Access) -> impl Iterator<Item = (Bytes, Bytes)> 
     let users = access.users.keys().cloned().map(Item::User);
     let roles = access.roles.keys().cloned().map(Item::Role);
     let tokens = access.tokens.keys().copied().map(Item::Token);
-    let items = users.chain(roles).chain(tokens).chain([Item::Disabled]);
+    let invitations = access.invitations.keys().copied().map(Item::Invitation);
+
+    let items = users.chain(roles).chain(tokens).chain(invitations).chain([Item::Disabled]);
     items.filter_map(|item| Some((key(&item), row(access, &item)?)))
 }
 
@@ -66,6 +71,11 @@ pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
             let token = codec::decode(row).map_err(malformed)?;
             access.tokens.insert(TokenDigest(digest), token);
         }
+        INVITATION => {
+            let id = name.try_into().map_err(|_| broken("an id is not 16 bytes long"))?;
+            let record = codec::decode(row).map_err(malformed)?;
+            access.invitations.insert(InvitationId(u128::from_be_bytes(id)), record);
+        }
         DISABLED => access.disabled = true,
         _ => return Err(broken("an unknown kind")),
     }
@@ -74,6 +84,7 @@ pub fn load(access: &mut Access, key: &[u8], row: &Bytes) -> Result<()> {
 
 /// Counts the rows.
 pub fn rows(access: &Access) -> u64 {
-    (access.users.len() + access.roles.len() + access.tokens.len()) as u64
+    (access.users.len() + access.roles.len() + access.tokens.len() + access.invitations.len())
+        as u64
         + u64::from(access.disabled)
 }

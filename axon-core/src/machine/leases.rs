@@ -3,28 +3,32 @@
 //! * The state has the time to live of each lease, and its keys. When a lease ends is decided by the leader
 //!   (`raft/lease/lessor.rs`), which proposes that as a command.
 //! * A key has at most one lease, and that exists.
+//! * A lease belongs to the user who has created it. Each user has a limit, and the leader ends the
+//!   leases of a user who is removed.
 //! * All keys of a lease are removed under one revision. Only a lease with thousands of keys
 //!   takes several [steps](super::kv::Step). After the first one it is ending, and accepts no more keys.
 //!
 //! The rows, in `sessions`: `fc` and the lease (big endian) to `1`, time to live and remaining time in
 //! milliseconds (varints), and its owner, if it has one; `fd`, the lease and a key to `1`.
 
-use super::abort;
+use super::abort::{self, Rejection};
 use super::meter::MeteredRows;
 use super::rows::{Reader, put_varint};
-use super::{Batch, Metadata, corrupt};
+use super::{Batch, Change, Context, Metadata, corrupt};
 use crate::storage::{Result, Space};
 use crate::types::{KeyRange, LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The first possible key of the rows of leases and idempotency keys. Those of sessions, users, roles and tokens
-/// come before: a session's id is the index of a log entry, and no log grows to 2^56 entries.
+/// The first possible key of the rows of leases.
 pub const ROWS_FROM: &[u8] = &[LEASE];
 
-const LEASE: u8 = 0xfc;
-const LEASED_KEY: u8 = 0xfd;
+/// The first byte of the key of a lease's row.
+pub(super) const LEASE: u8 = 0xfc;
+/// The same for a leased key.
+pub(super) const LEASED_KEY: u8 = 0xfd;
 const FORMAT: u8 = 1;
 const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
 /// The bytes before the key in the row of a leased key.
@@ -135,13 +139,56 @@ pub(super) fn choose_id(
     }
 }
 
-/// Creates a lease, which must not exist. The author of the command owns it.
-pub fn grant(metadata: &mut Metadata, batch: &mut Batch, lease: LeaseId, ttl_millis: u64) {
-    let owner = batch.author.clone().unwrap_or_default();
-    let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner };
-    let row = batch.row(|out| row.encode(out));
-    batch.change(Space::Sessions, row_key(lease), None, Some(row));
-    metadata.leases += 1;
+/// The number of leases of each user.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct LeaseCounts(BTreeMap<Bytes, u64>);
+
+impl LeaseCounts {
+    /// Follows a change of the row of a lease.
+    pub(super) fn follow(&mut self, change: &Change) -> Result<()> {
+        match (&change.old, &change.new) {
+            (None, Some(row)) => {
+                let owner = Bytes::copy_from_slice(&LeaseRow::decode(row)?.owner);
+                *self.0.entry(owner).or_default() += 1;
+            }
+            (Some(row), None) => {
+                let owner = LeaseRow::decode(row)?.owner;
+                let count = self.0.get_mut(&owner).expect("each lease is counted");
+                *count -= 1;
+                if *count == 0 {
+                    self.0.remove(&owner);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Creates leases that do not exist, each with its time to live. The author of the command owns
+/// them, if it is a user.
+pub(super) fn grant(context: &mut Context<'_>, leases: &[(LeaseId, u64)]) -> abort::Result<()> {
+    if leases.is_empty() {
+        return Ok(());
+    }
+
+    let author = context.batch.author.clone().unwrap_or_default();
+    let is_user = str::from_utf8(&author).is_ok_and(|name| context.access.users.contains_key(name));
+    let owner = if is_user { author } else { Bytes::new() };
+
+    let held = context.lease_counts.0.get(&owner).copied().unwrap_or_default();
+    let limit = context.current_settings().leases_per_user;
+    if is_user && held + leases.len() as u64 > limit {
+        return Err(Rejection::Refused(format!("a user can have at most {limit} leases")).into());
+    }
+
+    for &(lease, ttl_millis) in leases {
+        let row = LeaseRow { ttl_millis, remaining_millis: ttl_millis, owner: owner.clone() };
+        let row = context.batch.row(|out| row.encode(out));
+        context.batch.change(Space::Sessions, row_key(lease), None, Some(row));
+        context.metadata.leases += 1;
+    }
+    Ok(())
 }
 
 /// Sets the time that a lease has after a change of leader. Has no effect on one that does not exist or is

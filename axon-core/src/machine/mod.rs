@@ -5,9 +5,9 @@
 //! the same rows and commands, every replica makes the same changes:
 //!
 //! * Commands read only through the [meter](meter) and write only into the [`Batch`]. One that costs more
-//!   than its allowance is rejected.
+//!   than its allowance is rejected, and so is one whose batch breaks a size limit or a quota.
 //! * Nothing iterates a hash map, reads a clock or draws a random number.
-//! * The state in memory ([`Metadata`], sessions, joining nodes) is a function of the log alone:
+//! * The state in memory ([`StateMachine`]) is a function of the log alone:
 //!   [`StateMachine::load`] rebuilds an equal one from the rows of a checkpoint.
 //! * What is written depends on the log up to an index, never on how entries were batched.
 //!
@@ -19,13 +19,16 @@ pub mod clock;
 pub mod commands;
 pub mod deletions;
 mod invariants;
+pub mod key_queues;
 pub mod kv;
 pub mod leases;
 pub mod meter;
 pub mod nodes;
+pub mod quotas;
 pub mod revision_times;
 pub mod rows;
 pub mod session;
+pub mod settings;
 pub mod values;
 
 use crate::access::Access;
@@ -34,6 +37,7 @@ use crate::machine::commands::{
     CLUSTER_VERSION, Command, CommandResult, Compact, Comparison, LoggedCommand, Outcome,
 };
 use crate::runtime::codec;
+use crate::settings::Settings;
 use crate::sizes::Sizes;
 use crate::storage::{Result, Row, Space};
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
@@ -41,13 +45,17 @@ use abort::Abort;
 use bytes::{Bytes, BytesMut};
 use clock::{ClusterTime, Stamp};
 use deletions::Deletions;
-use meter::{MeteredRows, row_cost};
+use key_queues::KeyQueues;
+use leases::LeaseCounts;
+use meter::{MeteredRows, keyed_row_cost, row_cost};
 use nodes::Joiners;
+use quotas::Quotas;
 use revision_times::RevisionTimes;
 use rows::{Reader, put_varint};
 use session::Sessions;
-use std::ops::Bound;
-use std::sync::Arc;
+use settings::StoredSettings;
+use std::ops::{Bound, Range};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use values::ValueChange;
 
@@ -131,9 +139,9 @@ impl Batch {
     /// Returns the cost of writing its changes.
     fn cost(&self) -> u64 {
         let len = |row: &Option<Bytes>| row.as_ref().map_or(0, Bytes::len);
-        let rows = self.changes.iter().map(|change| change.key.len() + len(&change.new));
-        let values = self.values.iter().map(|change| len(&change.bytes));
-        rows.chain(values).map(row_cost).sum()
+        let rows = self.changes.iter().map(|change| keyed_row_cost(&change.key, len(&change.new)));
+        let values = self.values.iter().map(|change| row_cost(len(&change.bytes)));
+        rows.chain(values).sum()
     }
 }
 
@@ -163,10 +171,10 @@ pub struct Metadata {
     pub swept_millis: u64,
     /// The keys that were deleted up to the swept revision.
     pub deletions: Deletions,
-    /// The number of the oldest stored idempotency key.
-    pub idempotency_first: u64,
-    /// The number of the next idempotency key.
-    pub idempotency_next: u64,
+    /// How many idempotency keys were ever removed.
+    pub idempotency_removed: u64,
+    /// How many were ever stored.
+    pub idempotency_stored: u64,
     /// When revisions were made.
     pub revision_times: RevisionTimes,
     /// The number of leases.
@@ -198,8 +206,8 @@ impl Default for Metadata {
             swept_revision: Revision::INITIAL,
             swept_millis: 0,
             deletions: Deletions::default(),
-            idempotency_first: 0,
-            idempotency_next: 0,
+            idempotency_removed: 0,
+            idempotency_stored: 0,
             revision_times: RevisionTimes::default(),
             leases: 0,
             leased_keys: 0,
@@ -212,7 +220,7 @@ impl Default for Metadata {
 impl Metadata {
     /// Counts the stored idempotency keys.
     pub fn idempotency_keys(&self) -> u64 {
-        self.idempotency_next.saturating_sub(self.idempotency_first)
+        self.idempotency_stored.saturating_sub(self.idempotency_removed)
     }
 
     /// Marks everything before the current revision as compacted and swept. The caller removes the rows.
@@ -232,8 +240,8 @@ impl Metadata {
         put_varint(&mut out, self.clock.millis());
         put_varint(&mut out, self.last_node_id.0);
         put_varint(&mut out, self.swept_revision.0);
-        put_varint(&mut out, self.idempotency_first);
-        put_varint(&mut out, self.idempotency_next);
+        put_varint(&mut out, self.idempotency_removed);
+        put_varint(&mut out, self.idempotency_stored);
         self.revision_times.encode(&mut out);
         put_varint(&mut out, self.leases);
         put_varint(&mut out, self.leased_keys);
@@ -265,8 +273,8 @@ impl Metadata {
             clock: ClusterTime::at(reader.varint()?),
             last_node_id: NodeId(reader.varint()?),
             swept_revision: Revision(reader.varint()?),
-            idempotency_first: reader.varint()?,
-            idempotency_next: reader.varint()?,
+            idempotency_removed: reader.varint()?,
+            idempotency_stored: reader.varint()?,
             revision_times: RevisionTimes::decode(&mut reader)?,
             leases: reader.varint()?,
             leased_keys: reader.varint()?,
@@ -316,12 +324,28 @@ pub(crate) struct Context<'a> {
     pub sessions: &'a mut Sessions,
     /// The users, roles and tokens.
     pub access: &'a mut Arc<Access>,
+    /// The settings; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
+    pub settings: &'a mut Option<Arc<StoredSettings>>,
+    /// The quotas, with the usage before this command.
+    pub quotas: &'a mut Quotas,
+    /// The leases of each user, before this command.
+    pub lease_counts: &'a LeaseCounts,
+    /// The idempotency keys of each user, before this command.
+    pub key_queues: &'a KeyQueues,
     /// The rows before this command.
     pub rows: &'a MeteredRows<'a>,
     /// Where the command writes its changes.
     pub batch: &'a mut Batch,
     /// The index of the command's log entry.
     pub index: LogIndex,
+}
+
+impl Context<'_> {
+    /// Returns the settings, or their defaults if there are none yet.
+    pub fn current_settings(&self) -> &Settings {
+        static DEFAULTS: LazyLock<Settings> = LazyLock::new(Settings::default);
+        self.settings.as_ref().map_or(&DEFAULTS, |stored| &stored.current)
+    }
 }
 
 /// The state machine: its state in memory between commands.
@@ -335,25 +359,60 @@ pub struct StateMachine {
     pub sessions: Sessions,
     /// The users, roles and tokens.
     pub access: Arc<Access>,
+    /// The settings; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
+    pub settings: Option<Arc<StoredSettings>>,
+    /// The quotas.
+    pub quotas: Quotas,
+    /// The leases of each user.
+    pub lease_counts: LeaseCounts,
+    /// The idempotency keys of each user.
+    pub key_queues: KeyQueues,
 }
 
 impl StateMachine {
-    /// Rebuilds the state machine from its rows: those of the sessions, users, roles and tokens (the rows
-    /// before [`leases::ROWS_FROM`]), and those that [`Metadata::encode`] and [`Joiners::encode`] made.
+    /// The ranges of `sessions` that [`load`](Self::load) needs: all rows but those of leased keys,
+    /// and the outcomes of idempotency keys.
+    pub const LOADED: [Range<&'static [u8]>; 2] =
+        [&[]..&[leases::LEASED_KEY], &[key_queues::PREFIX]..&[key_queues::PREFIX + 1]];
+
+    /// Rebuilds the state machine from the `rows` of `sessions`, and from those that
+    /// [`Metadata::encode`] and [`Joiners::encode`] made.
     pub fn load(
         metadata: Metadata,
         joiners: Joiners,
-        rows: impl Iterator<Item = Result<(Bytes, Bytes)>>,
+        rows: impl Iterator<Item = Result<Row>>,
     ) -> Result<Self> {
-        let mut access = Access::default();
-        let sessions = rows.filter_map(|row| match row {
-            Ok((key, row)) if key.first() == Some(&access::PREFIX) => {
-                access::load(&mut access, &key, &row).err().map(Err)
+        let mut machine = Self { metadata, joiners, ..Self::default() };
+
+        for found in rows {
+            let (key, row) = found?;
+            match &key[..] {
+                [quotas::PREFIX, prefix @ ..] => machine.quotas.load(prefix, &row)?,
+                [settings::KEY] => machine.settings = Some(Arc::new(StoredSettings::decode(&row)?)),
+                [access::PREFIX, ..] => {
+                    access::load(Arc::make_mut(&mut machine.access), &key, &row)?;
+                }
+                [leases::LEASE..=u8::MAX, ..] => {
+                    machine.tally(&Change {
+                        space: Space::Sessions,
+                        key,
+                        old: None,
+                        new: Some(row),
+                    })?;
+                }
+                _ => machine.sessions.load(&key, &row)?,
             }
-            row => Some(row),
-        });
-        let sessions = Sessions::load(sessions)?;
-        Ok(Self { metadata, joiners, sessions, access: Arc::new(access) })
+        }
+        Ok(machine)
+    }
+
+    /// Follows a change of a row in what is counted for each user.
+    fn tally(&mut self, change: &Change) -> Result<()> {
+        match (change.space, change.key.first()) {
+            (Space::Sessions, Some(&leases::LEASE)) => self.lease_counts.follow(change),
+            (Space::Sessions, Some(&key_queues::PREFIX)) => self.key_queues.follow(change),
+            _ => Ok(()),
+        }
     }
 
     /// Decodes and applies one entry of the log.
@@ -423,44 +482,84 @@ impl StateMachine {
         batch: &mut Batch,
         index: LogIndex,
     ) -> Result<CommandResult> {
-        // The commands that change sessions or joiners cost nothing, so they are never rolled back.
+        // The commands that change sessions, joiners or quotas are never rolled back afterwards.
         let metadata_before = self.metadata.clone();
         let access_before = self.access.clone();
+        let settings_before = self.settings.clone();
 
-        let Self { metadata, joiners, sessions, access } = self;
-        let context = &mut Context { metadata, joiners, sessions, access, rows, batch, index };
-        let applied = command.apply(context).and_then(|result| {
-            rows.charge(batch.cost())?;
-            Ok(result)
-        });
-
-        match applied {
+        match self.apply_within_limits(command, rows, batch, index) {
             Ok(result) => {
                 invariants::assert_step(&metadata_before, &self.metadata, batch, &result.stored);
+                batch.changes.iter().try_for_each(|change| self.tally(change))?;
                 Ok(result)
             }
             Err(Abort::Rejected(rejection)) => {
                 self.metadata = metadata_before;
                 self.access = access_before;
+                self.settings = settings_before;
                 batch.changes.clear();
                 batch.values.clear();
+
+                // The discarded rows may have enlarged the chunk, which the next row would keep
+                // alive.
+                batch.chunk = BytesMut::new();
                 Ok(Outcome::from(rejection).into())
             }
             Err(Abort::Failed(error)) => Err(error),
         }
     }
 
-    /// Counts the rows that `sessions` must have after [`finish`](Self::finish).
-    pub fn session_rows(&self) -> u64 {
-        let Metadata { leases, leased_keys, .. } = self.metadata;
-        let idempotency_rows = self.metadata.idempotency_keys().saturating_mul(2);
-        let others = idempotency_rows.saturating_add(leases).saturating_add(leased_keys);
-        others.saturating_add(self.sessions.count() as u64 + access::rows(&self.access))
+    /// Applies a command, and then checks what it has written.
+    fn apply_within_limits(
+        &mut self,
+        command: Command,
+        rows: &MeteredRows,
+        batch: &mut Batch,
+        index: LogIndex,
+    ) -> abort::Result<CommandResult> {
+        let result = command.apply(&mut Context {
+            metadata: &mut self.metadata,
+            joiners: &mut self.joiners,
+            sessions: &mut self.sessions,
+            access: &mut self.access,
+            settings: &mut self.settings,
+            quotas: &mut self.quotas,
+            lease_counts: &self.lease_counts,
+            key_queues: &self.key_queues,
+            rows,
+            batch,
+            index,
+        })?;
+
+        rows.charge(batch.cost())?;
+        if let Some(stored) = &self.settings {
+            settings::check_limits(stored.current.limits, &batch.changes)?;
+        }
+
+        // Last, because the usage is not rolled back.
+        self.quotas.charge(&batch.changes)?;
+        Ok(result)
     }
 
-    /// Writes the rows of the sessions that changed since the last call: one row a session, however
-    /// many of its commands were in the batch.
+    /// Counts the rows that `sessions` must have after [`finish`](Self::finish).
+    pub fn session_rows(&self) -> u64 {
+        let counts = [
+            self.sessions.count() as u64,
+            self.quotas.count() as u64,
+            u64::from(self.settings.is_some()),
+            access::rows(&self.access),
+            self.metadata.leases,
+            self.metadata.leased_keys,
+            self.key_queues.entries(),
+            self.metadata.idempotency_keys(),
+        ];
+        counts.into_iter().fold(0, u64::saturating_add)
+    }
+
+    /// Writes the rows of the sessions and the quotas that changed since the last call: one row
+    /// each, however many commands in the batch have changed it.
     pub fn finish(&mut self, rows: &impl ReadRows, batch: &mut Batch) -> Result<()> {
+        self.quotas.flush(rows, batch)?;
         self.sessions.flush(rows, batch)
     }
 }

@@ -7,9 +7,12 @@
 //! | changes | revision (big endian) | `1`, milliseconds since 1970 (varint), the user's name after its length (varint; 0 if unknown); then for each key: kind, revision it superseded or 0, length (varints), key; with `8` added to the kind, the value reference that it released; with `4` added, length (varint) and row of the version that it superseded |
 //! | values | id (big endian) | the value |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
+//! | sessions | `f9`, prefix | see [`quotas`](super::quotas) |
+//! | sessions | `fa` | see [`settings`](super::settings) |
 //! | sessions | `fb`, kind, name | see [`access`](super::access) |
 //! | sessions | `fc`, lease; `fd`, lease (big endian), key | see [`leases`](super::leases) |
-//! | sessions | `fe`, number (big endian); `ff`, idempotency key | see [`idempotency`](super::commands::idempotency) |
+//! | sessions | `fe`, user, number (big endian) | see [`key_queues`](super::key_queues) |
+//! | sessions | `ff`, idempotency key | see [`idempotency`](super::commands::idempotency) |
 //!
 //! Encoded keys sort like the keys that they encode. In a composite key a part is escaped (`00` becomes
 //! `00 FF`) and terminated by `00 00`, so that no part is a prefix of another. A version row moves from

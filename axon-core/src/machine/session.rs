@@ -10,14 +10,16 @@
 //!   open. A session that was idle for [`IDLE_MAX`] may expire, the longest idle first. All of this
 //!   depends on the log alone, so that it happens on every replica alike.
 //! * Clients of servers are not trusted to acknowledge outcomes. So their sessions are bounded by [weight](weight), each
-//!   and together, and never displace those of replicas.
+//!   and together, and never displace those of replicas. When they are too heavy together, the user
+//!   who has the most loses its longest idle session.
 //! * A session's row is written once a batch, and its content depends only on the log up to there.
 //!
 //! The sender is not checked here: a server derives the id of a client's session from its user.
 //!
 //! The row: `1`, lowest sequence number, time of the last request (varints), then for each outcome, in
 //! order: the distance of its sequence number from the one before (at first from the lowest) as a
-//! varint, and the outcome ([`Outcome::put`]).
+//! varint, and the outcome ([`Outcome::put`]). The row of a user's session begins with `2` and the
+//! name after its length instead.
 
 use super::clock::ClusterTime;
 use super::commands::{OpOutcome, Outcome};
@@ -44,9 +46,13 @@ pub const IDLE_MAX: Duration = Duration::from_hours(1);
 const EXPIRED_PER_OPEN: usize = 16;
 
 const FORMAT: u8 = 1;
+/// The format of a session that belongs to a user.
+const FORMAT_WITH_USER: u8 = 2;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct SessionState {
+    /// Who has opened it; empty if that was no user.
+    user: Bytes,
     last_active: ClusterTime,
     floor: u64,
     /// Sorted by sequence; nearly always appended to.
@@ -64,7 +70,19 @@ fn weight(outcome: &Outcome) -> u64 {
         };
         results.len() as u64 + results.iter().map(inner).sum::<u64>()
     }
-    if let Outcome::Txn(done) = outcome { count(&done.results).max(1) } else { 1 }
+
+    match outcome {
+        Outcome::Txn(done) => count(&done.results).max(1),
+        Outcome::QuotaExceeded(exceeded) => 1 + exceeded.prefix.len() as u64 / 64,
+        _ => 1,
+    }
+}
+
+/// The sessions of the clients of one user. There is at least one.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Share {
+    weight: u64,
+    by_idleness: BTreeSet<(ClusterTime, SessionId)>,
 }
 
 /// All open sessions.
@@ -73,21 +91,17 @@ pub struct Sessions {
     open: BTreeMap<SessionId, SessionState>,
     /// Those of replicas, and those of clients.
     by_idleness: [BTreeSet<(ClusterTime, SessionId)>; 2],
+    by_user: BTreeMap<Bytes, Share>,
     clients_weight: u64,
     /// Changed since the last flush.
     dirty: BTreeSet<SessionId>,
 }
 
 impl Sessions {
-    /// Reads the sessions' rows.
-    pub fn load(rows: impl Iterator<Item = Result<(Bytes, Bytes)>>) -> Result<Self> {
-        let mut sessions = Self::default();
-        for row in rows {
-            let (key, row) = row?;
-            let id = SessionId(rows::number(&key)?);
-            sessions.insert(id, SessionState::decode(&row)?);
-        }
-        Ok(sessions)
+    /// Adds the session of a row.
+    pub(super) fn load(&mut self, key: &[u8], row: &Bytes) -> Result<()> {
+        self.insert(SessionId(rows::number(key)?), SessionState::decode(row)?);
+        Ok(())
     }
 
     /// Counts the open sessions.
@@ -95,20 +109,24 @@ impl Sessions {
         self.open.len()
     }
 
-    /// Opens a session, unless it is open, and expires some of its kind that are idle.
-    pub fn open(&mut self, id: SessionId, now: ClusterTime) {
+    /// Opens a session of `user`, unless it is open, and expires some of its kind that are idle.
+    pub fn open(&mut self, id: SessionId, user: Bytes, now: ClusterTime) {
         if self.open.contains_key(&id) {
             return;
         }
+
         for _ in 0..EXPIRED_PER_OPEN {
             let kind = self.kind(id);
             let Some(&(since, oldest)) = kind.first() else { break };
-            if now.since(since) < IDLE_MAX && kind.len() < SESSIONS_MAX {
+
+            let has_too_many = !id.is_of_client() && kind.len() >= SESSIONS_MAX;
+            if now.since(since) < IDLE_MAX && !has_too_many {
                 break;
             }
             self.expire(oldest);
         }
-        self.insert(id, SessionState { last_active: now, ..SessionState::default() });
+
+        self.insert(id, SessionState { user, last_active: now, ..SessionState::default() });
         self.dirty.insert(id);
         self.bound_clients();
     }
@@ -122,11 +140,10 @@ impl Sessions {
         now: ClusterTime,
     ) -> Option<Outcome> {
         let id = request.session;
-        let Some(session) = self.open.get_mut(&id) else { return Some(Outcome::Expired) };
-        let since = std::mem::replace(&mut session.last_active, now);
-        if since != now {
-            assert!(self.kind(id).remove(&(since, id)), "an open session cannot expire");
-            self.kind(id).insert((now, id));
+        let Some(session) = self.open.get(&id) else { return Some(Outcome::Expired) };
+        if session.last_active != now {
+            let session = self.remove(id);
+            self.insert(id, SessionState { last_active: now, ..session });
         }
         self.dirty.insert(id);
 
@@ -173,33 +190,62 @@ impl Sessions {
 
     fn insert(&mut self, id: SessionId, session: SessionState) {
         self.kind(id).insert((session.last_active, id));
-        self.clients_weight += session.client_weight(id);
+
+        if id.is_of_client() {
+            let share = self.by_user.entry(session.user.clone()).or_default();
+            share.by_idleness.insert((session.last_active, id));
+            share.weight += SESSION_WEIGHT + session.weight;
+            self.clients_weight += SESSION_WEIGHT + session.weight;
+        }
         self.open.insert(id, session);
     }
 
+    fn remove(&mut self, id: SessionId) -> SessionState {
+        let session = self.open.remove(&id).expect("a listed session is open");
+        self.kind(id).remove(&(session.last_active, id));
+
+        if id.is_of_client() {
+            let share = self.by_user.get_mut(&session.user).expect("its user has a share");
+            share.by_idleness.remove(&(session.last_active, id));
+            share.weight -= SESSION_WEIGHT + session.weight;
+            self.clients_weight -= SESSION_WEIGHT + session.weight;
+
+            if share.by_idleness.is_empty() {
+                self.by_user.remove(&session.user);
+            }
+        }
+        session
+    }
+
+    /// Changes the outcomes of a session, if it is open.
     fn change<T>(
         &mut self,
         id: SessionId,
         change: impl FnOnce(&mut SessionState) -> T,
     ) -> Option<T> {
         let session = self.open.get_mut(&id)?;
-        self.clients_weight -= session.client_weight(id);
+        let weight_before = session.weight;
         let result = change(session);
-        self.clients_weight += session.client_weight(id);
+
+        if id.is_of_client() {
+            let share = self.by_user.get_mut(&session.user).expect("its user has a share");
+            share.weight = share.weight + session.weight - weight_before;
+            self.clients_weight = self.clients_weight + session.weight - weight_before;
+        }
         Some(result)
     }
 
     fn expire(&mut self, id: SessionId) {
-        let session = self.open.remove(&id).expect("a listed session is open");
-        self.kind(id).remove(&(session.last_active, id));
-        self.clients_weight -= session.client_weight(id);
+        self.remove(id);
         self.dirty.insert(id);
     }
 
     fn bound_clients(&mut self) {
         while self.clients_weight > CLIENTS_WEIGHT_MAX {
-            let [_, clients] = &self.by_idleness;
-            self.expire(clients.first().expect("the weight belongs to sessions").1);
+            let heaviest = self.by_user.values().max_by_key(|share| share.weight);
+            let idlest = heaviest.and_then(|share| share.by_idleness.first());
+            let (_, id) = *idlest.expect("the weight belongs to sessions");
+            self.expire(id);
         }
     }
 
@@ -227,10 +273,6 @@ impl SessionState {
         }
     }
 
-    fn client_weight(&self, id: SessionId) -> u64 {
-        if id.is_of_client() { SESSION_WEIGHT + self.weight } else { 0 }
-    }
-
     /// Returns the position of the outcome of `sequence`, or `Err` with the one to insert it at.
     fn find(&self, sequence: u64) -> std::result::Result<usize, usize> {
         match self.outcomes.back() {
@@ -242,7 +284,14 @@ impl SessionState {
     }
 
     fn encode(&self, out: &mut BytesMut) {
-        out.put_u8(FORMAT);
+        if self.user.is_empty() {
+            out.put_u8(FORMAT);
+        } else {
+            out.put_u8(FORMAT_WITH_USER);
+            put_varint(out, self.user.len() as u64);
+            out.put_slice(&self.user);
+        }
+
         put_varint(out, self.floor);
         put_varint(out, self.last_active.millis());
         let mut before = self.floor;
@@ -254,7 +303,12 @@ impl SessionState {
     }
 
     fn decode(row: &Bytes) -> Result<Self> {
-        let mut reader = Reader::new("a session", row, FORMAT)?;
+        let has_user = row.first() == Some(&FORMAT_WITH_USER);
+        let format = if has_user { FORMAT_WITH_USER } else { FORMAT };
+        let mut reader = Reader::new("a session", row, format)?;
+
+        let user_len = if has_user { reader.varint()? } else { 0 };
+        let user = Bytes::copy_from_slice(&reader.bytes(user_len)?);
         let floor = reader.varint()?;
         let last_active = ClusterTime::at(reader.varint()?);
         let mut outcomes = VecDeque::new();
@@ -267,6 +321,6 @@ impl SessionState {
             outcomes.push_back((before, Outcome::take(&mut reader)?));
         }
         let weight = outcomes.iter().map(|(_, outcome)| weight(outcome)).sum();
-        Ok(Self { last_active, floor, outcomes, weight })
+        Ok(Self { user, last_active, floor, outcomes, weight })
     }
 }

@@ -14,7 +14,7 @@ use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
 use crate::types::{LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 /// A position in the log, with the data that Raft needs there.
@@ -214,12 +214,17 @@ pub(crate) fn load(
     if scrub {
         verify(&*view, totals)?;
     }
-    let until = Bound::Excluded(leases::ROWS_FROM);
-    let rows = view.scan(Space::Sessions, Bound::Unbounded, until, false)?.map(|row| {
+
+    let scan = |keys: Range<&[u8]>| {
+        view.scan(Space::Sessions, Bound::Included(keys.start), Bound::Excluded(keys.end), false)
+    };
+    let scans = StateMachine::LOADED.into_iter().map(scan).collect::<Result<Vec<_>>>()?;
+    let rows = scans.into_iter().flatten().map(|row| {
         let (key, sealed) = row?;
         let row = unseal(Space::Sessions, &key, sealed)?;
         Ok((key, row))
     });
+
     let machine = StateMachine::load(metadata, joiners, rows)?;
     if totals.rows[Space::Sessions.place()] != machine.session_rows() {
         return Err(corrupt("sessions", "rows are missing"));

@@ -1,8 +1,8 @@
 //! Bounds the disk space that a checkpoint needs while it commits.
 //!
 //! A separate value is written once. Any other row goes into a page that may be half empty, and the
-//! engine copies each page that it changes. How many pages that are depends on how scattered the rows
-//! are: [`Footprint::worst_case`] assumes the worst, and [`Footprint::measure`] finds out.
+//! engine copies each page that it changes. How many pages that are depends on how scattered the
+//! rows are: [`Footprint::worst_case`] assumes the worst, and [`Footprint::measure`] finds out.
 
 use super::base::Base;
 use super::overlay::Overlay;

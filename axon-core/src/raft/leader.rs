@@ -20,7 +20,7 @@ use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::sizes::Sizes;
 use crate::status::Counters;
-use crate::types::{Limits, LogIndex, NodeId};
+use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
@@ -48,7 +48,6 @@ pub(crate) struct LeaderClient {
     pub(crate) peers: Arc<Peers>,
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) reader: StateReader,
-    pub(crate) limits: Limits,
     pub(crate) admission: Arc<WriteAdmission>,
     pub(crate) lag: Lag,
     pub(crate) counters: Counters,
@@ -224,8 +223,8 @@ impl LeaderClient {
         Ok(written.await.ok().and_then(Result::ok).and_then(|mut response| response.data.pop()))
     }
 
-    /// Writes a step of this leader's housekeeping, as soon as there is room for it, and waits until it
-    /// is applied. The step must be safe to apply twice.
+    /// Writes a step of this leader's housekeeping, as soon as there is room for it, and waits
+    /// until it is applied. The step must be safe to apply twice.
     pub(crate) async fn write_step(&self, step: Command) -> Result<(), Error> {
         let begun = runtime::now();
         let writing = async {
@@ -265,7 +264,7 @@ impl LeaderClient {
             let mut rejected = Vec::new();
             let mut valid = Vec::with_capacity(commands.len());
             for (position, encoded) in commands.into_iter().enumerate() {
-                match commands::check(&encoded, &self.limits, cluster_version) {
+                match commands::check(&encoded, cluster_version) {
                     Ok(()) => valid.push(encoded),
                     Err(reason) => rejected.push((position, reason)),
                 }

@@ -305,11 +305,16 @@ impl BatchSender {
                     pending.finish(Err(Error::RequestExpired));
                 }
                 Proposed::Done(outcome) => pending.finish(Ok(outcome)),
-                Proposed::Refused(reason) => pending.finish(Err(Error::Refused { reason })),
+                Proposed::Refused(reason) if !pending.attempted => {
+                    pending.finish(Err(Error::Refused { reason }));
+                }
                 Proposed::DiskFull if !pending.attempted => pending.finish(Err(Error::DiskFull)),
-                // After `DiskFull` an earlier attempt may still have been applied: only its session, which
-                // goes through the log, can tell.
-                Proposed::NotLeader | Proposed::Deferred | Proposed::DiskFull => again.push(pending),
+                // A rejection says nothing about an earlier attempt. Only its session, which goes
+                // through the log, can tell whether that was applied.
+                Proposed::NotLeader
+                | Proposed::Deferred
+                | Proposed::Refused(_)
+                | Proposed::DiskFull => again.push(pending),
                 Proposed::Unknown => {
                     pending.attempted = true;
                     again.push(pending);

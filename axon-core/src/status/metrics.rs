@@ -1,6 +1,7 @@
 //! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to `/metrics`.
 
 use super::{ArchiveStatus, Histogram, PeerStatus, Status, Transfers, WarningKind};
+use crate::settings::QuotaStatus;
 use crate::types::Revision;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -45,6 +46,7 @@ pub struct Metrics {
     /// `None` while the replica is joining, and after it has stopped.
     pub(crate) status: Option<Status>,
     pub(crate) counters: Vec<Measurement>,
+    pub(crate) quotas: Vec<QuotaStatus>,
     /// The log's counters.
     pub log: crate::storage::LogMetrics,
     /// Writes that this replica has proposed, and that have no result yet.
@@ -154,6 +156,7 @@ impl Metrics {
             status.archive.iter().for_each(|archive| list.archive(archive));
         }
         list.log_and_state(self);
+        list.quotas(&self.quotas);
         list.0.extend(self.counters.iter().cloned());
         list.0
     }
@@ -279,6 +282,14 @@ impl List {
             let is_raised = status.warnings.iter().any(|warning| warning.kind == kind);
             let labels = vec![("kind", kind.as_str().to_owned())];
             self.add("axon_warning", help, labels, MeasuredValue::Gauge(is_raised.number()));
+        }
+    }
+
+    fn quotas(&mut self, quotas: &[QuotaStatus]) {
+        for status in quotas {
+            let help = "How full the quota is by its nearer limit; 1 at the limit.";
+            let labels = vec![("prefix", status.prefix.escape_ascii().to_string())];
+            self.add("axon_quota_usage_ratio", help, labels, MeasuredValue::Gauge(status.share()));
         }
     }
 

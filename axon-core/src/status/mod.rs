@@ -161,10 +161,14 @@ pub enum WarningKind {
     ArchiveGap,
     /// A verification of the archive has failed, or is overdue.
     ArchiveUnverified,
+    /// The cluster expects an archive, and this replica has none.
+    ArchiveMissing,
+    /// A quota is at least 80 % full.
+    QuotaNearlyFull,
 }
 
 impl WarningKind {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::RepeatedElections,
         Self::NoFaultTolerance,
         Self::MembershipDiffers,
@@ -173,6 +177,8 @@ impl WarningKind {
         Self::ArchiveLag,
         Self::ArchiveGap,
         Self::ArchiveUnverified,
+        Self::ArchiveMissing,
+        Self::QuotaNearlyFull,
     ];
 
     /// Returns the name shown to people and programs.
@@ -187,6 +193,8 @@ impl WarningKind {
             Self::ArchiveLag => "archive_lag",
             Self::ArchiveGap => "archive_gap",
             Self::ArchiveUnverified => "archive_unverified",
+            Self::ArchiveMissing => "archive_missing",
+            Self::QuotaNearlyFull => "quota_nearly_full",
         }
     }
 }

@@ -283,8 +283,8 @@ pub trait StateStore: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// Estimates the unused part of [`disk_bytes`](Self::disk_bytes) that later commits can fill with
-    /// rows outside of [`Space::Values`].
+    /// Estimates the unused part of [`disk_bytes`](Self::disk_bytes) that later commits can fill
+    /// with rows outside of [`Space::Values`].
     fn reusable_bytes(&self) -> u64 {
         0
     }

@@ -1,8 +1,8 @@
-//! The headroom of a disk, and the reserve: space that is allocated early, and released when the disk
-//! is full.
+//! The headroom of a disk, and the reserve: space that is allocated early, and released when the
+//! disk is full.
 //!
-//! The reserve is the file `reserve` in the data directory. Its release makes room for the deletes that
-//! empty the store, and for their checkpoints.
+//! The reserve is the file `reserve` in the data directory. Its release makes room for the deletes
+//! that empty the store, and for their checkpoints.
 //!
 //! * Its blocks are really allocated. The length of the file proves it, because a file whose blocks could
 //!   not be allocated is removed immediately.

@@ -1,17 +1,19 @@
 //! Keeps a replica working as its disk fills up.
 //!
-//! One task measures the disk at each tick, and sets the policy that `raft/health/admission.rs` enforces.
-//! Each [level](SpaceLevel) gives up something more valuable than the one before:
+//! One task measures the disk at each tick, and sets the policy that `raft/health/admission.rs`
+//! enforces. Each [level](SpaceLevel) gives up something more valuable than the one before:
 //!
 //! * **Scarce**: the log that nobody needs (`raft/replica/purge.rs`).
-//! * **Tight**: the garbage in the state, and the oldest history if a majority is tight (`compaction.rs`).
-//! * **Low**: new data. A leader hands over (`leadership.rs`), and a follower takes no commands while a
-//!   majority has space without it. If there is no such majority, the leader rejects commands that add
-//!   data. The reserve is released, so that deletes and their checkpoints fit.
+//! * **Tight**: the garbage in the state, and the oldest history if a majority is tight
+//!   (`compaction.rs`).
+//! * **Low**: new data. A leader hands over (`leadership.rs`), and a follower takes no commands
+//!   while a majority has space without it. If there is no such majority, the leader rejects
+//!   commands that add data. The reserve is released, so that deletes and their checkpoints fit.
 //!
-//! When space is available again, the replica recovers without a restart or a command. Voters report
-//! their disks when they are pinged; one that does not answer counts as full. The log and the checkpoints
-//! wait for space instead of failing: see `storage/wal/pool.rs` and `mvcc/checkpoint.rs`.
+//! When space is available again, the replica recovers without a restart or a command. Voters
+//! report their disks when they are pinged; one that does not answer counts as full. The log and
+//! the checkpoints wait for space instead of failing: see `storage/wal/pool.rs` and
+//! `mvcc/checkpoint.rs`.
 
 use crate::config::Config;
 use crate::error::StorageError;
@@ -188,7 +190,10 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
 fn record_change(events: &Events, space: DiskSpace, own: Headroom) {
     let free = format!("{} MiB of {} MiB are free", space.free >> 20, space.total >> 20);
     if !own.is_low() {
-        events.record(EventKind::DiskBack, format!("{free}: writes are accepted again"));
+        events.record(
+            EventKind::DiskBack,
+            format!("{free} besides the reserve: writes are accepted again"),
+        );
     } else if own.capacity == 0 {
         let text = format!("{free}, not enough for a checkpoint: writes are paused");
         events.record(EventKind::DiskLow, text);
@@ -230,7 +235,8 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     }
 }
 
-/// Returns the headroom that a majority of the voters has at least; `None` if `disks` lacks a majority.
+/// Returns the headroom that a majority of the voters has at least; `None` if `disks` lacks a
+/// majority.
 fn of_majority(configs: &[BTreeSet<u64>], disks: &BTreeMap<NodeId, Headroom>) -> Option<Headroom> {
     Some(Headroom {
         level: majority_reaches(configs, disks, |disk| Reverse(disk.level))?.0,

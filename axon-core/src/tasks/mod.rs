@@ -7,5 +7,6 @@ pub(crate) mod integrity;
 pub(crate) mod leadership;
 pub(crate) mod membership;
 pub(crate) mod other_clusters;
+pub(crate) mod settings;
 pub(crate) mod stale_watches;
 pub(crate) mod warnings;

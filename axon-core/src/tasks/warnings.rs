@@ -4,9 +4,11 @@
 //! none. It is logged when it is raised, and when it is cleared.
 
 use crate::config::{Config, Origin, Promotion};
+use crate::error::quota_name;
 use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;
 use crate::runtime;
+use crate::settings::QuotaStatus;
 use crate::status::{Quorum, Warning, WarningKind};
 use crate::types::LogIndex;
 use std::sync::Arc;
@@ -43,6 +45,8 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
                 WarningKind::NoFaultTolerance => no_fault_tolerance(&replica, last_indexes[0]),
                 WarningKind::MembershipDiffers => membership_differs(&replica, &config),
                 WarningKind::OtherCluster => replica.other_clusters(),
+                WarningKind::ArchiveMissing => archive_missing(&replica),
+                WarningKind::QuotaNearlyFull => quota_nearly_full(&replica),
                 WarningKind::ArchiveError
                 | WarningKind::ArchiveLag
                 | WarningKind::ArchiveGap
@@ -160,4 +164,27 @@ fn membership_differs(replica: &Replica, config: &Config) -> Option<String> {
         }
     }
     (!differences.is_empty()).then(|| differences.join("; "))
+}
+
+fn archive_missing(replica: &Replica) -> Option<String> {
+    let is_expected = replica.reader().settings()?.current.archive_expected;
+    let has_archive = replica.initial_settings().archive_expected;
+
+    let text = "the cluster expects an archive, but this replica has none: give it the archive of the \
+                others, or run `axon config set archive-expected false`";
+    (is_expected && !has_archive).then(|| text.into())
+}
+
+fn quota_nearly_full(replica: &Replica) -> Option<String> {
+    let quotas = replica.reader().quotas();
+    let nearly_full: Vec<_> = quotas.statuses().filter(QuotaStatus::is_nearly_full).collect();
+    let fullest = nearly_full.iter().max_by(|one, other| one.share().total_cmp(&other.share()))?;
+
+    let name = quota_name(&fullest.prefix);
+    let percent = (100.0 * fullest.share()).floor();
+    let others = match nearly_full.len() - 1 {
+        0 => String::new(),
+        more => format!(", and {more} more are nearly full"),
+    };
+    Some(format!("the quota of {name} is {percent} % full{others}: delete keys, or raise it"))
 }

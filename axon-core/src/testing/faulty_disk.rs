@@ -335,6 +335,11 @@ impl FaultyDisk {
         state.limits = Some((total, others));
     }
 
+    /// Gives the disk `total` bytes, of which nothing else takes any.
+    pub fn set_size(&self, total: u64) {
+        self.state().limits = Some((total, 0));
+    }
+
     /// Makes every file sync take `time`. Not for simulations: it blocks the thread.
     pub fn slow_syncs(&self, time: Duration) {
         self.state().sync_time = time;

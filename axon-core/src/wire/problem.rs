@@ -2,6 +2,7 @@
 
 use super::text::{Encoding, Text};
 use crate::error::{Error, ErrorKind, ErrorOutcome};
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -68,12 +69,12 @@ impl ProblemDocument<'_> {
                 Error::ResultLost { revision: self.detail("revision")?, cause: cause() }
             }
             "bad_cursor" => Error::BadCursor { reason: reason() },
-            "duplicate_key" => {
-                let encoding = self.detail::<Encoding>("key_encoding");
-                Error::DuplicateKey {
-                    key: self.detail::<Text>("key")?.decode("key", encoding).ok()?,
-                }
-            }
+            "duplicate_key" => Error::DuplicateKey { key: self.key("key")? },
+            "quota_exceeded" => Error::QuotaExceeded {
+                prefix: self.key("prefix")?,
+                what: self.detail("what")?,
+                limit: self.detail("limit")?,
+            },
             "idempotency_mismatch" => Error::IdempotencyMismatch,
             "lease_not_found" => Error::LeaseNotFound { lease: lease()? },
             "lease_exists" => Error::LeaseExists { lease: lease()? },
@@ -117,6 +118,12 @@ impl ProblemDocument<'_> {
             _ => ErrorKind::InvalidInput,
         };
         Error::Server { code: self.code.to_string(), message: self.error.to_string(), kind }
+    }
+
+    /// Returns a detail that is a key, or a prefix of keys.
+    fn key(&self, name: &str) -> Option<Bytes> {
+        let encoding = self.detail::<Encoding>("key_encoding");
+        self.detail::<Text>(name)?.decode(name, encoding).ok()
     }
 
     fn detail<T: DeserializeOwned>(&self, name: &str) -> Option<T> {

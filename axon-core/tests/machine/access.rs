@@ -1,13 +1,9 @@
 //! Users, roles, tokens, and who made a change.
 
 use super::*;
-use axon_core::access::{
-    Author, Authorization, Edit, NewToken, PasswordChange, Permission, TokenDigest,
-};
-use axon_core::internals::machine::commands::{
-    Authored, Authorized, EditAccess, ExpireLeases, GrantLease, Idempotent,
-};
-use axon_core::{KeyRange, Op as TxnOp, Txn};
+use axon_core::access::{Edit, NewToken, PasswordChange, Permission, TokenDigest};
+use axon_core::internals::machine::commands::{EditAccess, ExpireLeases, GrantLease, Idempotent};
+use axon_core::{KeyLease, KeyRange, Op as TxnOp, Txn};
 
 fn trusted(edit: Edit) -> Command {
     EditAccess { edit, author: Author::Trusted }.into()
@@ -86,7 +82,7 @@ fn a_write_is_authorized_at_its_place_in_the_log() {
         }
 
         let permissions = vec![Permission::Write(KeyRange::key("k"))];
-        let authorization = Authorization { author: author.clone(), permissions };
+        let authorization = Authorization::new(author.clone(), permissions);
         let write = Authorized { authorization, command: Box::new(put(b"k", b"v")) };
         let outcome = replica.apply(None, write.into());
 
@@ -97,10 +93,6 @@ fn a_write_is_authorized_at_its_place_in_the_log() {
         );
         assert_eq!(replica.machine.metadata.revision > Revision(1), is_applied);
     }
-}
-
-fn by(user: &str, command: Command) -> Command {
-    Command::Authored(Authored { user: user.into(), command: Box::new(command) })
 }
 
 impl Replica {
@@ -140,16 +132,64 @@ fn a_lease_that_expires_removes_its_keys_for_the_user_who_attached_them() {
 }
 
 #[test]
+fn leases_that_were_attached_by_a_huge_revision_expire_together() {
+    let mut replica = Replica::default();
+    replica.apply(None, trusted(set_role()));
+    replica.apply(None, trusted(set_user(&["admin"])));
+
+    let leases: Vec<_> = (1..=100).map(LeaseId).collect();
+    for lease in &leases {
+        replica.apply(None, GrantLease { lease: Some(*lease), ttl_millis: 1_000 }.into());
+    }
+
+    // Its row of changes is larger than a step.
+    let attached = leases.iter().map(|lease| TxnOp::put_leased(lease.to_string(), "", *lease));
+    let long_keys = (0..400).map(|number| TxnOp::put(format!("{number:012000}"), ""));
+    let txn = Txn { then: attached.chain(long_keys).collect(), ..Txn::default() };
+    replica.apply(None, by("ada", txn));
+    assert_eq!(replica.machine.metadata.leased_keys, 100);
+
+    replica.apply(None, ExpireLeases { leases }.into());
+    assert_eq!(replica.machine.metadata.leases, 0);
+}
+
+#[test]
 fn a_revision_names_the_user_who_made_it() {
     let mut replica = Replica::default();
     let once = Idempotent { key: "k".into(), fingerprint: 1, command: Box::new(put(b"k", b"1")) };
-    replica.apply(None, by("ada", once.clone().into()));
+    replica.apply(None, by("ada", once.clone()));
     replica.apply(None, put(b"k", b"2"));
-    replica.apply(None, by("bob", once.into()));
+    replica.apply(None, by("bob", once));
     replica.apply(None, by("bob", delete(b"k")));
     assert_eq!(replica.authors(), [Some("ada".into()), None, Some("bob".into())]);
     let changes = replica.store.0.iter().filter(|((space, _), _)| *space == Space::Changes);
     for (_, row) in changes {
         assert_eq!(rows::changes(row).unwrap().len(), 1);
+    }
+}
+
+#[test]
+fn a_user_has_a_limited_number_of_leases() {
+    let mut replica = Replica::default();
+    replica.apply(None, trusted(set_role()));
+    replica.apply(None, trusted(set_user(&["admin"])));
+    replica.change_settings(SettingsChange::LeasesPerUser(2));
+
+    let grant = |id| GrantLease { lease: Some(LeaseId(id)), ttl_millis: 1_000 };
+    let with_ttl = |key| TxnOp::put_leased(key, "v", KeyLease::New { ttl_millis: 1_000 });
+    let two_more = Txn { then: vec![with_ttl("a"), with_ttl("b")], ..Txn::default() };
+
+    for (command, is_refused) in [
+        (by("ada", grant(1)), false),
+        (by("ada", two_more), true),
+        (by("ada", grant(2)), false),
+        (by("ada", grant(3)), true),
+        (grant(4).into(), false),
+        (ExpireLeases { leases: vec![LeaseId(1)] }.into(), false),
+        (by("ada", grant(3)), false),
+    ] {
+        let outcome = replica.apply(None, command.clone());
+        assert_eq!(matches!(outcome, Outcome::Refused(_)), is_refused, "{command:?}");
+        assert_eq!(replica.reload(), replica.machine);
     }
 }

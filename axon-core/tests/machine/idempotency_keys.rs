@@ -1,14 +1,13 @@
 //! Idempotency keys.
 
 use super::commands::any_write;
-use super::{Replica, hex, put, request};
-use axon_core::internals::machine::commands::idempotency::{
-    EXPIRES_AFTER, KEYS_MAX, STORED_KEY_BYTES_MAX,
-};
+use super::{Replica, by, hex, put, request};
+use axon_core::internals::machine::commands::idempotency::{EXPIRES_AFTER, STORED_KEY_BYTES_MAX};
 use axon_core::internals::machine::commands::{
-    Command, Idempotent, OpOutcome, OpenSession, Outcome, PutOutcome, TxnOutcome,
+    Command, Idempotent, OpOutcome, OpenSession, Outcome, TxnOutcome,
 };
 use axon_core::internals::types::SessionId;
+use axon_core::settings::Change;
 use axon_core::{Op as TxnOp, Revision, Txn};
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -70,11 +69,10 @@ proptest! {
             let expected = match known.get(&key) {
                 Some((_, same, outcome)) if *same == fingerprint => outcome.clone(),
                 Some((.., outcome)) if !is_conflict(outcome) => Outcome::KeyReused,
-                taken_over => {
-                    let at = taken_over.map_or(now, |(at, ..)| *at);
+                _ => {
                     let outcome = without_values(plain.apply(None, op));
                     if !matches!(outcome, Outcome::Refused(_)) {
-                        known.insert(key, (at, fingerprint, outcome.clone()));
+                        known.insert(key, (now, fingerprint, outcome.clone()));
                     }
                     outcome
                 }
@@ -94,42 +92,55 @@ proptest! {
 }
 
 #[test]
-fn expired_keys_are_removed_two_at_a_time() {
-    let mut replica = Replica::default();
-    for number in 0..5_u8 {
-        replica.apply(None, once(vec![number], 0, put(b"k", b"v")));
+fn expired_keys_are_removed_faster_than_new_ones_arrive() {
+    let mut replica = Replica { stamp: EXPIRES_MILLIS, ..Replica::default() };
+    let mut keys = 0_u8..;
+    let mut store_another = |replica: &mut Replica| {
+        replica.apply(None, once(vec![keys.next().unwrap()], 0, put(b"k", b"v")));
+        assert_eq!(replica.reload(), replica.machine);
+        replica.machine.metadata.idempotency_keys()
+    };
+
+    for count in 1..=5 {
+        assert_eq!(store_another(&mut replica), count);
     }
-    assert_eq!(replica.machine.metadata.idempotency_keys(), 5);
     replica.stamp += EXPIRES_MILLIS - 1;
-    replica.apply(None, once("young", 0, put(b"k", b"v")));
-    assert_eq!(replica.machine.metadata.idempotency_keys(), 6, "none is expired");
+    assert_eq!(store_another(&mut replica), 6, "none is expired");
+
     replica.stamp += 1;
     for count in [5, 4, 4, 5] {
-        replica.apply(None, once(format!("{count}/{}", replica.index), 0, put(b"k", b"v")));
-        assert_eq!(replica.machine.metadata.idempotency_keys(), count);
-        replica.reload();
+        assert_eq!(store_another(&mut replica), count);
     }
 }
 
 #[test]
-fn the_oldest_of_too_many_keys_is_removed() {
+fn whoever_has_the_most_keys_loses_its_oldest() {
+    const LIMIT: u64 = 64 << 10;
+
     let mut replica = Replica::default();
-    let put = || put(b"k", b"v");
-    replica.apply(None, once("oldest", 0, put()));
-    replica.apply(None, once("second", 0, put()));
-    replica.apply(None, once("third", 0, put()));
-    // As if there were many more keys.
-    replica.machine.metadata.idempotency_next = KEYS_MAX;
-    let again = |replica: &mut Replica, key| match replica.apply(None, once(key, 0, put())) {
-        Outcome::Put(PutOutcome { revision, .. }) => revision,
-        other => panic!("{other:?}"),
+    replica.change_settings(Change::IdempotencyBytes(LIMIT));
+
+    // Returns whether the write is applied, and not just answered.
+    let is_applied = |replica: &mut Replica, user: &str, number: u64| {
+        let before = replica.machine.metadata.revision;
+        replica.apply(None, by(user, once(format!("{user}/{number}"), 0, put(b"k", b"v"))));
+        assert!(replica.machine.key_queues.bytes() <= LIMIT);
+        replica.machine.metadata.revision > before
     };
-    assert_eq!(again(&mut replica, "oldest"), Revision(2), "this many keys are stored");
-    assert_eq!(again(&mut replica, "new"), Revision(5));
-    assert_eq!(replica.machine.metadata.idempotency_keys(), KEYS_MAX);
-    assert_eq!(again(&mut replica, "second"), Revision(3));
-    assert_eq!(again(&mut replica, "oldest"), Revision(6), "its key was removed");
-    assert_eq!(again(&mut replica, "third"), Revision(4));
+
+    assert!((0..100).all(|number| is_applied(&mut replica, "modest", number)));
+    assert!((0..2_000).all(|number| is_applied(&mut replica, "greedy", number)));
+    assert!((100..200).all(|number| is_applied(&mut replica, "modest", number)));
+    assert_eq!(replica.reload(), replica.machine);
+
+    assert!(!(0..200).any(|number| is_applied(&mut replica, "modest", number)));
+    assert!(!is_applied(&mut replica, "greedy", 1_999));
+    assert!(is_applied(&mut replica, "greedy", 0));
+
+    // Expired keys go first, however few their user has.
+    replica.stamp += EXPIRES_MILLIS;
+    assert!((0..600).all(|number| is_applied(&mut replica, "later", number)));
+    assert!(!is_applied(&mut replica, "later", 0));
 }
 
 #[test]
@@ -158,11 +169,12 @@ fn a_key_works_for_writes_only_and_a_rejected_command_does_not_use_it_up() {
 #[test]
 fn idempotency_keys_keep_their_layout() {
     let mut replica = Replica { stamp: 5, ..Replica::default() };
-    replica.apply(None, once("key", 7, put(b"k", b"v")));
+    replica.apply(None, by("u", once("key", 7, put(b"k", b"v"))));
     let rows = replica.session_rows().map(|((_, key), row)| (hex(key), hex(row)));
-    // Format and key; format, fingerprint, number, cluster time, and a put at revision 2.
+    // Format, size, cluster time and key; format, fingerprint, number, cluster time, and a put at
+    // revision 2.
     let expected = [
-        ("fe0000000000000000", "016b6579"),
+        ("fe750000000000000000", "024c056b6579"),
         ("ff6b6579", "01000000000000000000000000000000070005020200"),
     ];
     assert_eq!(rows.collect::<Vec<_>>(), expected.map(|(key, row)| (key.into(), row.into())));

@@ -7,14 +7,16 @@ mod idempotency_keys;
 mod leases;
 mod meter;
 mod model;
+mod settings;
 mod txn;
 
+use axon_core::access::{Author, Authorization};
 use axon_core::internals::machine::clock::Stamp;
 use axon_core::internals::machine::commands::{
-    AllocateNode, Bootstrap, Command, Delete, DeleteOutcome, LoggedCommand, OpenClientSession,
-    OpenSession, Outcome, Put, PutOutcome,
+    AllocateNode, Authorized, Bootstrap, ChangeSettings, Command, Delete, DeleteOutcome,
+    LoggedCommand, OpenClientSession, OpenSession, Outcome, Put, PutOutcome,
 };
-use axon_core::internals::machine::leases::{LeaseRow, ROWS_FROM};
+use axon_core::internals::machine::leases::LeaseRow;
 use axon_core::internals::machine::nodes::Joiners;
 use axon_core::internals::machine::rows::{self, Value, ValueRef, Version};
 use axon_core::internals::machine::session::{CLIENTS_WEIGHT_MAX, IDLE_MAX, SESSIONS_MAX, WINDOW};
@@ -22,6 +24,7 @@ use axon_core::internals::machine::values::ValueChange;
 use axon_core::internals::machine::{Batch, Change, Metadata, ReadRows, StateMachine};
 use axon_core::internals::runtime::codec;
 use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::settings::{Change as SettingsChange, Settings};
 use axon_core::status::Member;
 use axon_core::storage::{Result, Row, Space, StorageError, is_inverted};
 use axon_core::{ClusterId, LeaseId, LogIndex, NodeId, Revision};
@@ -131,6 +134,11 @@ impl Replica {
         }
     }
 
+    fn change_settings(&mut self, change: SettingsChange) {
+        let command = ChangeSettings { changes: vec![change] };
+        assert_eq!(self.apply(None, command.into()), Outcome::Done);
+    }
+
     fn session_rows(&self) -> impl Iterator<Item = (&(Space, Bytes), &Bytes)> {
         self.store.0.iter().filter(|((space, _), _)| *space == Space::Sessions)
     }
@@ -140,7 +148,8 @@ impl Replica {
         assert_eq!(self.session_rows().count() as u64, self.machine.session_rows());
         let metadata = Metadata::decode(&self.machine.metadata.encode()).unwrap();
         let joiners = Joiners::decode(&self.machine.joiners.encode()).unwrap();
-        let sessions = self.session_rows().filter(|((_, key), _)| **key < *ROWS_FROM);
+        let is_loaded = |key: &[u8]| StateMachine::LOADED.iter().any(|keys| keys.contains(&key));
+        let sessions = self.session_rows().filter(|((_, key), _)| is_loaded(key));
         let sessions = sessions.map(|((_, key), row)| Ok((key.clone(), row.clone())));
         StateMachine::load(metadata, joiners, sessions).unwrap()
     }
@@ -152,6 +161,12 @@ fn put(key: &[u8], value: &[u8]) -> Command {
 
 fn delete(key: &[u8]) -> Command {
     Command::Delete(Delete { key: Bytes::copy_from_slice(key) })
+}
+
+/// Applies `command` in the name of `user`.
+fn by(user: &str, command: impl Into<Command>) -> Command {
+    let authorization = Authorization::new(Author::Delegate { name: user.into() }, Vec::new());
+    Authorized { authorization, command: Box::new(command.into()) }.into()
 }
 
 fn request(session: SessionId, sequence: u64, lowest_unacknowledged: u64) -> RequestId {
@@ -375,6 +390,23 @@ fn the_sessions_of_clients_displace_only_each_other() {
 }
 
 #[test]
+fn the_sessions_of_a_user_displace_only_its_own() {
+    let mut replica = Replica::default();
+    let client = |number: u64| SessionId::of_client(number << 2);
+    replica.apply(None, by("modest", OpenClientSession { id: client(0) }));
+
+    replica.stamp += 1;
+    for id in (1..=CLIENTS_WEIGHT_MAX / 4).map(client) {
+        replica.apply(None, by("greedy", OpenClientSession { id }));
+    }
+
+    let mut expired = |id| replica.apply(request(id, 1, 0), put(b"k", b"v")) == Outcome::Expired;
+    assert_eq!([client(0), client(1)].map(&mut expired), [false, true]);
+    replica.end_batch();
+    assert_eq!(replica.reload(), replica.machine);
+}
+
+#[test]
 fn a_window_is_bounded() {
     let mut replica = Replica::default();
     let session = replica.open_session();
@@ -394,11 +426,20 @@ fn a_window_is_bounded() {
 #[test]
 fn a_cluster_is_bootstrapped_once() {
     let mut replica = Replica::default();
-    let bootstrap =
-        |id| Command::Bootstrap(Bootstrap { cluster_id: ClusterId(id), last_node_id: NodeId(3) });
-    assert_eq!(replica.apply(None, bootstrap(9)), Outcome::Done);
-    assert_eq!(replica.apply(None, bootstrap(9)), Outcome::Done);
-    assert!(matches!(replica.apply(None, bootstrap(8)), Outcome::Refused(_)));
+    let bootstrap = |id, name: &str| {
+        let settings = axon_testkit::fill!(Settings { name: name.into() });
+        Command::Bootstrap(Bootstrap {
+            cluster_id: ClusterId(id),
+            last_node_id: NodeId(3),
+            settings,
+        })
+    };
+
+    assert_eq!(replica.apply(None, bootstrap(9, "first")), Outcome::Done);
+    assert_eq!(replica.apply(None, bootstrap(9, "second")), Outcome::Done);
+    assert!(matches!(replica.apply(None, bootstrap(8, "third")), Outcome::Refused(_)));
+    assert_eq!(replica.reload().settings.unwrap().current.name, "first");
+
     let allocate = Command::AllocateNode(AllocateNode { nonce: 1, member: Member::default() });
     assert_eq!(replica.apply(None, allocate), Outcome::NodeAllocated(NodeId(4)));
     assert_eq!(replica.reload().metadata.cluster_id, Some(ClusterId(9)));

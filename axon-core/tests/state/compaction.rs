@@ -267,7 +267,7 @@ fn registers_keep_their_layout() {
     let Metadata { revision, compacted_revision, swept_revision, .. } = metadata;
     assert_eq!([revision.0, compacted_revision.0, swept_revision.0], [7, 4, 2]);
     assert_eq!((metadata.clock.millis(), metadata.last_node_id.0), (300, 3));
-    assert_eq!((metadata.idempotency_first, metadata.idempotency_next), (5, 6));
+    assert_eq!((metadata.idempotency_removed, metadata.idempotency_stored), (5, 6));
     assert_eq!((metadata.leases, metadata.leased_keys), (8, 9));
     assert_eq!((metadata.wall_millis, metadata.swept_millis), (12, 11));
     assert_eq!(metadata.requested_compaction, Revision(3));

@@ -49,7 +49,7 @@ fn a_revision_that_is_larger_than_a_chunk_is_sent_in_several() {
     simulate(async {
         let store = MemState::new();
         let mut replica = Replica::open(store.clone()).unwrap();
-        let keys = (0..100).map(|number| put(&format!("{number:08000}"), ""));
+        let keys = (0..200).map(|number| put(&format!("{number:04000}"), ""));
         replica.apply(&[bootstrap()].into_iter().chain(keys).collect::<Vec<_>>());
         replica.apply(&[logged(Txn {
             then: vec![Op::delete_range(KeyRange::all())],

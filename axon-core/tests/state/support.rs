@@ -7,6 +7,7 @@ use axon_core::internals::machine::commands::{
 use axon_core::internals::mvcc::{Position, State, StateEntry, StateReader, View};
 use axon_core::internals::storage::memory::MemState;
 use axon_core::internals::types::{RequestId, SessionId};
+use axon_core::settings::Settings;
 use axon_core::storage::{
     Replacement, Result, RowChange, Space, StateStore, StateView, StorageError,
 };
@@ -153,7 +154,11 @@ pub fn delete(key: &str) -> LoggedCommand {
 }
 
 pub fn bootstrap() -> LoggedCommand {
-    logged(Bootstrap { cluster_id: CLUSTER, last_node_id: NodeId(3) })
+    logged(Bootstrap {
+        cluster_id: CLUSTER,
+        last_node_id: NodeId(3),
+        settings: Settings::default(),
+    })
 }
 
 /// Returns some commands of every kind: puts, overwrites, deletes, a session with outcomes, a joining node.

@@ -1,17 +1,19 @@
-//! Applies another command if its author still has the permissions for it.
+//! Applies another command in the name of its author, if that still has the permissions for it.
 
-use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
-use crate::access::{Access, Author, Authorization, Denial, Permission};
+use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
+use crate::access::{Access, Author, Authorization, Denial, Permission, check_name};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::Limits;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// The cost of comparing a granted permission with a needed key, and with a needed range.
 const KEY_COST: u64 = 2;
 const RANGE_COST: u64 = 64;
 
-/// Applies `command` if `authorization` holds at this place in the log.
+/// Applies `command` if `authorization` holds at this place in the log. Its revision, and whatever
+/// it stores besides keys, belong to the author.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorized {
     /// Who sends it, and what that needs.
@@ -35,17 +37,35 @@ impl ReplicatedCommand for Authorized {
     }
 
     fn check(&self, limits: &Limits) -> Checked {
+        if let Some(name) = self.authorization.author.name() {
+            check_name("user", name).map_err(|reason| refused(&reason))?;
+        }
         self.command.check(limits)
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        context.rows.charge(cost(context.access, &self.authorization))?;
+        let Self { authorization, command } = self;
+        context.rows.charge(cost(context.access, &authorization))?;
 
-        match context.access.check_authorization(&self.authorization) {
-            Ok(()) => self.command.apply(context),
-            Err(Denial::Unauthenticated) => Ok(Outcome::Unauthenticated.into()),
-            Err(Denial::Forbidden) => Ok(Outcome::Forbidden.into()),
+        match context.access.check_authorization(&authorization) {
+            Ok(()) => {}
+            Err(Denial::Unauthenticated) => return Ok(Outcome::Unauthenticated.into()),
+            Err(Denial::Forbidden) => return Ok(Outcome::Forbidden.into()),
         }
+
+        if let Some(lease) = authorization.missing_lease {
+            let earlier = match *command {
+                Command::Idempotent(repeated) => repeated.earlier_outcome(context)?,
+                _ => None,
+            };
+            return Ok(earlier.unwrap_or(Outcome::LeaseNotFound(lease)).into());
+        }
+
+        let name = authorization.author.name();
+        context.batch.author = name.map(|name| Bytes::copy_from_slice(name.as_bytes()));
+        let result = command.apply(context);
+        context.batch.author = None;
+        result
     }
 }
 

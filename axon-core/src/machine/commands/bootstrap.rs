@@ -1,18 +1,22 @@
-//! Writes the identity of a new cluster into its state.
+//! Writes the identity and the first settings of a new cluster into its state.
 
 use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, refused};
-use crate::machine::Context;
 use crate::machine::abort::Result;
+use crate::machine::{Context, settings};
+use crate::settings::Settings;
 use crate::types::{ClusterId, Limits, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Records the cluster's id, before the first backup and before a second node joins.
+/// Records the cluster's id and its settings, unless it has them: before the first write, the first
+/// backup, and before a second node joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
     /// The new cluster's id.
     pub cluster_id: ClusterId,
     /// The highest node id in use.
     pub last_node_id: NodeId,
+    /// The settings with which it starts.
+    pub settings: Settings,
 }
 
 impl ReplicatedCommand for Bootstrap {
@@ -26,12 +30,16 @@ impl ReplicatedCommand for Bootstrap {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        let Self { cluster_id, last_node_id } = self;
+        let Self { cluster_id, last_node_id, settings } = self;
         let known = *context.metadata.cluster_id.get_or_insert(cluster_id);
         if known != cluster_id {
             return Ok(Outcome::Refused(format!("this is cluster {known} already")).into());
         }
+
         context.metadata.last_node_id = context.metadata.last_node_id.max(last_node_id);
+        if context.settings.is_none() {
+            settings::store(context, settings);
+        }
         Ok(Outcome::Done.into())
     }
 }

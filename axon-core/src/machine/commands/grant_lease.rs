@@ -32,7 +32,8 @@ impl ReplicatedCommand for GrantLease {
             Some(lease) => lease,
             None => leases::choose_id(metadata, store, *index, batch.position, 0)?,
         };
-        leases::grant(metadata, batch, lease, self.ttl_millis);
+
+        leases::grant(context, &[(lease, self.ttl_millis)])?;
         Ok(Outcome::LeaseGranted(lease).into())
     }
 }

@@ -4,39 +4,36 @@
 //! is valid for the whole cluster.
 //!
 //! * A command under a stored key is not applied; its answer is the outcome of the first one.
-//! * Keys expire after [`EXPIRES_AFTER`] of cluster time, and at most [`KEYS_MAX`] are stored. Each
-//!   command with a new key removes up to [`REMOVED_PER_KEY`] expired ones.
-//! * The stored keys are numbered without gaps, from `idempotency_first` to `idempotency_next` of the
-//!   metadata. Of two keys the one with the higher number is younger, unless both are expired.
-//! * Each stored key has two rows.
+//! * Keys expire after [`EXPIRES_AFTER`] of cluster time. Each command that stores a key removes a
+//!   few expired ones of the same user.
+//! * All keys together have a limit in bytes. Beyond it, the user who has the most loses its oldest
+//!   ones ([`key_queues`]). So nobody loses a key early who has no more than an equal share.
 //!
 //! A rejected command changed nothing, so that its key is not stored: the client can correct the
 //! command and send it again. The key of a transaction whose compares failed is stored, so that a late copy of it is
 //! not applied, but another command may take it over.
 //!
-//! The rows, in `sessions`: `ff` and the key to `1`, fingerprint (16 bytes, big endian), number,
-//! cluster time (varints), outcome, memo; `fe` and the number, big endian, to `1` and the key.
+//! The rows, in `sessions`: `ff` and the key to `1`, fingerprint (16 bytes, big endian), the number
+//! of its entry, cluster time (varints), outcome, memo.
 
 use super::{CommandResult, Outcome};
 use crate::machine::abort::Result;
 use crate::machine::clock::ClusterTime;
-use crate::machine::meter::MeteredRows;
+use crate::machine::key_queues::{self, Entry};
 use crate::machine::rows::{Reader, put_varint};
-use crate::machine::{Batch, Context, Metadata, corrupt};
+use crate::machine::{Context, corrupt};
 use crate::storage::{self, Space};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::time::Duration;
 
 /// The longest key; an empty one is invalid.
 pub const STORED_KEY_BYTES_MAX: usize = 256;
-/// The most keys that are stored.
-pub const KEYS_MAX: u64 = 1_000_000;
 /// Cluster time after which a key can be used again.
 pub const EXPIRES_AFTER: Duration = Duration::from_hours(24);
-/// Expired keys that are removed when one is stored: more than one, so that a backlog shrinks.
-const REMOVED_PER_KEY: u64 = 2;
+/// How many times its own size a new key removes at most: more than once, so that a backlog
+/// shrinks.
+const REMOVED_PER_BYTE: u64 = 2;
 
-const BY_NUMBER: u8 = 0xfe;
 const BY_KEY: u8 = 0xff;
 const FORMAT: u8 = 1;
 
@@ -61,6 +58,19 @@ pub fn used(
     Ok(known.filter(|known| !known.is_expired(now) && !known.is_conflict()))
 }
 
+/// Returns the outcome of the command with `fingerprint`, if it was applied under `key`.
+pub(super) fn earlier_outcome(
+    context: &Context<'_>,
+    key: &[u8],
+    fingerprint: u128,
+) -> Result<Option<Outcome>> {
+    let Some(row) = context.rows.get(Space::Sessions, &by_key(key))? else { return Ok(None) };
+    let known = KeyRecord::decode(&row)?;
+
+    let is_repeated = known.fingerprint == fingerprint && !known.is_expired(context.metadata.clock);
+    Ok(is_repeated.then_some(known.outcome))
+}
+
 /// Calls `run` to apply a command, unless one was applied under `key` before.
 pub(super) fn apply_once(
     context: &mut Context<'_>,
@@ -72,97 +82,90 @@ pub(super) fn apply_once(
         let reason = format!("an idempotency key has 1 to {STORED_KEY_BYTES_MAX} bytes");
         return Ok(Outcome::Refused(reason).into());
     }
-    let old = context.rows.get(Space::Sessions, &by_key(key))?;
-    let known = old.as_ref().map(KeyRecord::decode).transpose()?;
+
     let now = context.metadata.clock;
-    let valid = known.as_ref().filter(|known| !known.is_expired(now));
-    match valid {
-        Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.clone().into()),
+    let old = context.rows.get(Space::Sessions, &by_key(key))?;
+    match old.as_ref().map(KeyRecord::decode).transpose()? {
+        Some(known) if known.is_expired(now) => {}
+        Some(known) if known.fingerprint == fingerprint => return Ok(known.outcome.into()),
         Some(known) if !known.is_conflict() => return Ok(Outcome::KeyReused.into()),
         _ => {}
     }
+
     let result = run(context)?;
-    let store = context.rows;
-    let Context { metadata, batch, .. } = context;
     if result.stored.is_rejection() {
         return Ok(result);
     }
-    // A key that is taken over keeps its place in the order of expiry.
-    let (number, at) = valid.map_or((metadata.idempotency_next, now), |it| (it.number, it.at));
-    let (outcome, memo) = (result.stored.clone(), result.memo.clone());
-    let row = batch.row(|out| KeyRecord { fingerprint, number, at, outcome, memo }.encode(out));
-    batch.change(Space::Sessions, by_key(key), old, Some(row));
-    match &known {
-        _ if valid.is_some() => return Ok(result),
-        Some(known) => close_gap(metadata, store, batch, known.number)?,
-        None => remove_expired(metadata, store, batch)?,
-    }
-    metadata.idempotency_next += 1;
-    batch.change(Space::Sessions, by_number(number), None, Some(number_row(key)));
+
+    let user = context.batch.author.clone().unwrap_or_default();
+    let number = context.key_queues.numbers(&user).end;
+    let record = KeyRecord {
+        fingerprint,
+        number,
+        at: now,
+        outcome: result.stored.clone(),
+        memo: result.memo.clone(),
+    };
+    let row = context.batch.row(|out| record.encode(out));
+    let entry = Entry::new(key.clone(), row.len(), now);
+    make_room(context, &user, &entry)?;
+
+    context.metadata.idempotency_stored += u64::from(old.is_none());
+    context.batch.change(Space::Sessions, by_key(key), old, Some(row));
+
+    let entry = context.batch.row(|out| entry.encode(out));
+    context.batch.change(Space::Sessions, key_queues::row_key(&user, number), None, Some(entry));
     Ok(result)
 }
 
-/// Removes the oldest keys, if they are expired or too many.
-fn remove_expired(metadata: &mut Metadata, store: &MeteredRows, batch: &mut Batch) -> Result<()> {
-    for _ in 0..REMOVED_PER_KEY {
-        if metadata.idempotency_keys() == 0 {
+/// Removes the oldest entries of one queue before `user` gets a `new` one: those that are over the
+/// limit if all keys are too large together, and otherwise the expired ones of `user`.
+fn make_room(context: &mut Context<'_>, user: &Bytes, new: &Entry) -> Result<()> {
+    let now = context.metadata.clock;
+    let queues = context.key_queues;
+    let limit = context.current_settings().idempotency_bytes;
+
+    let excess = (queues.bytes() + new.bytes).saturating_sub(limit);
+    let victim = if excess > 0 { queues.victim(now, EXPIRES_AFTER) } else { None };
+    let victim = victim.unwrap_or(user);
+
+    let mut freed = 0;
+    for number in queues.numbers(victim) {
+        if freed >= REMOVED_PER_BYTE * new.bytes {
             break;
         }
-        let (key, key_row, record) = oldest(metadata, store)?;
-        if metadata.idempotency_keys() < KEYS_MAX && !record.is_expired(metadata.clock) {
+
+        let entry_key = key_queues::row_key(victim, number);
+        let entry_row = context.rows.get(Space::Sessions, &entry_key)?;
+        let entry_row = entry_row.ok_or_else(|| corrupt("idempotency keys", "a row is missing"))?;
+        let entry = Entry::decode(&entry_row)?;
+        if freed >= excess && now.since(entry.at) < EXPIRES_AFTER {
             break;
         }
-        batch.change(Space::Sessions, by_number(record.number), Some(number_row(&key)), None);
-        batch.change(Space::Sessions, by_key(&key), Some(key_row), None);
-        metadata.idempotency_first += 1;
+
+        // The key may have been stored again since, or is being stored now.
+        let row = context.rows.get(Space::Sessions, &by_key(&entry.key))?;
+        let record = row.as_ref().map(KeyRecord::decode).transpose()?;
+        if let Some(record) = record
+            && record.number == number
+            && entry.key != new.key
+        {
+            // An entry from an older backup has no time of its own.
+            if freed >= excess && !record.is_expired(now) {
+                break;
+            }
+            context.batch.change(Space::Sessions, by_key(&entry.key), row, None);
+            context.metadata.idempotency_removed += 1;
+        }
+
+        context.batch.change(Space::Sessions, entry_key, Some(entry_row), None);
+        freed += entry.bytes;
     }
     Ok(())
-}
-
-/// Frees `number`, whose key is expired and gets a new number. The oldest key, which then is expired as
-/// well, gets `number`.
-fn close_gap(
-    metadata: &mut Metadata,
-    store: &MeteredRows,
-    batch: &mut Batch,
-    number: u64,
-) -> Result<()> {
-    let (key, key_row, record) = oldest(metadata, store)?;
-    batch.change(Space::Sessions, by_number(record.number), Some(number_row(&key)), None);
-    metadata.idempotency_first += 1;
-    if record.number != number {
-        let freed = store.get(Space::Sessions, &by_number(number))?;
-        batch.change(Space::Sessions, by_number(number), freed, Some(number_row(&key)));
-        let moved = batch.row(|out| KeyRecord { number, ..record }.encode(out));
-        batch.change(Space::Sessions, by_key(&key), Some(key_row), Some(moved));
-    }
-    Ok(())
-}
-
-/// Reads the oldest stored key, with its row.
-fn oldest(metadata: &Metadata, store: &MeteredRows) -> Result<(Bytes, Bytes, KeyRecord)> {
-    let missing = || corrupt("idempotency keys", "a row is missing");
-    let number = metadata.idempotency_first;
-    let number_row = store.get(Space::Sessions, &by_number(number))?.ok_or_else(missing)?;
-    let key = Reader::new("an idempotency key", &number_row, FORMAT)?.rest();
-    let key_row = store.get(Space::Sessions, &by_key(&key))?.ok_or_else(missing)?;
-    let record = KeyRecord::decode(&key_row)?;
-    if record.number != number {
-        return Err(corrupt("idempotency keys", "two rows disagree").into());
-    }
-    Ok((key, key_row, record))
 }
 
 fn by_key(key: &[u8]) -> Bytes {
     [&[BY_KEY], key].concat().into()
-}
-
-fn by_number(number: u64) -> Bytes {
-    [&[BY_NUMBER], number.to_be_bytes().as_slice()].concat().into()
-}
-
-fn number_row(key: &[u8]) -> Bytes {
-    [&[FORMAT], key].concat().into()
 }
 
 impl KeyRecord {

@@ -13,12 +13,13 @@
 mod table;
 
 mod allocate_node;
-mod authored;
 mod authorized;
 mod bootstrap;
+mod change_settings;
 mod checkpoint_leases;
 mod commit;
 mod compact;
+mod count_usage;
 mod delete;
 mod delete_range;
 mod edit_access;
@@ -39,12 +40,13 @@ mod txn;
 mod upgrade;
 
 pub use allocate_node::AllocateNode;
-pub use authored::Authored;
 pub use authorized::Authorized;
 pub use bootstrap::Bootstrap;
+pub use change_settings::ChangeSettings;
 pub use checkpoint_leases::CheckpointLeases;
 pub use commit::MEMO_BYTES_MAX;
 pub use compact::Compact;
+pub use count_usage::CountUsage;
 pub use delete::{Delete, DeleteOutcome};
 pub use delete_range::{DeleteRange, DeleteRangeOutcome};
 pub use edit_access::EditAccess;
@@ -54,7 +56,7 @@ pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
 pub use idempotent::Idempotent;
 pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
-pub use outcome::{CommandResult, OverBudget};
+pub use outcome::{CommandResult, OverBudget, QuotaExceeded, TooLarge};
 pub use put::{Put, PutOutcome};
 pub use revoke_lease::{RevokeLease, RevokeLeaseOutcome};
 pub use settle_node::SettleNode;
@@ -65,7 +67,7 @@ pub use upgrade::Upgrade;
 use super::{Context, abort};
 use crate::error::{Error, check_len};
 use crate::runtime::codec;
-use crate::sizes::{COST_MAX, Sizes};
+use crate::sizes::{COST_MAX, KEY_BYTES_MAX, Sizes};
 use crate::storage;
 use crate::txn::{Commit, Txn};
 use crate::types::{KeyRange, LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
@@ -95,11 +97,12 @@ commands! {
     ExpireLeases,
     CheckpointLeases,
     EditAccess,
-    Authored,
     Commit,
     OpenClientSession,
     Upgrade,
     Authorized,
+    ChangeSettings,
+    CountUsage,
 }
 
 outcomes! {
@@ -152,6 +155,10 @@ outcomes! {
     22 => Unauthenticated,
     /// The author has lost a permission; nothing changed.
     23 => Forbidden,
+    /// A key or a value is over the cluster's limit; nothing changed.
+    24 => TooLarge(TooLarge),
+    /// The command would exceed a quota; nothing changed.
+    25 => QuotaExceeded(QuotaExceeded),
 }
 
 /// The shortest time to live of a lease.
@@ -193,7 +200,8 @@ pub(crate) trait ReplicatedCommand: Sized {
         SpaceUse::Takes
     }
 
-    /// Checks a command of a client or of another replica, before it enters the log.
+    /// Checks a command of a client or of another replica, before it enters the log. `limits` are
+    /// never lower than those of an earlier attempt.
     ///
     /// # Errors
     /// Why it is rejected.
@@ -229,12 +237,17 @@ impl LoggedCommand {
 }
 
 /// Checks the encoded command of another replica before it enters the log: members may send it, it is
-/// within the limits, and every member understands it. A command that a replica cannot decode would
-/// make it halt.
+/// within the highest possible limits, and every member understands it. A command that a replica
+/// cannot decode would make it halt.
 ///
 /// # Errors
 /// Why it is rejected.
-pub(crate) fn check(encoded: &[u8], limits: &Limits, cluster_version: u16) -> Result<(), String> {
+pub(crate) fn check(encoded: &[u8], cluster_version: u16) -> Result<(), String> {
+    // The cluster's own limits may have changed since an earlier attempt, so they are checked at
+    // apply.
+    let limits =
+        Limits { key_bytes_max: KEY_BYTES_MAX, value_bytes_max: Limits::COMMAND_BYTES_MAX };
+
     let reason = |error: Error| error.to_string();
     check_len("command", encoded.len(), Sizes::current().command_bytes_max).map_err(reason)?;
     let LoggedCommand { command, .. } =
@@ -242,7 +255,7 @@ pub(crate) fn check(encoded: &[u8], limits: &Limits, cluster_version: u16) -> Re
     if command.cluster_version() > cluster_version {
         return Err(reason(Error::UpgradeNeeded { version: command.cluster_version() }));
     }
-    command.check(limits).map_err(reason)
+    command.check(&limits).map_err(reason)
 }
 
 /// Checks a key and its value.
@@ -288,6 +301,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::access::{Author, Authorization, Edit, Permission};
+    use crate::settings::{Change, Quota, Settings};
     use crate::txn;
     use crate::types::{ClusterId, LogIndex, Member};
     use proptest::prelude::*;
@@ -296,11 +310,16 @@ mod tests {
     const LIMITS: Limits = Limits { key_bytes_max: 4, value_bytes_max: 8 };
 
     fn checked(command: impl Into<Command>) -> Result<(), String> {
-        check(&codec::encode(&LoggedCommand::repeatable(command)), &LIMITS, CLUSTER_VERSION)
+        command.into().check(&LIMITS).map_err(|error| error.to_string())
     }
 
     fn put(key: &'static str, value: &'static str) -> Command {
         Put { key: key.into(), value: value.into() }.into()
+    }
+
+    fn bootstrap() -> Command {
+        let settings = Settings::default();
+        Bootstrap { cluster_id: ClusterId(7), last_node_id: NodeId(1), settings }.into()
     }
 
     fn once(command: Command) -> Command {
@@ -328,10 +347,7 @@ mod tests {
             (once(put("key", "long value")), "value has 10 bytes"),
             (txn(txn::Op::put("key", "long value")), "value has 10 bytes"),
             (txn(txn::Op::get("")), "at least one byte"),
-            (
-                Bootstrap { cluster_id: ClusterId(1), last_node_id: NodeId(u64::MAX) }.into(),
-                "only the first node",
-            ),
+            (bootstrap(), "only the first node"),
             (
                 CompareHashes(Comparison { index: LogIndex(1), reports: Vec::new() }).into(),
                 "only a leader",
@@ -349,16 +365,16 @@ mod tests {
             assert!(error.contains(reason), "{error}");
         }
         let large = vec![0; Limits::COMMAND_BYTES_MAX + 1];
-        assert!(check(&large, &LIMITS, CLUSTER_VERSION).unwrap_err().contains("command has"));
+        assert!(check(&large, CLUSTER_VERSION).unwrap_err().contains("command has"));
     }
 
     #[test]
     fn rejects_a_command_that_a_member_does_not_know() {
         let encoded = codec::encode(&LoggedCommand::repeatable(once(put("key", "value"))));
-        check(&encoded, &LIMITS, 1).unwrap();
-        assert!(check(&encoded, &LIMITS, 0).unwrap_err().contains("upgrade"));
+        check(&encoded, 1).unwrap();
+        assert!(check(&encoded, 0).unwrap_err().contains("upgrade"));
         let newer = [&[codec::VERSION + 1][..], &encoded[1..]].concat();
-        assert!(check(&newer, &LIMITS, CLUSTER_VERSION).unwrap_err().contains("not a command"));
+        assert!(check(&newer, CLUSTER_VERSION).unwrap_err().contains("not a command"));
     }
 
     fn hex(bytes: &[u8]) -> String {
@@ -385,15 +401,16 @@ mod tests {
         let leased = Txn { then: vec![leased], ..Txn::default() };
         let reads = vec![crate::txn::Read::Key { key: "k".into(), existed: true }];
         let writes = vec![txn::Op::add("k", -1)];
-        let authorization =
-            Authorization { author: Author::Anonymous, permissions: vec![Permission::Admin] };
-        let commands: [Command; 23] = [
+        let authorization = Authorization::new(Author::Anonymous, vec![Permission::Admin]);
+        let quota = Quota { bytes: Some(5), keys: None };
+        let changes = vec![Change::HistoryBytes(6), Change::SetQuota { prefix: "k".into(), quota }];
+        let commands: [Command; 24] = [
             OpenSession.into(),
             put("k", "v"),
             Delete { key: "k".into() }.into(),
             AllocateNode { nonce: 4, member: Member::default() }.into(),
             SettleNode { id: NodeId(3) }.into(),
-            Bootstrap { cluster_id: ClusterId(7), last_node_id: NodeId(1) }.into(),
+            bootstrap(),
             get.into(),
             DeleteRange { range: KeyRange::prefix("k"), limit: 9 }.into(),
             Compact { upto: Revision(6), is_requested: true }.into(),
@@ -407,10 +424,11 @@ mod tests {
             CheckpointLeases { remaining: vec![(LeaseId(9), 7)] }.into(),
             leased.into(),
             EditAccess { edit: Edit::RemoveUser("u".into()), author: Author::Anonymous }.into(),
-            Authored { user: "u".into(), command: Box::new(put("k", "v")) }.into(),
             Commit { revision: Revision(6), reads, writes, memo: "m".into() }.into(),
             Upgrade { version: 2 }.into(),
             Authorized { authorization, command: Box::new(put("k", "v")) }.into(),
+            ChangeSettings { changes }.into(),
+            CountUsage.into(),
         ];
         let encoded = commands.map(|command| {
             let command = LoggedCommand { allowance: 9, request: Some(request), command };
@@ -425,7 +443,7 @@ mod tests {
             "010901fb2c01020102016b",
             "010901fb2c010201030400000000",
             "010901fb2c0102010403",
-            "010901fb2c010201050701",
+            "010901fb2c01020105070100fb0010fc00001800fc00000040fc8051010000fc00000008fca086010000",
             "010901fb2c01020106000100016b00",
             "010901fb2c0102010701016b02016c09",
             "010901fb2c010201080601",
@@ -438,11 +456,12 @@ mod tests {
             "010901fb2c0102010f0109",
             "010901fb2c01020110010907",
             "010901fb2c01020106000105016b010176020900",
-            "010901fb2c0102011101017501",
-            "010901fb2c01020112017501016b0176",
-            "010901fb2c01020113060100016b010106016b01016d",
-            "010901fb2c0102011502",
-            "010901fb2c0102011601010301016b0176",
+            "010901fb2c0102011101017502",
+            "010901fb2c01020112060100016b010106016b01016d",
+            "010901fb2c0102011402",
+            "010901fb2c010201150201030001016b0176",
+            "010901fb2c0102011602030608016b010500",
+            "010901fb2c01020117",
         ];
         assert_eq!(encoded, known);
     }
@@ -450,7 +469,7 @@ mod tests {
     proptest! {
         #[test]
         fn an_accepted_command_can_be_decoded(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
-            if check(&bytes, &LIMITS, CLUSTER_VERSION).is_ok() {
+            if check(&bytes, CLUSTER_VERSION).is_ok() {
                 prop_assert!(codec::decode::<LoggedCommand>(&bytes).is_ok());
             }
         }

@@ -6,7 +6,7 @@ use crate::machine::abort::Result;
 use crate::types::{Limits, SessionId};
 use serde::{Deserialize, Serialize};
 
-/// Opens the session `id`, unless it is open already.
+/// Opens the session `id`, unless it is open already. It is charged to the author of the command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenClientSession {
     /// Chosen by the server: see [`SessionId::of_client`].
@@ -23,7 +23,8 @@ impl ReplicatedCommand for OpenClientSession {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
-        context.sessions.open(self.id, context.metadata.clock);
+        let user = context.batch.author.clone().unwrap_or_default();
+        context.sessions.open(self.id, user, context.metadata.clock);
         Ok(Outcome::SessionOpened(self.id).into())
     }
 }

@@ -4,6 +4,7 @@ use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::Context;
 use crate::machine::abort::Result;
 use crate::types::SessionId;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Opens a session; its id is the index of this log entry.
@@ -17,7 +18,7 @@ impl ReplicatedCommand for OpenSession {
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let id = SessionId(context.index.0);
-        context.sessions.open(id, context.metadata.clock);
+        context.sessions.open(id, Bytes::new(), context.metadata.clock);
         Ok(Outcome::SessionOpened(id).into())
     }
 }

@@ -22,6 +22,28 @@ pub struct OverBudget {
     pub allowance: u64,
 }
 
+/// A key or a value is over its limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TooLarge {
+    /// `key` or `value`.
+    pub what: String,
+    /// The limit in bytes.
+    pub limit: u64,
+    /// Its size in bytes.
+    pub got: u64,
+}
+
+/// A command would exceed a quota.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaExceeded {
+    /// The prefix of the quota.
+    pub prefix: Bytes,
+    /// `bytes` or `keys`.
+    pub what: String,
+    /// The limit.
+    pub limit: u64,
+}
+
 impl From<Rejection> for Outcome {
     fn from(rejection: Rejection) -> Self {
         match rejection {
@@ -30,6 +52,13 @@ impl From<Rejection> for Outcome {
             Rejection::LeaseNotFound(lease) => Self::LeaseNotFound(lease),
             Rejection::NotANumber => Self::NotANumber,
             Rejection::Overflow => Self::Overflow,
+            Rejection::Refused(reason) => Self::Refused(reason),
+            Rejection::TooLarge { what, limit, got } => {
+                Self::TooLarge(TooLarge { what: what.into(), limit: limit as u64, got: got as u64 })
+            }
+            Rejection::QuotaExceeded { prefix, what, limit } => {
+                Self::QuotaExceeded(QuotaExceeded { prefix, what: what.into(), limit })
+            }
         }
     }
 }
@@ -78,6 +107,8 @@ impl Outcome {
                 | Self::Conflict(_)
                 | Self::Unauthenticated
                 | Self::Forbidden
+                | Self::TooLarge(_)
+                | Self::QuotaExceeded(_)
         )
     }
 
@@ -114,6 +145,9 @@ macro_rules! stored {
     };
 }
 pub(super) use stored;
+
+stored!(TooLarge { what, limit, got });
+stored!(QuotaExceeded { prefix, what, limit });
 
 impl Stored for u64 {
     fn put(&self, out: &mut BytesMut) {
@@ -189,5 +223,17 @@ impl Stored for String {
     fn take(reader: &mut Reader) -> Result<Self> {
         let len = reader.varint()?;
         Self::from_utf8(reader.bytes(len)?.into()).map_err(|error| corrupt("an outcome", error))
+    }
+}
+
+impl Stored for Bytes {
+    fn put(&self, out: &mut BytesMut) {
+        put_varint(out, self.len() as u64);
+        out.extend_from_slice(self);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self> {
+        let len = reader.varint()?;
+        Ok(Self::copy_from_slice(&reader.bytes(len)?))
     }
 }

@@ -10,8 +10,8 @@
 
 use super::outcome::Stored;
 use super::{
-    Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_bound, check_key_value, check_lease,
-    check_range, check_ttl,
+    Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_bound, check_key_value,
+    check_lease, check_range, check_ttl,
 };
 use crate::error::Error;
 use crate::machine::abort::{Rejection, Result};
@@ -113,9 +113,7 @@ impl ReplicatedCommand for Txn {
         let Execution { edits, granted, reads, answer_bytes_left, .. } = execution;
         context.batch.answer_bytes_left = answer_bytes_left;
 
-        for (lease, ttl_millis) in granted {
-            leases::grant(context.metadata, context.batch, lease, ttl_millis);
-        }
+        leases::grant(context, &granted)?;
         let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
         Ok(CommandResult { reads, ..stored.into() })

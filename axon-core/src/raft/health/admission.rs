@@ -2,12 +2,13 @@
 //!
 //! `tasks/disk_space.rs` sets the policy at each tick. Invariants:
 //!
-//! * A leader accepts only commands whose checkpoint fits on a majority. Their allowances bound what
-//!   they write, and each tick has a budget of allowances. So writes slow down as the disks fill.
+//! * A leader accepts only commands whose checkpoint fits on a majority. Their allowances bound
+//!   what they write, and each tick has a budget of allowances. So writes slow down as the disks
+//!   fill.
 //! * Without a majority that has space, only commands that add data are rejected.
 //! * Heartbeats, votes, blank entries and changes of membership are never held back.
-//! * A follower's pause ends when the other replicas do not commit the held entries without it: a wrong
-//!   assumption about the others costs a second, not the cluster.
+//! * A follower's pause ends when the other replicas do not commit the held entries without it: a
+//!   wrong assumption about the others costs a second, not the cluster.
 //! * A rejected command has not entered the log.
 
 use crate::machine::commands::{LoggedCommand, SpaceUse, packed};
@@ -34,8 +35,8 @@ const NEEDED_FOR: Duration = Duration::from_secs(5);
 /// How often a held append is checked.
 const HOLD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The share of the room that clients may use at each tick, and housekeeping again. Reports of disks
-/// are up to three ticks old.
+/// The share of the room that clients may use at each tick, and housekeeping again. Reports of
+/// disks are up to three ticks old.
 const ROOM_DIVISOR: u64 = 4;
 
 /// What this replica does with commands, depending on the disk space of the voters.

@@ -8,10 +8,12 @@
 //! * **Leases end** however often leaders change: the log gets the remaining time of those that are not kept alive,
 //!   each time that the age of the term has doubled, and later every few minutes. Before such a lease is kept alive again, the log gets its full time.
 //! * Time is [`LeaseClock`]'s: the leader's monotonic clock, without the time in which its process was stopped.
+//! * The leases of a user who is removed end at once, unless no user is left.
 //! * Many leases that end together are removed in steps, with other writes in between.
 
 use super::client::LeaseCall;
 use super::deadlines::{LeaseClock, LeaseDeadlines};
+use crate::access::Access;
 use crate::error::Error;
 use crate::machine::commands::{CheckpointLeases, Command, ExpireLeases, LoggedCommand};
 use crate::machine::leases::{self, LeaseRow};
@@ -52,7 +54,8 @@ const CHECKPOINT_INTERVAL_MILLIS: u64 = 60_000;
 /// Leases in one checkpoint.
 const CHECKPOINTED_PER_COMMAND: usize = 1_000;
 
-/// Why the lessor stops: this replica may not be the leader of its term any more.
+/// Why the lessor stops: this replica may not be the leader of its term any more, or it must read
+/// the leases again.
 struct TermEnded;
 
 /// Runs the lessor whenever this replica is the leader, until the replica stops.
@@ -86,6 +89,8 @@ struct Lessor<'a> {
     term: u64,
     clock: LeaseClock,
     deadlines: LeaseDeadlines,
+    /// The users as it has last seen them.
+    access: Arc<Access>,
     /// When the next checkpoint is due.
     checkpoint_at: u64,
     /// When the next round of answers may begin.
@@ -110,7 +115,12 @@ impl<'a> Lessor<'a> {
             return Ok(None);
         }
         let view = reader.follow_leases();
-        let deadlines = runtime::blocking(move || read_leases(&view)).await?;
+
+        // After the view, so that it has the owner of each lease in there, unless that is removed.
+        let access = reader.access();
+        let users = access.clone();
+        let deadlines = runtime::blocking(move || read_leases(&view, &users)).await?;
+
         let clock = LeaseClock::start();
         // The previous leader has counted it.
         leader_client.clock.take_skipped();
@@ -121,6 +131,7 @@ impl<'a> Lessor<'a> {
             term,
             clock,
             deadlines,
+            access,
             checkpoint_at,
             answer_at: runtime::now(),
         }))
@@ -155,7 +166,7 @@ impl<'a> Lessor<'a> {
             self.answer_at = runtime::now() + PAUSE_MAX.min(PAUSE_PER_QUERY * queries as u32);
             self.answer(batch).await?;
         }
-        if !self.leader_client.is_leader() {
+        if !self.leader_client.is_leader() || self.was_user_removed() {
             return Err(TermEnded);
         }
         self.update()?;
@@ -176,6 +187,14 @@ impl<'a> Lessor<'a> {
             self.checkpoint_at = now + now.min(CHECKPOINT_INTERVAL_MILLIS);
         }
         Ok(())
+    }
+
+    /// Reports whether a user was removed since the last call. The next lessor then ends its
+    /// leases.
+    fn was_user_removed(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.access, self.reader.access());
+        let is_unchanged = Arc::ptr_eq(&before, &self.access);
+        !is_unchanged && before.users.keys().any(|name| !self.access.users.contains_key(name))
     }
 
     /// Returns the time until the next step is due; `None` without leases.
@@ -270,15 +289,26 @@ impl<'a> Lessor<'a> {
     }
 }
 
-/// Gives each lease its time in the log, counted from the start of a [`LeaseClock`].
-fn read_leases(view: &View) -> storage::Result<LeaseDeadlines> {
+/// Gives each lease its time in the log, counted from the start of a [`LeaseClock`]. One whose
+/// owner was removed gets none.
+fn read_leases(view: &View, access: &Access) -> storage::Result<LeaseDeadlines> {
+    // Removing the last user switches permissions off, and its services go on.
+    let is_removed = |owner: &[u8]| {
+        let is_user = str::from_utf8(owner).is_ok_and(|name| access.users.contains_key(name));
+        !is_user && !owner.is_empty() && !access.users.is_empty()
+    };
+
     let mut deadlines = LeaseDeadlines::with_capacity(view.moment.metadata.leases as usize);
     let (start, end) = leases::rows_after(None);
     for row in view.rows(Space::Sessions, Bound::Included(&start), Bound::Excluded(&end))? {
         let (key, row) = row?;
-        if let Some(lease) = leases::lease_of(&key) {
-            deadlines.inherit(lease, LeaseRow::decode(&row)?);
+        let Some(lease) = leases::lease_of(&key) else { continue };
+
+        let mut row = LeaseRow::decode(&row)?;
+        if is_removed(&row.owner) {
+            row.remaining_millis = 0;
         }
+        deadlines.inherit(lease, row);
     }
     Ok(deadlines)
 }

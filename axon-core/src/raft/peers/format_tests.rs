@@ -59,7 +59,7 @@ fn replies() -> Vec<Reply> {
         Reply::Appended("a".into()),
         Reply::Transferred(Ok(())),
         Reply::ReadIndex(4),
-        Reply::Pong(Pong {
+        Reply::Pong(Box::new(Pong {
             id: ID,
             version: text(),
             cluster_version: 1,
@@ -71,7 +71,7 @@ fn replies() -> Vec<Reply> {
             sync_p99_micros: 5,
             clock_millis: 6,
             archive: Some(8),
-        }),
+        })),
         Reply::Joined { cluster_id: ClusterId(6), id: ID },
         Reply::Done,
         Reply::Leader(ID),

@@ -124,7 +124,7 @@ pub(crate) enum Reply {
     /// Whether a [`TimeoutNow`] was accepted, or else why not.
     Transferred(Result<(), String>),
     ReadIndex(u64),
-    Pong(Pong),
+    Pong(Box<Pong>),
     Joined {
         cluster_id: ClusterId,
         id: NodeId,

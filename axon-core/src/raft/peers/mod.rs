@@ -433,7 +433,8 @@ impl Peers {
                 let clock_offset_millis = pong.clock_millis.wrapping_sub(nearest).cast_signed();
                 let received = runtime::now();
                 let alive_until = Some(received + within + TICK);
-                peer.report = Some(PeerReport { received, alive_until, clock_offset_millis, pong });
+                peer.report =
+                    Some(PeerReport { received, alive_until, clock_offset_millis, pong: *pong });
                 if is_connected {
                     peer.round_trips.record(received - begun);
                 }

@@ -198,6 +198,7 @@ pub(in crate::raft) mod tests {
         let storage = MemoryEngine::new();
         storage.create(Path::new(""), 1).unwrap();
         let parts = Parts {
+            initial_settings: crate::settings::Settings::default(),
             responder: crate::raft::peers::host::Responder::default(),
             myself: Myself {
                 cluster_id: ClusterId(1),

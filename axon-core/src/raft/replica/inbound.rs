@@ -304,7 +304,7 @@ impl Replica {
                 answers.map_or_else(|| self.not_leader(), Reply::Leases)
             }
             Request::Host(request) => self.responder.reply(&request),
-            Request::Ping => Reply::Pong(self.pong()),
+            Request::Ping => Reply::Pong(Box::new(self.pong())),
             Request::NotedHash(index) => Reply::Noted(self.state_hash_at(index).await),
             Request::Join(_) | Request::Replace(_) => self.answer_join_request(request).await,
             Request::Identify => self.identify(peer.node_id),

@@ -45,6 +45,7 @@ use crate::mvcc::{Checkpointer, StateReader};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
 use crate::runtime::{self, lock};
+use crate::settings::Settings;
 use crate::sizes::Sizes;
 use crate::status::events::Events;
 use crate::status::{Counters, DiskStatus, RaftState, Warning};
@@ -109,6 +110,7 @@ pub(crate) struct Replica {
     warnings: Mutex<Vec<Warning>>,
     /// Describes the other clusters at listed addresses, if there are any.
     other_clusters: Mutex<Option<String>>,
+    initial_settings: Settings,
     proposer: Proposer,
     log: Log,
     log_store: Arc<dyn LogStore>,
@@ -272,16 +274,32 @@ impl Replica {
         }
     }
 
-    /// Like [`linearize`](Self::linearize), and then records the id and the version of a new cluster.
+    /// Like [`linearize`](Self::linearize), and then records the id, the settings and the version
+    /// of a new cluster.
     pub(crate) async fn bootstrap(&self, timeout: Duration) -> Result<(), Error> {
         self.linearize(timeout).await?;
-        if self.reader.metadata().cluster_id.is_none() {
-            let cluster_id = self.peers.myself().cluster_id;
-            let bootstrap = Bootstrap { cluster_id, last_node_id: self.id() };
-            self.propose(&LoggedCommand::repeatable(bootstrap), timeout).await?;
+        if self.reader.settings().is_some() {
+            return Ok(());
+        }
+
+        // A cluster from an older backup has an id and a version, and lacks only the settings.
+        let is_new = self.reader.metadata().cluster_id.is_none();
+        let bootstrap = Bootstrap {
+            cluster_id: self.peers.myself().cluster_id,
+            last_node_id: self.id(),
+            settings: self.initial_settings.clone(),
+        };
+        self.propose(&LoggedCommand::repeatable(bootstrap), timeout).await?;
+
+        if is_new {
             self.upgrade_to(CLUSTER_VERSION, timeout).await?;
         }
         Ok(())
+    }
+
+    /// Returns the settings with which this replica would create a cluster.
+    pub(crate) fn initial_settings(&self) -> &Settings {
+        &self.initial_settings
     }
 
     /// Returns an error with the reason if this replica accepts no commands because of its disk.
@@ -522,6 +540,7 @@ impl Replica {
         metrics.snapshot_sends = *lock(&self.snapshots.sent);
         metrics.snapshot_receipts = *lock(&self.snapshots.installed);
         metrics.counters = self.counters().read();
+        metrics.quotas = self.reader.quotas().statuses().collect();
     }
 
     /// Stops only the Raft core: this replica takes no further part in its cluster.

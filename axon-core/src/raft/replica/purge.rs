@@ -47,11 +47,11 @@ pub(super) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Returns the index up to which neither a member nor the archive needs the log, or up to which it must
-/// go to leave one checkpoint's worth.
+/// Returns the index up to which neither a member nor the archive needs the log, or up to which it
+/// must go to leave one checkpoint's worth.
 ///
-/// A follower spares the members, too: it may be the next leader, and on a full disk they have no space
-/// for a snapshot.
+/// A follower spares the members, too: it may be the next leader, and on a full disk they have no
+/// space for a snapshot.
 fn unneeded(replica: &Replica) -> u64 {
     let applied = |id| replica.report(id).map_or(0, |report| report.pong.applied_index);
     let members = replica.members().into_iter().map(|(id, ..)| applied(id));

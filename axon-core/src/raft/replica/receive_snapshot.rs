@@ -95,7 +95,8 @@ async fn receive_and_install(
     Ok(installed)
 }
 
-/// Fails while the disk is full: until it is installed, a snapshot takes space in addition to the state.
+/// Fails while the disk is full: until it is installed, a snapshot takes space in addition to the
+/// state.
 fn check_disk_space(replica: &Replica) -> Result<(), TransportError> {
     let is_full = replica.leader_client.admission.policy().is_full;
     if is_full { Err(failed("low on disk space")) } else { Ok(()) }

@@ -26,6 +26,7 @@ use crate::raft::proposer::Proposer;
 use crate::raft::read_index::ReadIndex;
 use crate::raft::ticker::ticker;
 use crate::runtime;
+use crate::settings::Settings;
 use crate::status::Counters;
 use crate::status::events::Events;
 use crate::storage::Storage;
@@ -48,6 +49,8 @@ pub(crate) struct Parts {
     pub(crate) storage: Storage,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) config: Arc<Config>,
+    /// The settings of a cluster that it creates.
+    pub(crate) initial_settings: Settings,
     pub(crate) responder: Responder,
 }
 
@@ -70,7 +73,7 @@ async fn start_tasks(
     state: State,
     durable: watch::Sender<LogIndex>,
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
-    let Parts { myself, storage, transport, config, responder } = parts;
+    let Parts { myself, storage, transport, config, initial_settings, responder } = parts;
     let (reader, checkpointer) = (state.reader(), state.checkpointer());
     let log = Log::open(storage.log.clone(), reader.clone(), durable, config.log_cache_bytes)?;
     check_state_reaches_log(&log, &reader)?;
@@ -94,7 +97,6 @@ async fn start_tasks(
         peers: peers.clone(),
         clock,
         reader: reader.clone(),
-        limits: config.limits,
         admission: Arc::default(),
         lag: Lag::default(),
         counters: Counters::default(),
@@ -126,6 +128,7 @@ async fn start_tasks(
         archiving: Archiving::default(),
         warnings: Mutex::default(),
         other_clusters: Mutex::default(),
+        initial_settings,
         proposer,
         log,
         log_store: storage.log,

@@ -9,8 +9,9 @@
 //! * A purged file is durably renamed before anything is written to it: after no crash does a file have an
 //!   old name and a new header.
 //! * A failed preparation is only an error if the writer fails to create the segment, too.
-//! * A full disk is not an error. A new segment takes at most a sixteenth of the free space, if it can be that
-//!   small; if nothing is free, the writer waits. It also waits for file descriptors and memory.
+//! * A full disk is not an error. A new segment takes at most a sixteenth of the free space, if it
+//!   can be that small; if nothing is free, the writer waits. It also waits for file descriptors
+//!   and memory.
 
 use super::WalConfig;
 use super::segment::{FileName, Fill, Segment, SegmentPlan};

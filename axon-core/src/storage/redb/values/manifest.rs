@@ -146,7 +146,8 @@ impl Manifest {
         self.emptiest(room, tolerance).or_else(|| self.mergeable().filter(fits))
     }
 
-    /// Returns the position of the emptiest file that fits, if there is more garbage than tolerated.
+    /// Returns the position of the emptiest file that fits, if there is more garbage than
+    /// tolerated.
     fn emptiest(&self, room: u64, tolerance: Tolerance) -> Option<usize> {
         let live_bytes: u64 = self.files.iter().map(|file| file.live_bytes).sum();
         let garbage_bytes = self.bytes().saturating_sub(live_bytes);

@@ -1,0 +1,93 @@
+//! The settings and the quotas of the cluster.
+
+use super::Cluster;
+use crate::access::Authorization;
+use crate::error::Error;
+use crate::machine::commands::{ChangeSettings, Outcome};
+use crate::settings::{Change, QuotaStatus, Settings};
+use crate::store::unexpected;
+
+impl Cluster {
+    /// Returns the settings of the cluster as this replica has applied them, which may be a moment
+    /// ago.
+    ///
+    /// For the current ones, take a linearizable [`snapshot`](crate::Store::snapshot) first.
+    ///
+    /// # Errors
+    /// [`Error::NotReady`] while the replica is joining.
+    pub fn settings(&self) -> Result<Settings, Error> {
+        let replica = self.inner.replica()?;
+        match replica.reader().settings() {
+            Some(stored) => Ok(stored.current.clone()),
+            // It has created the cluster, and is about to record these.
+            None if replica.has_joined() => Ok(replica.initial_settings().clone()),
+            None => Err(Error::NotReady { reason: "still catching up with the cluster".into() }),
+        }
+    }
+
+    /// Returns the quotas with their usage, in the order of their prefixes. They are as fresh as
+    /// the [`settings`](Self::settings).
+    ///
+    /// # Errors
+    /// [`Error::NotReady`] while the replica is joining.
+    pub fn quotas(&self) -> Result<Vec<QuotaStatus>, Error> {
+        self.settings()?;
+        Ok(self.inner.replica()?.reader().quotas().statuses().collect())
+    }
+
+    /// Changes settings and quotas, all or none. Returns once this replica has applied it.
+    ///
+    /// Not cancel safe: if the future is dropped, the changes may still be applied.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the invalid setting; and as [`Store::put`](crate::Store::put).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// use axon_core::Error;
+    /// use axon_core::settings::{Change, Quota};
+    ///
+    /// let quota = Quota { keys: Some(1), bytes: None };
+    /// cluster.change_settings([Change::SetQuota { prefix: "shop/".into(), quota }]).await?;
+    ///
+    /// cluster.store().put("shop/tea", "4").await?;
+    /// let second = cluster.store().put("shop/coffee", "5").await;
+    /// assert!(matches!(second, Err(Error::QuotaExceeded { .. })));
+    /// # Ok(()) }
+    /// ```
+    pub async fn change_settings(
+        &self,
+        changes: impl IntoIterator<Item = Change>,
+    ) -> Result<(), Error> {
+        self.change_settings_as(Authorization::TRUSTED, changes.into_iter().collect()).await
+    }
+
+    /// Like [`change_settings`](Self::change_settings), if `authorization` holds at the moment when
+    /// the changes are applied.
+    ///
+    /// Not cancel safe: if the future is dropped, the changes may still be applied.
+    ///
+    /// # Errors
+    /// Also [`Error::Unauthenticated`] and [`Error::Forbidden`].
+    pub async fn change_settings_as(
+        &self,
+        authorization: Authorization,
+        changes: Vec<Change>,
+    ) -> Result<(), Error> {
+        let command = ChangeSettings { changes }.into();
+        let changing = self.local.propose_for(authorization, None, command, self.request_timeout());
+
+        match self.inner.runtime.run(changing).await? {
+            Outcome::Done => {}
+            Outcome::Refused(reason) => return Err(Error::Refused { reason }),
+            other => return Err(unexpected(&other)),
+        }
+
+        // It is applied: the outcome does not depend on whether this replica reaches the leader
+        // now.
+        let _ = self.store().snapshot().await;
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! Changes the settings and the quotas of the cluster.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse};
+use crate::error::check_len;
+use crate::machine::abort::Result;
+use crate::machine::{Context, settings};
+use crate::settings::{Change, NAME_BYTES_MAX, PREFIX_BYTES_MAX, QUOTAS_MAX};
+use crate::txn::at_most;
+use crate::types::Limits;
+use serde::{Deserialize, Serialize};
+
+/// Applies all changes, or none if the result is invalid. It makes no revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeSettings {
+    /// The changes, in order.
+    pub changes: Vec<Change>,
+}
+
+impl ReplicatedCommand for ChangeSettings {
+    /// A quota or a shorter history is what a full cluster needs.
+    fn space_use(&self) -> SpaceUse {
+        SpaceUse::Essential
+    }
+
+    fn check(&self, _: &Limits) -> Checked {
+        at_most("changes of settings", self.changes.len(), QUOTAS_MAX)?;
+
+        for change in &self.changes {
+            match change {
+                Change::Name(name) => check_len("name", name.len(), NAME_BYTES_MAX)?,
+                Change::SetQuota { prefix, .. } | Change::RemoveQuota(prefix) => {
+                    check_len("prefix", prefix.len(), PREFIX_BYTES_MAX)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        let mut changed = context.current_settings().clone();
+        let mut quotas = context.quotas.clone();
+
+        for change in self.changes {
+            match change {
+                Change::Name(name) => changed.name = name,
+                Change::KeyBytesMax(bytes) => changed.limits.key_bytes_max = bytes,
+                Change::ValueBytesMax(bytes) => changed.limits.value_bytes_max = bytes,
+                Change::HistoryBytes(bytes) => changed.history_bytes = bytes,
+                Change::HistoryAge(age) => changed.history_age = age,
+                Change::IdempotencyBytes(bytes) => changed.idempotency_bytes = bytes,
+                Change::LeasesPerUser(leases) => changed.leases_per_user = leases,
+                Change::ArchiveExpected(is_expected) => changed.archive_expected = is_expected,
+                Change::SetQuota { prefix, quota } => quotas.set(&prefix, quota),
+                Change::RemoveQuota(prefix) => quotas.remove(&prefix),
+            }
+        }
+
+        if let Err(error) = changed.validate() {
+            return Ok(Outcome::Refused(error.to_string()).into());
+        }
+        if quotas.count() > QUOTAS_MAX {
+            return Ok(Outcome::Refused(format!("there can be at most {QUOTAS_MAX} quotas")).into());
+        }
+
+        // Most prefixes are small. Their quotas then hold from this command on.
+        quotas.count_step(context.metadata, context.rows)?;
+        settings::store(context, changed);
+
+        // Quotas are not rolled back, so nothing may reject the command after this.
+        context.rows.check_remaining(context.batch.cost())?;
+        *context.quotas = quotas;
+        Ok(Outcome::Done.into())
+    }
+}

@@ -1,0 +1,23 @@
+//! Counts the keys that are older than their quotas, one step at a time.
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, refused};
+use crate::machine::Context;
+use crate::machine::abort::Result;
+use crate::types::Limits;
+use serde::{Deserialize, Serialize};
+
+/// Takes the next step, if there is one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CountUsage;
+
+impl ReplicatedCommand for CountUsage {
+    fn check(&self, _: &Limits) -> Checked {
+        Err(refused("only a leader counts the usage of quotas"))
+    }
+
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        context.rows.lift_limit();
+        context.quotas.count_step(context.metadata, context.rows)?;
+        Ok(Outcome::Done.into())
+    }
+}

@@ -1,0 +1,142 @@
+//! The order in which idempotency keys expire or are evicted: a queue for each user.
+//!
+//! * The entries of a queue are numbered without gaps, oldest first.
+//! * Each entry is charged to its user, with the size of the key's outcome.
+//! * A key that is stored again gets a new entry. The old one stays until it is the oldest.
+//! * Callers without a user share the queue of the empty name.
+//!
+//! The rows, in `sessions`: `fe`, the user and the number (big endian) to `2`, size, cluster time
+//! (varints) and the key. Only the ends and the size of each queue are in memory.
+
+use super::clock::ClusterTime;
+use super::rows::{self, Reader, put_varint};
+use super::{Change, corrupt};
+use crate::storage::Result;
+use bytes::{BufMut, Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+/// The first byte of the keys of the rows.
+pub const PREFIX: u8 = 0xfe;
+
+const FORMAT: u8 = 2;
+/// The format in older backups, which has only the key. Their entries are all in the shared queue.
+const FORMAT_WITHOUT_SIZE: u8 = 1;
+/// The size of the two rows of a key, besides the key and its outcome.
+const OVERHEAD_BYTES: u64 = 48;
+
+/// An entry of a queue.
+pub(super) struct Entry {
+    /// What is charged for it.
+    pub bytes: u64,
+    pub at: ClusterTime,
+    /// The idempotency key.
+    pub key: Bytes,
+}
+
+impl Entry {
+    /// Returns the entry for `key`, which is stored at `at` with a row of `row_bytes`.
+    pub fn new(key: Bytes, row_bytes: usize, at: ClusterTime) -> Self {
+        Self { bytes: OVERHEAD_BYTES + (2 * key.len() + row_bytes) as u64, at, key }
+    }
+
+    pub fn encode(&self, out: &mut BytesMut) {
+        out.put_u8(FORMAT);
+        put_varint(out, self.bytes);
+        put_varint(out, self.at.millis());
+        out.put_slice(&self.key);
+    }
+
+    pub fn decode(row: &Bytes) -> Result<Self> {
+        if row.first() == Some(&FORMAT_WITHOUT_SIZE) {
+            return Ok(Self::new(row.slice(1..), 0, ClusterTime::default()));
+        }
+
+        let mut reader = Reader::new("an idempotency key", row, FORMAT)?;
+        let bytes = reader.varint()?;
+        let at = ClusterTime::at(reader.varint()?);
+        Ok(Self { bytes, at, key: reader.rest() })
+    }
+}
+
+/// Returns the key of the row of an entry.
+pub(super) fn row_key(user: &[u8], number: u64) -> Bytes {
+    [&[PREFIX], user, &number.to_be_bytes()].concat().into()
+}
+
+/// The entries of one user. There is at least one.
+#[derive(Debug, PartialEq, Eq)]
+struct Queue {
+    numbers: Range<u64>,
+    bytes: u64,
+    /// The time of the newest entry.
+    newest: ClusterTime,
+}
+
+/// The queues of all users.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct KeyQueues {
+    by_user: BTreeMap<Bytes, Queue>,
+    bytes: u64,
+}
+
+impl KeyQueues {
+    /// Returns the size of all entries.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Counts all entries.
+    pub(super) fn entries(&self) -> u64 {
+        self.by_user.values().map(|queue| queue.numbers.end - queue.numbers.start).sum()
+    }
+
+    /// Returns the numbers of the entries of `user`. The next entry gets the end.
+    pub(super) fn numbers(&self, user: &[u8]) -> Range<u64> {
+        self.by_user.get(user).map_or(0..0, |queue| queue.numbers.clone())
+    }
+
+    /// Returns the user whose keys must make room: one whose keys have all outlived their
+    /// `lifetime`, or else the one who has the most.
+    pub(super) fn victim(&self, now: ClusterTime, lifetime: Duration) -> Option<&Bytes> {
+        let rank = |queue: &Queue| (now.since(queue.newest) >= lifetime, queue.bytes);
+        self.by_user.iter().max_by_key(|(_, queue)| rank(queue)).map(|(user, _)| user)
+    }
+
+    /// Follows a change of a row: an entry is appended to its queue, or removed from the front.
+    pub(super) fn follow(&mut self, change: &Change) -> Result<()> {
+        let broken = || corrupt("idempotency keys", "an entry is out of order");
+        let (user, number) = change.key[1..].split_last_chunk::<8>().ok_or_else(broken)?;
+        let number = rows::number(number)?;
+
+        match (&change.old, &change.new) {
+            (None, Some(row)) => {
+                let Entry { bytes, at, .. } = Entry::decode(row)?;
+                let empty = Queue { numbers: number..number, bytes: 0, newest: at };
+                let queue = self.by_user.entry(Bytes::copy_from_slice(user)).or_insert(empty);
+                if number != queue.numbers.end {
+                    return Err(broken());
+                }
+
+                queue.numbers.end += 1;
+                queue.newest = at;
+                queue.bytes += bytes;
+                self.bytes += bytes;
+            }
+            (Some(row), None) => {
+                let Entry { bytes, .. } = Entry::decode(row)?;
+                let queue = self.by_user.get_mut(user).ok_or_else(broken)?;
+
+                queue.numbers.start += 1;
+                queue.bytes -= bytes;
+                self.bytes -= bytes;
+                if queue.numbers.is_empty() {
+                    self.by_user.remove(user);
+                }
+            }
+            _ => return Err(broken()),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! The settings of the cluster, and the size limits among them.
+//!
+//! The limits are checked when a write is applied, after its session and its idempotency key have
+//! been looked up. So a limit that is lowered never rejects the repetition of a write that was
+//! applied.
+//!
+//! The row, in `sessions`: `fa` to [`StoredSettings`], encoded by [`codec`]. It is in memory as
+//! well.
+
+use super::abort::{self, Rejection};
+use super::rows::{self, Version};
+use super::{Change, Context, corrupt};
+use crate::runtime::codec;
+use crate::settings::Settings;
+use crate::storage::{Result, Space};
+use crate::types::Limits;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The key of the row.
+pub const KEY: u8 = 0xfa;
+
+/// The settings of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredSettings {
+    /// The current ones.
+    pub current: Settings,
+    /// The highest limits that the cluster has ever had. No larger key or value was ever accepted,
+    /// so these may be checked before the log.
+    pub highest_limits: Limits,
+}
+
+impl StoredSettings {
+    pub(super) fn decode(row: &Bytes) -> Result<Self> {
+        codec::decode(row).map_err(|error| corrupt("the settings", error))
+    }
+}
+
+/// Replaces the settings.
+pub(super) fn store(context: &mut Context<'_>, current: Settings) {
+    let old = context.settings.as_deref();
+    let before = old.map_or(current.limits, |old| old.highest_limits);
+    let highest_limits = Limits {
+        key_bytes_max: before.key_bytes_max.max(current.limits.key_bytes_max),
+        value_bytes_max: before.value_bytes_max.max(current.limits.value_bytes_max),
+    };
+    let new = StoredSettings { current, highest_limits };
+
+    let key = Bytes::from_static(&[KEY]);
+    context.batch.change(Space::Sessions, key, old.map(codec::encode), Some(codec::encode(&new)));
+    *context.settings = Some(Arc::new(new));
+}
+
+/// Rejects a command whose `changes` create a key or store a value that is over the `limits`.
+pub(super) fn check_limits(limits: Limits, changes: &[Change]) -> abort::Result<()> {
+    for Change { space, key, old, new } in changes {
+        let (Space::Kv, Some(new)) = (space, new) else { continue };
+
+        if old.is_none() && key.len() > limits.key_bytes_max {
+            return Err(too_large("key", limits.key_bytes_max, key.len()));
+        }
+
+        let Version { value, .. } = rows::version(new)?;
+        if value.size() > limits.value_bytes_max {
+            let previous = old.as_ref().map(rows::version).transpose()?;
+            let is_kept = previous.is_some_and(|previous| previous.value == value);
+            if !is_kept {
+                return Err(too_large("value", limits.value_bytes_max, value.size()));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn too_large(what: &'static str, limit: usize, got: usize) -> abort::Abort {
+    Rejection::TooLarge { what, limit, got }.into()
+}

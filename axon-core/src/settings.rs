@@ -1,0 +1,208 @@
+//! The settings and quotas that belong to the cluster.
+//!
+//! They are replicated like the store, so all members agree on them, and backups contain them. Read
+//! them with [`Cluster::settings`](crate::Cluster::settings) and
+//! [`Cluster::quotas`](crate::Cluster::quotas), and change them at run time with
+//! [`Cluster::change_settings`](crate::Cluster::change_settings). [`Config`](crate::Config) only
+//! seeds those of a new cluster.
+
+use crate::error::ConfigError;
+use crate::sizes::KEY_BYTES_MAX;
+use crate::types::Limits;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The longest display name, in bytes.
+pub const NAME_BYTES_MAX: usize = 64;
+/// The most quotas.
+pub const QUOTAS_MAX: usize = 1_000;
+/// The longest prefix of a quota, in bytes.
+pub const PREFIX_BYTES_MAX: usize = 1 << 10;
+/// The share of a quota from which a replica warns of it.
+const QUOTA_WARNING_SHARE: f64 = 0.8;
+
+/// The settings of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Settings {
+    /// What people call the cluster. Default empty.
+    pub name: String,
+    /// The size limits of new keys and values. Those that are stored already stay readable.
+    pub limits: Limits,
+    /// The most bytes of superseded versions and change records. Default 1 GiB.
+    pub history_bytes: u64,
+    /// How long a superseded version is retained, if the bytes and the disks allow. Zero keeps only
+    /// the latest version of each key. Default 24 h.
+    pub history_age: Duration,
+    /// The most bytes of idempotency keys and their results. Beyond that, the user who has the most
+    /// loses its oldest keys early. Default 128 MiB, which is about a million short keys.
+    pub idempotency_bytes: u64,
+    /// The most leases of one user. Default 100,000.
+    pub leases_per_user: u64,
+    /// Whether a replica without an archive raises a warning. By default, whether the replica that
+    /// created the cluster had one.
+    pub archive_expected: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            limits: Limits::default(),
+            history_bytes: Self::HISTORY_BYTES_DEFAULT,
+            history_age: Self::HISTORY_AGE_DEFAULT,
+            idempotency_bytes: 128 << 20,
+            leases_per_user: 100_000,
+            archive_expected: false,
+        }
+    }
+}
+
+impl Settings {
+    /// The default of [`history_bytes`](Self::history_bytes).
+    pub const HISTORY_BYTES_DEFAULT: u64 = 1 << 30;
+    /// The default of [`history_age`](Self::history_age).
+    pub const HISTORY_AGE_DEFAULT: Duration = Duration::from_hours(24);
+
+    /// Rejects values with which a cluster would do little else than housekeeping, or refuse every
+    /// write.
+    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+        let invalid = |setting, reason: &str| Err(ConfigError { setting, reason: reason.into() });
+
+        if self.name.len() > NAME_BYTES_MAX || self.name.contains(char::is_control) {
+            return invalid("name", "must have at most 64 bytes, and no control characters");
+        }
+
+        let key_bytes = self.limits.key_bytes_max as u64;
+        let value_bytes = self.limits.value_bytes_max as u64;
+        let command_bytes = Limits::COMMAND_BYTES_MAX as u64;
+        check_sizes(&[
+            ("key_bytes_max", key_bytes, 1, Some(KEY_BYTES_MAX as u64)),
+            ("value_bytes_max", value_bytes, 1, Some(command_bytes)),
+            ("history_bytes", self.history_bytes, 1 << 20, None),
+            ("idempotency_bytes", self.idempotency_bytes, 64 << 10, None),
+        ])?;
+        if key_bytes + value_bytes > command_bytes - 1024 {
+            let reason = "a key and a value together must fit into a command of 16MiB";
+            return invalid("value_bytes_max", reason);
+        }
+
+        // The ages of revisions have a resolution of about a second.
+        if !self.history_age.is_zero() && self.history_age < Duration::from_secs(1) {
+            return invalid("history_age", "must be at least 1s");
+        }
+        if self.leases_per_user == 0 {
+            return invalid("leases_per_user", "must be at least 1");
+        }
+        Ok(())
+    }
+}
+
+/// A change of one of the [`Settings`], or of one quota.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Change {
+    /// Sets [`Settings::name`].
+    Name(String),
+    /// Sets [`Limits::key_bytes_max`].
+    KeyBytesMax(usize),
+    /// Sets [`Limits::value_bytes_max`].
+    ValueBytesMax(usize),
+    /// Sets [`Settings::history_bytes`].
+    HistoryBytes(u64),
+    /// Sets [`Settings::history_age`].
+    HistoryAge(Duration),
+    /// Sets [`Settings::idempotency_bytes`].
+    IdempotencyBytes(u64),
+    /// Sets [`Settings::leases_per_user`].
+    LeasesPerUser(u64),
+    /// Sets [`Settings::archive_expected`].
+    ArchiveExpected(bool),
+    /// Creates or replaces the quota of a prefix. It may be lower than what is stored already.
+    SetQuota {
+        /// The prefix; empty for the whole store.
+        prefix: Bytes,
+        /// Its limits.
+        quota: Quota,
+    },
+    /// Removes the quota of a prefix, if it has one.
+    RemoveQuota(Bytes),
+}
+
+/// The limits for the keys with a prefix. History does not count.
+///
+/// A write that would raise the usage above a limit fails with
+/// [`Error::QuotaExceeded`](crate::Error::QuotaExceeded), and changes nothing. Any other write
+/// passes, also while the usage is above the limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    /// The most bytes of keys and their current values; `None` for no limit.
+    pub bytes: Option<u64>,
+    /// The most keys; `None` for no limit.
+    pub keys: Option<u64>,
+}
+
+/// A quota with its usage.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuotaStatus {
+    /// Its prefix; empty for the whole store.
+    pub prefix: Bytes,
+    /// Its limits.
+    pub quota: Quota,
+    /// The bytes of the keys and their current values.
+    pub bytes: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// Whether the keys that existed before the quota are still being counted. Until then the usage
+    /// is too low, and the quota holds only for the keys that are counted.
+    pub is_counting: bool,
+}
+
+impl QuotaStatus {
+    /// Returns how full it is by the limit that is nearer: 0 if it is empty, 1 at the limit.
+    #[must_use]
+    pub fn share(&self) -> f64 {
+        let share = |used: u64, limit: Option<u64>| match limit {
+            None => 0.0,
+            Some(0) => 1.0,
+            Some(limit) => used as f64 / limit as f64,
+        };
+        share(self.bytes, self.quota.bytes).max(share(self.keys, self.quota.keys))
+    }
+
+    /// Reports whether it is at least 80 % full. Replicas then raise a warning.
+    #[must_use]
+    pub fn is_nearly_full(&self) -> bool {
+        self.share() >= QUOTA_WARNING_SHARE
+    }
+}
+
+/// Checks sizes in bytes, each with its name, its value, its minimum and its maximum.
+pub(crate) fn check_sizes(
+    sizes: &[(&'static str, u64, u64, Option<u64>)],
+) -> Result<(), ConfigError> {
+    check_ranges(sizes, |bytes| {
+        let unit = (bytes.trailing_zeros() % 64 / 10).min(3) as usize;
+        format!("{}{}", bytes >> (10 * unit), ["", "KiB", "MiB", "GiB"][unit])
+    })
+}
+
+/// Checks settings, each with its name, its value, its minimum and its maximum.
+pub(crate) fn check_ranges<T: Copy + Ord>(
+    settings: &[(&'static str, T, T, Option<T>)],
+    show: fn(T) -> String,
+) -> Result<(), ConfigError> {
+    for &(setting, value, min, max) in settings {
+        let reason = match max {
+            None if value < min => format!("must be at least {}", show(min)),
+            Some(max) if value < min || value > max => {
+                format!("must be between {} and {}", show(min), show(max))
+            }
+            _ => continue,
+        };
+        return Err(ConfigError { setting, reason });
+    }
+    Ok(())
+}
