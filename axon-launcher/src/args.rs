@@ -76,7 +76,9 @@ pub struct Args {
         long,
         env = "AXON_LAUNCHER_PUBLIC_HOSTS",
         value_name = "HOST,...",
-        value_delimiter = ',', value_parser = axon_server::wire::parse_host)]
+        value_delimiter = ',',
+        value_parser = axon_server::wire::parse_host
+    )]
     pub public_hosts: Vec<String>,
 
     /// File with the access token for the dashboard, the control API and the nodes: 16 to 1024 printable ASCII

@@ -16,8 +16,8 @@ use std::sync::Arc;
 /// [`nest_service`](Router::nest_service).
 ///
 /// Clients need [`Options::token`] or the token of a user. If the host's own middleware decides who may reach the router,
-/// set [`Options::insecure`] instead. The name and the limits are those of `cluster`. Connections, their timeouts and TLS are
-/// the host's; with [`ConnectInfo`], budgets and logs know the addresses of clients.
+/// set [`Options::insecure`] instead. The name is that of `cluster`. Connections, their timeouts
+/// and TLS are the host's; with [`ConnectInfo`], budgets and logs know the addresses of clients.
 ///
 /// Streams end when `shutdown` completes, so that a graceful shutdown of the host can finish. Until then, or until it stops,
 /// the router keeps the replica alive. Must be called within a tokio runtime.
@@ -26,7 +26,7 @@ pub fn router(
     mut options: Options,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Router {
-    (options.name, options.limits) = (cluster.config().name.clone(), cluster.config().limits);
+    options.name.clone_from(&cluster.config().name);
     if options.token.is_none() && !options.insecure {
         // Nobody has this one, so only users are served.
         options.token = Token::new(&random_digits());

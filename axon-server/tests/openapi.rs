@@ -12,6 +12,7 @@ fn example(path: &str) -> String {
         .replace("{id}", "1")
         .replace("{name}", "n")
         .replace("{user}", "u")
+        .replace("/v1/quotas", "/v1/quotas?prefix=shop/")
 }
 
 #[tokio::test]

@@ -81,6 +81,13 @@ groups:
         annotations:
           summary: "The node has too little disk space for writes."
           runbook: docs/runbook.md#axondiskfull
+      - alert: AxonQuotaNearlyFull
+        expr: max by (job) (axon_warning{kind="quota_nearly_full"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A quota is at least 80 % full."
+          runbook: docs/runbook.md#axonquotanearlyfull
       - alert: AxonStateCorrupt
         expr: axon_state_corruption_suspected == 1 or increase(axon_state_differences_total[1h]) > 0
         labels: { severity: critical }
@@ -102,7 +109,7 @@ groups:
           summary: "The node's certificate expires within a week."
           runbook: docs/runbook.md#axoncertificateexpiring
       - alert: AxonArchiveFailing
-        expr: axon_warning{kind=~"archive_error|archive_lag"} == 1
+        expr: axon_warning{kind=~"archive_error|archive_lag|archive_missing"} == 1
         for: 5m
         labels: { severity: critical }
         annotations:

@@ -109,6 +109,12 @@ tests:
       - { series: 'axon_disk_low{job="axon"}', values: 1x20 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="AxonDiskFull", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
+  - name: AxonQuotaNearlyFull
+    interval: 1m
+    input_series:
+      - { series: 'axon_warning{job="axon", kind="quota_nearly_full"}', values: 1x20 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="AxonQuotaNearlyFull", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
   - name: AxonStateCorrupt
     interval: 1m
     input_series:

@@ -44,6 +44,7 @@ fn described(description: openapi::OpenApi, rules: Rules, handler: Handler) -> R
         (Method::GET, &item.get),
         (Method::PUT, &item.put),
         (Method::POST, &item.post),
+        (Method::PATCH, &item.patch),
         (Method::DELETE, &item.delete),
     ];
     let (method, _) = methods.into_iter().find(|(_, it)| it.is_some()).expect("it is one of these");
@@ -65,6 +66,10 @@ macro_rules! etcd {
 }
 
 pub(super) fn rest() -> Vec<Route> {
+    data_routes().into_iter().chain(cluster_routes()).collect()
+}
+
+fn data_routes() -> Vec<Route> {
     rest! {
         kv::get_text: Keys, Read;
         kv::put_text: Keys, Write;
@@ -100,6 +105,16 @@ pub(super) fn rest() -> Vec<Route> {
         election::proclaim: Keys, Write;
         election::campaign: Keys, Write, Waits;
         election::resign: Keys, Write;
+    }
+}
+
+fn cluster_routes() -> Vec<Route> {
+    rest! {
+        settings::settings: User, Read;
+        settings::change: Operator, Admin, "change_settings";
+        settings::quotas: User, Read;
+        settings::put_quota: Operator, Admin, "put_quota";
+        settings::delete_quota: Operator, Admin, "delete_quota";
 
         cluster::endpoints: User, Read;
         cluster::status: Monitor, Read;
@@ -111,6 +126,7 @@ pub(super) fn rest() -> Vec<Route> {
         cluster::upgrade_status: Monitor, Read;
         cluster::finish_upgrade: Operator, Admin, "finish_upgrade";
         backup::backup: Backup, Admin, "backup";
+        join::list: Admin, Read;
         join::invite: Admin, Admin, "create_invitation";
         join::revoke: Admin, Admin, "revoke_invitation";
         join::join: Public, Admin, "use_invitation";

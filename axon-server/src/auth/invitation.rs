@@ -4,19 +4,19 @@
 //! code. Whoever has the secret can make one. The new node connects to the member with HTTPS, and shows the code only to a
 //! node with a certificate of that authority. It stores its [`Credentials`] in its data directory, and joins.
 //!
-//! * A code is valid until it expires or is used. Nothing is stored when it is made: it carries its expiry, and a proof
-//!   that is made with the secret.
+//! * A code is valid until it expires or is used. It carries its expiry, and a proof that is made
+//!   with the secret. So it can be made without the cluster, which then does not list it.
 //! * It is for one host: the one that it names, or else the address from which the new node connects. The node gets a
 //!   certificate for no other.
-//! * Using it writes an idempotency key, through the log. So of two nodes with one code, on any two members, one is
+//! * Its use is recorded through the log. So of two nodes with one code, on any two members, one is
 //!   rejected. Revoking a code uses it.
 
 use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::{self, Credentials, canonical_host};
 use crate::net::tls::{Authority, trusting};
 use crate::wire::{self, Base64, HostPort};
+use axon_core::access::{INVITATION_LIFETIME, InvitationId};
 use axon_core::config::Secret;
-use axon_core::{Error, Store};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
@@ -29,8 +29,8 @@ use std::time::Duration;
 
 /// How long an invitation is valid by default.
 pub const VALID_FOR: Duration = Duration::from_hours(1);
-/// Used codes are remembered at least this long, as idempotency keys are.
-pub const VALID_FOR_MAX: Duration = Duration::from_hours(24);
+/// Used codes are remembered this long.
+pub const VALID_FOR_MAX: Duration = INVITATION_LIFETIME;
 
 /// What the key is derived for that proves who has made a code.
 const PURPOSE: &str = "axon invitations";
@@ -76,9 +76,9 @@ impl Invitation {
         Self { code, authority, api, peer }
     }
 
-    /// Returns its id, in 32 hexadecimal digits, and when it expires, in Unix seconds.
+    /// Returns its id, and when it expires, in Unix seconds.
     #[must_use]
-    pub fn id_and_expiry(&self) -> (String, u64) {
+    pub fn id_and_expiry(&self) -> (InvitationId, u64) {
         id_and_expiry(&self.code)
     }
 
@@ -131,9 +131,9 @@ impl FromStr for Invitation {
     }
 }
 
-fn id_and_expiry(code: &[u8; CODE_BYTES]) -> (String, u64) {
+fn id_and_expiry(code: &[u8; CODE_BYTES]) -> (InvitationId, u64) {
     let id = code[..16].try_into().map_or(0, u128::from_be_bytes);
-    (format!("{id:032x}"), code[16..24].try_into().map_or(0, u64::from_be_bytes))
+    (InvitationId(id), code[16..24].try_into().map_or(0, u64::from_be_bytes))
 }
 
 /// Returns what the proof in a code is for. `host` is empty if the invitation names none.
@@ -148,7 +148,7 @@ pub(crate) fn verify(
     code: &[u8],
     host: &str,
     address: IpAddr,
-) -> Result<String, &'static str> {
+) -> Result<InvitationId, &'static str> {
     let code = <&[u8; CODE_BYTES]>::try_from(code).map_err(|_| "the invitation is malformed")?;
     let keys = keys(secret);
     let is_for =
@@ -166,16 +166,6 @@ pub(crate) fn verify(
     }
     let (id, expires) = id_and_expiry(code);
     if unix_seconds() < expires { Ok(id) } else { Err("the invitation has expired") }
-}
-
-/// Marks the invitation `id` as used. Returns whether it was unused.
-pub(crate) async fn redeem(store: &Store, id: &str) -> Result<bool, Error> {
-    // The same key with another command is rejected. Deleting a key that does not exist changes nothing.
-    let once = store.with_idempotency_key(format!("axon invitation {id}"))?;
-    match once.delete(rand::random::<u128>().to_be_bytes()).await {
-        Err(Error::IdempotencyMismatch) => Ok(false),
-        deleted => deleted.map(|_| true),
-    }
 }
 
 fn keys(secret: &Secret) -> Vec<hmac::Key> {

@@ -9,6 +9,7 @@ use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Author, Edit, NewToken, Permission, reason};
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::limits::RETURNED_BYTES_MAX;
+use axon_core::settings::Change;
 use axon_core::{Error, KeyLease, KeyRange, LeaseId, Op, ReadConsistency, Txn};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -86,23 +87,53 @@ impl Call {
         self.authorize_lease(lease).await
     }
 
-    /// Checks the leases of a transaction, whichever branches are chosen. Returns the bytes of the values that it may
-    /// return.
-    pub(crate) async fn authorize_leases(&self, txn: &Txn) -> Result<usize, Problem> {
+    /// Checks the leases of `ops`, whichever branches are chosen.
+    pub(crate) async fn authorize_leases(&self, ops: &[Op]) -> Result<(), Problem> {
         let mut leases = BTreeSet::new();
-        let values = collect_leases(txn, &mut leases);
+        collect_leases(ops, &mut leases);
+
         for lease in leases {
             self.authorize_lease_of_put(lease).await?;
         }
-        Ok(values.saturating_mul(self.options.limits.value_bytes_max).min(RETURNED_BYTES_MAX))
+        Ok(())
+    }
+
+    /// Returns the result of checking the leases of the request's write. If one has ended, the log
+    /// decides instead: the write may repeat one that was applied.
+    pub(crate) fn defer_missing_lease(&self, checked: Result<(), Problem>) -> Result<(), Problem> {
+        if let Some(lease) = missing_lease(checked)? {
+            self.caller.record_missing_lease(lease);
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes of the values that `txn` may return.
+    pub(crate) fn returned_bytes(&self, txn: &Txn) -> usize {
+        let value_bytes = self.cluster.highest_limits().value_bytes_max;
+        count_gets(txn).saturating_mul(value_bytes).min(RETURNED_BYTES_MAX)
     }
 
     /// Checks the leases of a transaction, and reserves memory for the values that it may return and `more_bytes`.
     pub(crate) async fn prepare_txn(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
-        match self.authorize_leases(txn).await? + more_bytes {
+        self.defer_missing_lease(self.authorize_txn_leases(txn).await)?;
+
+        match self.returned_bytes(txn) + more_bytes {
             0 => Ok(()),
             bytes => self.reserve(bytes).await,
         }
+    }
+
+    /// Checks the leases of both branches of `txn`.
+    pub(crate) async fn authorize_txn_leases(&self, txn: &Txn) -> Result<(), Problem> {
+        self.authorize_leases(&txn.then).await?;
+        self.authorize_leases(&txn.or_else).await
+    }
+
+    /// Changes settings and quotas in the name of the caller.
+    pub(crate) async fn change_settings(&self, changes: Vec<Change>) -> Result<(), Problem> {
+        let authorization = self.caller.authorization(&self.cluster, self.caller.used());
+        let result = self.cluster.change_settings_as(authorization, changes).await;
+        result.map_err(|error| self.refuse(error.into()))
     }
 
     /// Changes users, roles or tokens in the name of the caller.
@@ -117,6 +148,7 @@ impl Call {
             let code = match &*reason {
                 reason::NO_USER | reason::NO_ROLE | reason::NO_TOKEN => Code::NotFound,
                 reason::NOT_AUTHORIZED | reason::SELF_RENEWAL => Code::Forbidden,
+                reason::INVITATION_USED => Code::Conflict,
                 _ => Code::BadRequest,
             };
             self.refuse(Problem::new(code, reason))
@@ -164,19 +196,41 @@ impl Call {
     }
 }
 
-/// Adds the leases to which `txn` may attach keys to `leases`. Returns how many values it may return.
-fn collect_leases(txn: &Txn, leases: &mut BTreeSet<LeaseId>) -> usize {
-    let values = [&txn.then, &txn.or_else].map(|ops| {
-        let values = ops.iter().map(|op| match op {
-            Op::Get { .. } => 1,
-            Op::Txn(inner) => collect_leases(inner, leases),
+/// Returns the lease for whose absence a check has failed.
+///
+/// # Errors
+/// Any other problem of the check.
+pub(crate) fn missing_lease(checked: Result<(), Problem>) -> Result<Option<LeaseId>, Problem> {
+    let Err(problem) = checked else { return Ok(None) };
+    match problem.cause() {
+        Some(Error::LeaseNotFound { lease }) => Ok(Some(*lease)),
+        _ => Err(problem),
+    }
+}
+
+/// Adds the leases to which `ops` may attach keys to `leases`.
+fn collect_leases(ops: &[Op], leases: &mut BTreeSet<LeaseId>) {
+    for op in ops {
+        match op {
             Op::PutLeased { lease: KeyLease::Attached(lease), .. } => {
                 leases.insert(*lease);
-                0
             }
-            _ => 0,
-        });
-        values.sum::<usize>()
-    });
-    values[0].max(values[1])
+            Op::Txn(inner) => {
+                collect_leases(&inner.then, leases);
+                collect_leases(&inner.or_else, leases);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns how many values `txn` may return.
+fn count_gets(txn: &Txn) -> usize {
+    let of_op = |op: &Op| match op {
+        Op::Get { .. } => 1,
+        Op::Txn(inner) => count_gets(inner),
+        _ => 0,
+    };
+    let of_branch = |ops: &[Op]| ops.iter().map(of_op).sum::<usize>();
+    of_branch(&txn.then).max(of_branch(&txn.or_else))
 }

@@ -3,7 +3,6 @@
 use crate::auth::guard::Token;
 use crate::net::Timeouts;
 use crate::net::tls::Tls;
-use axon_core::config::Limits;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +12,6 @@ use std::time::Duration;
 pub struct Options {
     /// The replica's name, returned in `X-Axon-Served-By`.
     pub name: String,
-    /// The replica's limits for keys and values. They bound the size of request bodies.
-    pub limits: Limits,
     /// Maximum number of open connections. On further ones only health checks and monitoring are answered, the rest
     /// gets 503. Default 10,000, or fewer if the process may not open that many files; some are reserved for the
     /// replica.
@@ -55,7 +52,6 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             name: "node1".into(),
-            limits: Limits::default(),
             connections_max: 10_000,
             client_memory_bytes: 2 << 30,
             token: None,

@@ -118,7 +118,8 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
     /// `repeated_elections`, `no_fault_tolerance`, `membership_differs`, `other_cluster`, `archive_error`,
-    /// `archive_lag`, `archive_gap` or `archive_unverified`.
+    /// `archive_lag`, `archive_gap`, `archive_unverified`, `archive_missing` or
+    /// `quota_nearly_full`.
     pub kind: String,
     /// A description, with the remedy.
     pub text: String,

@@ -42,6 +42,25 @@ pub struct InvitationRequest {
     pub host: Option<String>,
 }
 
+/// The response to `GET /v1/invitations`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Invitations {
+    /// Those that can still be used.
+    pub invitations: Vec<ListedInvitation>,
+}
+
+/// An invitation that can still be used.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ListedInvitation {
+    /// The id, with which it can be revoked.
+    pub id: String,
+    /// The host that it is for; null for the address from which it is used.
+    #[schema(required = true)]
+    pub host: Option<String>,
+    /// When it expires, in milliseconds since 1970.
+    pub expires: u64,
+}
+
 /// The response to `POST /v1/invitations`.
 #[derive(Serialize, ToSchema)]
 pub struct NewInvitation {

@@ -3,8 +3,8 @@
 //! The names and the order of the fields are part of the API; `tests/fixtures` has the documented form of
 //! each type. Types borrow their data, so that a response is encoded once, into the buffer that is sent.
 //! The types of keys are in [`axon_core::wire`], which the client shares. [`simple`] has those of `/kv`; [`lease`] those
-//! of leases, locks and elections; [`access`], [`cluster`], [`events`], [`usage`] and [`counters`] the others. [`problem`]
-//! has the errors.
+//! of leases, locks and elections; [`access`], [`cluster`], [`events`], [`settings`], [`usage`] and
+//! [`counters`] the others. [`problem`] has the errors.
 
 pub mod access;
 mod address;
@@ -15,6 +15,7 @@ pub mod join;
 pub mod key;
 pub mod lease;
 pub mod problem;
+pub mod settings;
 pub mod simple;
 pub mod usage;
 
@@ -27,7 +28,8 @@ pub use cluster::{
 };
 pub use events::Events;
 pub use join::{
-    Base64, InvitationRequest, JoinRequest, NewInvitation, NodeCertificates, RenewRequest,
+    Base64, InvitationRequest, Invitations, JoinRequest, ListedInvitation, NewInvitation,
+    NodeCertificates, RenewRequest,
 };
 pub use simple::{Pair, PutRequest, Success};
 

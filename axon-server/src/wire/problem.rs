@@ -132,6 +132,8 @@ codes! {
     RequestExpired = GATEWAY_TIMEOUT, "request_expired", "Request expired";
     /// The disk is full.
     DiskFull = INSUFFICIENT_STORAGE, "disk_full", "Disk full";
+    /// The write would exceed a quota.
+    QuotaExceeded = INSUFFICIENT_STORAGE, "quota_exceeded", "Quota exceeded";
 }
 
 /// An error, ready to be sent.
@@ -222,6 +224,16 @@ impl Problem {
     pub fn detail(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.details.insert(name.to_owned(), value.into());
         self
+    }
+
+    /// Adds a key, or a prefix of keys, to `details`.
+    fn key_detail(self, name: &str, key: &[u8]) -> Self {
+        let text = Text::new(key);
+        let problem = self.detail(name, json!(text));
+        match text.encoding() {
+            None => problem,
+            Some(encoding) => problem.detail("key_encoding", json!(encoding)),
+        }
     }
 
     /// Adds a header to the response.
@@ -347,6 +359,7 @@ impl From<Error> for Problem {
             Overflow => Overflow;
             Overloaded => Overloaded;
             DiskFull => DiskFull;
+            QuotaExceeded => QuotaExceeded what limit;
             RequestExpired => RequestExpired;
             Halted => Halted;
             Removed => Removed id;
@@ -366,14 +379,8 @@ impl From<Error> for Problem {
             Error::Unauthenticated { .. } => {
                 problem.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
             }
-            Error::DuplicateKey { key } => {
-                let text = Text::new(key);
-                let problem = problem.detail("key", json!(text));
-                match text.encoding() {
-                    None => problem,
-                    Some(encoding) => problem.detail("key_encoding", json!(encoding)),
-                }
-            }
+            Error::DuplicateKey { key } => problem.key_detail("key", key),
+            Error::QuotaExceeded { prefix, .. } => problem.key_detail("prefix", prefix),
             Error::Overloaded { retry_after } => {
                 // The header has whole seconds. 0 would make all clients retry immediately.
                 let seconds = retry_after.as_millis().div_ceil(1000).max(1) as u64;
@@ -452,6 +459,10 @@ mod tests {
             ),
             (Error::Overloaded { retry_after: second }, (429, "overloaded", true, "not_applied")),
             (Error::DiskFull, (507, "disk_full", true, "not_applied")),
+            (
+                Error::QuotaExceeded { prefix: vec![0xff].into(), what: "keys".into(), limit: 3 },
+                (507, "quota_exceeded", false, "not_applied"),
+            ),
             (Error::RequestExpired, (504, "request_expired", false, "unknown")),
             (Error::Halted { cause: reason.clone() }, (503, "halted", false, "unknown")),
             (Error::Removed { id: NodeId(4) }, (503, "removed", false, "not_applied")),

@@ -6,6 +6,7 @@ mod leaks;
 mod neighbours;
 mod records;
 mod table;
+mod tenants;
 mod unsure;
 
 use crate::access::private;

@@ -138,7 +138,7 @@ async fn every_replica_knows_the_time_of_a_revision_until_it_is_compacted() {
         }
     }
     let (last, time) = times[4];
-    cluster.advance(Duration::from_hours(3)).await.unwrap();
+    cluster.advance(Duration::from_hours(30)).await.unwrap();
     until("the history is compacted", async || store.revision_at(time - MILLISECOND).await.err())
         .await;
     assert_eq!(store.revision_at(time).await, Ok(last));

@@ -32,6 +32,12 @@ pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, 
     let mut errors = Vec::new();
     errors.extend(status.leader.is_none().then(|| "etcdserver: no leader".to_owned()));
     errors.extend(status.integrity.corruption);
+
+    // The quota of the whole store has the lowest prefix.
+    let quotas = call.cluster.quotas().unwrap_or_default();
+    let of_store = quotas.first().filter(|first| first.prefix.is_empty());
+    let quota_bytes = of_store.and_then(|status| status.quota.bytes).unwrap_or_default();
+
     Ok(StatusResponse {
         header: header(&call, status.revision),
         version: ETCD_VERSION.to_owned(),
@@ -44,6 +50,7 @@ pub(crate) async fn status(call: Arc<Call>, _: Empty) -> Result<StatusResponse, 
         db_size_in_use: metrics.state_row_bytes.cast_signed(),
         is_learner: status.membership == Membership::Learner,
         storage_version: ETCD_VERSION.to_owned(),
+        db_size_quota: quota_bytes.try_into().unwrap_or(i64::MAX),
     })
 }
 

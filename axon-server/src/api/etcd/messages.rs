@@ -230,6 +230,7 @@ messages! {
         9 db_size_in_use ["dbSizeInUse"]: i64,
         10 is_learner ["isLearner"]: bool,
         11 storage_version ["storageVersion"]: String,
+        12 db_size_quota ["dbSizeQuota"]: i64,
     }
     HashResponse {
         1 header: Option<ResponseHeader>,

@@ -35,7 +35,7 @@ pub(crate) async fn range(call: Arc<Call>, request: RangeRequest) -> Result<Repl
 /// Rejects a range with a bound of `bytes` if that is longer than the successor of any key. Each
 /// page copies it.
 pub(super) fn check_bound(call: &Call, bytes: usize) -> Result<(), Error> {
-    let limit = call.options.limits.key_bytes_max + 1;
+    let limit = call.cluster.highest_limits().key_bytes_max + 1;
     if bytes > limit {
         return Err(Error::TooLarge { what: "bound of a range".into(), limit, got: bytes });
     }

@@ -105,7 +105,8 @@ impl Requests {
 
     /// Takes a complete message from the buffer.
     fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
-        let limit = MESSAGE_BYTES.max(self.call.options.limits.value_bytes_max + OVERHEAD_BYTES);
+        let limit =
+            MESSAGE_BYTES.max(self.call.cluster.highest_limits().value_bytes_max + OVERHEAD_BYTES);
         if self.format == Format::Json {
             // Its messages are taken when the body has ended. Base64 takes a third more.
             let (bytes, limit) = (self.buffer.len(), self.call.body_limit(limit / 2 * 3));

@@ -156,7 +156,7 @@ impl From<Error> for Status {
             ),
             Error::NoQuorum { .. } | Error::Timeout { .. } => Self::TIMED_OUT,
             Error::Overloaded { .. } => Self::TOO_MANY_REQUESTS,
-            Error::DiskFull => Self::NO_SPACE,
+            Error::DiskFull | Error::QuotaExceeded { .. } => Self::NO_SPACE,
             Error::Unauthenticated { .. } => Self::BAD_TOKEN,
             Error::Forbidden { .. } => Self::PERMISSION_DENIED,
             Error::ShutDown | Error::Halted { .. } | Error::Removed { .. } => Self::STOPPED,

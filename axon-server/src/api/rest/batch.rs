@@ -11,13 +11,13 @@ use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, NDJSON, Request, conditions, json, txn};
 use crate::net::{Client, Permit, receive};
-use crate::service::{Call, Class};
+use crate::service::{Call, Class, missing_lease};
 use crate::wire::batch::{self, Action, CALLS_MAX, NewSession, Reply};
 use crate::wire::kv::Envelope;
 use crate::wire::problem::Problem;
 use crate::wire::text::Text;
 use crate::wire::{self, count_values};
-use axon_core::access::Permission;
+use axon_core::access::{Authorization, Permission};
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
 use axon_core::serve::{Read, RequestId, SessionId, Write, WriteRequest, WriteResult};
 use axon_core::{
@@ -62,7 +62,13 @@ problems! {
 )]
 pub(crate) async fn open_session(call: Arc<Call>, _: Request) -> Answer {
     let number = rand::random();
-    call.cluster.open_session(session_id(&call, number)).await?;
+    let id = session_id(&call, number);
+    let address = match call.client() {
+        Client::User(_) => None,
+        Client::Address(network) => Some(*network),
+    };
+
+    call.cluster.open_session(id, call.caller.author(), address).await?;
     Ok(json(&NewSession { session: format!("{number:x}") }))
 }
 
@@ -316,7 +322,7 @@ impl Batch {
         snapshot: LocalSnapshot,
         key: Bytes,
     ) -> Result<Line, Problem> {
-        let (limit, got) = (self.call.options.limits.key_bytes_max, key.len());
+        let (limit, got) = (self.call.cluster.highest_limits().key_bytes_max, key.len());
         if got == 0 {
             return Err(Error::EmptyKey.into());
         }
@@ -374,7 +380,13 @@ impl Batch {
         needed: &[Permission],
     ) -> Result<Line, Problem> {
         let call = &self.call;
-        let memory = match self.authorize_leases(&request.write).await? {
+        let missing_lease = missing_lease(self.authorize_leases(&request.write).await)?;
+
+        let returned_bytes = match &request.write {
+            Write::Txn(txn) => call.returned_bytes(txn),
+            _ => 0,
+        };
+        let memory = match returned_bytes {
             0 => None,
             bytes => Some(call.reserve_part(bytes).await?),
         };
@@ -390,28 +402,28 @@ impl Batch {
         let is_revocation = matches!(request.write, Write::RevokeLease(_));
         let needed = if is_revocation { call.caller.used() } else { needed.to_vec() };
         let authorization = call.caller.authorization(&call.cluster, needed);
+        let authorization = Authorization { missing_lease, ..authorization };
 
-        let result: WriteResult = call.cluster.write(request, authorization).await?;
+        let written = call.cluster.write(request, authorization).await;
+        let result: WriteResult = written.map_err(|error| call.refuse(error.into()))?;
         let reply = Reply::of(&result, |error| Problem::from(error.clone()).to_document());
         Ok(Line::new(index, reply).charged(memory))
     }
 
-    /// Checks that the caller may use the leases of `write`. Returns the bytes of the values that it may return.
-    async fn authorize_leases(&self, write: &Write) -> Result<usize, Problem> {
+    /// Checks that the caller may use the leases of `write`.
+    async fn authorize_leases(&self, write: &Write) -> Result<(), Problem> {
         let call = &self.call;
         match write {
             Write::Put { lease: KeyLease::Attached(lease), .. } => {
-                call.authorize_lease_of_put(*lease).await.map(|()| 0)
+                call.authorize_lease_of_put(*lease).await
             }
-            Write::RevokeLease(lease) => call.authorize_revoke(*lease).await.map(|()| 0),
+            Write::RevokeLease(lease) => call.authorize_revoke(*lease).await,
             Write::Txn(txn) => {
                 txn.check()?;
-                call.authorize_leases(txn).await
+                call.authorize_txn_leases(txn).await
             }
-            Write::Commit(commit) => {
-                call.authorize_leases(&Txn { then: commit.writes.clone(), ..Txn::default() }).await
-            }
-            _ => Ok(0),
+            Write::Commit(commit) => call.authorize_leases(&commit.writes).await,
+            _ => Ok(()),
         }
     }
 }

@@ -152,6 +152,6 @@ async fn receive<T>(
     parse: fn(&[u8]) -> Result<T, String>,
 ) -> Result<T, Problem> {
     // JSON may write each byte as `\u0001`.
-    let limit = call.options.limits.value_bytes_max * 6 + ENVELOPE_BYTES_MAX;
+    let limit = call.cluster.highest_limits().value_bytes_max * 6 + ENVELOPE_BYTES_MAX;
     receive_json(call, request, limit, parse).await
 }

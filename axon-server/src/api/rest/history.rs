@@ -55,7 +55,8 @@ pub(crate) async fn history(call: Arc<Call>, request: Request) -> Answer {
     let (revision, applied_index) = (snapshot.revision(), snapshot.applied_index());
     // A response exceeds the size of a page by at most one step, which is another page if the values are as
     // large as possible.
-    let step = (PAGE_BYTES_MAX / call.options.limits.value_bytes_max.max(1)).clamp(1, limit);
+    let step =
+        (PAGE_BYTES_MAX / call.cluster.highest_limits().value_bytes_max.max(1)).clamp(1, limit);
     let read = move || read(&snapshot, &key, before, limit, step);
     let document = call.cluster.scan(read);
     let response = json_document(document.await?);

@@ -3,19 +3,22 @@
 use super::openapi::responses::{QUORUM, problems};
 use super::{Answer, Request};
 use super::{json, parameter};
+use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::{SigningRequest, canonical_host};
 use crate::auth::invitation::{self, Invitation, VALID_FOR};
 use crate::service::Call;
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{
-    self, InvitationRequest, JoinRequest, NewInvitation, NodeCertificates, RenewRequest, Success,
+    self, InvitationRequest, Invitations, JoinRequest, ListedInvitation, NewInvitation,
+    NodeCertificates, RenewRequest, Success,
 };
+use axon_core::Error;
+use axon_core::access::{Edit, InvitationId, OpenInvitation, reason};
 use axon_core::config::{Certificate, Secret};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 const BODY_BYTES_MAX: usize = 2 << 10;
-const USED: &str = "the invitation was already used or revoked";
 
 problems! {
     JoinProblems = [Code::NotFound, Code::Conflict, Code::TooLarge, Code::UpgradeNeeded, Code::DiskFull], QUORUM;
@@ -38,8 +41,38 @@ pub(crate) async fn invite(call: Arc<Call>, request: Request) -> Answer {
         .ok_or_else(|| Problem::new(Code::Conflict, "this node has no address in the cluster"))?;
     let invitation = Invitation::new(&secret, api, peer, host.as_deref(), VALID_FOR);
     let (id, expires) = invitation.id_and_expiry();
-    call.acts_on(&id);
-    Ok(json(&NewInvitation { id, token: invitation.to_string(), expires: expires * 1000 }))
+    call.acts_on(id.to_string());
+    call.edit_access(Edit::Invite(id, OpenInvitation { host, expires })).await?;
+
+    let token = invitation.to_string();
+    Ok(json(&NewInvitation { id: id.to_string(), token, expires: expires * 1000 }))
+}
+
+/// Lists the invitations that can still be used.
+///
+/// Those of `axon-server invite` are made without the cluster, and are not listed. Rotating the
+/// secret ends them.
+#[utoipa::path(
+    get, path = "/v1/invitations", tag = "cluster", operation_id = "invitations",
+    responses((status = 200, description = "The invitations.", body = Invitations), JoinProblems),
+)]
+pub(crate) async fn list(call: Arc<Call>, _: Request) -> Answer {
+    call.latest_snapshot().await?;
+    let now = unix_seconds();
+
+    let mut invitations = Vec::new();
+    for (id, record) in &call.cluster.access()?.invitations {
+        if let Some(OpenInvitation { host, expires }) = record.open.clone()
+            && now < expires
+        {
+            invitations.push(ListedInvitation {
+                id: id.to_string(),
+                host,
+                expires: expires * 1000,
+            });
+        }
+    }
+    Ok(json(&Invitations { invitations }))
 }
 
 /// Revokes an unused invitation.
@@ -49,13 +82,13 @@ pub(crate) async fn invite(call: Arc<Call>, request: Request) -> Answer {
     responses((status = 200, description = "The invitation is no longer valid.", body = Success), JoinProblems),
 )]
 pub(crate) async fn revoke(call: Arc<Call>, request: Request) -> Answer {
-    let id = parameter(&call, &request).to_ascii_lowercase();
-    if id.len() != 32 || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+    let digits = parameter(&call, &request);
+    let is_valid = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let (true, Ok(id)) = (is_valid, u128::from_str_radix(digits, 16)) else {
         return Err(Problem::bad_request("an invitation id must have 32 hexadecimal digits"));
-    }
-    if !invitation::redeem(&call.cluster.store(), &id).await? {
-        return Err(Problem::new(Code::Conflict, USED));
-    }
+    };
+
+    call.edit_access(Edit::CloseInvitation(InvitationId(id))).await?;
     Ok(json(&Success::PLAIN))
 }
 
@@ -74,9 +107,14 @@ pub(crate) async fn join(call: Arc<Call>, request: Request) -> Answer {
     let host = canonical_host(&host);
     let id = invitation::verify(&secret, &code.0, &host, call.address).map_err(refuse)?;
     let request = SigningRequest::new(&public_key.0, &host).map_err(Problem::bad_request)?;
-    if !invitation::redeem(&call.cluster.store(), &id).await? {
-        return Err(refuse(USED));
+
+    match call.cluster.edit_access(Edit::CloseInvitation(id)).await {
+        Err(Error::Refused { reason }) if reason == reason::INVITATION_USED => {
+            return Err(refuse(reason::INVITATION_USED));
+        }
+        closed => closed?,
     }
+
     let certificate = call.cluster.issue_certificate(&secret, &public_key.0, &request.host).await?;
     call.acts_on(format!("{id} by id {} at {host}", certificate.node_id()));
     Ok(json(&request.sign(&secret, &certificate)))

@@ -85,7 +85,7 @@ pub(crate) async fn put_text(call: Arc<Call>, request: Request) -> Answer {
     call.authorize_write(KeyRange::key(&key)).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
     // JSON may write each byte of a value as `\u0001`.
-    let limit = call.options.limits.value_bytes_max * 6 + 1024;
+    let limit = call.cluster.highest_limits().value_bytes_max * 6 + 1024;
     let received = call.receive(request.into_body(), limit).await?;
     let parsed = wire::PutRequest::parse(received.bytes()).map_err(Problem::bad_request)?;
     let value = match parsed.value {

@@ -23,6 +23,7 @@ pub(crate) mod lock;
 pub(crate) mod openapi;
 pub mod params;
 pub(crate) mod range;
+pub(crate) mod settings;
 pub(crate) mod space;
 pub(crate) mod txn;
 pub(crate) mod undo;
@@ -85,7 +86,7 @@ fn with_revision(revision: Revision, mut response: Response<Body>) -> Response<B
 /// Returns the key in the path of `request`. One over the limit is rejected before waiting for anything.
 fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Problem> {
     let key = key::bytes(parameter(call, request))?;
-    let (limit, got) = (call.options.limits.key_bytes_max, key.len());
+    let (limit, got) = (call.cluster.highest_limits().key_bytes_max, key.len());
     if got > limit {
         Err(Error::TooLarge { what: "key".into(), limit, got }.into())
     } else {

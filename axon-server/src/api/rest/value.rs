@@ -152,10 +152,10 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     authorize(&call, &key, condition.is_some()).await?;
     let store = conditions::idempotent(&call.store, request.headers())?;
     require_complete_value(request.headers())?;
-    let limit = call.options.limits.value_bytes_max;
+    let limit = call.cluster.highest_limits().value_bytes_max;
     let received = call.receive(request.into_body(), limit).await?;
     if let KeyLease::Attached(lease) = lease {
-        call.authorize_lease(lease).await?;
+        call.defer_missing_lease(call.authorize_lease(lease).await)?;
     }
     let value = received.keep(received.bytes());
     let written = match condition {

@@ -174,8 +174,7 @@ fn server_options(values: &Values, config: &Config) -> Options {
     // Without --advertise, clients are told the host of --listen.
     let advertised =
         values.advertise.as_ref().map_or(&values.listen.host, |advertise| &advertise.host);
-    let mut options =
-        Options { name: config.name.clone(), limits: config.limits, ..values.options.clone() };
+    let mut options = Options { name: config.name.clone(), ..values.options.clone() };
     options.public_hosts.insert(0, advertised.clone());
 
     if !values.given.contains("client-memory-bytes") {

@@ -135,9 +135,9 @@ settings! {
     }
 
     "Limits" {
-        /// Maximum size of a key. Must be the same on every replica.
+        /// Maximum size of a key in a new cluster. Later, `axon config set` changes it.
         "key-bytes-max": size() => config.limits.key_bytes_max;
-        /// Maximum size of a value. Must be the same on every replica.
+        /// Maximum size of a value in a new cluster. Later, `axon config set` changes it.
         "value-bytes-max": size() => config.limits.value_bytes_max;
         /// How long a request may wait for the cluster before it fails with 503 or 504.
         "request-timeout": duration() => config.request_timeout;
@@ -152,12 +152,12 @@ settings! {
     }
 
     "History" {
-        /// Maximum size of the history, which serves watches and reads at older revisions.
-        /// The oldest revisions are compacted first. The leader's setting applies.
+        /// Maximum size of the history in a new cluster. Later, `axon config set` changes it.
+        /// The history serves watches, undo and reads at older revisions. The oldest revisions are compacted first.
         "history-bytes": size() => history_bytes;
-        /// Maximum age of the history. The leader's setting applies.
+        /// Maximum age of the history in a new cluster. Later, `axon config set` changes it.
         "history-age": duration() => history_age;
-        /// Keep only the latest version of each key, and compact as soon as possible.
+        /// Keep only the latest version of each key in a new cluster, as with a history age of 0.
         "history-latest-only": switch() => history_latest_only;
     }
 

@@ -138,7 +138,7 @@ fn history_has_limits_or_is_disabled() {
     let kept = |flags: &[&str]| run(flags).config(9000).history;
     let keep = |bytes, age| History::Keep { bytes, age };
     let hour = Duration::from_hours(1);
-    assert_eq!(kept(&[]), keep(1024 * mib, hour));
+    assert_eq!(kept(&[]), keep(1024 * mib, 24 * hour));
     assert_eq!(kept(&["--history-bytes", "1048576"]), keep(mib, hour));
     assert_eq!(kept(&["--history-age", "24h"]), keep(1024 * mib, 24 * hour));
     assert_eq!(
@@ -173,7 +173,7 @@ fn disk_limits_come_from_any_source() {
     };
     let mib = 1 << 20;
     let millis = Duration::from_millis;
-    assert_eq!(given(&[], &[]), (32 * mib, 512 * mib, millis(500)));
+    assert_eq!(given(&[], &[]), (64 * mib, 512 * mib, millis(500)));
     let flags = ["--disk-reserve-bytes", "0", "--disk-low-bytes", "2097152"];
     let environment = [("AXON_DISK_LOW_BYTES", "1048576"), ("AXON_SYNC_P99_MAX", "1s")];
     assert_eq!(given(&flags, &environment), (0, 2 * mib, millis(1_000)));

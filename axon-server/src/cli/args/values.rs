@@ -6,7 +6,7 @@ use crate::net::tls::TlsVersion;
 use crate::service::Options;
 use crate::wire::{Advertise, HostPort};
 use axon_core::archive::Archive;
-use axon_core::config::History;
+use axon_core::settings::Settings;
 use axon_core::{ClusterId, Config};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -87,8 +87,8 @@ impl Default for Values {
             tls_version_min: TlsVersion::default(),
             log: "info".into(),
             log_format: LogFormat::Text,
-            history_bytes: History::BYTES_DEFAULT,
-            history_age: History::AGE_DEFAULT,
+            history_bytes: Settings::HISTORY_BYTES_DEFAULT,
+            history_age: Settings::HISTORY_AGE_DEFAULT,
             history_latest_only: false,
             archive: None,
             archive_key_file: None,

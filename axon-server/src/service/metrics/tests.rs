@@ -8,6 +8,7 @@ use crate::service::Options;
 use crate::wire::Base64;
 use axon_core::archive::{Archive, Encryption};
 use axon_core::config::Origin;
+use axon_core::settings::{Change, Quota};
 use axon_core::{Cluster, Config};
 use axon_testkit::assert_current;
 use axon_testkit::until;
@@ -86,6 +87,9 @@ fn row(family: &MetricFamily) -> String {
 async fn the_reference_of_metrics_is_current() {
     let directory = tempfile::tempdir().unwrap();
     let (leader, peer) = leader_and_peer(directory.path()).await;
+    let quota = Change::SetQuota { prefix: "shop/".into(), quota: Quota::default() };
+    leader.change_settings([quota]).await.unwrap();
+
     let options = Options { tls: Some(tls()), ..Options::default() };
     let node = Node::new(leader.clone(), options, crate::api::router());
     node.metrics.observe(&crate::routes()[0], &Method::GET, StatusCode::OK, Duration::ZERO);

@@ -43,6 +43,7 @@ pub(crate) const BODY: &[Code] = &[Code::TooLarge, Code::UnsupportedMediaType, C
 /// Further errors of writes.
 pub(crate) const WRITE: &[Code] = &[
     Code::DiskFull,
+    Code::QuotaExceeded,
     Code::RequestExpired,
     Code::UpgradeNeeded,
     Code::ResultLost,

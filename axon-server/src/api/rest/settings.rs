@@ -1,0 +1,127 @@
+//! The settings and the quotas of the cluster.
+
+use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
+use super::params::{Params, invalid};
+use super::{Answer, Request, json, receive_json};
+use crate::service::Call;
+use crate::wire::problem::{Code, Problem};
+use crate::wire::settings::{QuotaRequest, Quotas, Settings, SettingsChange};
+use crate::wire::{self, Success};
+use axon_core::KeyRange;
+use axon_core::access::Permission;
+use axon_core::settings::{Change, Quota, QuotaStatus};
+use bytes::Bytes;
+use std::sync::Arc;
+
+const BODY_BYTES_MAX: usize = 4 << 10;
+
+problems! {
+    ReadProblems = REPLICA;
+    ChangeProblems = BODY, WRITE, QUORUM;
+    RemoveProblems = [Code::NotFound, Code::TooLarge], WRITE, QUORUM;
+}
+
+/// Returns the settings of the cluster. Without a quorum, returns those that this node knows.
+#[utoipa::path(
+    get, path = "/v1/settings", tag = "cluster",
+    responses((status = 200, description = "The settings.", body = Settings), ReadProblems),
+)]
+pub(crate) async fn settings(call: Arc<Call>, _: Request) -> Answer {
+    let _ = call.latest_snapshot().await;
+    Ok(json(&Settings::from(call.cluster.settings()?)))
+}
+
+/// Changes settings of the cluster, all or none.
+#[utoipa::path(
+    patch, path = "/v1/settings", tag = "cluster", operation_id = "change_settings",
+    request_body(content = SettingsChange, example = json!({"name": "staging"})),
+    responses((status = 200, description = "All settings, after the change.", body = Settings), ChangeProblems),
+)]
+pub(crate) async fn change(call: Arc<Call>, request: Request) -> Answer {
+    let parse = |body: &[u8]| wire::parse_object(body, r#"{"history_age_seconds":3600}"#);
+    let change: SettingsChange = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
+    call.acts_on(describe(&change));
+
+    call.change_settings(change.changes()).await?;
+    Ok(json(&Settings::from(call.cluster.settings()?)))
+}
+
+/// Lists the quotas with their usage. Without a quorum, returns what this node knows.
+///
+/// Users without `monitor` see the quotas of the prefixes that they may read or write.
+#[utoipa::path(
+    get, path = "/v1/quotas", tag = "cluster",
+    responses((status = 200, description = "The quotas.", body = Quotas<'_>), ReadProblems),
+)]
+pub(crate) async fn quotas(call: Arc<Call>, _: Request) -> Answer {
+    let _ = call.latest_snapshot().await;
+    let access = call.cluster.access()?;
+
+    let is_visible = |status: &&QuotaStatus| {
+        let Some(user) = call.caller.name() else { return true };
+        let keys = KeyRange::prefix(&status.prefix);
+        let any_of = [Permission::Monitor, Permission::Read(keys.clone()), Permission::Write(keys)];
+        any_of.iter().any(|permission| access.allows(user, permission))
+    };
+
+    let statuses = call.cluster.quotas()?;
+    Ok(json(&Quotas { quotas: statuses.iter().filter(is_visible).map(Into::into).collect() }))
+}
+
+/// Creates or replaces the quota of a prefix.
+///
+/// A write that would raise the usage above a limit fails with 507 and `quota_exceeded`. Deletes
+/// always pass. The quota may be lower than what is stored already.
+#[utoipa::path(
+    put, path = "/v1/quotas", tag = "cluster", operation_id = "put_quota",
+    params(("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/")),
+    request_body(content = QuotaRequest, example = json!({"bytes_max": 1_073_741_824})),
+    responses((status = 200, description = "The quota exists.", body = Success), ChangeProblems),
+)]
+pub(crate) async fn put_quota(call: Arc<Call>, request: Request) -> Answer {
+    let prefix = prefix(&request)?;
+    let parse = |body: &[u8]| wire::parse_object(body, r#"{"bytes_max":1000,"keys_max":10}"#);
+    let limits: QuotaRequest = receive_json(&call, request, BODY_BYTES_MAX, parse).await?;
+    call.acts_on(format!("prefix={} {}", prefix.escape_ascii(), describe(&limits)));
+
+    let quota = Quota { bytes: limits.bytes_max, keys: limits.keys_max };
+    call.change_settings(vec![Change::SetQuota { prefix, quota }]).await?;
+    Ok(json(&Success::PLAIN))
+}
+
+/// Removes the quota of a prefix.
+#[utoipa::path(
+    delete, path = "/v1/quotas", tag = "cluster", operation_id = "delete_quota",
+    params(("prefix" = String, Query, description = "The prefix; empty for the whole store.", example = "shop/")),
+    responses((status = 200, description = "The quota is removed.", body = Success), RemoveProblems),
+)]
+pub(crate) async fn delete_quota(call: Arc<Call>, request: Request) -> Answer {
+    let prefix = prefix(&request)?;
+    call.acts_on(format!("prefix={}", prefix.escape_ascii()));
+
+    // Otherwise a mistyped prefix would leave its quota in place, unnoticed.
+    call.latest_snapshot().await?;
+    if !call.cluster.quotas()?.iter().any(|status| status.prefix == prefix) {
+        return Err(Problem::new(Code::NotFound, "this prefix has no quota"));
+    }
+
+    call.change_settings(vec![Change::RemoveQuota(prefix)]).await?;
+    Ok(json(&Success::PLAIN))
+}
+
+/// Returns the prefix in the query. It has no default, which would be the whole store.
+fn prefix(request: &Request) -> Result<Bytes, Problem> {
+    let mut params = Params::parse(request.uri().query())?;
+    let prefix = params.bytes("prefix")?;
+    params.finish()?;
+    prefix.ok_or_else(|| invalid("prefix", "is required; it is empty for the whole store"))
+}
+
+/// Lists the members of a request that are set, for the audit log.
+fn describe(request: &impl serde::Serialize) -> String {
+    let document = serde_json::json!(request);
+    let members = document.as_object().into_iter().flatten();
+
+    let given = members.filter(|(_, value)| !value.is_null());
+    given.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,148 @@
+//! The settings and the quotas of the cluster.
+
+use super::text::{Encoding, Text};
+use axon_core::settings::{self, Change, QuotaStatus};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use utoipa::ToSchema;
+
+/// The settings of the cluster.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = ClusterSettings)]
+pub struct Settings {
+    /// What people call the cluster; may be empty.
+    pub name: String,
+    /// The longest new key, in bytes.
+    pub key_bytes_max: usize,
+    /// The longest new value, in bytes.
+    pub value_bytes_max: usize,
+    /// The most bytes of history.
+    pub history_bytes: u64,
+    /// How long history is retained, if the bytes and the disks allow. 0 keeps only the latest
+    /// version of each key.
+    pub history_age_seconds: u64,
+    /// The most bytes of idempotency keys and their results. Beyond that, the user who has the most
+    /// loses its oldest keys early.
+    pub idempotency_bytes: u64,
+    /// The most leases of one user.
+    pub leases_per_user: u64,
+    /// Whether a node without an archive raises a warning.
+    pub archive_expected: bool,
+}
+
+impl From<settings::Settings> for Settings {
+    fn from(settings: settings::Settings) -> Self {
+        Self {
+            name: settings.name,
+            key_bytes_max: settings.limits.key_bytes_max,
+            value_bytes_max: settings.limits.value_bytes_max,
+            history_bytes: settings.history_bytes,
+            history_age_seconds: settings.history_age.as_secs(),
+            idempotency_bytes: settings.idempotency_bytes,
+            leases_per_user: settings.leases_per_user,
+            archive_expected: settings.archive_expected,
+        }
+    }
+}
+
+/// The body of `PATCH /v1/settings`: the settings to change. The others stay.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SettingsChange {
+    /// Up to 64 bytes, without control characters.
+    pub name: Option<String>,
+    /// From 1 byte to 1 MiB.
+    pub key_bytes_max: Option<usize>,
+    /// At least 1 byte. Together with a key, less than 16 MiB.
+    pub value_bytes_max: Option<usize>,
+    /// At least 1 MiB. A lower one compacts the history at once.
+    pub history_bytes: Option<u64>,
+    /// A lower one compacts the history at once.
+    pub history_age_seconds: Option<u64>,
+    /// At least 64 KiB.
+    pub idempotency_bytes: Option<u64>,
+    /// At least 1.
+    pub leases_per_user: Option<u64>,
+    /// Whether a node without an archive raises a warning.
+    pub archive_expected: Option<bool>,
+}
+
+impl SettingsChange {
+    /// Returns a change for each setting that it has.
+    pub(crate) fn changes(self) -> Vec<Change> {
+        let changes = [
+            self.name.map(Change::Name),
+            self.key_bytes_max.map(Change::KeyBytesMax),
+            self.value_bytes_max.map(Change::ValueBytesMax),
+            self.history_bytes.map(Change::HistoryBytes),
+            self.history_age_seconds.map(Duration::from_secs).map(Change::HistoryAge),
+            self.idempotency_bytes.map(Change::IdempotencyBytes),
+            self.leases_per_user.map(Change::LeasesPerUser),
+            self.archive_expected.map(Change::ArchiveExpected),
+        ];
+        changes.into_iter().flatten().collect()
+    }
+}
+
+/// The response to `GET /v1/quotas`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Quotas<'a> {
+    /// In the order of their prefixes.
+    pub quotas: Vec<Quota<'a>>,
+}
+
+/// A quota with its usage.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Quota<'a> {
+    /// The prefix; empty for the whole store.
+    #[schema(value_type = String)]
+    pub prefix: Text<'a>,
+    /// The encoding of `prefix` if it is not text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub key_encoding: Option<Encoding>,
+    /// The most bytes of keys and their current values; null for no limit.
+    #[schema(required = true)]
+    pub bytes_max: Option<u64>,
+    /// The most keys; null for no limit.
+    #[schema(required = true)]
+    pub keys_max: Option<u64>,
+    /// The bytes that are used.
+    pub bytes: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// How full it is by the limit that is nearer: 0 if it is empty, 1 at the limit.
+    pub share: f64,
+    /// Whether it is full enough for a warning.
+    pub nearly_full: bool,
+    /// Whether the keys that are older than the quota are still being counted, so that the usage is
+    /// too low.
+    pub counting: bool,
+}
+
+impl<'a> From<&'a QuotaStatus> for Quota<'a> {
+    fn from(status: &'a QuotaStatus) -> Self {
+        let prefix = Text::new(&status.prefix);
+        Self {
+            key_encoding: prefix.encoding(),
+            prefix,
+            bytes_max: status.quota.bytes,
+            keys_max: status.quota.keys,
+            bytes: status.bytes,
+            keys: status.keys,
+            share: status.share(),
+            nearly_full: status.is_nearly_full(),
+            counting: status.is_counting,
+        }
+    }
+}
+
+/// The body of `PUT /v1/quotas`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QuotaRequest {
+    /// The most bytes of keys and their current values. Default: no limit.
+    pub bytes_max: Option<u64>,
+    /// The most keys. Default: no limit.
+    pub keys_max: Option<u64>,
+}

@@ -1,0 +1,142 @@
+//! Users who share a cluster: what one stores or holds does not break the promises to another.
+
+use super::Site;
+use axon_testkit::server::{Answer, Client};
+use axon_testkit::until;
+use serde_json::{Value, json};
+
+impl Site {
+    /// Sends a request of `user` under an idempotency key.
+    async fn call_once(&self, user: &str, method: &str, path: &str, body: &str) -> Answer {
+        let headers = [self.headers(user), vec![("idempotency-key", path)]].concat();
+        Client::to(self.node.api).await.call_with(method, path, &headers, body.as_bytes()).await
+    }
+
+    async fn grant(&self, user: &str) -> String {
+        let lease = self.ok(user, "POST", "/v1/leases", &json!({"ttl": 9_000_000})).await;
+        lease["id"].as_str().unwrap().to_owned()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_write_gets_its_first_answer_after_its_lease_has_ended() {
+    let site = Site::start(&[]).await;
+    let lease = site.grant("other").await;
+
+    let txn = json!({"success": [{"put": {"key": "b/1", "value": "v", "lease": lease}}]});
+    let call = json!({"op": {"put": {"key": "b/2", "value": "v", "lease": lease}}, "idempotency": {"key": "k"}});
+    let put = format!("/v1/kv/b/3?lease={lease}");
+    let send_all = async || {
+        [
+            site.call_once("other", "POST", "/v1/txn", &txn.to_string()).await,
+            site.call("other", "POST", "/v1/batch", &call.to_string()).await,
+            site.call_once("other", "PUT", &put, "v").await,
+        ]
+        .map(|answer| answer.text().to_string())
+    };
+
+    let first = send_all().await;
+    assert!(first.iter().all(|answer| answer.contains("revision")), "{first:?}");
+    site.ok("other", "DELETE", &format!("/v1/leases/{lease}"), &Value::Null).await;
+    assert_eq!(send_all().await, first);
+
+    site.call("other", "PUT", &put, "v").await.is_problem(404, "lease_not_found");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leases_of_a_user_end_with_it() {
+    let site = Site::start(&[]).await;
+    for (user, key) in [("writer", "a/1"), ("other", "b/1")] {
+        let lease = site.grant(user).await;
+        site.ok(user, "PUT", &format!("/v1/kv/{key}?lease={lease}"), &json!(1)).await;
+    }
+
+    site.ok("root", "DELETE", "/v1/users/other", &Value::Null).await;
+    until("its key is gone", async || {
+        (site.call("root", "GET", "/v1/kv/b/1", "").await.status == 404).then_some(())
+    })
+    .await;
+    site.ok("root", "GET", "/v1/kv/a/1", &Value::Null).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_flags_of_a_node_do_not_change_the_settings_of_its_cluster() {
+    let site = Site::start(&[]).await;
+    let first = site.ok("root", "PUT", "/v1/kv/k", &json!("first")).await["revision"].clone();
+    site.ok("root", "PUT", "/v1/kv/k", &json!("second")).await;
+
+    let other = site.join("n2", &["--history-latest-only", "--value-bytes-max", "4"]);
+    until("the other node leads", async || {
+        let answer = site.call("root", "POST", "/v1/leader/transfer", "{}").await;
+        (answer.status == 200).then_some(())
+    })
+    .await;
+
+    for node in [&site.node, &other] {
+        let mut client = Client::to(node.api).await;
+        let answer = client.call_with("PUT", "/v1/kv/k", &site.headers("root"), b"longer").await;
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
+
+    // The leader has been at its housekeeping once this key has expired.
+    site.ok("root", "PUT", "/v1/kv/timer?ttl=1", &json!(1)).await;
+    until("the key has expired", async || {
+        (site.call("root", "GET", "/v1/kv/timer", "").await.status == 404).then_some(())
+    })
+    .await;
+    assert_eq!(
+        site.ok("root", "GET", &format!("/v1/kv/k?revision={first}"), &Value::Null).await,
+        "first"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quota_holds_in_every_api_and_is_shown_to_whom_it_concerns() {
+    let site = Site::start(&[]).await;
+    site.ok("root", "PUT", "/v1/quotas?prefix=b/", &json!({"keys_max": 1})).await;
+    site.ok("root", "PUT", "/v1/quotas?prefix=", &json!({"bytes_max": 5_000})).await;
+    site.ok("other", "PUT", "/v1/kv/b/1", &json!(1)).await;
+
+    for (request, body, expected) in [
+        ("PUT /v1/kv/b/2", "v", r#""prefix":"b/""#),
+        ("PUT /kv/b/2", r#"{"value":"v"}"#, r#"the prefix \"b/\" is limited to 1 keys"#),
+        ("POST /v1/batch", r#"{"op":{"put":{"key":"b/2","value":"v"}}}"#, "quota_exceeded"),
+        ("POST /v1/locks/b/lock", "{}", "quota_exceeded"),
+        ("POST /v3/kv/put", r#"{"key":"Yi8y"}"#, "database space exceeded"),
+    ] {
+        let (method, path) = request.split_once(' ').unwrap();
+        let answer = site.call("other", method, path, body).await;
+        assert!(answer.text().contains(expected), "{request}: {}", answer.text());
+    }
+
+    for (user, count) in [("root", 2), ("other", 1), ("reader", 0)] {
+        let listed = site.ok(user, "GET", "/v1/quotas", &Value::Null).await;
+        assert_eq!(listed["quotas"].as_array().unwrap().len(), count, "{user}: {listed}");
+    }
+
+    let status = site.ok("root", "POST", "/v3/maintenance/status", &json!({})).await;
+    assert_eq!(status["dbSizeQuota"], "5000");
+    until("there is a warning", async || {
+        let status = site.ok("root", "GET", "/v1/status", &Value::Null).await.to_string();
+        status.contains(r#"the quota of the prefix \"b/\" is 100 % full"#).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invitation_is_listed_until_it_is_revoked() {
+    let site = Site::start(&[]).await;
+    let invitation = site.ok("root", "POST", "/v1/invitations", &json!({"host": "n2"})).await;
+
+    let listed = site.ok("root", "GET", "/v1/invitations", &Value::Null).await;
+    let expected = json!({"id": invitation["id"], "host": "n2", "expires": invitation["expires"]});
+    assert_eq!(listed["invitations"], json!([expected]));
+
+    let path = format!("/v1/invitations/{}", invitation["id"].as_str().unwrap());
+    site.ok("root", "DELETE", &path, &Value::Null).await;
+    site.call("root", "DELETE", &path, "").await.is_problem(409, "conflict");
+    assert_eq!(
+        site.ok("root", "GET", "/v1/invitations", &Value::Null).await["invitations"],
+        json!([])
+    );
+}
