@@ -8,14 +8,16 @@ use crate::failure::{Exit, Failure, Result};
 use crate::interrupt;
 use crate::terminal::{self, NewFile};
 use crate::values::{self, Moment, Raw, counted, escaped};
+use axon_core::limits::LIMIT_MAX;
 use axon_core::wire::kv;
 use axon_core::wire::text::{Encoding, decode};
-use axon_core::{Bytes, Error, KeyLease, Op, OpResult, Query};
+use axon_core::{Bytes, Error, KeyLease, KeyRange, Op, OpResult, Query};
 use clap::Args;
 use futures_util::TryStreamExt;
 use serde::Deserialize;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 /// More than a line of the largest key-value has.
@@ -96,12 +98,30 @@ impl Remove {
         if let Some(done) = atomic.await? {
             return deleted(axon, done.deleted, done.revision);
         }
-        let mut writer = Writer::new(axon, "deleted", terminal::progress(count)).await?;
-        let mut keys = query.keys_only().stream().await?;
-        while let Some(found) = keys.try_next().await? {
-            writer.write(found.key, None, KeyLease::None).await?;
+        remove_in_steps(axon, KeyRange::prefix(&prefix), count).await
+    }
+}
+
+/// Deletes the `count` keys that are in `range` now.
+async fn remove_in_steps(axon: &Axon, mut range: KeyRange, count: u64) -> Result {
+    let mut writer = Writer::new(axon, "deleted", terminal::progress(count)).await?;
+    let mut first_revision = None;
+
+    loop {
+        // Not with a cursor: on a full disk, its revision is soon compacted.
+        let page = axon.store.range(range.clone()).keys_only().limit(LIMIT_MAX).page().await?;
+        let began = *first_revision.get_or_insert(page.revision);
+
+        for found in page.items {
+            range.start = Bound::Excluded(found.key.clone());
+            if found.create_revision <= began {
+                writer.write(found.key, None, KeyLease::None).await?;
+            }
         }
-        writer.finish().await
+
+        if page.next.is_none() {
+            return writer.finish().await;
+        }
     }
 }
 
