@@ -123,10 +123,11 @@ fn hint(error: &Error) -> Option<&'static str> {
             "sign in with `axon login --user NAME`, or pass a token with --token-file or AXON_TOKEN"
         }
         Error::Forbidden { .. } => "`axon whoami` shows your permissions",
-        Error::NoQuorum { .. }
-        | Error::NoLeader { .. }
-        | Error::NotReady { .. } => "`axon doctor` shows what is wrong with the cluster",
+        Error::NoQuorum { .. } | Error::NoLeader { .. } | Error::NotReady { .. } => {
+            "`axon doctor` shows what is wrong with the cluster"
+        }
         Error::DiskFull => "`axon du` shows what takes the space, and `axon rm` still works",
+        Error::QuotaExceeded { .. } => "`axon quota ls` shows the usage, and `axon rm` still works",
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
         Error::Compacted { .. } => {
             "the history does not reach back that far; `axon backup restore` reads the archive"

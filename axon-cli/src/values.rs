@@ -86,6 +86,15 @@ pub fn size(bytes: u64) -> String {
     bytesize::ByteSize(bytes).to_string()
 }
 
+/// Parses a number of bytes, with or without a unit.
+pub fn bytes(text: &str) -> Result<u64, String> {
+    // bytesize saturates on overflow.
+    match text.parse() {
+        Ok(bytesize::ByteSize(bytes)) if i64::try_from(bytes).is_ok() => Ok(bytes),
+        _ => Err("expected a size such as 4096, 64KiB or 1GiB".into()),
+    }
+}
+
 /// Returns a time in the form that [`time`] parses.
 pub fn timestamp(time: SystemTime) -> String {
     // A node may report any number, but years have four digits.

@@ -7,7 +7,7 @@ use crate::values::{encoded, escaped, size, timestamp};
 use axon_core::NodeId;
 use axon_core::wire::kv::time;
 use axon_server::wire::cluster::MemberStatus;
-use axon_server::wire::{self, Members, Status};
+use axon_server::wire::{self, Invitations, ListedInvitation, Members, Status};
 use clap::{Args, Subcommand};
 use console::style;
 use futures_util::future::join_all;
@@ -219,6 +219,13 @@ pub enum Member {
         #[arg(long)]
         host: Option<String>,
     },
+    /// List the invitations that can still be used
+    Invitations,
+    /// Revoke an invitation
+    Uninvite {
+        /// Its id
+        id: String,
+    },
     /// Make a learner a voter
     Promote {
         /// The name or the id
@@ -245,6 +252,11 @@ impl Member {
         match self {
             Self::Ls => list(axon).await,
             Self::Invite { host } => invite(axon, host).await,
+            Self::Invitations => invitations(axon).await,
+            Self::Uninvite { id } => {
+                let target = format!("/v1/invitations/{}", encoded(&id));
+                axon.done(&axon.send("DELETE", &target, None).await?, "revoked the invitation")
+            }
             Self::Promote { member } => {
                 let answer = axon
                     .send("POST", &format!("/v1/members/{}/promote", encoded(&member)), None)
@@ -345,4 +357,16 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
         "no running member has a secret, so there is no invitation; start the new node with:",
     );
     terminal::line(format_args!("{start} --join {peers}"))
+}
+
+async fn invitations(axon: &Axon) -> Result {
+    let Invitations { invitations } = axon.get("/v1/invitations").await?;
+    if axon.json {
+        return invitations.iter().try_for_each(terminal::json);
+    }
+
+    let row = |ListedInvitation { id, host, expires }| {
+        [escaped(id), cell(host.map(escaped)), timestamp(time(expires))]
+    };
+    Table::new(["ID", "HOST", "EXPIRES"], invitations.into_iter().map(row)).print()
 }

@@ -7,6 +7,7 @@ mod backup;
 mod bench;
 mod bulk;
 mod cluster;
+mod config;
 mod contexts;
 mod copy;
 mod doctor;
@@ -16,6 +17,7 @@ mod keys;
 mod lease;
 mod list;
 mod lock;
+mod quota;
 mod top;
 mod upgrade;
 
@@ -78,6 +80,10 @@ enum Command {
     #[command(subcommand)]
     Member(cluster::Member),
     #[command(subcommand)]
+    Config(config::Config),
+    #[command(subcommand)]
+    Quota(quota::Quota),
+    #[command(subcommand)]
     Backup(backup::Backup),
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
@@ -134,6 +140,8 @@ impl Cli {
             Command::Events(it) => it.run(&axon().await?).await,
             Command::Bench(it) => it.run(&axon().await?).await,
             Command::Member(it) => it.run(&axon().await?).await,
+            Command::Config(it) => it.run(&axon().await?).await,
+            Command::Quota(it) => it.run(&axon().await?).await,
             Command::Backup(it) => it.run(&options).await,
             Command::Upgrade(it) => it.run(&axon().await?).await,
             Command::User(it) => it.run(&axon().await?).await,

@@ -1,0 +1,154 @@
+//! `config`.
+
+use crate::connection::{Axon, Consent};
+use crate::failure::{Exit, Result};
+use crate::terminal::{self, Table};
+use crate::values::{self, escaped};
+use axon_server::wire::settings::{Settings, SettingsChange};
+use clap::{Subcommand, ValueEnum};
+use serde_json::json;
+use std::time::Duration;
+
+/// Show and change the settings of the cluster
+///
+/// They are the same on all members, and take effect at once. The flags of axon-server only give a
+/// new cluster its first ones.
+#[derive(Subcommand)]
+pub enum Config {
+    /// Show one setting, or all
+    Get {
+        /// The setting
+        setting: Option<Setting>,
+    },
+    /// Change a setting
+    ///
+    /// It asks before it shortens the history, because that cannot be undone.
+    Set {
+        /// The setting
+        setting: Setting,
+        /// Its new value
+        value: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Setting {
+    /// What people call the cluster
+    Name,
+    /// Maximum size of a new key
+    KeyBytesMax,
+    /// Maximum size of a new value
+    ValueBytesMax,
+    /// Maximum size of the history
+    HistoryBytes,
+    /// Maximum age of the history; 0 keeps only the latest version of each key
+    HistoryAge,
+    /// Maximum size of all idempotency keys; beyond it, the user who has most loses some early
+    IdempotencyBytes,
+    /// Maximum number of leases of one user
+    LeasesPerUser,
+    /// Whether a node without an archive warns of it: true or false
+    ArchiveExpected,
+}
+
+impl Setting {
+    fn name(self) -> String {
+        self.to_possible_value().expect("none is skipped").get_name().into()
+    }
+
+    /// Returns its value in the form that [`parse`](Self::parse) reads.
+    fn show(self, settings: &Settings) -> String {
+        match self {
+            Self::Name => escaped(&settings.name),
+            Self::KeyBytesMax => exact_size(settings.key_bytes_max as u64),
+            Self::ValueBytesMax => exact_size(settings.value_bytes_max as u64),
+            Self::HistoryBytes => exact_size(settings.history_bytes),
+            Self::HistoryAge => {
+                let age = Duration::from_secs(settings.history_age_seconds);
+                humantime::format_duration(age).to_string()
+            }
+            Self::IdempotencyBytes => exact_size(settings.idempotency_bytes),
+            Self::LeasesPerUser => settings.leases_per_user.to_string(),
+            Self::ArchiveExpected => settings.archive_expected.to_string(),
+        }
+    }
+
+    /// Returns the change that gives it the value `text`.
+    fn parse(self, text: &str) -> Result<SettingsChange, String> {
+        let mut change = SettingsChange::default();
+        match self {
+            Self::Name => change.name = Some(text.into()),
+            Self::KeyBytesMax => change.key_bytes_max = Some(values::bytes(text)? as usize),
+            Self::ValueBytesMax => change.value_bytes_max = Some(values::bytes(text)? as usize),
+            Self::HistoryBytes => change.history_bytes = Some(values::bytes(text)?),
+            Self::HistoryAge => {
+                // Rounded up, so that only 0 means no history.
+                let millis = values::duration(text)?.as_millis() as u64;
+                change.history_age_seconds = Some(millis.div_ceil(1_000));
+            }
+            Self::IdempotencyBytes => change.idempotency_bytes = Some(values::bytes(text)?),
+            Self::LeasesPerUser => {
+                change.leases_per_user = Some(text.parse().map_err(|_| "expected a number")?);
+            }
+            Self::ArchiveExpected => {
+                change.archive_expected = Some(text.parse().map_err(|_| "expected true or false")?);
+            }
+        }
+        Ok(change)
+    }
+}
+
+/// Formats `bytes` with the largest unit that divides them.
+fn exact_size(bytes: u64) -> String {
+    let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.into_iter().find(|(_, unit)| bytes.is_multiple_of(*unit)) {
+        Some((name, unit)) => format!("{}{name}", bytes / unit),
+        None => bytes.to_string(),
+    }
+}
+
+impl Config {
+    pub async fn run(self, axon: &Axon) -> Result {
+        let settings: Settings = axon.get("/v1/settings").await?;
+
+        match self {
+            Self::Get { .. } if axon.json => terminal::json(&settings),
+            Self::Get { setting: Some(setting) } => terminal::line(setting.show(&settings)),
+            Self::Get { setting: None } => {
+                let all = Setting::value_variants().iter();
+                let rows = all.map(|setting| [setting.name(), setting.show(&settings)]);
+                Table::new(["SETTING", "VALUE"], rows).print()
+            }
+            Self::Set { setting, value, consent } => {
+                set(axon, &settings, setting, &value, &consent).await
+            }
+        }
+    }
+}
+
+async fn set(
+    axon: &Axon,
+    before: &Settings,
+    setting: Setting,
+    value: &str,
+    consent: &Consent,
+) -> Result {
+    let name = setting.name();
+    let invalid = |reason| Exit::Usage.because(format!("{name}: {reason}"));
+    let change = setting.parse(value).map_err(invalid)?;
+
+    let lowers_bytes = change.history_bytes.is_some_and(|bytes| bytes < before.history_bytes);
+    let lowers_age = change.history_age_seconds.is_some_and(|age| age < before.history_age_seconds);
+    let shortens_history = lowers_bytes || lowers_age;
+
+    let effect = if shortens_history { ", and delete the history beyond that" } else { "" };
+    let action = format!("set {name} to {}{effect}", escaped(value));
+    if (shortens_history || consent.dry_run) && !consent.allows(axon, action)? {
+        return Ok(());
+    }
+
+    let after = axon.send("PATCH", "/v1/settings", Some(&json!(change))).await?;
+    axon.done(&after, format_args!("{name} is now {}", escaped(value)))
+}

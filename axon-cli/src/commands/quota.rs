@@ -1,0 +1,101 @@
+//! `quota`.
+
+use crate::connection::Axon;
+use crate::failure::{Result, malformed};
+use crate::terminal::{self, Table, cell};
+use crate::values::{self, Raw, encoded, escaped, size};
+use axon_server::wire::settings::{self as wire, QuotaRequest, Quotas};
+use clap::{ArgGroup, Args, Subcommand};
+use serde_json::json;
+
+/// Limit the size of a prefix, or of the whole store
+///
+/// A quota counts keys and their current values, but no history. A write that would exceed it fails
+/// with exit code 4. Deletes always pass. From 80 %, `axon doctor` and the dashboard warn of it.
+#[derive(Subcommand)]
+pub enum Quota {
+    /// List the quotas, and how full they are
+    Ls,
+    /// Create or replace a quota
+    #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
+    Set {
+        #[command(flatten)]
+        scope: Scope,
+        /// The most bytes of keys and values
+        #[arg(long, value_name = "SIZE", value_parser = values::bytes, group = "limit")]
+        bytes: Option<u64>,
+        /// The most keys
+        #[arg(long, value_name = "N", group = "limit")]
+        keys: Option<u64>,
+    },
+    /// Remove a quota
+    Rm(Scope),
+}
+
+#[derive(Args)]
+#[command(about = None, long_about = None)]
+#[group(required = true, multiple = false)]
+pub struct Scope {
+    /// The prefix
+    #[arg(value_parser = non_empty)]
+    prefix: Option<Raw>,
+    /// The whole store
+    #[arg(long)]
+    all: bool,
+}
+
+/// An empty variable in a script must not limit the whole store.
+fn non_empty(prefix: &str) -> Result<Raw, &'static str> {
+    if prefix.is_empty() {
+        return Err("the prefix is empty: --all means the whole store");
+    }
+    Ok(std::ffi::OsString::from(prefix).into())
+}
+
+impl Scope {
+    fn target(&self) -> String {
+        format!("/v1/quotas?prefix={}", encoded(self.prefix.as_deref().unwrap_or_default()))
+    }
+
+    fn name(&self) -> String {
+        self.prefix.as_ref().map_or_else(|| "the store".into(), escaped)
+    }
+}
+
+impl Quota {
+    pub async fn run(self, axon: &Axon) -> Result {
+        match self {
+            Self::Ls => list(axon).await,
+            Self::Set { scope, bytes, keys } => {
+                let request = json!(QuotaRequest { bytes_max: bytes, keys_max: keys });
+                let answer = axon.send("PUT", &scope.target(), Some(&request)).await?;
+                axon.done(&answer, format_args!("set the quota of {}", scope.name()))
+            }
+            Self::Rm(scope) => {
+                let answer = axon.send("DELETE", &scope.target(), None).await?;
+                axon.done(&answer, format_args!("removed the quota of {}", scope.name()))
+            }
+        }
+    }
+}
+
+async fn list(axon: &Axon) -> Result {
+    let Quotas { quotas } = axon.get("/v1/quotas").await?;
+    if axon.json {
+        return quotas.iter().try_for_each(terminal::json);
+    }
+
+    let rows = quotas.into_iter().map(row).collect::<Result<Vec<_>>>()?;
+    Table::new(["FULL", "SIZE", "SIZE MAX", "KEYS", "KEYS MAX", "PREFIX"], rows).print()
+}
+
+fn row(quota: wire::Quota<'_>) -> Result<[String; 6]> {
+    let prefix = quota.prefix.decode("prefix", quota.key_encoding).map_err(malformed)?;
+    let name = if prefix.is_empty() { "(the store)".into() } else { escaped(prefix) };
+
+    let percent = (100.0 * quota.share).floor();
+    let full = if quota.counting { "counting".into() } else { format!("{percent}%") };
+
+    let bytes_max = cell(quota.bytes_max.map(size));
+    Ok([full, size(quota.bytes), bytes_max, quota.keys.to_string(), cell(quota.keys_max), name])
+}
