@@ -94,8 +94,8 @@ pub const BUGS: [Bug; 19] = [
             },
             Edit {
                 file: "machine/commands/idempotency.rs",
-                code: "known.as_ref().filter(|known| !known.is_expired(now))",
-                with: "$CODE.filter(|_| !$BUG)",
+                code: "Some(known) if known.is_expired(now)",
+                with: "$CODE || $BUG",
             },
         ],
     },

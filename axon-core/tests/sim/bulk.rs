@@ -2,7 +2,8 @@
 //! deletes and large roles.
 //!
 //! Each is a user with keys of its own, and knows exactly what they must be, now and in the history. A write
-//! is applied completely and once, or it is too large or too costly and changes nothing.
+//! is applied completely and once, or it is too large, too costly or over the quota, and changes
+//! nothing.
 
 use crate::world::World;
 use axon_core::access::{Author, Authorization, Edit, Permission};
@@ -10,6 +11,7 @@ use axon_core::internals::Rng;
 use axon_core::internals::machine::meter::{ROW_COST, returned_cost};
 use axon_core::internals::sizes::Sizes;
 use axon_core::serve::{RequestId, SessionId, Write, WriteRequest};
+use axon_core::settings::{Change, Quota};
 use axon_core::{
     Cluster, Compare, Error, KeyLease, KeyRange, Op, Relation, Revision, Snapshot, Store, Target,
     Txn, WatchChange, WatchEvent,
@@ -48,6 +50,10 @@ pub struct BulkWriter {
     applied: u64,
     keys: Keys,
     last_check: Option<Observed>,
+    /// The most keys that its quota allows, once it has one.
+    keys_max: Option<u64>,
+    /// Whether the keys that are older than its quota are known to be counted.
+    is_counted: bool,
 }
 
 impl BulkWriter {
@@ -61,6 +67,8 @@ impl BulkWriter {
             applied: 0,
             keys: Keys::new(),
             last_check: None,
+            keys_max: None,
+            is_counted: false,
         }
     }
 
@@ -79,6 +87,7 @@ impl BulkWriter {
                 5 => self.commit(vec![compare_each(&group)]).await,
                 6 => self.set_role(round).await,
                 7 => self.add_in_client_session().await,
+                8 if self.keys_max.is_none() => self.set_quota().await,
                 _ => {
                     let puts = self.puts(round, &group);
                     self.commit(puts).await;
@@ -127,9 +136,24 @@ impl BulkWriter {
         // If the compare fails, an earlier attempt was applied.
         let commit = |store: Store| {
             let txn = store.as_user(&*self.user).txn().when([unchanged.clone()]).then(then.clone());
-            async move { unless_over_limit(txn.commit().await) }
+            async move {
+                match txn.commit().await {
+                    Err(Error::QuotaExceeded { .. }) => Ok(None),
+                    result => unless_over_limit(result).map(Some),
+                }
+            }
         };
-        let answer = self.world.until_answered(&mut self.rng, commit).await;
+        let Some(answer) = self.world.until_answered(&mut self.rng, commit).await else { return };
+
+        let exceeds_quota = self.exceeds_quota(&ops);
+        let is_wrong = match answer {
+            None => !exceeds_quota,
+            Some(is_applied) => is_applied && exceeds_quota && self.is_counted,
+        };
+        if is_wrong {
+            self.world.fail("quota", format!("{}: {answer:?} by {:?}", self.user, self.keys_max));
+        }
+
         let Some(is_applied) = answer else { return };
 
         let least: u64 = ops.iter().map(|op| self.least_cost(op)).sum();
@@ -153,6 +177,45 @@ impl BulkWriter {
                 Op::DeleteRange { range } => self.keys.retain(|key, _| !range.contains(key)),
                 _ => {}
             }
+        }
+    }
+
+    /// Reports whether `ops` would leave it with more keys than before, and than its quota allows.
+    fn exceeds_quota(&self, ops: &[Op]) -> bool {
+        let is_new = |op: &&Op| matches!(op, Op::Put { key, .. } if !self.keys.contains_key(key));
+        let added = ops.iter().filter(is_new).count();
+        added > 0 && self.keys_max.is_some_and(|max| (self.keys.len() + added) as u64 > max)
+    }
+
+    /// Gives its keys a quota. That happens once, so a late attempt changes nothing.
+    async fn set_quota(&mut self) {
+        let keys_max = self.rng.below(GROUPS * GROUP_KEYS / 2);
+        let quota = Quota { keys: Some(keys_max), bytes: None };
+        let change = Change::SetQuota { prefix: self.prefix.clone().into(), quota };
+
+        let set = |cluster: Cluster| {
+            let change = change.clone();
+            async move { cluster.change_settings([change]).await }
+        };
+        self.world.until_answered_by_cluster(&mut self.rng, set).await;
+        self.keys_max = Some(keys_max);
+    }
+
+    /// Checks the usage of its quota, once that is counted.
+    async fn check_usage(&mut self) {
+        let read = |cluster: Cluster| async move {
+            cluster.store().snapshot().await?;
+            cluster.quotas()
+        };
+        let quotas = self.world.until_answered_by_cluster(&mut self.rng, read).await;
+        let own = quotas.into_iter().flatten().find(|status| status.prefix == self.prefix);
+        let Some(status) = own.filter(|status| !status.is_counting) else { return };
+        self.is_counted = true;
+
+        let bytes: usize = self.keys.iter().map(|(key, value)| key.len() + value.len()).sum();
+        if (status.keys, status.bytes) != (self.keys.len() as u64, bytes as u64) {
+            self.world
+                .fail("quota", format!("{status:?} of {} keys, {bytes} bytes", self.keys.len()));
         }
     }
 
@@ -229,7 +292,9 @@ impl BulkWriter {
     /// replicas.
     async fn add_in_client_session(&mut self) {
         let session = SessionId::of_client(self.rng.next_u64());
-        let open = |cluster: Cluster| async move { cluster.open_session(session).await };
+        let open = |cluster: Cluster| async move {
+            cluster.open_session(session, Author::Trusted, None).await
+        };
         self.world.until_answered_by_cluster(&mut self.rng, open).await;
 
         let txn = Txn { then: vec![Op::add(&self.fence, 1)], ..Txn::default() };
@@ -242,9 +307,7 @@ impl BulkWriter {
                 id: Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 }),
                 timeout: cluster.request_timeout(),
             };
-            let authorization =
-                Authorization { author: Author::Anonymous, permissions: Vec::new() };
-            async move { cluster.write(request, authorization).await }
+            async move { cluster.write(request, Authorization::TRUSTED).await }
         };
 
         // If it is applied twice, the fence rejects all later transactions, and a check misses
@@ -261,6 +324,7 @@ impl BulkWriter {
         };
         let Some(now) = self.world.until_answered(&mut self.rng, read).await else { return };
         self.expect("now", &now.keys, &self.keys);
+        self.check_usage().await;
 
         if let Some(before) = self.last_check.replace(now.clone()) {
             self.check_history(&before, &now).await;

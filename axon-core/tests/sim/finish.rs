@@ -39,7 +39,10 @@ pub fn end_faults(world: &World) {
     world.set_link_faults(world.plan.network);
     for number in world.numbers(|replica| !replica.retired) {
         let node = world.with(number, |replica| {
-            replica.disk.leave_free(1 << 40, 1 << 41);
+            if !world.plan.fills_disks {
+                replica.disk.leave_free(1 << 40, 1 << 41);
+            }
+
             // Cancels failures that were scheduled for later calls.
             replica.disk.fail_write(NEVER, Fault::Io);
             replica.disk.fail_sync(NEVER, Fault::Io);
@@ -49,6 +52,14 @@ pub fn end_faults(world: &World) {
         if world.with(number, |replica| replica.paused) {
             world.pause(number, false);
         }
+    }
+}
+
+/// Waits for `work`, and meanwhile restarts the replicas that stop.
+pub async fn keep_running_until(world: &World, work: impl Future) {
+    let mut work = std::pin::pin!(work);
+    while tokio::time::timeout(POLL_INTERVAL, &mut work).await.is_err() {
+        restart_stopped(world).await;
     }
 }
 
@@ -153,8 +164,8 @@ async fn membership_problem(world: &World) -> Option<String> {
 
 /// Lets a new replica join: whatever was written must fit through the frames and chunks that it gets.
 pub async fn join_new_replica(world: &World) {
-    // A snapshot starts over when its channel breaks. With shrunk chunks it has hundreds of frames,
-    // and would hardly ever pass a link that breaks at one in a hundred.
+    // A snapshot starts over when its channel breaks. With shrunk chunks it has many frames, and
+    // may never pass a link that keeps breaking.
     world.set_link_faults(Faults { break_probability: 0.0, ..world.plan.network });
 
     let number = world.numbers(|_| true).len() as u64 + 1;

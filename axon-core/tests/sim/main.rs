@@ -9,6 +9,7 @@
 //! * `client` and `watcher`: make requests; `record`: their history, for the checker;
 //! * `lessee`: uses leases and locks, and checks them;
 //! * `bulk`: makes writes that meet the limits, and checks them;
+//! * `tenants`: users who share the cluster; `filler`: fills the disks, and empties them;
 //! * `banker`: transfers money in transactions, and checks the books;
 //! * `archive`: restores revisions from a bucket that fails;
 //! * `lost_disks`: three replicas that are killed, emptied and started in any order;
@@ -27,6 +28,7 @@ mod bugs;
 mod bulk;
 mod client;
 mod engine;
+mod filler;
 mod finish;
 mod lessee;
 mod lost_disks;
@@ -36,6 +38,7 @@ mod observer;
 mod plan;
 mod record;
 mod run;
+mod tenants;
 mod trace;
 mod watcher;
 mod wire;
@@ -181,6 +184,12 @@ fn leases_and_locks_hold_despite_faults() {
 #[ignore = "slow"]
 fn bank_transfers_keep_the_sum_and_are_applied_once() {
     check_all("with bank transfers", 1, run::run_with_bankers);
+}
+
+#[test]
+#[ignore = "slow"]
+fn full_disks_always_end_writable_after_a_delete() {
+    check_all("with small disks", 1, run::run_with_small_disks);
 }
 
 #[test]

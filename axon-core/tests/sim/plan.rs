@@ -87,6 +87,8 @@ pub struct Plan {
     pub bulk_writers: u64,
     /// Clients that transfer money in transactions; also on their own.
     pub bankers: u64,
+    /// Whether the disks are small, and a client fills them; also on its own.
+    pub fills_disks: bool,
     pub keys: u64,
     /// The number of faults.
     pub faults: usize,
@@ -150,6 +152,7 @@ impl Plan {
             lessees: 0,
             bulk_writers: 0,
             bankers: 0,
+            fills_disks: false,
             keys: 2 + rng.below(7),
             faults: 24 + rng.below(25) as usize,
             gap_max: millis(rng, 300, 1_400),
@@ -179,6 +182,31 @@ impl Plan {
     /// Replaces all clients by 64 that transfer money, on three replicas.
     pub fn with_bankers(self) -> Self {
         Self { replicas: 3, clients: 0, watchers: 0, bankers: 64, ..self }
+    }
+
+    /// Replaces all clients by one that fills the small disks of three replicas.
+    pub fn with_small_disks(mut self) -> Self {
+        // A new replica gets a snapshot, which a full disk has no space for. And nothing else takes
+        // space.
+        let is_kept = |kind: &FaultKind| {
+            use FaultKind::{Add, Corruption, FullDisk, Remove};
+            !matches!(kind, Add | Remove | Corruption | FullDisk)
+        };
+        self.weights.retain(|(kind, _)| is_kept(kind));
+
+        self.config.memory_bytes = Some(32 << 20);
+        self.config.disk_reserve_bytes = Config::default().disk_reserve_bytes;
+        self.config.request_timeout += Duration::from_secs(2);
+        Self {
+            replicas: 3,
+            clients: 0,
+            watchers: 0,
+            fills_disks: true,
+            shrink: 3,
+            wal: WalConfig::default(),
+            gap_max: 4 * self.gap_max,
+            ..self
+        }
     }
 
     /// Adds an archive in a bucket that fails.

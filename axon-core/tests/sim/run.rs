@@ -4,17 +4,20 @@ use crate::archive;
 use crate::banker::Banker;
 use crate::bulk::BulkWriter;
 use crate::client::Client;
+use crate::filler::Filler;
 use crate::finish;
 use crate::lessee::{AcceptedWrites, Lessee};
 use crate::nemesis::Nemesis;
 use crate::observer::{Coverage, Observer};
 use crate::plan::Plan;
 use crate::record::{Count, Record};
+use crate::tenants::Tenants;
 use crate::watcher::{Progress, Watcher};
 use crate::world::{Failure, Instance, World, address};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
+use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -95,6 +98,11 @@ pub fn run_with_lessees(seed: u64) -> Report {
 /// Runs `seed` with clients that transfer money in transactions.
 pub fn run_with_bankers(seed: u64) -> Report {
     simulate(seed, |seed| play(seed, |plan, _| plan.with_bankers()))
+}
+
+/// Runs `seed` with a client that fills the disks.
+pub fn run_with_small_disks(seed: u64) -> Report {
+    simulate(seed, |seed| play(seed, |plan, _| plan.with_small_disks()))
 }
 
 /// Runs `seed` with replicas that are far apart.
@@ -188,17 +196,8 @@ async fn drive(
     let mut final_reader = client(FINAL_READER);
     let clients: Vec<_> =
         (1..=world.plan.clients).map(|number| runtime::spawn(client(number).run())).collect();
-    let others = start_self_checking_clients(world, rng, &stop);
-    let watchers: Vec<Arc<Progress>> = (1..=world.plan.watchers)
-        .map(|number| {
-            let progress = Arc::new(Progress::default());
-            let rng = Rng::new(rng.next_u64());
-            let (world, record) = (world.clone(), record.clone());
-            let watcher = Watcher { world, record, number, rng, progress: progress.clone() };
-            drop(runtime::spawn(watcher.run()));
-            progress
-        })
-        .collect();
+    let mut others = start_self_checking_clients(world, rng, &stop);
+    let watchers = start_watchers(world, record, rng);
     let sampling = world.plan.bucket.as_ref().map(|bucket| {
         let rng = Rng::new(rng.next_u64());
         (bucket, runtime::spawn(archive::sample(world.clone(), rng, stop.clone())))
@@ -208,6 +207,11 @@ async fn drive(
     nemesis.run().await;
     report.faults = nemesis.faults;
     finish::end_faults(world);
+    if world.plan.fills_disks {
+        // A replica that is far behind may have no space for a snapshot until the store is emptied.
+        stop.store(true, Ordering::Relaxed);
+        finish::keep_running_until(world, join_all(others.drain(..))).await;
+    }
     finish::wait_until_serving(world).await;
     let before = done.load(Ordering::Relaxed);
     tokio::time::sleep(FINAL_WORKLOAD).await;
@@ -239,12 +243,25 @@ async fn drive(
     }
 }
 
+fn start_watchers(world: &Arc<World>, record: &Record, rng: &mut Rng) -> Vec<Arc<Progress>> {
+    let start = |number| {
+        let progress = Arc::new(Progress::default());
+        let rng = Rng::new(rng.next_u64());
+        let (world, record) = (world.clone(), record.clone());
+
+        let watcher = Watcher { world, record, number, rng, progress: progress.clone() };
+        drop(runtime::spawn(watcher.run()));
+        progress
+    };
+    (1..=world.plan.watchers).map(start).collect()
+}
+
 fn start_self_checking_clients(
     world: &Arc<World>,
     rng: &mut Rng,
     stop: &Arc<AtomicBool>,
 ) -> Vec<JoinHandle<()>> {
-    let Plan { lessees, bankers, bulk_writers, .. } = world.plan;
+    let Plan { lessees, bankers, bulk_writers, fills_disks, .. } = world.plan;
     let accepted = AcceptedWrites::default();
 
     let start = |number| {
@@ -260,7 +277,18 @@ fn start_self_checking_clients(
             runtime::spawn(BulkWriter::new(world, number, rng).run(stop))
         }
     };
-    (1..=lessees + bankers + bulk_writers).map(start).collect()
+    let mut clients: Vec<_> = (1..=lessees + bankers + bulk_writers).map(start).collect();
+
+    let mut next = || (world.clone(), Rng::new(rng.next_u64()), stop.clone());
+    if fills_disks {
+        let (world, rng, stop) = next();
+        clients.push(runtime::spawn(Filler { world, rng, stop }.run()));
+    }
+    if fills_disks || bulk_writers > 0 {
+        let (world, rng, stop) = next();
+        clients.push(runtime::spawn(Tenants { world, rng, stop }.run()));
+    }
+    clients
 }
 
 /// Checks that there is no election before the first fault.

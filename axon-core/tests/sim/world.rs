@@ -8,10 +8,11 @@
 //! The small files with a replica's identity are on the real file system and survive every crash.
 
 use crate::engine::SimEngine;
+use crate::filler::DISK_BYTES;
 use crate::plan::Plan;
 use crate::trace::Trace;
 use crate::wire::Traced;
-use axon_core::config::{Origin, Promotion};
+use axon_core::config::{Origin, Promotion, Secret};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
@@ -23,7 +24,7 @@ use axon_testkit::fill;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
@@ -35,6 +36,9 @@ const LOCK_ATTEMPTS: usize = 50;
 /// How long a repeated call waits for an answer, and the longest pause before it.
 const CALL_DEADLINE: Duration = Duration::from_secs(6);
 const PAUSE_MAX_MILLIS: u64 = 1_200;
+
+/// Only because users require one: the network in memory ignores it.
+static SECRET: LazyLock<Secret> = LazyLock::new(|| Secret::new("86a3f7d0c1e95b24").unwrap());
 
 /// The first failed check of a run.
 #[derive(Debug, Clone)]
@@ -174,6 +178,7 @@ impl World {
             data_dir: Some(self.root.path().join(address(number))),
             name: format!("node{number}"),
             listen: Some(address(number)),
+            secret: Some(SECRET.clone()),
             origin,
             promotion,
             ..self.plan.config.clone()
@@ -281,6 +286,10 @@ impl World {
             replica.may_halt = false;
             (replica.config.clone(), replica.disk.clone(), replica.instance)
         });
+        if self.plan.fills_disks {
+            disk.set_size(DISK_BYTES);
+        }
+
         for _ in 0..LOCK_ATTEMPTS {
             let inner = self.network.transport(&address(number));
             let transport = Arc::new(Traced { inner, trace: self.trace.clone() });

@@ -1,0 +1,189 @@
+//! Users who share the cluster. In each round a new one does a little work while a noisy one floods
+//! the table of idempotency keys, and is then removed.
+//!
+//! * What the quiet user repeats under its key is applied once.
+//! * It can write only where its role allows.
+//! * Once it is removed, it can write nothing, and its lease ends.
+
+use crate::world::World;
+use axon_core::access::{Author, Authorization, Edit, PasswordChange, Permission, reason};
+use axon_core::internals::Rng;
+use axon_core::settings::Change;
+use axon_core::{Cluster, Error, KeyLease, KeyRange, Op, OpResult, Store};
+use futures_util::future::try_join_all;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+const PREFIX: &str = "tenants/";
+const ROLE: &str = "tenant";
+const NOISY: &str = "noisy";
+
+/// The limit for all idempotency keys.
+const IDEMPOTENCY_BYTES: u64 = 64 << 10;
+/// The keys of a flood, and their length. Together they exceed the limit.
+const FLOOD_KEYS: u64 = 200;
+const FLOOD_KEY_BYTES: usize = 128;
+/// How many of them are stored at once.
+const FLOOD_WIDTH: usize = 10;
+/// Longer than any run.
+const TTL_MILLIS: u64 = 3_600_000;
+
+pub struct Tenants {
+    pub world: Arc<World>,
+    pub rng: Rng,
+    pub stop: Arc<AtomicBool>,
+}
+
+impl Tenants {
+    pub async fn run(mut self) {
+        self.set_up().await;
+
+        let mut round = 0;
+        while !self.stop.load(Ordering::Relaxed) && !self.world.has_failed() {
+            round += 1;
+            self.play(round).await;
+        }
+    }
+
+    async fn set_up(&mut self) {
+        let permissions = vec![Permission::Write(KeyRange::prefix(PREFIX))];
+        self.edit(Edit::SetRole { name: ROLE.into(), permissions }).await;
+        let permissions = vec![Permission::Admin];
+        self.edit(Edit::SetRole { name: "admin".into(), permissions }).await;
+
+        self.edit(set_user("root", "admin")).await;
+        self.edit(set_user(NOISY, ROLE)).await;
+
+        let limit = |cluster: Cluster| async move {
+            cluster.change_settings([Change::IdempotencyBytes(IDEMPOTENCY_BYTES)]).await
+        };
+        self.world.until_answered_by_cluster(&mut self.rng, limit).await;
+    }
+
+    /// Returns `None` if the run has failed meanwhile.
+    async fn play(&mut self, round: u64) -> Option<()> {
+        let user = format!("quiet{round}");
+        let counter = format!("{PREFIX}{user}/counter");
+        let leased = format!("{PREFIX}{user}/leased");
+        self.edit(set_user(&user, ROLE)).await;
+
+        let lease = KeyLease::New { ttl_millis: TTL_MILLIS };
+        let work = vec![Op::add(&counter, 1), Op::put_leased(leased.clone(), "", lease)];
+        let first = self.commit(&user, PREFIX, work.clone()).await?;
+        self.flood(round).await;
+        self.world.trace.note(format!("{user} repeats its work after a flood"));
+
+        let repeated = self.commit(&user, PREFIX, work.clone()).await?;
+        for answer in [first, repeated] {
+            if answer != Ok(OpResult::Add { value: 1 }) {
+                self.world.fail("tenants", format!("{user} has added 1, and gets {answer:?}"));
+            }
+        }
+
+        let elsewhere = self.commit(&user, "elsewhere", vec![Op::add("elsewhere", 1)]).await?;
+        if !matches!(elsewhere, Err(Error::Forbidden { .. })) {
+            self.world.fail("tenants", format!("{user} writes elsewhere: {elsewhere:?}"));
+        }
+
+        self.edit(Edit::RemoveUser(user.clone())).await;
+        self.world.trace.note(format!("{user} is removed"));
+        let afterwards = self.commit(&user, PREFIX, work).await?;
+
+        loop {
+            let observe = |cluster: Cluster| {
+                let (user, leased) = (user.clone(), leased.clone());
+                async move {
+                    let has_lease = cluster.store().get(leased).await?.is_some();
+                    Ok::<_, Error>((has_lease, cluster.access()?.users.contains_key(&user)))
+                }
+            };
+            let observed = self.world.until_answered_by_cluster(&mut self.rng, observe).await?;
+
+            match observed {
+                // A late attempt has created the user again.
+                (_, true) => return self.edit(Edit::RemoveUser(user)).await,
+                (true, false) => {}
+                (false, false) => break,
+            }
+        }
+
+        if !matches!(afterwards, Err(Error::Unauthenticated { .. })) {
+            self.world.fail("tenants", format!("{user} writes after its removal: {afterwards:?}"));
+        }
+        Some(())
+    }
+
+    async fn edit(&mut self, edit: Edit) -> Option<()> {
+        let edit = |cluster: Cluster| {
+            let edit = edit.clone();
+            async move {
+                match cluster.edit_access(edit).await {
+                    // An earlier attempt has removed the user.
+                    Err(Error::Refused { reason }) if reason == reason::NO_USER => Ok(()),
+                    result => result,
+                }
+            }
+        };
+        self.world.until_answered_by_cluster(&mut self.rng, edit).await
+    }
+
+    /// Commits `ops` as `user`, who claims the permission for `prefix`, always under the same
+    /// idempotency key. Returns the first result, or the denial.
+    async fn commit(
+        &mut self,
+        user: &str,
+        prefix: &str,
+        ops: Vec<Op>,
+    ) -> Option<Result<OpResult, Error>> {
+        let commit = |cluster: Cluster| {
+            let store = store_of(&cluster, user, prefix).with_idempotency_key(user).unwrap();
+            let txn = store.txn().then(ops.clone());
+            async move {
+                match txn.commit().await {
+                    Ok(mut done) => Ok(Ok(done.results.remove(0))),
+                    Err(denial @ (Error::Forbidden { .. } | Error::Unauthenticated { .. })) => {
+                        Ok(Err(denial))
+                    }
+                    Err(error) => Err(error),
+                }
+            }
+        };
+        self.world.until_answered_by_cluster(&mut self.rng, commit).await
+    }
+
+    /// Stores new idempotency keys. Each attempt continues where the one before has stopped.
+    async fn flood(&mut self, round: u64) {
+        let stored = Arc::new(AtomicU64::new(0));
+
+        let flood = |cluster: Cluster| {
+            let stored = stored.clone();
+            async move {
+                let store = store_of(&cluster, NOISY, PREFIX);
+                let commit = async |number: u64| {
+                    let key = format!("{:0FLOOD_KEY_BYTES$}", round * FLOOD_KEYS + number);
+                    store.with_idempotency_key(key)?.txn().commit().await
+                };
+
+                for first in (stored.load(Ordering::Relaxed)..FLOOD_KEYS).step_by(FLOOD_WIDTH) {
+                    stored.store(first, Ordering::Relaxed);
+                    try_join_all((first..).take(FLOOD_WIDTH).map(&commit)).await?;
+                }
+                Ok::<_, Error>(())
+            }
+        };
+        self.world.until_answered_by_cluster(&mut self.rng, flood).await;
+    }
+}
+
+fn set_user(name: &str, role: &str) -> Edit {
+    let password = PasswordChange::Replace(Some("hash".into()));
+    Edit::SetUser { name: name.into(), password, roles: Some([role.to_owned()].into()) }
+}
+
+/// Returns the store that a server gives `user` for a request that writes to `prefix`.
+fn store_of(cluster: &Cluster, user: &str, prefix: &str) -> Store {
+    let author = Author::User { name: user.into(), token: None };
+    let authorization =
+        Authorization::new(author, vec![Permission::Write(KeyRange::prefix(prefix))]);
+    cluster.store_authorized_by(move || authorization.clone()).as_user(user)
+}
