@@ -75,7 +75,7 @@ test-deep: test test-e2e ## Also run the tests that take long
 	+@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client doctor alerts cli"
-	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly"
+	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly full-store tenants"
 	+@$(SUBMAKE) etcd-suite kubernetes s3
 
 sim: tools ## Simulate clusters with faults, one for each seed (SEEDS=2000; SEED=17 replays one)

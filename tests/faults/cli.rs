@@ -24,7 +24,7 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-fn axon(node: SocketAddr, arguments: &[&str]) -> Check<Command> {
+pub fn axon(node: SocketAddr, arguments: &[&str]) -> Check<Command> {
     let mut command = Command::new(binary(None, "axon")?);
     clear_settings(command.as_std_mut());
     command.args(["-e", &node.to_string()]).args(arguments).kill_on_drop(true);

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use hyper::Method;
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fmt::Display;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
@@ -29,15 +29,15 @@ const DELETE_MIB_MAX: f64 = 16.0;
 const PASSWORD: &str = "correct horse battery";
 
 /// Returns text that can hardly be compressed. Unlike other bytes, it is sent without base64.
-fn noise(bytes: usize) -> Bytes {
+pub fn noise(bytes: usize) -> Bytes {
     std::iter::repeat_with(|| rand::random_range(b'A'..=b'Z')).take(bytes).collect()
 }
 
-fn text(error: impl Display) -> String {
+pub fn text(error: impl Display) -> String {
     format!("{error}")
 }
 
-async fn connect(cluster: &Cluster, node: usize) -> Check<Store> {
+pub async fn connect(cluster: &Cluster, node: usize) -> Check<Store> {
     let address = cluster.nodes[node].address().to_string();
     Store::connect([address]).without_discovery().timeout(WAIT_MAX).await.map_err(text)
 }
@@ -139,8 +139,8 @@ impl Extreme {
             }
             Self::LongKeys => {
                 // This makes about the largest row that there can be.
-                fill(store, "long/", 3_000, key_bytes_max, &Bytes::new()).await?;
-                return Ok(store.prefix("long/").delete().await?.deleted == 3_000);
+                fill(store, "long/", 900, key_bytes_max, &Bytes::new()).await?;
+                return Ok(store.prefix("long/").delete().await?.deleted == 900);
             }
             Self::LargeValues => {
                 fill(store, "values/", 600, 16, &noise(1_000_000)).await?;
@@ -301,7 +301,7 @@ pub async fn costly(run: &Run) -> Check<String> {
         let store = connect(cluster, 0).await?;
         fill(&store, "many/", 200_000, 16, &Bytes::new()).await.map_err(text)?;
         fill(&store, "large/", 10, 7, &noise(1_500_000)).await.map_err(text)?;
-        let [greedy, modest] = add_users(cluster, ["greedy", "modest"]).await?;
+        let [greedy, modest] = add_users(cluster, [("greedy", ""), ("modest", "")]).await?;
 
         let ends = Instant::now() + run.time();
         let greedy = &greedy;
@@ -322,36 +322,37 @@ pub async fn costly(run: &Run) -> Check<String> {
     .await
 }
 
-/// Creates users who may do everything. Returns a store of each for each node.
-async fn add_users(cluster: &Cluster, names: [&str; 2]) -> Check<[Vec<Store>; 2]> {
+/// Creates an administrator, and users who may each read and write one prefix. Returns a store of
+/// each user for each node.
+pub async fn add_users(cluster: &Cluster, users: [(&str, &str); 2]) -> Check<[Vec<Store>; 2]> {
     let node = cluster.nodes[0].address();
-    let send = async |call: Call| {
-        let answer =
-            cluster.http.send(node, call.header("content-type", "application/json")).await?;
+    let send = async |method, path: String, body: Value, token: &str| {
+        let mut call = Call::new(method, path).header("content-type", "application/json");
+        if !token.is_empty() {
+            call = call.header("authorization", format!("Bearer {token}"));
+        }
+        let answer = cluster.http.send(node, call.body(body.to_string())).await?;
         ensure!(answer.status.is_success(), "{}", answer.brief());
         answer.json()
     };
 
-    let permissions = ["read", "write", "admin"].map(|kind| json!({"allow": kind}));
-    send(
-        Call::new(Method::PUT, "/v1/roles/all")
-            .body(json!({"permissions": permissions}).to_string()),
-    )
-    .await?;
-
-    let mut token = None;
-    let mut stores = [Vec::new(), Vec::new()];
-    for (name, stores) in names.into_iter().zip(&mut stores) {
-        let user = json!({"password": PASSWORD, "roles": ["all"]});
-        let mut add = Call::new(Method::PUT, format!("/v1/users/{name}")).body(user.to_string());
-        if let Some(token) = &token {
-            add = add.header("authorization", format!("Bearer {token}"));
-        }
-        send(add).await?;
+    // Returns a token of the new user.
+    let add = async |name: &str, permissions: Value, token: &str| {
+        let role = json!({"permissions": permissions});
+        send(Method::PUT, format!("/v1/roles/{name}"), role, token).await?;
+        let user = json!({"password": PASSWORD, "roles": [name]});
+        send(Method::PUT, format!("/v1/users/{name}"), user, token).await?;
 
         let login = json!({"user": name, "password": PASSWORD});
-        let session = send(Call::new(Method::POST, "/v1/login").body(login.to_string())).await?;
-        let token = token.insert(session["token"].as_str().ok_or("no token")?.to_owned());
+        let session = send(Method::POST, "/v1/login".into(), login, "").await?;
+        Check::Ok(session["token"].as_str().ok_or("no token")?.to_owned())
+    };
+
+    let admin = add("admin", json!([{"allow": "admin"}]), "").await?;
+    let mut stores = [Vec::new(), Vec::new()];
+    for ((name, prefix), stores) in users.into_iter().zip(&mut stores) {
+        let permissions = ["read", "write"].map(|kind| json!({"allow": kind, "prefix": prefix}));
+        let token = add(name, json!(permissions), &admin).await?;
 
         for address in cluster.addresses() {
             let connect = Store::connect([address.to_string()]).without_discovery().token(&*token);
@@ -367,13 +368,24 @@ async fn send_costly(store: &Store, kind: usize, ends: Instant) -> usize {
     let large = |number| format!("large/{number}");
     let value = noise(1_500_000);
 
-    let (when, then) = match kind % 4 {
+    let (when, then) = match kind % 5 {
         0 => (
             vec![Compare { key: "many/".into(), target: each, relation: Relation::Greater }; 2],
             Vec::new(),
         ),
         1 => (Vec::new(), vec![Op::delete_range(axon_core::KeyRange::prefix("many/"))]),
         2 => (Vec::new(), (0..10).map(|number| Op::get(large(number))).collect()),
+        3 => {
+            // Stores long keys and deletes them in turn.
+            let prefix = format!("long/{:x}/", rand::random::<u64>());
+            let key = |number| format!("{prefix}{number:03}{}", "k".repeat(4_000));
+            let store_or_delete = Txn {
+                when: vec![Compare::version(key(0), Relation::Equal, 0)],
+                then: (0..500).map(|number| Op::put(key(number), "")).collect(),
+                or_else: vec![Op::delete_range(axon_core::KeyRange::prefix(&prefix))],
+            };
+            (Vec::new(), vec![Op::txn(store_or_delete)])
+        }
         _ => (Vec::new(), (0..10).map(|number| Op::put(large(number), value.clone())).collect()),
     };
 

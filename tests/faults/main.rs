@@ -15,6 +15,7 @@ mod disks;
 mod distance;
 mod faults;
 mod flips;
+mod full_store;
 mod hostile;
 mod kills;
 mod kubernetes;
@@ -29,6 +30,7 @@ mod proxies;
 mod remote;
 mod resources;
 mod steady;
+mod tenants;
 mod transactions;
 mod watches;
 
@@ -51,8 +53,8 @@ struct Args {
     /// The tests to run, in this order; by default all
     #[arg(value_enum)]
     tests: Vec<Test>,
-    /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `costly`, `steady`, `hanging-bucket` and
-    /// `archive-cost` take, each
+    /// How long `processes`, `network`, `leases`, `client`, `distance`, `overload`, `costly`,
+    /// `tenants`, `steady`, `hanging-bucket` and `archive-cost` take, each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// How much a test does: leaders killed, bits flipped, keys, pairs, passes of `hostile`, megabytes of
@@ -106,6 +108,11 @@ enum Test {
     LargeValues,
     /// No put fails while another user sends the costliest requests
     Costly,
+    /// Disks of 600 MiB are filled by keys, by history and by leases, and `axon` makes them
+    /// writable again
+    FullStore,
+    /// One user does its worst, while another keeps its lock and has each repeated add applied once
+    Tenants,
     /// Malformed and hostile requests, to a server, a launcher and their peer ports
     Hostile,
     /// Under steady load, with compaction and snapshots, memory and files stay bounded
@@ -217,6 +224,8 @@ impl Run {
             Test::Limits => Box::pin(limits::limits(self)).await,
             Test::LargeValues => limits::large_values(self).await,
             Test::Costly => limits::costly(self).await,
+            Test::FullStore => Box::pin(full_store::run(self)).await,
+            Test::Tenants => Box::pin(tenants::run(self)).await,
             Test::Hostile => Box::pin(hostile::run(self)).await,
             Test::Steady => steady::run(self).await,
             Test::Removed => members::removed(self).await,

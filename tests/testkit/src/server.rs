@@ -1,7 +1,7 @@
 //! A server in this process, and an HTTP/1.1 client that can also send malformed requests.
 
 use crate::fill;
-use axon_core::config::{History, Origin};
+use axon_core::config::{History, Limits, Origin};
 use axon_core::{Cluster, Config};
 use axon_server::{Options, serve};
 use serde_json::Value;
@@ -36,14 +36,21 @@ impl Server {
     }
 
     pub async fn with_history(history: History, options: Options) -> Self {
+        Self::with_config(fill!(Config { history }), options).await
+    }
+
+    pub async fn with_limits(limits: Limits) -> Self {
+        Self::with_config(fill!(Config { limits }), Options::default()).await
+    }
+
+    async fn with_config(config: Config, options: Options) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let cluster = Cluster::builder()
             .config(fill!(Config {
                 data_dir: Some(directory.path().join("data")),
                 origin: Origin::Init(None),
-                limits: options.limits,
-                history,
-                api_address: "127.0.0.1:9000".into()
+                api_address: "127.0.0.1:9000".into(),
+                ..config
             }))
             .start()
             .await

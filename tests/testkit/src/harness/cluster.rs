@@ -41,6 +41,8 @@ pub struct Setup {
     pub clocks: Option<PathBuf>,
     /// Whether one node has a small disk.
     pub small_disk: bool,
+    /// The size in MiB of a disk of its own for each node.
+    pub disk_mib: Option<usize>,
     /// With it, nodes reach each other through relays, which begin with this round trip.
     pub round_trip: Option<Duration>,
 }
@@ -57,6 +59,7 @@ pub struct Cluster {
     pub http: Http,
     pub nodes: Vec<Node>,
     pub small_disk: Option<Mount>,
+    disks: Vec<Mount>,
     pub network: Option<Network>,
     relays: Vec<Relay>,
     binary: PathBuf,
@@ -80,9 +83,9 @@ impl Cluster {
         }
         // One more, for a node that is added.
         let base = ports::find(NODES + 1)?;
-        let (http, nodes, relays) = Default::default();
+        let (http, nodes, disks, relays) = Default::default();
         let mut cluster =
-            Self { http, nodes, small_disk: None, network, relays, binary, directory };
+            Self { http, nodes, small_disk: None, disks, network, relays, binary, directory };
         for at in 0..NODES {
             let mut node = cluster.describe(at, base + at as u16 * ports::STEP, &setup.args);
             node.prefix.extend(setup.prefix.iter().map(Into::into));
@@ -90,12 +93,20 @@ impl Cluster {
             cluster.nodes.push(node);
         }
         cluster.set_round_trip(setup.round_trip.unwrap_or_default());
+
+        let mount = |node: &Node, mib| {
+            fs::create_dir(&node.directory)
+                .map_err(|error| format!("{}: {error}", node.directory.display()))?;
+            Mount::over(&node.directory, mib)
+        };
         if setup.small_disk {
-            let directory = &cluster.nodes[SMALL_DISK].directory;
-            fs::create_dir(directory)
-                .map_err(|error| format!("{}: {error}", directory.display()))?;
-            cluster.small_disk = Some(Mount::over(directory, SMALL_DISK_MIB)?);
+            cluster.small_disk = Some(mount(&cluster.nodes[SMALL_DISK], SMALL_DISK_MIB)?);
         }
+        if let Some(mib) = setup.disk_mib {
+            let disks = cluster.nodes.iter().map(|node| mount(node, mib));
+            cluster.disks = disks.collect::<Check<_>>()?;
+        }
+
         cluster.nodes[0].init().await?;
         for node in 0..NODES {
             cluster.start_node(node)?;
