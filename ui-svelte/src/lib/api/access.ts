@@ -26,14 +26,6 @@ export type Invitation = NewToken & { id: string };
 
 const named = (kind: 'users' | 'roles', name: string) => `/v1/${kind}/${encodeURIComponent(name)}`;
 
-export const me = () => request<Me>('GET', '/v1/me');
-
-/** A password may wait 15 s for its turn. */
-export const login = (user: string, password: string) =>
-	request<NewToken>('POST', '/v1/login', { json: { user, password }, timeoutMs: 20_000 });
-
-export const logout = () => request<unknown>('POST', '/v1/logout');
-
 /** `enforced` is false while permissions are off, as before `etcdctl auth enable`. */
 export const listUsers = () => request<{ users: User[]; enforced?: boolean }>('GET', '/v1/users');
 

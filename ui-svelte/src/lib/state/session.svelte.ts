@@ -1,8 +1,9 @@
 // Who is signed in, and what they may do.
 
-import { login, logout, me, type Me, type Permission } from '$lib/api/access';
+import type { Me, Permission } from '$lib/api/access';
 import { ApiError, messageOf, onDenied } from '$lib/api/client';
 import { token } from '$lib/api/credentials';
+import { login, logout, me } from '$lib/api/session';
 import { startsWith, type Bytes } from '$lib/keys/range';
 import { covers, keysOf, type Keys } from './permissions';
 
