@@ -68,8 +68,12 @@ test.describe('invitations', () => {
 			spawn(SERVER, args, { env: {}, stdio: 'ignore', timeout: 60_000 });
 
 		const revoked = await invite();
-		await list.getByRole('button', { name: 'Revoke the invitation' }).click();
+		// The server lists the invitation, but not its token.
+		await page.reload();
+		await expect(list).toContainText('Expires');
 		await expect(list.locator('code')).toHaveCount(0);
+		await list.getByRole('button', { name: 'Revoke the invitation' }).click();
+		await expect(list).not.toContainText('Expires');
 		const refused = run(revoked);
 		await until('it is refused', () => refused.exitCode === 1);
 

@@ -22,7 +22,9 @@ export type Token = {
 	used: number | null;
 };
 export type NewToken = { token: string; expires: number };
-export type Invitation = NewToken & { id: string };
+/** `host` is null if the invitation is for the address from which it is used. */
+export type Invitation = { id: string; host: string | null; expires: number };
+export type NewInvitation = NewToken & { id: string };
 
 const named = (kind: 'users' | 'roles', name: string) => `/v1/${kind}/${encodeURIComponent(name)}`;
 
@@ -51,6 +53,10 @@ export const createToken = (name: string) =>
 export const deleteToken = ({ user, name }: { user: string; name: string }) =>
 	request<unknown>('DELETE', `/v1/tokens/${encodeURIComponent(user)}/${encodeURIComponent(name)}`);
 
-export const createInvitation = () => request<Invitation>('POST', '/v1/invitations');
+/** The invitations that can still be used. */
+export const listInvitations = async () =>
+	(await request<{ invitations: Invitation[] }>('GET', '/v1/invitations')).invitations;
+
+export const createInvitation = () => request<NewInvitation>('POST', '/v1/invitations');
 
 export const revokeInvitation = (id: string) => request<unknown>('DELETE', `/v1/invitations/${id}`);

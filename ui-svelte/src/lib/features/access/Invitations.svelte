@@ -1,51 +1,86 @@
-<!-- Invitations for nodes that an operator starts. The cluster stores none: these were made on this page. -->
+<!-- The open invitations for nodes that an operator starts. -->
 <script lang="ts">
 	import Plus from '@lucide/svelte/icons/plus';
 	import Trash from '@lucide/svelte/icons/trash-2';
-	import { createInvitation, revokeInvitation, type Invitation } from '$lib/api/access';
-	import { ApiError } from '$lib/api/client';
+	import {
+		createInvitation,
+		listInvitations,
+		revokeInvitation,
+		type Invitation
+	} from '$lib/api/access';
+	import { problemText } from '$lib/api/problem';
 	import { joinCommand } from '$lib/features/nodes/commands';
 	import { dateTime } from '$lib/format/time';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import Card from '$lib/ui/Card.svelte';
 	import Copy from '$lib/ui/Copy.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import IconButton from '$lib/ui/IconButton.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 
+	/** Newest first. */
 	let invitations = $state.raw<Invitation[]>([]);
+	let error = $state.raw<unknown>(null);
+	/** The tokens of the invitations that were created on this page, by ID. The server lists none. */
+	const tokens = $state<Record<string, string>>({});
 
-	const failed = (title: string) => (failure: unknown) => {
-		if (!(failure instanceof ApiError)) throw failure;
-		toasts.add({ tone: 'crit', title, text: failure.message });
-	};
+	$effect(() => void load());
 
-	const create = () =>
-		createInvitation().then(
-			(made) => (invitations = [made, ...invitations]),
-			failed('No invitation was created')
-		);
+	async function load() {
+		try {
+			const listed = await listInvitations();
+			invitations = listed.sort((a, b) => b.expires - a.expires);
+			error = null;
+		} catch (reason) {
+			error = reason;
+		}
+	}
 
-	const revoke = (id: string) =>
-		revokeInvitation(id).then(
-			() => (invitations = invitations.filter((other) => other.id !== id)),
-			failed('The invitation was not revoked')
-		);
+	async function create() {
+		try {
+			const { id, token, expires } = await createInvitation();
+			tokens[id] = token;
+			// The token is shown even if the list cannot be loaded.
+			invitations = [{ id, host: null, expires }, ...invitations.filter((one) => one.id !== id)];
+		} catch (reason) {
+			toasts.add({ tone: 'crit', ...problemText(reason, 'No invitation was created') });
+		}
+		await load();
+	}
+
+	async function revoke(id: string) {
+		try {
+			await revokeInvitation(id);
+		} catch (reason) {
+			toasts.add({ tone: 'crit', ...problemText(reason, 'The invitation was not revoked') });
+		}
+		await load();
+	}
 </script>
 
 <Card title="Invitations">
 	{#snippet actions()}<Button icon={Plus} onclick={create}>Invite a node</Button>{/snippet}
+	{#if error !== null}
+		<div class="mb-2">
+			<ErrorBanner {error} tone="warn" what="The invitations could not be loaded" />
+		</div>
+	{/if}
 	<ul class="divide-y divide-line" aria-label="Invitations">
-		{#each invitations as { id, token, expires } (id)}
-			{@const command = joinCommand(live.nodes, `--join-token ${token}`)}
-			<li class="flex items-start gap-2 py-1.5">
-				<div class="min-w-0 flex-1">
-					<code class="num text-xs break-all">{command}</code>
-					<p class="mt-1 text-xs text-ink-3">
-						Shown only once. Expires {dateTime(expires)}. ID <span class="num break-all">{id}</span>
+		{#each invitations as { id, host, expires } (id)}
+			{@const token = tokens[id]}
+			{@const command = token && joinCommand(live.nodes, `--join-token ${token}`)}
+			<li class="flex items-start gap-2 py-1.5 text-xs">
+				<div class="min-w-0 flex-1 space-y-1">
+					<p class="num font-medium break-all">{id}</p>
+					{#if command}<code class="block num break-all">{command}</code>{/if}
+					<p class="text-ink-3">
+						{#if command}The command is shown only once.{/if}
+						{#if host !== null}For <span class="num break-all">{host}</span>.{/if}
+						Expires {dateTime(expires)}.
 					</p>
 				</div>
-				<Copy text={command} label="Copy command" />
+				{#if command}<Copy text={command} label="Copy command" />{/if}
 				<IconButton icon={Trash} label="Revoke the invitation" onclick={() => revoke(id)} />
 			</li>
 		{:else}
