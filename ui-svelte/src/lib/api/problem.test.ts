@@ -29,6 +29,17 @@ describe('problemText', () => {
 		);
 	});
 
+	it('names the quota that a write would exceed', () => {
+		const text = (details: Record<string, unknown>) =>
+			problemText(error('quota_exceeded', 'x', details), 'Not saved').text;
+		expect(text({ prefix: '', what: 'bytes', limit: 2 ** 30 })).toContain(
+			'The store is limited to 1 GiB.'
+		);
+		expect(text({ prefix: '/y8=', key_encoding: 'base64', what: 'keys', limit: 1_000 })).toContain(
+			'The prefix \\xff/ is limited to 1,000 keys.'
+		);
+	});
+
 	it('recognizes unknown outcomes and conflicts', () => {
 		expect(isUnknown(error('timeout', 'x')) && !isUnknown(new Error('x'))).toBe(true);
 		expect(isConflict(error('precondition_failed', 'x'))).toBe(true);

@@ -1,7 +1,10 @@
 /** Texts for failed requests. */
 import { bytes } from '$lib/format/bytes';
-import { count } from '$lib/format/count';
+import { count, plural } from '$lib/format/count';
+import { SIZE } from '$lib/format/exact';
+import { display } from '$lib/format/key';
 import { sentence } from '$lib/format/sentence';
+import { decodeText } from './base64';
 import { ApiError } from './client';
 
 export interface ProblemText {
@@ -15,7 +18,8 @@ const CAUSES: Record<string, string> = {
 	no_leader: 'no leader',
 	too_large: 'too large',
 	compacted: 'the revision was compacted',
-	disk_full: 'the disk is full'
+	disk_full: 'the disk is full',
+	quota_exceeded: 'quota exceeded'
 };
 
 const number = (value: unknown) => (typeof value === 'number' ? value : null);
@@ -27,6 +31,8 @@ export function problemText(error: unknown, what: string): ProblemText {
 	const title = code in CAUSES ? `${what}: ${CAUSES[code]}` : what;
 	const limit = number(details['limit']);
 	const thing = details['what'];
+	if (code === 'quota_exceeded' && limit !== null)
+		return { title, text: quotaText(details, limit) };
 	if (code !== 'too_large' || limit === null || typeof thing !== 'string') {
 		return { title, text: sentence(/[.!?]$/.test(message) ? message : `${message}.`) };
 	}
@@ -36,6 +42,16 @@ export function problemText(error: unknown, what: string): ProblemText {
 		title,
 		text: `The ${thing} ${size} the limit of ${count(limit)} bytes (${bytes(limit)}).`
 	};
+}
+
+/** Names the quota that a write would exceed, and its limit. */
+function quotaText(details: ApiError['details'], limit: number): string {
+	const encoding = details['key_encoding'] === 'base64' ? 'base64' : undefined;
+	const prefix = decodeText(String(details['prefix'] ?? ''), encoding);
+
+	const scope = prefix.length === 0 ? 'The store' : `The prefix ${display(prefix).text}`;
+	const amount = details['what'] === 'keys' ? plural(limit, 'key') : SIZE.format(limit);
+	return `${scope} is limited to ${amount}. Delete keys, or ask an operator to raise the quota.`;
 }
 
 /** Whether it is unknown if the write was applied. */
