@@ -27,6 +27,7 @@ const PAGES = [
 	'/incidents',
 	'/alerts',
 	'/usage',
+	'/settings',
 	'/reference',
 	'/operations',
 	'/operations/1',

@@ -49,6 +49,7 @@ const PAGES = {
 	incidents: '/incidents',
 	alerts: '/alerts',
 	usage: '/usage',
+	settings: '/settings',
 	operations: '/operations',
 	operation: '/operations/1',
 	reference: '/reference'

@@ -95,7 +95,7 @@ test.describe('on three servers', () => {
 		await expect(signInPage(page)).toContainText('Invalid user name or password');
 		await signIn(page, 'dev');
 		await expect(page).toHaveURL(/\/ui\/data\?prefix=sample%2Fconfig%2F$/);
-		await expect(pages(page)).toHaveText(['Data', 'Usage', 'Access']);
+		await expect(pages(page)).toHaveText(['Data', 'Usage', 'Access', 'Settings']);
 
 		await row(page, `${prefix}production/search/limits`).click();
 		await expect(button(page, 'Edit')).toHaveAttribute('aria-disabled', 'true');
@@ -119,8 +119,8 @@ test.describe('on three servers', () => {
 		await page.goto(servers.url('n1'));
 		await signIn(page, 'watcher');
 		const health = ['Overview', 'Nodes', 'Events', 'Metrics', 'Incidents', 'Usage'];
-		await expect(pages(page)).toContainText([...health, 'Access']);
-		await expect(pages(page)).toHaveCount(health.length + 1);
+		await expect(pages(page)).toContainText([...health, 'Access', 'Settings']);
+		await expect(pages(page)).toHaveCount(health.length + 2);
 		for (const name of health) {
 			await open(page, name);
 			await expect(page.getByRole('heading', { level: 1 })).toHaveText(name);
@@ -274,7 +274,7 @@ test('embedded in a service, the pages are below its path @smoke', async ({ page
 		await page.goto(`http://${address}/axon`);
 		await useToken(page, TOKEN);
 		await expect(page.getByTestId('health')).toContainText('1 of 1');
-		await expect(pages(page)).toHaveCount(10);
+		await expect(pages(page)).toHaveCount(11);
 		for (const link of await pages(page).all()) {
 			await link.click();
 			await expect(link).toHaveAttribute('aria-current', 'page');

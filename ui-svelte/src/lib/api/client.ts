@@ -5,7 +5,7 @@ import { ROOT, token } from './credentials';
 import type { Problem } from './types';
 
 export type Outcome = 'not_applied' | 'unknown' | null;
-export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE';
+export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'PATCH' | 'DELETE';
 
 /** Absent values are left out; bytes are percent-encoded. */
 export type Query = Record<string, string | number | boolean | Uint8Array | null | undefined>;

@@ -8,6 +8,7 @@ import LayoutDashboard from '@lucide/svelte/icons/layout-dashboard';
 import ListTree from '@lucide/svelte/icons/list-tree';
 import LockKeyhole from '@lucide/svelte/icons/lock-keyhole';
 import Server from '@lucide/svelte/icons/server';
+import Settings from '@lucide/svelte/icons/settings';
 import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
 import Users from '@lucide/svelte/icons/users';
 import { resolve } from '$app/paths';
@@ -36,7 +37,8 @@ const TABLE = [
 	['/incidents', 'Incidents', TriangleAlert, 'i', monitor],
 	['/alerts', 'Alerts', Bell, 'w', () => session.may('operator')],
 	['/usage', 'Usage', ChartPie, 'u', () => monitor() || reader()],
-	['/access', 'Access', Users, 'a', () => true]
+	['/access', 'Access', Users, 'a', () => true],
+	['/settings', 'Settings', Settings, 's', () => true]
 ] as const;
 
 export const PAGES: readonly Page[] = TABLE.map(([route, label, icon, key, allowed]) => ({

@@ -1,0 +1,28 @@
+<script lang="ts">
+	import { getSettings } from '$lib/api/settings';
+	import { session } from '$lib/state/session.svelte';
+	import Button from '$lib/ui/Button.svelte';
+	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
+	import PageHeader from '$lib/ui/PageHeader.svelte';
+	import SettingsForm from './SettingsForm.svelte';
+
+	let loading = $state.raw(getSettings());
+</script>
+
+<PageHeader title="Settings">
+	{#snippet sub()}
+		The settings of the cluster, the same on all nodes.
+		{session.may('operator') ? 'Changes take effect at once.' : 'Only operators can change them.'}
+	{/snippet}
+</PageHeader>
+{#await loading}
+	<p class="text-sm text-ink-3" aria-busy="true">Loading…</p>
+{:then settings}
+	<SettingsForm {settings} />
+{:catch error}
+	<ErrorBanner {error} what="The settings could not be loaded">
+		{#snippet actions()}
+			<Button size="sm" onclick={() => (loading = getSettings())}>Retry</Button>
+		{/snippet}
+	</ErrorBanner>
+{/await}

@@ -1,0 +1,98 @@
+// The settings as the texts of a form, and the change that the form describes. Pure functions.
+
+import { ApiError } from '$lib/api/client';
+import type { Settings } from '$lib/api/settings';
+import { COUNT, DURATION, SIZE, type Notation } from '$lib/format/exact';
+import { sentence } from '$lib/format/sentence';
+
+export type Limit = Exclude<keyof Settings, 'name' | 'archive_expected'>;
+export type Form = Omit<Settings, Limit> & Record<Limit, string>;
+export type FieldErrors = Partial<Record<keyof Settings, string>>;
+
+export const LIMITS: Record<Limit, { label: string; hint: string; notation: Notation }> = {
+	history_age_seconds: {
+		label: 'History age',
+		hint: '0 keeps only the latest version of each key',
+		notation: DURATION
+	},
+	history_bytes: {
+		label: 'History size',
+		hint: 'Beyond it, the oldest versions are deleted early',
+		notation: SIZE
+	},
+	key_bytes_max: {
+		label: 'Key size',
+		hint: 'For new keys; existing ones stay readable',
+		notation: SIZE
+	},
+	value_bytes_max: {
+		label: 'Value size',
+		hint: 'For new values; existing ones stay readable',
+		notation: SIZE
+	},
+	idempotency_bytes: {
+		label: 'Size of all idempotency keys',
+		hint: 'Beyond it, the user with the most loses the oldest early',
+		notation: SIZE
+	},
+	leases_per_user: {
+		label: 'Leases per user',
+		hint: 'How many one user may hold at a time',
+		notation: COUNT
+	}
+};
+
+const LIMIT_NAMES = Object.keys(LIMITS) as Limit[];
+
+export const HISTORY_LIMITS: readonly Limit[] = ['history_age_seconds', 'history_bytes'];
+export const OTHER_LIMITS = LIMIT_NAMES.filter((name) => !HISTORY_LIMITS.includes(name));
+
+export function toForm(settings: Settings): Form {
+	const texts = LIMIT_NAMES.map((name) => [name, LIMITS[name].notation.format(settings[name])]);
+	return { ...settings, ...Object.fromEntries(texts) };
+}
+
+/** Returns the settings in which `form` differs from `saved`, and the errors of invalid texts. */
+export function readForm(form: Form, saved: Settings) {
+	const change: Partial<Settings> = {};
+	const errors: FieldErrors = {};
+
+	if (form.name !== saved.name) change.name = form.name;
+	if (form.archive_expected !== saved.archive_expected) {
+		change.archive_expected = form.archive_expected;
+	}
+
+	for (const name of LIMIT_NAMES) {
+		const { notation } = LIMITS[name];
+		// An untouched value is not parsed: it may be too large for a number to hold exactly.
+		if (form[name] === notation.format(saved[name])) continue;
+
+		const value = notation.parse(form[name]);
+		if (value === null) errors[name] = notation.expected;
+		else if (value !== saved[name]) change[name] = value;
+	}
+	return { change, errors };
+}
+
+/** Describes each limit of the history that `change` lowers: `History age: from 7 d to 12 h`. */
+export function historyCuts(change: Partial<Settings>, current: Settings): string[] {
+	const cuts: string[] = [];
+	for (const name of HISTORY_LIMITS) {
+		const value = change[name];
+		if (value === undefined || value >= current[name]) continue;
+
+		const { label, notation } = LIMITS[name];
+		cuts.push(`${label}: from ${notation.format(current[name])} to ${notation.format(value)}`);
+	}
+	return cuts;
+}
+
+/** Assigns a rejection with the reason `SETTING: RULE` to its field; null for any other error. */
+export function fieldErrorOf(error: unknown): FieldErrors | null {
+	const reason = error instanceof ApiError ? String(error.details['reason']) : '';
+	const name = ['name', ...LIMIT_NAMES].find((setting) => reason.startsWith(`${setting}: `));
+	if (name === undefined) return null;
+
+	const rule = reason.slice(`${name}: `.length);
+	return { [name]: `${sentence(rule)}.` };
+}

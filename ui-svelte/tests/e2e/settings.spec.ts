@@ -1,0 +1,40 @@
+// The settings of the cluster.
+
+import type { Settings } from '../../src/lib/api/settings';
+import { expect, test } from './fixtures';
+
+test.use({ clusterOptions: { nodes: 1 } });
+
+test('an operator changes settings, and confirms a shorter history', async ({
+	page,
+	cluster,
+	checks
+}) => {
+	checks.expectStatus(400, /settings$/);
+	const stored = () => cluster.json<Settings>('GET', '/v1/settings');
+	const save = page.getByRole('button', { name: 'Save' });
+	await page.goto('/settings');
+
+	const valueSize = page.getByLabel('Value size');
+	await valueSize.fill('1 GiB');
+	await save.click();
+	await expect(valueSize).toHaveAccessibleDescription(/Must be between/);
+
+	// Another operator's changes are kept, and count for the confirmation.
+	await cluster.json('PATCH', '/v1/settings', { name: 'shop', history_age_seconds: 7 * 86_400 });
+	const before = await stored();
+	await valueSize.fill('2 MiB');
+	await page.getByLabel('History age').fill('48h');
+	await save.click();
+	const dialog = page.getByRole('dialog', { name: 'Shorten the history?' });
+	await expect(dialog).toContainText('from 7 d to 2 d');
+	await dialog.getByRole('button', { name: 'Cancel' }).click();
+	await expect(save).toBeFocused();
+	expect(await stored()).toEqual(before);
+
+	await save.click();
+	await dialog.getByRole('button', { name: 'Shorten history' }).click();
+	await expect(page.getByLabel('Name')).toHaveValue('shop');
+	const changed = { value_bytes_max: 2 << 20, history_age_seconds: 2 * 86_400 };
+	expect(await stored()).toEqual({ ...before, ...changed });
+});
