@@ -13,6 +13,7 @@
 	import { save } from '$lib/ui/save';
 	import { toasts } from '$lib/ui/toasts.svelte';
 	import LoadCards from './LoadCards.svelte';
+	import QuotasCard from './QuotasCard.svelte';
 	import SpaceCard from './SpaceCard.svelte';
 
 	const asked = $derived(parseViewState(page.url.search).prefix);
@@ -41,6 +42,7 @@
 		{/if}
 	{/snippet}
 </PageHeader>
+<QuotasCard />
 {#if session.may('monitor')}<LoadCards />{/if}
 {#each session.readableIn(asked) as prefix (keyId(prefix))}
 	<SpaceCard {prefix} top={asked.length === 0} />
