@@ -72,8 +72,9 @@ async fn every_example_of_a_body_is_accepted() {
         }
     }
     assert_eq!(
-        accepted, 8,
-        "a put, a transaction, a batch, a transfer, a lease, a lock, a candidate, an invitation"
+        accepted, 10,
+        "a put, a transaction, a batch, a transfer, a lease, a lock, a candidate, an invitation, \
+         settings, a quota"
     );
 }
 

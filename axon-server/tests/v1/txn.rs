@@ -1,6 +1,7 @@
 //! Tests transactions.
 
 use axon_testkit::server::{Answer, Server};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
 async fn commit(server: &Server, body: &str) -> Answer {
@@ -132,7 +133,10 @@ async fn a_transaction_can_have_megabytes() {
     assert_eq!(done["results"].as_array().map(Vec::len), Some(4));
     let gets: Vec<Value> = (0..4).map(|n| json!({"get":{"key":format!("k{n}")}})).collect();
     let read = commit(&server, &json!({ "success": gets }).to_string()).await.json();
-    let is_complete = |result: &Value| result["get"]["kv"]["value"] == value.as_str();
+
+    // Escaped, the values would take six times their size.
+    let encoded = BASE64_STANDARD.encode(&value);
+    let is_complete = |result: &Value| result["get"]["kv"]["value"] == encoded.as_str();
     assert!(read["results"].as_array().unwrap().iter().all(is_complete));
     commit(&server, &puts(7)).await.is_problem(413, "too_large");
 }

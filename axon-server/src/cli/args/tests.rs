@@ -139,13 +139,13 @@ fn history_has_limits_or_is_disabled() {
     let keep = |bytes, age| History::Keep { bytes, age };
     let hour = Duration::from_hours(1);
     assert_eq!(kept(&[]), keep(1024 * mib, 24 * hour));
-    assert_eq!(kept(&["--history-bytes", "1048576"]), keep(mib, hour));
-    assert_eq!(kept(&["--history-age", "24h"]), keep(1024 * mib, 24 * hour));
+    assert_eq!(kept(&["--history-bytes", "1048576"]), keep(mib, 24 * hour));
+    assert_eq!(kept(&["--history-age", "1h"]), keep(1024 * mib, hour));
     assert_eq!(
         kept(&["--history-latest-only", "--insecure", "--listen", "localhost:1"]),
         History::LatestOnly
     );
-    assert_eq!(kept(&["--history-latest-only=false"]), keep(1024 * mib, hour));
+    assert_eq!(kept(&["--history-latest-only=false"]), keep(1024 * mib, 24 * hour));
 
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(file, "history_latest_only = true\nname = \"n1\"\ndata_dir = \"/d\"").unwrap();
