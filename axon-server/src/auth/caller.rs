@@ -258,6 +258,9 @@ impl Caller {
         };
         let access = cluster.access()?;
         if let Some(missing) = needed.iter().find(|needed| !access.allows(&user.name, needed)) {
+            // A user who was removed a moment ago lacks more than a permission.
+            user.recheck(&access)?;
+
             let reason = match missing {
                 Permission::Read(_) => "may not read these keys",
                 Permission::Write(_) => "may not write these keys",
