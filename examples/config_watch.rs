@@ -5,7 +5,7 @@
 //! complete. If a watch is interrupted, it resumes from there. Only if the history no longer reaches back
 //! that far does it read everything again. Run it with `cargo run --example config_watch [directory]`.
 
-use axon_core::config::History;
+use axon_core::settings::Change;
 use axon_core::{Cluster, Error, Revision, Store, WatchChange, WatchEvent, Watcher};
 use futures_util::StreamExt;
 use std::collections::BTreeMap;
@@ -149,9 +149,8 @@ async fn fall_behind(
     values: BTreeMap<String, String>,
     seen: Option<Revision>,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let builder = Cluster::builder().data_dir(path).settings(|c| c.history = History::LatestOnly);
-    let replica = builder.start().await?;
-    replica.wait_ready(DEADLINE).await?;
+    let replica = Cluster::open(path).await?;
+    replica.change_settings([Change::HistoryAge(Duration::ZERO)]).await?;
     let store = replica.store();
     let mut settings = Settings { values, seen, ..Settings::new(store.clone()) };
 
