@@ -8,6 +8,7 @@ use crate::work::Work;
 use axon_benches::Replicas;
 use axon_core::config::History;
 use axon_core::internals::storage::builtin::DiskEngine;
+use axon_core::settings::Change;
 use axon_core::{Builder, Config, Store};
 use axon_testkit::until;
 use clap::ValueEnum;
@@ -16,9 +17,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The usual leader; the leader for compaction, which keeps no history; and the disturbed follower.
+/// The leader, an undisturbed follower, and the disturbed one.
 const LEADER: usize = 0;
-const COMPACTING: usize = 1;
+const BYSTANDER: usize = 1;
 const FOLLOWER: usize = 2;
 
 /// Puts in flight while the store is filled.
@@ -72,9 +73,7 @@ impl TestCluster {
         let mut replicas = Replicas::start_with(3, parent, |at, builder| {
             let builder = builder.settings(|config| {
                 config.log_retention_bytes = SHORT_LOG;
-                if at == COMPACTING {
-                    config.history = History::LatestOnly;
-                }
+                config.history = History::Keep { bytes: u64::MAX, age: NEVER };
             });
             if at != FOLLOWER {
                 return builder;
@@ -94,12 +93,12 @@ impl TestCluster {
             }
         };
         axon_benches::drive(&replicas.stores(), FILLERS, work.keys, fill).await;
-        for at in [LEADER, COMPACTING, FOLLOWER] {
+        for at in [LEADER, BYSTANDER, FOLLOWER] {
             let is_short =
                 async || (replicas.cluster(at).status().ok()?.purged_index.0 > 0).then_some(());
             until("the log is short", is_short).await;
         }
-        for at in [LEADER, COMPACTING, FOLLOWER] {
+        for at in [LEADER, BYSTANDER, FOLLOWER] {
             replicas.restart(at, quiet).await;
         }
         Self { replicas, disk }
@@ -107,7 +106,7 @@ impl TestCluster {
 
     /// Returns clients of the two undisturbed replicas.
     pub fn clients(&self, count: usize) -> Vec<Client> {
-        let node = |client: usize| [LEADER, COMPACTING][client % 2];
+        let node = |client: usize| [LEADER, BYSTANDER][client % 2];
         let client = |client| Embedded::new(self.replicas.cluster(node(client)));
         (0..count).map(|number| Client::Embedded(Box::new(client(number)))).collect()
     }
@@ -129,7 +128,7 @@ impl TestCluster {
                 config.memory_bytes = defaults.memory_bytes;
             })
         };
-        for at in [LEADER, COMPACTING, FOLLOWER] {
+        for at in [LEADER, BYSTANDER, FOLLOWER] {
             self.replicas.restart(at, if automatic { defaults } else { quiet }).await;
         }
         self.prepare().await
@@ -155,12 +154,12 @@ impl TestCluster {
                 load.measure(tokio::time::sleep(length.max(2 * interval))).await.0
             }
             Disturbance::Compaction => {
-                // The leader's settings decide about compaction.
-                self.replicas.make_leader(COMPACTING).await;
+                self.set_history_age(Duration::ZERO).await?;
                 tokio::time::sleep(SETTLE).await;
-                let swept = || self.replicas.cluster(COMPACTING).metrics().swept_revision;
+                let swept = || self.replicas.cluster(BYSTANDER).metrics().swept_revision;
                 let before = swept();
                 let (lasted, ()) = load.measure(tokio::time::sleep(length)).await;
+                self.set_history_age(NEVER).await?;
                 if swept() == before {
                     return Err("nothing was compacted".into());
                 }
@@ -183,6 +182,11 @@ impl TestCluster {
         })
     }
 
+    async fn set_history_age(&self, age: Duration) -> Check {
+        let changing = self.replicas.cluster(LEADER).change_settings([Change::HistoryAge(age)]);
+        changing.await.map_err(|error| format!("the history's age: {error}"))
+    }
+
     /// Stops the replicas.
     pub async fn stop(self) {
         self.replicas.shutdown().await;
@@ -190,20 +194,17 @@ impl TestCluster {
 
     /// Writes a checkpoint on all three replicas concurrently.
     async fn checkpoint_all(&self) -> Check {
-        let clusters = [LEADER, COMPACTING, FOLLOWER].map(|at| self.replicas.cluster(at));
+        let clusters = [LEADER, BYSTANDER, FOLLOWER].map(|at| self.replicas.cluster(at));
         let written = try_join_all(clusters.map(axon_core::Cluster::checkpoint)).await;
         written.map(drop).map_err(|error| format!("a checkpoint: {error}"))
     }
 }
 
-/// Disables checkpoints, compaction and purges, except the compaction of the replica without history.
+/// Disables checkpoints and purges.
 fn quiet(builder: Builder) -> Builder {
     builder.settings(|config| {
         config.log_retention_bytes = Config::default().log_retention_bytes;
         config.checkpoint_interval = NEVER;
         config.memory_bytes = Some(4 * ENOUGH_BYTES);
-        if config.history != History::LatestOnly {
-            config.history = History::Keep { bytes: u64::MAX, age: NEVER };
-        }
     })
 }
