@@ -217,7 +217,10 @@ impl LocalSnapshot {
     /// # Errors
     /// If the state cannot be read from the disk.
     pub fn time_of(&self, revision: Revision) -> Result<Option<SystemTime>, Error> {
-        let header = self.view()?.header(revision)?.filter(|_| revision <= self.at);
+        let header = self.view()?.header(revision)?;
+        if revision > self.at {
+            return Ok(None);
+        }
         Ok(header.as_ref().map(Header::time))
     }
 

@@ -27,7 +27,10 @@ pub(super) fn plan(
     undo: &Undo,
     deadline: Deadline,
 ) -> Result<(Vec<Restore>, Vec<Skipped>), Error> {
-    let (view, mut restore, mut skipped) = (snapshot.view()?, Vec::new(), Vec::new());
+    let view = snapshot.view()?;
+    let mut restore = Vec::new();
+    let mut skipped = Vec::new();
+
     for (key, run) in selected(snapshot, undo, deadline)? {
         deadline.check()?;
         let to = Revision(run.first.0 - 1);
@@ -53,7 +56,8 @@ fn selected(
     undo: &Undo,
     deadline: Deadline,
 ) -> Result<BTreeMap<Bytes, Run>, Error> {
-    let (view, newest) = (snapshot.view()?, snapshot.revision());
+    let view = snapshot.view()?;
+    let newest = snapshot.revision();
     let until = undo.until.unwrap_or(newest);
     if until > newest {
         return Err(Error::FutureRevision { requested: until, newest });

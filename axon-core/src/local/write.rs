@@ -221,7 +221,9 @@ impl LocalSnapshot {
         user: Option<&str>,
         key: &[u8],
     ) -> Result<Option<(Revision, Bytes)>, Error> {
-        let (view, key) = (self.view()?, stored_key(user, key, 0));
+        let view = self.view()?;
+        let key = stored_key(user, key, 0);
+
         let row = |row: &Bytes| view.row(Space::Sessions, row);
         let Some(record) = idempotency::used(&key, view.moment.metadata.clock, row)? else {
             return Ok(None);

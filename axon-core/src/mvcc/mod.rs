@@ -315,7 +315,7 @@ pub(crate) struct SharedState {
 impl StateReader {
     /// Like [`view`](Self::view), for a reader who may keep it for long.
     pub(crate) fn held_view(&self) -> HeldView {
-        self.inner.published.read().unwrap_or_else(PoisonError::into_inner).clone()
+        runtime::read_lock(&self.inner.published).clone()
     }
 }
 
@@ -355,7 +355,7 @@ impl SharedState {
     }
 
     fn moment(&self) -> Arc<Moment> {
-        self.published.read().unwrap_or_else(PoisonError::into_inner).moment()
+        runtime::read_lock(&self.published).moment()
     }
 
     /// Bounds the memory of the overlays that only slow readers keep.
