@@ -6,7 +6,7 @@ use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::{EventKind, Status, WarningKind};
 use axon_core::testing::{Fault, FaultyDisk};
-use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex};
+use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex, ReadConsistency};
 use axon_testkit::{replicas, simulate, until};
 use std::path::Path;
 use std::sync::Arc;
@@ -222,6 +222,8 @@ fn a_full_store_can_be_emptied_and_then_takes_writes_again() {
             lock.release().await.unwrap();
             store.compact(store.snapshot().await.unwrap().revision()).await.unwrap();
             cluster.backup().await.unwrap().next().await.unwrap();
+
+            let stalled_reader = cluster.snapshot(ReadConsistency::Local).await.unwrap();
             match ttl {
                 Some(ttl) => tokio::time::sleep(ttl).await,
                 None => drop(store.prefix("key/1").delete().await.unwrap()),
@@ -229,6 +231,7 @@ fn a_full_store_can_be_emptied_and_then_takes_writes_again() {
 
             tokio::time::sleep(Duration::from_secs(10)).await;
             put(stored).await.unwrap();
+            assert!(matches!(stalled_reader.get("key/1"), Err(Error::Compacted { .. })));
         });
     }
 }

@@ -33,9 +33,9 @@ pub struct PageOptions {
 /// [`Cluster::snapshot_at`](crate::Cluster::snapshot_at).
 ///
 /// It holds memory and disk space until it is dropped, but all snapshots together hold only about a
-/// third of [`Config::memory_bytes`](crate::Config::memory_bytes). Beyond that, the oldest ones
-/// read the history instead, and their reads fail with [`Error::Compacted`] once their revision is
-/// compacted.
+/// third of [`Config::memory_bytes`](crate::Config::memory_bytes). Beyond that, or while the disk
+/// is nearly full, they read the history instead, and their reads fail with [`Error::Compacted`]
+/// once their revision is compacted.
 ///
 /// Its reads may block on the disk: run short ones in
 /// [`Cluster::lookup`](crate::Cluster::lookup), and longer ones in [`Cluster::scan`](crate::Cluster::scan).

@@ -2,8 +2,11 @@
 //!
 //! A view keeps its overlays in memory, also after they are checkpointed. Slow readers that began
 //! at different times would keep an overlay each. So their views are held through a slot, and when
-//! the obsolete overlays exceed a limit, the oldest slots get the newest view instead. Their
+//! the obsolete overlays reach a limit, the oldest slots get the newest view instead. Their
 //! readers go on in its history, unless their revision is compacted.
+//!
+//! A view also keeps the pages and files of its base. So all slots get the newest view while disk
+//! space is short.
 
 use super::view::{Moment, View};
 use crate::error::Error;
@@ -61,8 +64,8 @@ impl HeldViews {
         }
     }
 
-    /// Returns the oldest views, as far as those after them keep overlays of `bytes_max` that
-    /// `newest` does not have. Forgets the views that nobody holds any more.
+    /// Returns the oldest views, from the one at which the overlays that `newest` does not have
+    /// reach `bytes_max`. Forgets the views that nobody holds any more.
     pub(super) fn over_limit(&mut self, newest: &Moment, bytes_max: usize) -> Vec<HeldView> {
         self.0.retain(|slot| slot.strong_count() > 0);
 
@@ -75,7 +78,7 @@ impl HeldViews {
             let new = moment.overlays().filter(|overlay| counted.insert(Arc::as_ptr(overlay)));
             bytes += new.map(|overlay| overlay.bytes()).sum::<usize>();
 
-            if bytes > bytes_max {
+            if bytes >= bytes_max {
                 over_limit.push(held);
             }
         }

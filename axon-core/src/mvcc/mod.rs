@@ -358,9 +358,10 @@ impl SharedState {
         runtime::read_lock(&self.published).moment()
     }
 
-    /// Bounds the memory of the overlays that only slow readers keep.
+    /// Bounds the memory and the disk space that only slow readers keep.
     fn renew_held_views(&self) {
-        let bytes_max = self.config.memory().overlay_bytes_max;
+        let is_urgent = self.is_urgent.load(Ordering::Relaxed);
+        let bytes_max = if is_urgent { 0 } else { self.config.memory().overlay_bytes_max };
 
         // In this order, so that no tracked view is newer.
         let mut tracked = lock(&self.held);
