@@ -60,6 +60,15 @@ proptest! {
 }
 
 #[test]
+fn later_rows_keep_no_memory_of_a_rejected_command() {
+    let mut replica = Replica::default();
+    let puts = (0..500).map(|number| Op::put(format!("{number:0250}"), "v"));
+    assert!(is_over_budget(&replica.apply_within(200_000, None, txn(vec![], puts.collect()))));
+
+    replica.batch.row(|chunk| assert_eq!(chunk.capacity(), 32 << 10, "the chunk is a new one"));
+}
+
+#[test]
 fn a_rejected_request_is_applied_only_with_a_higher_allowance_and_only_once() {
     let mut replica = Replica::default();
     let id = Some(request(replica.open_session(), 1, 1));

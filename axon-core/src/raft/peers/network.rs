@@ -365,3 +365,25 @@ impl NetBackoff<TypeConfig> for PeerConnection {
         Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use futures_util::sink;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_append_has_the_time_that_a_slow_link_needs() {
+        // 15 MB take half a minute at 4 Mbit/s.
+        for (bytes, is_answered) in [(15_000_000, true), (1_000, false)] {
+            let answer = async {
+                tokio::time::sleep(Duration::from_secs(30)).await;
+                Ok(Bytes::new())
+            };
+            let sink = sink::drain().sink_map_err(|never| match never {});
+            let mut channel = Channel::new(Box::pin(sink), Box::pin(stream::once(answer)));
+
+            assert_eq!(next_answer(&mut channel, bytes).await.is_ok(), is_answered);
+        }
+    }
+}
