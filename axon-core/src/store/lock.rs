@@ -24,7 +24,8 @@ impl Store {
     ///   their metadata, is higher.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::TooLarge`]; and as [`put`](Self::put).
+    /// [`Error::EmptyKey`]; [`Error::TooLarge`] if the name is too long, or the keys of the queue
+    /// exceed 4 MiB; and as [`put`](Self::put).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
@@ -75,7 +76,7 @@ impl Store {
     /// Not cancel safe: if the future is dropped, the lock may still be released.
     ///
     /// # Errors
-    /// [`Error::NotHeld`]; and as [`put`](Self::put).
+    /// [`Error::NotHeld`]; and as [`lock_queue`](Self::lock_queue) and [`put`](Self::put).
     pub async fn unlock(&self, name: impl AsRef<[u8]>, token: Revision) -> Result<(), Error> {
         queue::change(&self.plain(), &key_bytes(name), token, None).await.map(drop)
     }
@@ -86,7 +87,7 @@ impl Store {
     /// Cancel safe.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// [`Error::TooLarge`] if the keys of the queue exceed 4 MiB; and as [`get`](Self::get).
     pub async fn lock_queue(&self, name: impl AsRef<[u8]>) -> Result<Vec<KeyValue>, Error> {
         Ok(queue::places(self, &key_bytes(name)).await?.1)
     }
