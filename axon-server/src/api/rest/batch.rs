@@ -322,13 +322,10 @@ impl Batch {
         snapshot: LocalSnapshot,
         key: Bytes,
     ) -> Result<Line, Problem> {
-        let (limit, got) = (self.call.cluster.highest_limits().key_bytes_max, key.len());
-        if got == 0 {
+        if key.is_empty() {
             return Err(Error::EmptyKey.into());
         }
-        if got > limit {
-            return Err(Error::TooLarge { what: "key".into(), limit, got }.into());
-        }
+        self.call.check_key_len(&key)?;
         let revision = snapshot.revision();
         let batch = self.clone();
         let if_small = move |found: Option<KeyValue>| {

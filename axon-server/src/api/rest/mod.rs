@@ -86,12 +86,8 @@ fn with_revision(revision: Revision, mut response: Response<Body>) -> Response<B
 /// Returns the key in the path of `request`. One over the limit is rejected before waiting for anything.
 fn path_key<'a>(call: &Call, request: &'a Request) -> Result<Cow<'a, [u8]>, Problem> {
     let key = key::bytes(parameter(call, request))?;
-    let (limit, got) = (call.cluster.highest_limits().key_bytes_max, key.len());
-    if got > limit {
-        Err(Error::TooLarge { what: "key".into(), limit, got }.into())
-    } else {
-        Ok(key)
-    }
+    call.check_key_len(&key)?;
+    Ok(key)
 }
 
 /// Responds with `key_value` of `snapshot` in JSON. That takes long for a large value, which is treated like a page.
