@@ -196,7 +196,7 @@ impl KeyRange {
     /// Returns the range of all keys that begin with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
         let prefix = key_bytes(prefix);
-        let end = successor(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
+        let end = prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
         Self { start: Bound::Included(prefix), end }
     }
 
@@ -223,7 +223,7 @@ pub(crate) fn key_bytes(key: impl AsRef<[u8]>) -> Bytes {
 }
 
 /// Returns the smallest byte string above all that begin with `prefix`; `None` if there is none.
-fn successor(prefix: &[u8]) -> Option<Bytes> {
+fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut end = prefix[..=last].to_vec();
     end[last] += 1;

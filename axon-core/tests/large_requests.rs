@@ -173,7 +173,8 @@ fn a_watch_of_few_keys_resumes_without_reading_the_changes_of_all_others() {
             ) {}
             node.disk.bytes_read() - read_before
         };
-        let (few, all) = (bytes_read("few/").await, bytes_read("").await);
+        let few = bytes_read("few/").await;
+        let all = bytes_read("").await;
         assert!(few < all / 20, "{few} bytes for two keys, and {all} for all");
     });
 }

@@ -97,6 +97,11 @@ impl<'a> MeteredRows<'a> {
         Ok(self.rows)
     }
 
+    /// Returns the rows without a meter. Only for housekeeping that bounds these reads itself.
+    pub fn unmetered(&self) -> &'a dyn ReadRows {
+        self.rows
+    }
+
     /// Adds to the cost.
     pub fn charge(&self, cost: u64) -> Result<()> {
         self.check_remaining(cost)?;

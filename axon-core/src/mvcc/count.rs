@@ -58,11 +58,11 @@ impl KeyCounter {
     pub(crate) fn new(view: View, range: &KeyRange, at: Revision) -> Self {
         let start = match &range.start {
             Bound::Included(key) => key.clone(),
-            Bound::Excluded(key) => successor(key),
+            Bound::Excluded(key) => key_after(key),
             Bound::Unbounded => Bytes::new(),
         };
         let end = match &range.end {
-            Bound::Included(key) => Some(successor(key)),
+            Bound::Included(key) => Some(key_after(key)),
             Bound::Excluded(key) => Some(key.clone()),
             Bound::Unbounded => None,
         };
@@ -102,7 +102,7 @@ impl KeyCounter {
         self.cache = if saved(last_used) > saved(other) { last_used } else { other };
 
         caches.last_used = self.cache;
-        self.changes_left = self.blocks(&caches.both[self.cache]).map(Block::keys).sum();
+        self.changes_left = self.cached_keys(&caches.both[self.cache]);
     }
 
     /// Returns the blocks of `cache` in the rest of the range, whatever their revisions are.
@@ -111,9 +111,14 @@ impl KeyCounter {
         blocks.take_while(|block| self.covers(block))
     }
 
+    /// Counts the keys of these blocks. Reading more changes than that to update them saves nothing.
+    fn cached_keys(&self, cache: &CountCache) -> u64 {
+        self.blocks(cache).map(Block::keys).sum()
+    }
+
     /// Estimates how many rows this count need not read because of `cache`.
     fn saved_rows(&self, cache: &CountCache) -> u64 {
-        let changes_max = self.blocks(cache).map(Block::keys).sum();
+        let changes_max = self.cached_keys(cache);
         let is_useful = |block: &&Block| {
             block.keys_at(self.at).is_some() || self.can_extend(block, changes_max)
         };
@@ -222,7 +227,7 @@ impl KeyCounter {
             bytes += key.len();
 
             if rows >= Sizes::current().count_block_rows || bytes >= STEP_BYTES {
-                block_end = Some(successor(&key));
+                block_end = Some(key_after(&key));
                 break;
             }
         }
@@ -242,6 +247,6 @@ impl KeyCounter {
 }
 
 /// Returns the first key after `key`.
-fn successor(key: &[u8]) -> Bytes {
+fn key_after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }

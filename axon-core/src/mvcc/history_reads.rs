@@ -89,9 +89,7 @@ impl View {
         if let Some(version) = current.as_ref().filter(|version| version.mod_revision <= at) {
             return Ok(Some((version.mod_revision, current)));
         }
-        let mut escaped = BytesMut::new();
-        rows::put_escaped(&mut escaped, key);
-        Neighbours::search(self, &escaped, at)?.resolve(self, key, current, at)
+        Neighbours::of(self, key, at)?.resolve(self, key, current, at)
     }
 
     /// Returns the first revision after `after` that has changed `key`. `after` must not be below
@@ -102,10 +100,7 @@ impl View {
             if current.as_ref().is_some_and(|version| version.mod_revision <= after) {
                 return Ok(None);
             }
-
-            let mut escaped = BytesMut::new();
-            rows::put_escaped(&mut escaped, key);
-            Neighbours::search(self, &escaped, after)?.next_change(self, key, current, after)
+            Neighbours::of(self, key, after)?.next_change(self, key, current, after)
         };
         find().inspect_err(|error| self.faults.latch(error))
     }
@@ -208,6 +203,12 @@ struct Neighbours {
 }
 
 impl Neighbours {
+    fn of(view: &View, key: &[u8], at: Revision) -> Result<Self> {
+        let mut escaped = BytesMut::new();
+        rows::put_escaped(&mut escaped, key);
+        Self::search(view, &escaped, at)
+    }
+
     fn search(view: &View, escaped: &[u8], at: Revision) -> Result<Self> {
         let [first, at, last] = [Revision(0), at, NEVER].map(|at| history_key(escaped, at));
         let nearest = |bounds, reverse| scan_history(view, &bounds, reverse)?.next().transpose();
@@ -215,6 +216,16 @@ impl Neighbours {
             older: nearest((Bound::Included(first), Bound::Included(at.clone())), true)?,
             younger: nearest((Bound::Excluded(at), Bound::Included(last)), false)?,
         })
+    }
+
+    /// Returns the next stored version after `at`, unless the key was removed or created in
+    /// between. The versions before it may be inlined.
+    fn later_version(&self, current: Option<Version>, at: Revision) -> Result<Option<Version>> {
+        let younger = match &self.younger {
+            Some((_, row)) => rows::history(row)?,
+            None => current,
+        };
+        Ok(younger.filter(|younger| younger.create_revision <= at))
     }
 
     /// Returns the last change of `key` up to `at`. Its `current` version must be younger than that.
@@ -225,13 +236,9 @@ impl Neighbours {
         current: Option<Version>,
         at: Revision,
     ) -> Result<Option<KeyEvent>> {
+        let later = self.later_version(current, at)?;
         let older = decode_event(self.older)?;
-        let younger = self.younger.map_or(Ok(current), |(_, row)| rows::history(&row))?;
-
-        // Nothing is inlined before a removal or a creation.
-        let Some(mut version) = younger.filter(|younger| younger.create_revision <= at) else {
-            return Ok(older);
-        };
+        let Some(mut version) = later else { return Ok(older) };
 
         while version.mod_revision > at {
             if follows(&version, older.as_ref()) {
@@ -245,8 +252,7 @@ impl Neighbours {
     /// Like [`resolve`](Self::resolve), but only reports whether the key existed. That needs no
     /// further row.
     fn existed(self, current: Option<Version>, at: Revision) -> Result<bool> {
-        let younger = self.younger.map_or(Ok(current), |(_, row)| rows::history(&row))?;
-        if younger.is_some_and(|younger| younger.create_revision <= at) {
+        if self.later_version(current, at)?.is_some() {
             return Ok(true);
         }
         Ok(matches!(decode_event(self.older)?, Some((_, Some(_)))))

@@ -108,11 +108,11 @@ impl Authors {
             return Ok(None);
         }
 
-        let unmetered = context.rows.prepay(0)?;
-        let row = unmetered.get(Space::Changes, &rows::number_key(revision.0))?;
+        let row = context.rows.unmetered().get(Space::Changes, &rows::number_key(revision.0))?;
         self.bytes_read += row_cost(row.as_ref().map_or(0, Bytes::len));
 
-        let author = row.map(|row| rows::header(&row)).transpose()?.and_then(|it| it.author);
+        let header = row.map(|row| rows::header(&row)).transpose()?;
+        let author = header.and_then(|header| header.author);
         self.known.insert(revision, author.clone());
         Ok(author)
     }

@@ -290,7 +290,8 @@ impl FeedState {
 
         // The view is taken only when the budget has room: that may be much later.
         let revision = initial.at;
-        let (held, range) = (initial.view.clone(), initial.rest.clone());
+        let held = initial.view.clone();
+        let range = initial.rest.clone();
         let reading = move || match held.readable_at(revision) {
             Ok(view) => {
                 view.page_at(&range, revision, INITIAL_ITEMS_MAX, INITIAL_BYTES_MAX).map(Ok)
