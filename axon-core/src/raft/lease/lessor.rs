@@ -4,6 +4,7 @@
 //!   that it is kept alive, whichever replicas lead meanwhile.
 //!   - To keep a lease alive needs no log entry. But before the lessor says so, it confirms with a quorum that it
 //!     is still the leader of its term. So the next leader begins later, and gives each lease its time in the log.
+//!   - A leader that loses its quorum begins again like the next one.
 //!   - A decision to end a lease is written in the term in which it was made, or never.
 //! * **Leases end** however often leaders change: the log gets the remaining time of those that are not kept alive,
 //!   each time that the age of the term has doubled, and later every few minutes. Before such a lease is kept alive again, the log gets its full time.
@@ -54,8 +55,8 @@ const CHECKPOINT_INTERVAL_MILLIS: u64 = 60_000;
 /// Leases in one checkpoint.
 const CHECKPOINTED_PER_COMMAND: usize = 1_000;
 
-/// Why the lessor stops: this replica may not be the leader of its term any more, or it must read
-/// the leases again.
+/// Why the lessor stops: this replica may not be the leader of its term any more, has no quorum, or
+/// must read the leases again.
 struct TermEnded;
 
 /// Runs the lessor whenever this replica is the leader, until the replica stops.
@@ -166,7 +167,8 @@ impl<'a> Lessor<'a> {
             self.answer_at = runtime::now() + PAUSE_MAX.min(PAUSE_PER_QUERY * queries as u32);
             self.answer(batch).await?;
         }
-        if !self.leader_client.is_leader() || self.was_user_removed() {
+
+        if !self.leads_a_quorum() || self.was_user_removed() {
             return Err(TermEnded);
         }
         self.update()?;
@@ -187,6 +189,12 @@ impl<'a> Lessor<'a> {
             self.checkpoint_at = now + now.min(CHECKPOINT_INTERVAL_MILLIS);
         }
         Ok(())
+    }
+
+    /// Reports whether keepalives can be served. While they cannot, no time may pass for leases, even
+    /// if the term goes on afterwards.
+    fn leads_a_quorum(&self) -> bool {
+        self.leader_client.is_leader() && self.leader_client.peers.is_acknowledged()
     }
 
     /// Reports whether a user was removed since the last call. The next lessor then ends its
