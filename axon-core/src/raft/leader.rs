@@ -187,10 +187,7 @@ impl LeaderClient {
     }
 
     fn stamp(&self) -> Stamp {
-        Stamp {
-            cluster_millis: self.clock.now_millis(),
-            wall_millis: self.peers.wall_clock_millis(),
-        }
+        Stamp { cluster_millis: self.clock.stamp(), wall_millis: self.peers.wall_clock_millis() }
     }
 
     /// Confirms with a quorum that this replica is the leader. Returns its term, and the index that a
