@@ -141,7 +141,7 @@ pub struct Config {
     /// Whether it hands leadership to another voter that has caught up: for a small or distant machine. It leads only
     /// while no other voter can. Default `false`.
     pub prefer_follower: bool,
-    /// A member that has been unreachable for this long is removed: at least 5 s. The leader's setting applies. Default `None`: no
+    /// A member that no other has reached for this long is removed: at least 5 s. The leader's setting applies. Default `None`: no
     /// member is removed automatically.
     pub remove_after: Option<Duration>,
     /// No voter is removed automatically if fewer than this many would be left. Default 3.

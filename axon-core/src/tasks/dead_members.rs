@@ -1,4 +1,4 @@
-//! Removes members that have been unreachable for [`Config::remove_after`].
+//! Removes members that no other member has reached for [`Config::remove_after`].
 //!
 //! Every replica counts, so that a new leader continues where the last one stopped. Only the time in which it runs and
 //! has a leader counts: after a partition or a suspension, every other member would look dead.
@@ -21,15 +21,18 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut ticks = replica.ticks();
     loop {
         ticks.after(INTERVAL).await;
-        let (members, peers) = (replica.members(), replica.peers());
-        unreachable.retain(|id, _| !peers.is_alive(*id) && replica.member(*id).is_some());
+
+        let peers = replica.peers();
+        unreachable.retain(|id, _| !peers.is_reached_by_any(*id) && replica.member(*id).is_some());
         if !peers.has_leader() {
             continue;
         }
-        for (id, member, is_voter) in members {
-            if peers.is_alive(id) {
+
+        for (id, member, is_voter) in replica.members() {
+            if peers.is_reached_by_any(id) {
                 continue;
             }
+
             let time = unreachable.entry(id).and_modify(|time| *time += INTERVAL).or_default();
             let is_spare = !is_voter || replica.voter_count() > config.voters_min;
             if *time >= limit
@@ -37,7 +40,8 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
                 && replica.is_leader()
                 && matches!(replica.submit_change(Request::Remove(id)).await, Reply::Done)
             {
-                let (name, seconds) = (member.name, time.as_secs());
+                let name = member.name;
+                let seconds = time.as_secs();
                 tracing::warn!("removed {name} (id {id}): it was unreachable for {seconds} s");
             }
         }

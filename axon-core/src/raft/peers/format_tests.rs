@@ -71,6 +71,7 @@ fn replies() -> Vec<Reply> {
             sync_p99_micros: 5,
             clock_millis: 6,
             archive: Some(8),
+            reachable: vec![ID],
         })),
         Reply::Joined { cluster_id: ClusterId(6), id: ID },
         Reply::Done,

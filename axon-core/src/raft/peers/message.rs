@@ -198,6 +198,8 @@ pub(crate) struct Pong {
     pub(crate) clock_millis: u64,
     /// The id of the archive that it can write.
     pub(crate) archive: Option<u128>,
+    /// The peers that answer its own pings.
+    pub(crate) reachable: Vec<NodeId>,
 }
 
 /// The result of one proposed command.

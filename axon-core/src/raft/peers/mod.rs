@@ -328,6 +328,20 @@ impl Peers {
         id == self.myself.id || self.report(id).is_some_and(|report| report.is_alive())
     }
 
+    /// Returns the peers that are alive.
+    pub(crate) fn reachable(&self) -> Vec<NodeId> {
+        let table = lock(&self.table);
+        let reports = table.values().filter_map(|peer| peer.report.as_ref());
+        reports.filter(|report| report.is_alive()).map(|report| report.pong.id).collect()
+    }
+
+    /// Reports whether `id` is alive for this replica, or for one of the peers that it reaches.
+    pub(crate) fn is_reached_by_any(&self, id: NodeId) -> bool {
+        let reaches =
+            |peer| self.report(peer).is_some_and(|report| report.pong.reachable.contains(&id));
+        self.is_alive(id) || self.reachable().into_iter().any(reaches)
+    }
+
     /// Reports whether another replica is alive and has disk space.
     pub(crate) fn has_space(&self, id: NodeId) -> bool {
         self.report(id).is_some_and(|report| report.is_alive() && !report.pong.disk.is_low())

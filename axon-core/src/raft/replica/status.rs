@@ -131,6 +131,7 @@ impl Replica {
             sync_p99_micros: self.log_metrics().sync_p99_micros,
             clock_millis: runtime::wall_clock_millis(),
             archive,
+            reachable: self.peers.reachable(),
         }
     }
 

@@ -84,7 +84,7 @@ settings! {
         /// Leave the cluster on SIGTERM and SIGINT.
         /// For hosts that do not come back: the data directory cannot be used again. Stopping takes up to 10s longer.
         "leave-on-stop": switch() => leave_on_stop;
-        /// Remove a member that has been unreachable for this long, at least 5s; by default none is removed.
+        /// Remove a member that no other has reached for this long, at least 5s; by default none is removed.
         /// The leader's setting applies.
         "remove-after": optional_duration() => config.remove_after;
         /// Number of voters that --remove-after always leaves.
