@@ -343,7 +343,7 @@ pub(crate) async fn run_timer(inner: Weak<SharedState>) {
         let Some(inner) = inner.upgrade() else { return };
         let mut applied = inner.applied.subscribe();
         // A long command holds the lock for seconds, and heartbeats must go on meanwhile.
-        let (due, trims) = runtime::block_in_place(move || on_timer(&inner));
+        let (due, trims) = runtime::blocking(move || on_timer(&inner)).await;
         if trims {
             runtime::blocking(runtime::memory::trim).await;
         }

@@ -176,7 +176,8 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
 
         let Headroom { level, capacity, room } = policy.own;
         if level >= SpaceLevel::Tight || room < capacity / 2 {
-            runtime::block_in_place(|| checkpointer.hurry());
+            let checkpointer = checkpointer.clone();
+            runtime::blocking(move || checkpointer.hurry()).await;
 
             // A replica whose log does not change ticks rarely, and writes may be waiting.
             let _ = tokio::time::timeout(TICK, ticks.next()).await;
