@@ -158,10 +158,10 @@ impl Access {
             return Err(reason::NOT_AUTHORIZED);
         }
 
-        // Otherwise the thief of a token would stay inside after it has expired or was removed.
+        // Otherwise the thief of a named token or a certificate would stay inside after it has ended.
         let presented = token.and_then(|digest| self.tokens.get(digest));
-        let has_named_token = presented.is_some_and(|token| token.name.is_some());
-        if has_named_token && is_own && matches!(edit, Edit::AddToken(_)) {
+        let has_session = presented.is_some_and(|token| token.name.is_none());
+        if !has_session && is_own && matches!(edit, Edit::AddToken(_)) {
             return Err(reason::SELF_RENEWAL);
         }
         Ok(())

@@ -70,9 +70,10 @@ pub mod reason {
     pub const PERMISSION_NOT_GRANTED: &str = "the role does not have the permission";
     /// The author of the edit has lost its token or its permission.
     pub const NOT_AUTHORIZED: &str = "the author of the change is no longer authorized";
-    /// A named token would create a token of its own user, which could outlive it.
+    /// A named token or a client certificate would create a token of its own user, which could
+    /// outlive it.
     pub const SELF_RENEWAL: &str =
-        "a named token cannot create tokens for its own user: sign in with a password";
+        "only a session can create tokens for its own user: sign in with a password";
     /// The invitation is no longer open.
     pub const INVITATION_USED: &str = "the invitation was already used or revoked";
     /// Nobody could manage users any more.

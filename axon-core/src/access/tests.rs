@@ -225,6 +225,7 @@ fn an_edit_is_checked_against_its_author() {
         (user("ada", 2), [false, false, true, true]),
         (user("root", 4), [true, false, true, true]),
         (user("ada", 5), [false, false, true, false]),
+        (Author::User { name: "ada".into(), token: None }, [false, false, true, false]),
         (password("hash"), [false, false, false, true]),
         (password("replaced"), [false; 4]),
     ] {
