@@ -10,7 +10,7 @@ use crate::wire::access::{
 };
 use crate::wire::problem::{Code, Problem};
 use crate::wire::{self, Success, key};
-use axon_core::access::{Edit, PasswordChange, Permission};
+use axon_core::access::{Access, Edit, PasswordChange, Permission};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ const TOKEN_DAYS_MAX: u64 = 3650;
 
 problems! {
     AccessProblems = REPLICA;
+    ListProblems = REPLICA, QUORUM;
     EditProblems = [Code::NotFound, Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
     LoginProblems = [Code::TooLarge, Code::UnsupportedMediaType], WRITE, QUORUM;
 }
@@ -30,10 +31,10 @@ problems! {
 /// Lists the users.
 #[utoipa::path(
     get, path = "/v1/users", tag = "access", operation_id = "users",
-    responses((status = 200, description = "The users.", body = Users<'_>), AccessProblems),
+    responses((status = 200, description = "The users.", body = Users<'_>), ListProblems),
 )]
 pub(crate) async fn users(call: Arc<Call>, _: Request) -> Answer {
-    Ok(json(&Users::new(&*call.cluster.access()?)))
+    Ok(json(&Users::new(&*latest_access(&call).await?)))
 }
 
 /// Creates or changes a user.
@@ -79,10 +80,10 @@ pub(crate) async fn delete_user(call: Arc<Call>, request: Request) -> Answer {
 /// Lists the roles with their permissions.
 #[utoipa::path(
     get, path = "/v1/roles", tag = "access", operation_id = "roles",
-    responses((status = 200, description = "The roles.", body = Roles<'_>), AccessProblems),
+    responses((status = 200, description = "The roles.", body = Roles<'_>), ListProblems),
 )]
 pub(crate) async fn roles(call: Arc<Call>, _: Request) -> Answer {
-    Ok(json(&Roles::new(&*call.cluster.access()?)))
+    Ok(json(&Roles::new(&*latest_access(&call).await?)))
 }
 
 /// Creates or replaces a role.
@@ -124,7 +125,7 @@ pub(crate) async fn delete_role(call: Arc<Call>, request: Request) -> Answer {
 #[utoipa::path(
     get, path = "/v1/tokens", tag = "access", operation_id = "tokens",
     params(("user" = Option<String>, Query, description = "The name of another user, or `*` for all users.")),
-    responses((status = 200, description = "The tokens.", body = Tokens<'_>), AccessProblems),
+    responses((status = 200, description = "The tokens.", body = Tokens<'_>), ListProblems),
 )]
 pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
     let mut params = Params::parse(request.uri().query())?;
@@ -132,7 +133,7 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
     params.finish()?;
     let user = user.or_else(|| call.caller.name().is_none().then(|| "*".into()));
     let user = user_or_self(&call, user).await?;
-    let access = call.cluster.access()?;
+    let access = latest_access(&call).await?;
     let tokens = access.tokens.iter().filter(|(_, token)| user == "*" || token.user == user);
     Ok(json(&Tokens::new(tokens)))
 }
@@ -140,7 +141,7 @@ pub(crate) async fn tokens(call: Arc<Call>, request: Request) -> Answer {
 /// Creates a token for the caller, or as an administrator for another user.
 ///
 /// To rotate a token, create another one with the same name: the previous one stays valid for an hour.
-/// A request with a named token cannot create one for the same user.
+/// A request with a named token or a client certificate cannot create one for the same user.
 #[utoipa::path(
     post, path = "/v1/tokens", tag = "access", operation_id = "create_token",
     request_body = TokenRequest,
@@ -238,4 +239,10 @@ async fn user_or_self(call: &Call, user: Option<String>) -> Result<String, Probl
 async fn apply(call: &Call, edit: Edit) -> Answer {
     call.edit_access(edit).await?;
     Ok(json(&Success::PLAIN))
+}
+
+/// Returns the users, roles and tokens with every change that was acknowledged before.
+async fn latest_access(call: &Call) -> Result<Arc<Access>, Problem> {
+    call.latest_snapshot().await?;
+    Ok(call.cluster.access()?)
 }
