@@ -35,12 +35,16 @@ pub enum Access {
 }
 
 impl Access {
-    /// Returns who that is, in words.
-    pub(crate) const fn who(self) -> &'static str {
+    /// Returns who that is for a request of `class`, in words.
+    pub(crate) const fn who(self, class: Class) -> &'static str {
         match self {
             Self::Public => "anyone, without authentication",
             Self::User => "any authenticated user",
-            Self::Keys => "users with `read` or `write` for the keys",
+            Self::Keys if matches!(class, Class::Read) => "users with `read` for the keys",
+            Self::Keys => {
+                "users with `write` for the keys that it changes, and `read` for those that it \
+                 compares or returns"
+            }
             Self::ReadAll => "users with `read` for all keys",
             Self::Monitor => "users with `monitor` or `operator`",
             Self::Operator => "users with `operator`",

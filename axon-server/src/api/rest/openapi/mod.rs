@@ -53,7 +53,8 @@ fn describe(routes: &[Route]) -> openapi::OpenApi {
         for operation in operations(&mut item) {
             operation.security = (route.access == Access::Public).then(Vec::new);
             let text = operation.description.get_or_insert_default();
-            *text = format!("{text}\n\nAllowed for {}.", route.access.who()).trim_start().into();
+            let who = route.access.who(route.class);
+            *text = format!("{text}\n\nAllowed for {who}.").trim_start().into();
         }
         part.paths.paths.insert(route.label.clone(), item);
         api.merge(part);
