@@ -219,7 +219,7 @@ pub enum Member {
         #[arg(long)]
         host: Option<String>,
     },
-    /// List the invitations that can still be used
+    /// List the invitations that can still be used, and the nodes that have yet to join
     Invitations,
     /// Revoke an invitation
     Uninvite {
@@ -263,20 +263,7 @@ impl Member {
                     .await?;
                 axon.done(&answer, format_args!("{member} is a voter"))
             }
-            Self::Remove { member, consent } => {
-                let MemberStatus { id, name, membership, alive, .. } = find(axon, &member).await?;
-                let state = if alive { "running" } else { "down" };
-                if !consent
-                    .allows(axon, format_args!("remove {name} (id {id}, {membership}, {state})"))?
-                {
-                    return Ok(());
-                }
-                let answer = axon.send("DELETE", &format!("/v1/members/{id}"), None).await?;
-                axon.done(
-                    &answer,
-                    format_args!("removed {name}; `axon member invite` adds another member"),
-                )
-            }
+            Self::Remove { member, consent } => remove(axon, &member, consent).await,
             Self::Lead { member } => {
                 let to = match member {
                     Some(member) => Some(find(axon, &member).await?.id),
@@ -288,6 +275,32 @@ impl Member {
             }
         }
     }
+}
+
+async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
+    let (id, name, state) = match find(axon, member).await {
+        Ok(MemberStatus { id, name, membership, alive, .. }) => {
+            let state = if alive { "running" } else { "down" };
+            (id, name, format!("id {id}, {membership}, {state}"))
+        }
+        Err(failure) => {
+            let Some(id) = find_joining(axon, member).await else { return Err(failure) };
+            (id, format!("id {id}"), "not joined yet".to_owned())
+        }
+    };
+    if !consent.allows(axon, format_args!("remove {name} ({state})"))? {
+        return Ok(());
+    }
+
+    let answer = axon.send("DELETE", &format!("/v1/members/{id}"), None).await?;
+    axon.done(&answer, format_args!("removed {name}; `axon member invite` adds another member"))
+}
+
+/// Returns the id in `text` if its node has yet to join, and the user may know that.
+async fn find_joining(axon: &Axon, text: &str) -> Option<NodeId> {
+    let id = NodeId(text.parse().ok()?);
+    let Invitations { joining, .. } = axon.get("/v1/invitations").await.ok()?;
+    joining.contains(&id).then_some(id)
 }
 
 async fn find(axon: &Axon, member: &str) -> Result<MemberStatus> {
@@ -360,7 +373,13 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
 }
 
 async fn invitations(axon: &Axon) -> Result {
-    let Invitations { invitations } = axon.get("/v1/invitations").await?;
+    let Invitations { invitations, joining } = axon.get("/v1/invitations").await?;
+    for id in joining {
+        terminal::say(format_args!(
+            "id {id} is admitted, and has not joined yet; `axon member remove {id}` revokes it"
+        ));
+    }
+
     if axon.json {
         return invitations.iter().try_for_each(terminal::json);
     }

@@ -7,6 +7,7 @@ use crate::error::{Error, ErrorOutcome};
 use crate::runtime;
 use crate::status::events::Event;
 use crate::status::{MemberStatus, Membership, Metrics, SeenNode, Status};
+use crate::types::NodeId;
 use std::time::Duration;
 
 impl Cluster {
@@ -58,6 +59,18 @@ impl Cluster {
     /// As [`status`](Self::status).
     pub fn members(&self) -> Result<Vec<MemberStatus>, Error> {
         Ok(self.inner.running()?.replica.member_statuses())
+    }
+
+    /// Returns the ids that were handed out to nodes which are not members yet. Such a node can
+    /// still join, until its id is [removed](Self::remove).
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    pub fn joining(&self) -> Result<Vec<NodeId>, Error> {
+        let replica = &self.inner.running()?.replica;
+        let mut ids = replica.reader().joining();
+        ids.retain(|id| replica.member(*id).is_none());
+        Ok(ids)
     }
 
     /// Returns the nodes known by gossip, with or without a leader. Sorted by id; nodes that asked to join

@@ -47,6 +47,11 @@ impl Joiners {
         self.nonces.contains_key(&id)
     }
 
+    /// Returns the ids of the joining nodes, in ascending order.
+    pub fn ids(&self) -> impl Iterator<Item = NodeId> {
+        self.nonces.keys().copied()
+    }
+
     /// Forgets the nonce of a node that has joined.
     pub fn settle(&mut self, id: NodeId) {
         self.nonces.remove(&id);

@@ -377,6 +377,11 @@ impl StateReader {
         self.inner.core().machine.joiners.is_joining(id)
     }
 
+    /// Returns the ids of the joining nodes.
+    pub(crate) fn joining(&self) -> Vec<NodeId> {
+        self.inner.core().machine.joiners.ids().collect()
+    }
+
     /// Starts to collect the changes of leases, and returns a view of the state before them.
     pub(crate) fn follow_leases(&self) -> View {
         let mut changes = lock(&self.inner.lease_changes);

@@ -91,7 +91,10 @@ async fn a_key_is_valid_for_one_id_until_that_is_removed() {
 async fn a_key_is_revoked_before_its_node_joins() {
     let first = create(Origin::Init(None)).await;
     let (key, certificate) = issue(&first, OLD).await;
+    assert_eq!(first.joining().unwrap(), [certificate.node_id()]);
+
     first.remove(certificate.node_id()).await.unwrap();
+    assert_eq!(first.joining().unwrap(), []);
     assert_eq!(refusal(&first, &key, certificate.node_id()).await, Some(RefusalCode::Removed));
     cannot_join(&first, &key).await;
 }

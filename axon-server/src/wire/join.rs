@@ -1,5 +1,6 @@
 //! Invitations, and the certificates that invited nodes get.
 
+use axon_core::NodeId;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,10 @@ pub struct InvitationRequest {
 pub struct Invitations {
     /// Those that can still be used.
     pub invitations: Vec<ListedInvitation>,
+    /// The ids of the nodes that are admitted, and have not joined yet.
+    /// `DELETE /v1/members/{id}` revokes one.
+    #[schema(value_type = Vec<u64>)]
+    pub joining: Vec<NodeId>,
 }
 
 /// An invitation that can still be used.

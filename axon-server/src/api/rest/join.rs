@@ -48,7 +48,7 @@ pub(crate) async fn invite(call: Arc<Call>, request: Request) -> Answer {
     Ok(json(&NewInvitation { id: id.to_string(), token, expires: expires * 1000 }))
 }
 
-/// Lists the invitations that can still be used.
+/// Lists the invitations that can still be used, and the nodes that have yet to join.
 ///
 /// Those of `axon-server invite` are made without the cluster, and are not listed. Rotating the
 /// secret ends them.
@@ -72,7 +72,7 @@ pub(crate) async fn list(call: Arc<Call>, _: Request) -> Answer {
             });
         }
     }
-    Ok(json(&Invitations { invitations }))
+    Ok(json(&Invitations { invitations, joining: call.cluster.joining()? }))
 }
 
 /// Revokes an unused invitation.
