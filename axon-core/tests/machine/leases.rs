@@ -92,9 +92,9 @@ proptest! {
                     [lease].into()
                 }
                 Command::ExpireLeases(ExpireLeases { leases }) => {
-                    // A lease that is out of order ends the command.
-                    let ordered = leases.iter().zip(std::iter::once(&LeaseId(0)).chain(&leases));
-                    ordered.take_while(|(lease, before)| lease > before).map(|(lease, _)| *lease).collect()
+                    // A repeated lease ends the command.
+                    let mut seen = BTreeSet::new();
+                    leases.into_iter().take_while(|lease| seen.insert(*lease)).collect()
                 }
                 _ => BTreeSet::new(),
             };

@@ -11,7 +11,7 @@ use crate::storage::Space;
 use crate::types::{LeaseId, Limits, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Keys after which a command ends no further lease. The lessor proposes those again.
@@ -24,7 +24,7 @@ const EXPIRED_KEYS_MAX: u64 = 1_000;
 /// kept the lease alive since then.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireLeases {
-    /// The leases, in ascending order.
+    /// The leases. A command may end before the last one.
     pub leases: Vec<LeaseId>,
 }
 
@@ -37,11 +37,11 @@ impl ReplicatedCommand for ExpireLeases {
         context.rows.lift_limit();
 
         let mut deleted = 0;
-        let mut last = None;
+        let mut seen = BTreeSet::new();
         let mut authors = Authors::default();
         for lease in self.leases {
-            // Rows that this command has changed cannot be read again: a repeated lease is skipped.
-            let is_repeated = last.replace(lease) >= Some(lease);
+            // Rows that this command has changed cannot be read again.
+            let is_repeated = !seen.insert(lease);
             if is_repeated || deleted >= EXPIRED_KEYS_MAX || context.rows.is_step_full() {
                 break;
             }

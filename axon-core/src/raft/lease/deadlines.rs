@@ -8,17 +8,17 @@ use crate::raft::peers::message::LeaseTimes;
 use crate::runtime;
 use crate::types::LeaseId;
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
+use std::ops::Bound;
 use std::time::Duration;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// How much longer a lease may last according to the log than according to the leader, before the log is
 /// corrected.
 const CHECKPOINT_MILLIS: u64 = 5 * 60 * 1_000;
-/// Inherited leases in one checkpoint: keepalives wait while it is written.
+/// Inherited leases in one checkpoint of a young term.
 const INHERITED_MAX: usize = 1_000;
-/// After this time an expired lease is returned again, if it still exists.
-const RETRY_MILLIS: u64 = 1_000;
 /// Obsolete positions in the queue that are tolerated, besides one for each lease.
 const OBSOLETE_MAX: usize = 1_000;
 
@@ -58,24 +58,50 @@ impl LeaseClock {
 pub(crate) struct LeaseDeadlines {
     leases: HashMap<LeaseId, LeaseDeadline>,
     queue: BinaryHeap<Reverse<(u64, LeaseId)>>,
+    /// The expired leases of each owner, in the order in which they are removed. Some may be gone.
+    expired: BTreeMap<Owner, VecDeque<LeaseId>>,
+    /// Whose leases were removed last.
+    last_owner: Owner,
+    /// The leases that the running checkpoint has yet to write.
+    outdated: Vec<LeaseId>,
 }
 
+/// A hash of the name of a user.
+type Owner = u64;
+
 struct LeaseDeadline {
+    owner: Owner,
     ttl: u64,
     ends: u64,
     /// Its position in the queue; others of the same lease are obsolete.
     queued: u64,
     /// The remaining time in the log, which the next leader gives it.
     logged: u64,
-    /// It was returned as expired, and cannot be kept alive any more.
+    /// It has expired, and cannot be kept alive any more.
     expired: bool,
     /// It is from an earlier term, and was not kept alive in this one.
     inherited: bool,
 }
 
+impl LeaseDeadline {
+    /// Returns its remaining time, if the log should get that.
+    fn time_to_log(&self, now: u64) -> Option<u64> {
+        let remaining = self.ends.saturating_sub(now).max(1);
+        let excess = self.logged.saturating_sub(remaining);
+        let is_due = if is_young(now) { self.inherited } else { excess >= CHECKPOINT_MILLIS };
+        (is_due && !self.expired).then_some(remaining)
+    }
+}
+
+/// Reports whether the term is so young that it may end soon, like the one before.
+const fn is_young(now: u64) -> bool {
+    now < CHECKPOINT_MILLIS
+}
+
 impl LeaseDeadlines {
-    pub(crate) fn with_capacity(leases: usize) -> Self {
-        Self { leases: HashMap::with_capacity(leases), queue: BinaryHeap::with_capacity(leases) }
+    pub(crate) fn with_capacity(count: usize) -> Self {
+        let leases = HashMap::with_capacity(count);
+        Self { leases, queue: BinaryHeap::with_capacity(count), ..Self::default() }
     }
 
     /// Adopts a lease of an earlier term, at the start of the [`LeaseClock`].
@@ -99,11 +125,14 @@ impl LeaseDeadlines {
             }
             return;
         };
-        if self.leases.contains_key(&lease) && !row.is_ending() {
+        let is_known = |known: &LeaseDeadline| known.expired || !row.is_ending();
+        if self.leases.get(&lease).is_some_and(is_known) {
             return;
         }
+
         let ends = now.saturating_add(row.remaining_millis);
         let deadline = LeaseDeadline {
+            owner: xxh3_64(&row.owner),
             ttl: row.ttl_millis,
             ends,
             queued: ends,
@@ -143,57 +172,101 @@ impl LeaseDeadlines {
         }
     }
 
-    /// Returns when [`take_expired`](Self::take_expired) has something to do; `None` without leases.
+    /// Returns when [`next_expired`](Self::next_expired) or
+    /// [`next_outdated`](Self::next_outdated) has something to do; `None` without leases.
     pub(crate) fn next_due(&self) -> Option<u64> {
-        self.queue.peek().filter(|_| !self.leases.is_empty()).map(|Reverse((queued, _))| *queued)
+        if self.leases.is_empty() {
+            return None;
+        }
+        if !self.expired.is_empty() || !self.outdated.is_empty() {
+            return Some(0);
+        }
+        self.queue.peek().map(|Reverse((queued, _))| *queued)
     }
 
-    /// Returns up to `count` expired leases in ascending order.
-    pub(crate) fn take_expired(&mut self, now: u64, count: usize) -> Vec<LeaseId> {
-        let mut expired = Vec::new();
-        while expired.len() < count
-            && let Some(&Reverse((queued, lease))) = self.queue.peek()
+    /// Returns up to `count` expired leases, of which the caller must remove a step of the first one
+    /// at least. The others are returned again.
+    ///
+    /// Removing a lease may take long. So the owners take turns, and so do the leases of each.
+    pub(crate) fn next_expired(&mut self, now: u64, count: usize) -> Vec<LeaseId> {
+        self.collect_expired(now);
+
+        while let Some((owner, mut queue)) = self.take_next_owner() {
+            let exists =
+                |lease: &LeaseId| self.leases.get(lease).is_some_and(|known| known.expired);
+            let queued = std::iter::from_fn(|| queue.pop_front());
+            let leases: Vec<_> = queued.filter(exists).take(count).collect();
+            let Some((first, others)) = leases.split_first() else { continue };
+
+            for lease in others.iter().rev() {
+                queue.push_front(*lease);
+            }
+            queue.push_back(*first);
+            self.expired.insert(owner, queue);
+            return leases;
+        }
+        Vec::new()
+    }
+
+    /// Moves the leases whose time is up from the queue to their owners.
+    fn collect_expired(&mut self, now: u64) {
+        while let Some(&Reverse((queued, lease))) = self.queue.peek()
             && queued <= now
         {
             self.queue.pop();
             let known = self.leases.get_mut(&lease).filter(|known| known.queued == queued);
             let Some(known) = known else { continue };
-            if known.expired || known.ends <= now {
+
+            if known.ends <= now {
                 known.expired = true;
-                known.queued = now + RETRY_MILLIS;
-                expired.push(lease);
+                known.queued = u64::MAX;
+                self.expired.entry(known.owner).or_default().push_back(lease);
             } else {
                 known.queued = known.ends;
+                self.queue.push(Reverse((known.queued, lease)));
             }
-            self.queue.push(Reverse((known.queued, lease)));
         }
-        expired.sort_unstable();
-        expired
     }
 
-    /// Returns the leases whose time in the log is out of date, each with its remaining time, which the caller
-    /// must write to the log.
-    ///
-    /// A young term may end soon, like the one before. Then these are the inherited leases that end first.
-    pub(crate) fn take_checkpoint(&mut self, now: u64) -> Vec<(LeaseId, u64)> {
-        let is_young = now < CHECKPOINT_MILLIS;
-        let leases = self.leases.iter().filter(|(_, known)| !known.expired);
-        let outdated = leases.filter_map(|(lease, known)| {
-            let remaining = known.ends.saturating_sub(now).max(1);
-            let excess = known.logged.saturating_sub(remaining);
-            let is_due = if is_young { known.inherited } else { excess >= CHECKPOINT_MILLIS };
-            is_due.then_some((*lease, remaining))
-        });
+    /// Takes the expired leases of the owner whose turn it is.
+    fn take_next_owner(&mut self) -> Option<(Owner, VecDeque<LeaseId>)> {
+        let mut later = self.expired.range((Bound::Excluded(self.last_owner), Bound::Unbounded));
+        let (&owner, _) = later.next().or_else(|| self.expired.first_key_value())?;
+
+        self.last_owner = owner;
+        self.expired.remove_entry(&owner)
+    }
+
+    /// Finds the leases whose time in the log is out of date. In a young term, these are the
+    /// inherited leases that end first.
+    pub(crate) fn begin_checkpoint(&mut self, now: u64) {
+        let leases = self.leases.iter();
+        let outdated = leases.filter_map(|(lease, known)| Some((known.time_to_log(now)?, *lease)));
         let mut outdated: Vec<_> = outdated.collect();
-        if is_young && outdated.len() > INHERITED_MAX {
-            outdated.select_nth_unstable_by_key(INHERITED_MAX, |&(lease, left)| (left, lease));
+
+        outdated.sort_unstable();
+        if is_young(now) {
             outdated.truncate(INHERITED_MAX);
         }
-        for (lease, remaining) in &outdated {
-            self.leases.entry(*lease).and_modify(|known| known.logged = *remaining);
+        self.outdated = outdated.into_iter().rev().map(|(_, lease)| lease).collect();
+    }
+
+    /// Returns up to `count` of these leases in ascending order, each with its remaining time, which
+    /// the caller must write to the log. Skips those that were kept alive meanwhile.
+    pub(crate) fn next_outdated(&mut self, now: u64, count: usize) -> Vec<(LeaseId, u64)> {
+        let mut remaining = Vec::new();
+        while remaining.len() < count
+            && let Some(lease) = self.outdated.pop()
+        {
+            let Some(known) = self.leases.get_mut(&lease) else { continue };
+            if let Some(millis) = known.time_to_log(now) {
+                known.logged = millis;
+                remaining.push((lease, millis));
+            }
         }
-        outdated.sort_unstable();
-        outdated
+
+        remaining.sort_unstable();
+        remaining
     }
 }
 
@@ -208,24 +281,54 @@ mod tests {
         LeaseRow { ttl_millis, remaining_millis, owner: bytes::Bytes::new() }
     }
 
+    fn checkpoint(leases: &mut LeaseDeadlines, now: u64) -> Vec<(LeaseId, u64)> {
+        leases.begin_checkpoint(now);
+        leases.next_outdated(now, usize::MAX)
+    }
+
     #[test]
     fn a_lease_expires_after_its_last_renewal_and_only_once() {
         let mut leases = LeaseDeadlines::default();
         leases.update(A, Some(lease(1_000, 1_000)), 0);
         leases.update(B, Some(lease(5_000, 2_000)), 0);
         leases.renew(A, 900);
-        assert_eq!(leases.take_expired(1_899, 9), []);
+        assert_eq!(leases.next_expired(1_899, 9), []);
         assert_eq!(leases.times(A, 1_899).map(|times| times.remaining_millis), Some(1));
-        assert_eq!(leases.take_expired(2_000, 1), [A]);
+        assert_eq!(leases.next_expired(2_000, 1), [A]);
         assert_eq!(leases.times(A, 2_000), None, "too late to keep it alive");
-        assert_eq!(leases.take_expired(2_000, 9), [B]);
-        assert_eq!(leases.take_expired(2_999, 9), []);
-        assert_eq!(leases.take_expired(3_000, 9), [A, B], "again, if they still exist");
+        assert_eq!(leases.next_expired(2_000, 9), [B, A], "again, if they still exist");
         leases.update(A, None, 3_000);
         leases.update(A, Some(lease(1_000, 1_000)), 3_000);
         leases.update(B, None, 3_000);
-        assert_eq!(leases.take_expired(3_999, 9), [], "a new lease with the id of an old one");
-        assert_eq!(leases.take_expired(4_000, 9), [A]);
+        assert_eq!(leases.next_expired(3_999, 9), [], "a new lease with the id of an old one");
+        assert_eq!(leases.next_expired(4_000, 9), [A]);
+    }
+
+    #[test]
+    fn the_owners_of_expired_leases_take_turns() {
+        let mut leases = LeaseDeadlines::default();
+        for id in 1..=1_000 {
+            leases.update(LeaseId(id), Some(lease(1_000, 1_000)), 0);
+        }
+        let other = LeaseId(2_000);
+        leases.update(other, Some(LeaseRow { owner: "other".into(), ..lease(1_001, 1_001) }), 0);
+
+        let turns = [(); 2].map(|()| leases.next_expired(1_001, 9));
+        assert!(turns.contains(&vec![other]), "{turns:?}");
+        assert_eq!(leases.next_due(), Some(0));
+    }
+
+    #[test]
+    fn a_checkpoint_takes_steps_and_skips_what_is_kept_alive_in_between() {
+        let mut leases = LeaseDeadlines::default();
+        let long = 10 * CHECKPOINT_MILLIS;
+        leases.update(A, Some(lease(long, long)), 0);
+        leases.update(B, Some(lease(long, long)), 0);
+
+        leases.begin_checkpoint(CHECKPOINT_MILLIS);
+        assert_eq!(leases.next_outdated(CHECKPOINT_MILLIS, 1), [(A, long - CHECKPOINT_MILLIS)]);
+        leases.renew(B, CHECKPOINT_MILLIS);
+        assert_eq!(leases.next_outdated(CHECKPOINT_MILLIS, 1), []);
     }
 
     #[test]
@@ -237,7 +340,7 @@ mod tests {
             leases.update(id, None, 0);
         }
         assert!(leases.queue.len() <= 2 + OBSOLETE_MAX);
-        assert_eq!(leases.take_expired(1_000, 9), [A]);
+        assert_eq!(leases.next_expired(1_000, 9), [A]);
     }
 
     #[test]
@@ -246,7 +349,7 @@ mod tests {
         leases.update(A, Some(lease(60_000, 60_000)), 0);
         leases.update(A, Some(lease(60_000, 0)), 5);
         assert_eq!(leases.times(A, 5), None);
-        assert_eq!(leases.take_expired(5, 9), [A]);
+        assert_eq!(leases.next_expired(5, 9), [A]);
     }
 
     #[test]
@@ -256,10 +359,10 @@ mod tests {
         leases.inherit(B, lease(5_000, 5_000));
         leases.update(LeaseId(3), Some(lease(1_000, 1_000)), 0);
         leases.renew(B, 100);
-        assert_eq!(leases.take_checkpoint(250), [(A, 3_750)]);
+        assert_eq!(checkpoint(&mut leases, 250), [(A, 3_750)]);
         assert!(leases.is_checkpointed(A));
         (4..5_000).for_each(|id| leases.inherit(LeaseId(id), lease(9_000, 9_000)));
-        let many = leases.take_checkpoint(500);
+        let many = checkpoint(&mut leases, 500);
         assert_eq!((many.len(), many[0]), (INHERITED_MAX, (A, 3_500)));
     }
 
@@ -269,17 +372,17 @@ mod tests {
         let long = 10 * CHECKPOINT_MILLIS;
         leases.update(A, Some(lease(long, long)), 0);
         leases.update(B, Some(lease(CHECKPOINT_MILLIS - 1, CHECKPOINT_MILLIS - 1)), 0);
-        assert_eq!(leases.take_checkpoint(CHECKPOINT_MILLIS - 1), []);
+        assert_eq!(checkpoint(&mut leases, CHECKPOINT_MILLIS - 1), []);
         assert!(!leases.is_checkpointed(A));
-        assert_eq!(leases.take_checkpoint(CHECKPOINT_MILLIS), [(A, long - CHECKPOINT_MILLIS)]);
+        assert_eq!(checkpoint(&mut leases, CHECKPOINT_MILLIS), [(A, long - CHECKPOINT_MILLIS)]);
         assert!(
             leases.is_checkpointed(A),
             "the log must have its full time before it is kept alive"
         );
-        assert_eq!(leases.take_checkpoint(2 * CHECKPOINT_MILLIS - 1), [], "the log is recent");
+        assert_eq!(checkpoint(&mut leases, 2 * CHECKPOINT_MILLIS - 1), [], "the log is recent");
         leases.restored(A);
         leases.renew(A, CHECKPOINT_MILLIS);
-        assert_eq!(leases.take_checkpoint(2 * CHECKPOINT_MILLIS - 1), []);
+        assert_eq!(checkpoint(&mut leases, 2 * CHECKPOINT_MILLIS - 1), []);
         assert!(!leases.is_checkpointed(A));
     }
 }

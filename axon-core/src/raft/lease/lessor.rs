@@ -172,23 +172,28 @@ impl<'a> Lessor<'a> {
             return Err(TermEnded);
         }
         self.update()?;
-        let now = self.clock.now();
-        if !self.leader_client.admission.allows_step() {
-            return Ok(());
+        if self.leader_client.admission.allows_step() {
+            self.write_due().await?;
         }
+        Ok(())
+    }
 
-        let leases = self.deadlines.take_expired(now, EXPIRED_PER_COMMAND);
+    /// Writes a step of expiry and a step of the checkpoint, if they are due. Keepalives wait meanwhile.
+    async fn write_due(&mut self) -> Result<(), TermEnded> {
+        let leases = self.deadlines.next_expired(self.clock.now(), EXPIRED_PER_COMMAND);
         if !leases.is_empty() {
             self.leader_client.admission.charge_step();
             self.write(ExpireLeases { leases }).await?;
         }
+
+        let now = self.clock.now();
         if now >= self.checkpoint_at {
-            let remaining = self.deadlines.take_checkpoint(now);
-            self.checkpoint(&remaining).await?;
-            let now = self.clock.now();
+            self.deadlines.begin_checkpoint(now);
             self.checkpoint_at = now + now.min(CHECKPOINT_INTERVAL_MILLIS);
         }
-        Ok(())
+
+        let remaining = self.deadlines.next_outdated(now, CHECKPOINTED_PER_COMMAND);
+        self.checkpoint(&remaining).await
     }
 
     /// Reports whether keepalives can be served. While they cannot, no time may pass for leases, even
