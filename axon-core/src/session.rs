@@ -127,7 +127,7 @@ impl Session {
         let Some(session) = numbers.session else { return TicketResult::NoSession };
         let (sequence, last) = (numbers.last + 1, numbers.last + count);
         let lowest_unacknowledged = numbers.in_flight.first().copied().unwrap_or(sequence);
-        if last - lowest_unacknowledged >= SessionId::WINDOW {
+        if last - lowest_unacknowledged >= session.window() {
             return TicketResult::WindowFull;
         }
         numbers.last = last;

@@ -60,6 +60,16 @@ impl SessionId {
     /// The sequence numbers that a session may have in flight. A transaction takes one for each of its operations.
     pub const WINDOW: u64 = 4_096;
 
+    /// The same for a client, which is not trusted to acknowledge outcomes. Each of its writes may
+    /// rewrite the row that has them all, so that must cost no more than a small write.
+    pub const CLIENT_WINDOW: u64 = 1_024;
+
+    /// Returns [`WINDOW`](Self::WINDOW) or [`CLIENT_WINDOW`](Self::CLIENT_WINDOW).
+    #[must_use]
+    pub const fn window(self) -> u64 {
+        if self.is_of_client() { Self::CLIENT_WINDOW } else { Self::WINDOW }
+    }
+
     /// Returns the id of a client's session, from 62 of the `bits`. No session of a replica has it.
     #[must_use]
     pub const fn of_client(bits: u64) -> Self {

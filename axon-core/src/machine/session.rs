@@ -6,7 +6,7 @@
 //!   one that exceeded its allowance is tried again, if it comes with a higher one.
 //! * A request below the window, or of an unknown session, is answered with [`Outcome::Expired`] and
 //!   not applied. Whether it was applied before is no longer known.
-//! * A window spans at most [`WINDOW`] sequence numbers, and at most [`SESSIONS_MAX`] sessions of replicas are
+//! * A window spans at most [`SessionId::window`] sequence numbers, and at most [`SESSIONS_MAX`] sessions of replicas are
 //!   open. A session that was idle for [`IDLE_MAX`] may expire, the longest idle first. All of this
 //!   depends on the log alone, so that it happens on every replica alike.
 //! * Clients of servers are not trusted to acknowledge outcomes. So their sessions are bounded by [weight](weight), each
@@ -31,8 +31,6 @@ use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Sequence numbers in a window: the most requests that a client may have in flight.
-pub const WINDOW: u64 = SessionId::WINDOW;
 /// The most sessions of replicas that are open.
 pub const SESSIONS_MAX: usize = 100_000;
 /// The most weight of all sessions of clients: about 50 MB.
@@ -174,8 +172,9 @@ impl Sessions {
             session.weight += weight(outcome);
             // A client that keeps to the window loses nothing here. For any other, a request that drops out
             // of the window is answered `Expired`: an unknown outcome is correct, applying it twice is not.
-            session.raise_floor(request.sequence.saturating_sub(WINDOW - 1));
-            while request.session.is_of_client() && session.weight > WINDOW {
+            let window = request.session.window();
+            session.raise_floor(request.sequence.saturating_sub(window - 1));
+            while request.session.is_of_client() && session.weight > window {
                 // It is not the last outcome, so its number is not the highest possible one.
                 session.raise_floor(session.outcomes[0].0 + 1);
             }

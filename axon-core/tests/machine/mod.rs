@@ -19,7 +19,7 @@ use axon_core::internals::machine::commands::{
 use axon_core::internals::machine::leases::LeaseRow;
 use axon_core::internals::machine::nodes::Joiners;
 use axon_core::internals::machine::rows::{self, Value, ValueRef, Version};
-use axon_core::internals::machine::session::{CLIENTS_WEIGHT_MAX, IDLE_MAX, SESSIONS_MAX, WINDOW};
+use axon_core::internals::machine::session::{CLIENTS_WEIGHT_MAX, IDLE_MAX, SESSIONS_MAX};
 use axon_core::internals::machine::values::ValueChange;
 use axon_core::internals::machine::{Batch, Change, Metadata, ReadRows, StateMachine};
 use axon_core::internals::runtime::codec;
@@ -373,17 +373,18 @@ fn the_sessions_of_clients_displace_only_each_other() {
     let mut replica = Replica::default();
     let own = replica.open_session();
     let client = |number: u64| SessionId::of_client(number << 2);
-    let full = CLIENTS_WEIGHT_MAX / WINDOW;
+    let window = SessionId::CLIENT_WINDOW;
+    let full = CLIENTS_WEIGHT_MAX / window;
     for id in (0..=full).map(client) {
         replica.apply(None, OpenClientSession { id }.into());
-        for sequence in 1..=WINDOW {
+        for sequence in 1..=window {
             // Changes nothing, which is quickest.
             replica.apply(request(id, sequence, 0), Delete { key: "absent".into() }.into());
         }
     }
 
     let mut expired =
-        |id| replica.apply(request(id, WINDOW + 1, 0), put(b"k", b"v")) == Outcome::Expired;
+        |id| replica.apply(request(id, window + 1, 0), put(b"k", b"v")) == Outcome::Expired;
     assert_eq!([client(0), client(full), own].map(&mut expired), [true, false, false]);
     replica.end_batch();
     assert_eq!(replica.reload(), replica.machine);
@@ -410,7 +411,7 @@ fn the_sessions_of_a_user_displace_only_its_own() {
 fn a_window_is_bounded() {
     let mut replica = Replica::default();
     let session = replica.open_session();
-    for sequence in 1..=WINDOW + 1 {
+    for sequence in 1..=SessionId::WINDOW + 1 {
         replica.apply(request(session, sequence, 0), put(b"k", b"v"));
     }
     assert_eq!(replica.apply(request(session, 1, 0), put(b"k", b"v")), Outcome::Expired);
