@@ -222,12 +222,12 @@ impl StateStore for RedbState {
         let is_shrinking = self.shrink(live_bytes, shrink::FILE_BYTES_MIN, shrink::STEP_BYTES)?;
 
         let allocated_bytes = self.allocated_bytes();
-        lock(&self.free_pages).update(allocated_bytes, live_bytes);
+        lock(&self.free_pages).update(&self.shared.current(), allocated_bytes, live_bytes);
         Ok(has_garbage || is_shrinking)
     }
 
     fn reusable_bytes(&self) -> u64 {
-        lock(&self.free_pages).bytes
+        lock(&self.free_pages).reusable_bytes()
     }
 
     fn replace(&self) -> Result<Box<dyn Replacement>> {

@@ -12,11 +12,12 @@
 //!   copy starts during one.
 
 use super::load::{Load, remove_leftover};
-use super::{NEW_FILE_NAME, RedbState};
+use super::{NEW_FILE_NAME, RedbState, RedbView};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
 use bytes::Bytes;
+use std::sync::{Arc, Weak};
 
 /// Bytes of rows copied in a step.
 pub(super) const STEP_BYTES: u64 = 32 << 20;
@@ -67,15 +68,38 @@ impl Shrinker {
 /// An estimate of the free pages in the file. redb can count them only by reading the whole file.
 #[derive(Default)]
 pub(super) struct FreePages {
-    pub bytes: u64,
+    bytes: u64,
     /// The size of the file, and of its rows, after the last commit.
     allocated_bytes: u64,
     live_bytes: u64,
+    /// The views after the latest commits that may still be open, each with the bytes that can be
+    /// reused despite it. redb reuses no page that was freed after its oldest open view.
+    views: Vec<(Weak<RedbView>, u64)>,
 }
 
 impl FreePages {
-    /// Records the size of the file, and of its rows, after a commit.
-    pub(super) fn update(&mut self, allocated_bytes: u64, live_bytes: u64) {
+    /// Returns the bytes that the next commit can reuse.
+    pub(super) fn reusable_bytes(&self) -> u64 {
+        let open = self.views.iter().filter(|(view, _)| view.strong_count() > 0);
+        open.map(|(_, bytes)| *bytes).min().unwrap_or(self.bytes)
+    }
+
+    /// Records the `view` after a commit, and the size of the file and of its rows.
+    pub(super) fn update(&mut self, view: &Arc<RedbView>, allocated_bytes: u64, live_bytes: u64) {
+        self.estimate(allocated_bytes, live_bytes);
+
+        // The view of the last commit is about to be closed. While an older one is open, the commits
+        // since may have used up all pages that were free before it.
+        let last = self.views.pop();
+        self.views.retain(|(view, _)| view.strong_count() > 0);
+        for (_, bytes) in &mut self.views {
+            *bytes = 0;
+        }
+        self.views.extend(last);
+        self.views.push((Arc::downgrade(view), self.bytes));
+    }
+
+    fn estimate(&mut self, allocated_bytes: u64, live_bytes: u64) {
         if live_bytes <= self.live_bytes {
             self.bytes += self.live_bytes - live_bytes;
         } else {
@@ -193,6 +217,7 @@ impl RedbState {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use crate::storage::Reclaim;
     use crate::storage::disk::RealDisk;
     use crate::storage::redb::FILE_NAME;
     use bytes::Buf;
@@ -200,7 +225,6 @@ mod tests {
     use std::collections::BTreeMap;
     use std::ops::Bound;
     use std::path::Path;
-    use std::sync::Arc;
 
     type Model = BTreeMap<(Space, Bytes), Bytes>;
 
@@ -318,6 +342,28 @@ mod tests {
             store.shrink(live_bytes, 1, 1).unwrap();
             assert!(lock(&store.shrinker).copying.is_none(), "copied twice with {kept} rows");
         }
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn pages_that_an_open_view_keeps_are_not_reusable() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = created(directory.path());
+        let mut model = Model::new();
+        let mut checkpoint = |len| {
+            commit(&store, &mut model, 0..1_000, len);
+            let live_bytes = model.values().map(|row| row.len() as u64).sum();
+            store.reclaim(Reclaim { live_bytes, is_urgent: false }).unwrap();
+        };
+
+        checkpoint(Some(1_000));
+        let reader = store.view().unwrap();
+        checkpoint(None);
+        checkpoint(None);
+        assert_eq!(store.reusable_bytes(), 0);
+
+        drop(reader);
+        assert!(store.reusable_bytes() > 2_000_000);
     }
 
     #[test]
