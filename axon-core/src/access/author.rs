@@ -4,7 +4,6 @@
 //! before the command is in the log. So every replica checks it again, at its place in the log.
 
 use super::{Access, Edit, NewToken, Permission, TokenDigest, reason};
-use crate::types::LeaseId;
 use serde::{Deserialize, Serialize};
 
 /// The most needed permissions that an [`Authorization`] always lists one by one.
@@ -58,10 +57,6 @@ pub struct Authorization {
     pub author: Author,
     /// The permissions with which it was admitted.
     pub permissions: Vec<Permission>,
-    /// A lease of the write that did not exist when it was admitted, so that its use could not be
-    /// checked. The write then fails, unless it repeats one that was applied before the lease
-    /// ended.
-    pub missing_lease: Option<LeaseId>,
 }
 
 impl Authorization {
@@ -71,7 +66,7 @@ impl Authorization {
     /// Returns the authorization of `author` with `permissions`.
     #[must_use]
     pub const fn new(author: Author, permissions: Vec<Permission>) -> Self {
-        Self { author, permissions, missing_lease: None }
+        Self { author, permissions }
     }
 }
 

@@ -20,6 +20,7 @@ pub(crate) enum Abort {
 #[derive(Debug)]
 pub(crate) enum Rejection {
     OverBudget { allowance: u64 },
+    Forbidden,
     KeyNotFound,
     LeaseNotFound(LeaseId),
     NotANumber,

@@ -5,6 +5,8 @@
 //! * A key has at most one lease, and that exists.
 //! * A lease belongs to the user who has created it. Each user has a limit, and the leader ends the
 //!   leases of a user who is removed.
+//! * A user may attach keys to a lease, or revoke it, as its owner or with the permission to write
+//!   all its keys. That is checked at apply, because the id may have been granted again meanwhile.
 //! * All keys of a lease are removed under one revision. Only a lease with thousands of keys
 //!   takes several [steps](super::kv::Step). After the first one it is ending, and accepts no more keys.
 //!
@@ -12,9 +14,10 @@
 //! milliseconds (varints), and its owner, if it has one; `fd`, the lease and a key to `1`.
 
 use super::abort::{self, Rejection};
-use super::meter::MeteredRows;
+use super::meter::{KEY_PERMISSION_COST, MeteredRows};
 use super::rows::{Reader, put_varint};
 use super::{Batch, Change, Context, Metadata, corrupt};
+use crate::access::Permission;
 use crate::storage::{Result, Space};
 use crate::types::{KeyRange, LeaseId, LogIndex};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -33,6 +36,9 @@ const FORMAT: u8 = 1;
 const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
 /// The bytes before the key in the row of a leased key.
 const KEY_PREFIX_BYTES: usize = 9;
+/// The ids that the cluster chooses have this prefix, and differ in these bits.
+const CHOSEN_PREFIX: u64 = 0x7a0e << 48;
+const CHOSEN_BITS: u64 = (1 << 48) - 1;
 
 /// A lease, as its row has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,6 +121,44 @@ pub(super) fn read(store: &MeteredRows, lease: LeaseId) -> abort::Result<Option<
     Ok(row.as_ref().map(LeaseRow::decode).transpose()?)
 }
 
+/// Rejects the command unless its author may use `lease`. An absent lease is left to the caller.
+pub(super) fn authorize(context: &Context<'_>, lease: LeaseId) -> abort::Result<()> {
+    if !context.is_author_restricted {
+        return Ok(());
+    }
+
+    let Some(row) = read(context.rows, lease)? else { return Ok(()) };
+    if context.batch.author.as_ref() == Some(&row.owner) {
+        return Ok(());
+    }
+
+    let Some(user) = context.tenant()? else { return Ok(()) };
+    if may_write_keys(context, user, lease)? { Ok(()) } else { Err(Rejection::Forbidden.into()) }
+}
+
+/// Reports whether `lease` has keys, and `user` may write all of them.
+fn may_write_keys(context: &Context<'_>, user: &str, lease: LeaseId) -> abort::Result<bool> {
+    let check_cost = KEY_PERMISSION_COST * context.access.permissions(user).count() as u64;
+    let (start, end) = key_rows_after(lease, None);
+    let mut has_keys = false;
+
+    for found in context.rows.scan(Space::Sessions, &start, &end)? {
+        context.rows.charge(check_cost)?;
+
+        let key = leased_key(found?.0)?;
+        if !context.access.allows(user, &Permission::Write(KeyRange::key(key))) {
+            return Ok(false);
+        }
+        has_keys = true;
+    }
+    Ok(has_keys)
+}
+
+/// Reports whether the cluster may choose, or have chosen, the id `lease`.
+pub(super) fn is_reserved(lease: LeaseId) -> bool {
+    lease.0 & !CHOSEN_BITS == CHOSEN_PREFIX
+}
+
 /// Chooses the id of the `nth` lease that the command at `position` of the entry at `index` creates.
 ///
 /// It is a hash, so that a cluster with the state of another one does not choose the ids that holders of
@@ -131,7 +175,7 @@ pub(super) fn choose_id(
     let numbers = [cluster, u128::from(index.0), within_entry].map(u128::to_be_bytes);
     let mut number = xxh3_64(numbers.as_flattened());
     loop {
-        let lease = LeaseId((number & i64::MAX as u64).max(1));
+        let lease = LeaseId(CHOSEN_PREFIX | (number & CHOSEN_BITS));
         if store.get(Space::Sessions, &row_key(lease))?.is_none() {
             return Ok(lease);
         }

@@ -22,6 +22,12 @@ pub const ROW_COST: u64 = 128;
 /// The cost of searching each layer for a key, also if there is no row.
 pub const SEARCH_COST: u64 = 4 * ROW_COST;
 
+/// The cost of comparing a granted permission with a needed key.
+pub const KEY_PERMISSION_COST: u64 = 2;
+
+/// The cost of comparing a granted permission with a needed range.
+pub const RANGE_PERMISSION_COST: u64 = 64;
+
 /// The cost of a returned byte. It is read, sent to the caller's replica, and encoded for a client.
 const RETURNED_BYTE_COST: u64 = COST_MAX / RETURNED_BYTES_MAX as u64;
 

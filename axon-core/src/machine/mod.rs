@@ -31,7 +31,7 @@ pub mod session;
 pub mod settings;
 pub mod values;
 
-use crate::access::Access;
+use crate::access::{Access, Permission};
 use crate::error::StorageError;
 use crate::machine::commands::{
     CLUSTER_VERSION, Command, CommandResult, Compact, Comparison, LoggedCommand, Outcome,
@@ -40,14 +40,14 @@ use crate::runtime::codec;
 use crate::settings::Settings;
 use crate::sizes::Sizes;
 use crate::storage::{Result, Row, Space};
-use crate::types::{ClusterId, LogIndex, NodeId, Revision};
+use crate::types::{ClusterId, KeyRange, LogIndex, NodeId, Revision};
 use abort::Abort;
 use bytes::{Bytes, BytesMut};
 use clock::{ClusterTime, Stamp};
 use deletions::Deletions;
 use key_queues::KeyQueues;
 use leases::LeaseCounts;
-use meter::{MeteredRows, keyed_row_cost, row_cost};
+use meter::{MeteredRows, RANGE_PERMISSION_COST, keyed_row_cost, row_cost};
 use nodes::Joiners;
 use quotas::Quotas;
 use revision_times::RevisionTimes;
@@ -338,9 +338,25 @@ pub(crate) struct Context<'a> {
     pub batch: &'a mut Batch,
     /// The index of the command's log entry.
     pub index: LogIndex,
+    /// Whether the author is a user who may do only what its roles allow.
+    pub is_author_restricted: bool,
 }
 
 impl Context<'_> {
+    /// Returns the author, unless it may write all keys.
+    pub fn tenant(&self) -> abort::Result<Option<&str>> {
+        let Some(author) = self.batch.author.as_deref().filter(|_| self.is_author_restricted)
+        else {
+            return Ok(None);
+        };
+
+        let name = str::from_utf8(author).expect("the name of a user is text");
+        self.rows.charge(RANGE_PERMISSION_COST * self.access.permissions(name).count() as u64)?;
+
+        let may_write_all = self.access.allows(name, &Permission::Write(KeyRange::all()));
+        Ok((!may_write_all).then_some(name))
+    }
+
     /// Returns the settings, or their defaults if there are none yet.
     pub fn current_settings(&self) -> &Settings {
         static DEFAULTS: LazyLock<Settings> = LazyLock::new(Settings::default);
@@ -529,6 +545,7 @@ impl StateMachine {
             rows,
             batch,
             index,
+            is_author_restricted: false,
         })?;
 
         rows.charge(batch.cost())?;

@@ -2,7 +2,9 @@
 
 use super::*;
 use axon_core::access::{Edit, NewToken, PasswordChange, Permission, TokenDigest};
-use axon_core::internals::machine::commands::{EditAccess, ExpireLeases, GrantLease, Idempotent};
+use axon_core::internals::machine::commands::{
+    EditAccess, ExpireLeases, GrantLease, Idempotent, RevokeLease,
+};
 use axon_core::{KeyLease, KeyRange, Op as TxnOp, Txn};
 
 fn trusted(edit: Edit) -> Command {
@@ -93,6 +95,74 @@ fn a_write_is_authorized_at_its_place_in_the_log() {
         );
         assert_eq!(replica.machine.metadata.revision > Revision(1), is_applied);
     }
+}
+
+/// Returns a replica on which `ada` may write `a/`, `bob` may write `b/`, and `root` all keys.
+fn with_tenants() -> Replica {
+    let mut edits = vec![set_role(), set_user(&["admin"])];
+    for (name, prefix) in [("bob", "b/"), ("root", "")] {
+        let permissions = vec![Permission::Write(KeyRange::prefix(prefix))];
+        edits.push(Edit::SetRole { name: name.into(), permissions });
+
+        let roles = Some([name.to_owned()].into());
+        edits.push(Edit::SetUser { name: name.into(), password: PasswordChange::Keep, roles });
+    }
+
+    let mut replica = Replica::default();
+    for edit in edits {
+        assert_eq!(replica.apply(None, trusted(edit)), Outcome::Done);
+    }
+    replica
+}
+
+/// Applies `command` as a server does for the user `name`.
+fn as_user(name: &str, command: impl Into<Command>) -> Command {
+    let author = Author::User { name: name.into(), token: None };
+    let authorization = Authorization::new(author, Vec::new());
+    Authorized { authorization, command: Box::new(command.into()) }.into()
+}
+
+#[test]
+fn the_use_of_a_lease_is_authorized_at_its_place_in_the_log() {
+    let lease = LeaseId(7);
+    let attach = |key: &'static str| {
+        Command::Txn(Txn { then: vec![TxnOp::put_leased(key, "v", lease)], ..Txn::default() })
+    };
+
+    for (user, keys, is_allowed) in [
+        ("ada", &[][..], true),
+        ("root", &[], true),
+        ("bob", &[], false),
+        ("bob", &["b/1"], true),
+        ("bob", &["b/1", "c/1"], false),
+    ] {
+        for command in [attach("new"), RevokeLease { lease }.into()] {
+            let mut replica = with_tenants();
+            let grant = GrantLease { lease: Some(lease), ttl_millis: 1_000 };
+            replica.apply(None, as_user("ada", grant));
+            for key in keys {
+                replica.apply(None, attach(key));
+            }
+
+            let outcome = replica.apply(None, as_user(user, command));
+            assert_eq!(outcome != Outcome::Forbidden, is_allowed, "{user} with {keys:?}");
+        }
+    }
+}
+
+#[test]
+fn a_tenant_cannot_take_the_id_of_an_ended_lease() {
+    let mut replica = with_tenants();
+    let grant = |lease| GrantLease { lease, ttl_millis: 1_000 };
+    let Outcome::LeaseGranted(lease) = replica.apply(None, as_user("ada", grant(None))) else {
+        panic!("no lease was granted");
+    };
+    replica.apply(None, ExpireLeases { leases: vec![lease] }.into());
+
+    let taken = replica.apply(None, as_user("bob", grant(Some(lease))));
+    assert!(matches!(taken, Outcome::Refused(_)), "{taken:?}");
+    let restored = replica.apply(None, as_user("root", grant(Some(lease))));
+    assert_eq!(restored, Outcome::LeaseGranted(lease));
 }
 
 impl Replica {

@@ -14,7 +14,7 @@ use super::guard::{FORWARDED_FOR, Token, bearer, unauthorized};
 use crate::net::{Client, Encrypted};
 use crate::wire::problem::{Code, Problem};
 use axon_core::access::{Access, Author, Authorization, Edit, Permission, TokenDigest};
-use axon_core::{Cluster, LeaseId, LogIndex};
+use axon_core::{Cluster, LogIndex};
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
 use parking_lot::Mutex;
@@ -77,8 +77,6 @@ pub(crate) struct User {
 struct Checked {
     /// The permissions that it has used.
     used: Vec<Permission>,
-    /// A lease of its write that did not exist.
-    missing_lease: Option<LeaseId>,
     /// The last state in which it had them.
     access: Weak<Access>,
     /// When its user had last signed out, in the last state that had its session.
@@ -141,12 +139,7 @@ impl Authenticator {
             }
         };
         let signed_out = access.users.get(name).ok_or_else(|| unauthorized(UNKNOWN))?.signed_out;
-        let checked = Checked {
-            used: Vec::new(),
-            missing_lease: None,
-            access: Arc::downgrade(&access),
-            signed_out,
-        };
+        let checked = Checked { used: Vec::new(), access: Arc::downgrade(&access), signed_out };
         let checked = Mutex::new(checked);
         Ok(Caller::User(User { name: name.into(), token: digest, is_session, checked }))
     }
@@ -229,23 +222,14 @@ impl Caller {
         needed: Vec<Permission>,
     ) -> Authorization {
         let author = self.author();
-        let Self::User(user) = self else {
+        if self.name().is_none() {
             // Nobody else has permissions to lose.
             return Authorization::new(author, Vec::new());
-        };
+        }
 
-        let authorization = match cluster.access() {
+        match cluster.access() {
             Ok(access) => access.authorization(author, needed),
             Err(_) => Authorization::new(author, needed),
-        };
-        Authorization { missing_lease: user.checked.lock().missing_lease, ..authorization }
-    }
-
-    /// Records that the write of the request names a `lease` that does not exist: see
-    /// [`Authorization::missing_lease`].
-    pub(crate) fn record_missing_lease(&self, lease: LeaseId) {
-        if let Self::User(user) = self {
-            user.checked.lock().missing_lease = Some(lease);
         }
     }
 

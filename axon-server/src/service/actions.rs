@@ -10,16 +10,15 @@ use axon_core::access::{Author, Edit, NewToken, Permission, reason};
 use axon_core::limits::LEASE_LIMIT_MAX;
 use axon_core::limits::RETURNED_BYTES_MAX;
 use axon_core::settings::Change;
-use axon_core::{Error, KeyLease, KeyRange, LeaseId, Op, ReadConsistency, Txn};
+use axon_core::{Error, KeyRange, LeaseId, Op, ReadConsistency, Txn};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 
 /// How long a user stays signed in.
 const SESSION_SECONDS: u64 = 12 * 3600;
 
 impl Call {
-    /// Checks that the caller may keep `lease` alive, and attach keys to it: as its owner, or because it may
-    /// [revoke](Self::authorize_revoke) it. Its id is no secret.
+    /// Checks that the caller may keep `lease` alive: as its owner, or because it may write all its
+    /// keys. Its id is no secret. Writes that use a lease are checked when they are applied.
     pub(crate) async fn authorize_lease(&self, lease: LeaseId) -> Result<(), Problem> {
         // The local read spares the owner a round trip to the leader.
         if self.caller.name().is_none()
@@ -38,16 +37,12 @@ impl Call {
         .await
     }
 
-    /// Checks that the caller may write all keys of `lease`. A lease without keys can be revoked only by its owner, or
-    /// with write access to the whole store.
+    /// Checks that the caller may write all keys of `lease`, which a revocation deletes.
     pub(crate) async fn authorize_revoke(&self, lease: LeaseId) -> Result<(), Problem> {
-        if self.caller.name().is_none()
-            || self.authorize_attached(lease).await?
-            || self.owns(ReadConsistency::Linearizable, lease).await?
-        {
-            return Ok(());
+        if self.caller.name().is_some() {
+            self.authorize_attached(lease).await?;
         }
-        self.authorize_write(KeyRange::all()).await
+        Ok(())
     }
 
     /// Checks that the caller may write the keys attached to `lease`. Returns whether there are any.
@@ -78,55 +73,18 @@ impl Call {
         self.authorize(&needed).await
     }
 
-    /// Like [`authorize_lease`](Self::authorize_lease). For whoever may use every lease, one that does not exist matters only
-    /// once the put is applied.
-    pub(crate) async fn authorize_lease_of_put(&self, lease: LeaseId) -> Result<(), Problem> {
-        if self.caller.check(&self.cluster, &[Permission::Write(KeyRange::all())]).is_ok() {
-            return Ok(());
-        }
-        self.authorize_lease(lease).await
-    }
-
-    /// Checks the leases of `ops`, whichever branches are chosen.
-    pub(crate) async fn authorize_leases(&self, ops: &[Op]) -> Result<(), Problem> {
-        let mut leases = BTreeSet::new();
-        collect_leases(ops, &mut leases);
-
-        for lease in leases {
-            self.authorize_lease_of_put(lease).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the result of checking the leases of the request's write. If one has ended, the log
-    /// decides instead: the write may repeat one that was applied.
-    pub(crate) fn defer_missing_lease(&self, checked: Result<(), Problem>) -> Result<(), Problem> {
-        if let Some(lease) = missing_lease(checked)? {
-            self.caller.record_missing_lease(lease);
-        }
-        Ok(())
-    }
-
     /// Returns the bytes of the values that `txn` may return.
     pub(crate) fn returned_bytes(&self, txn: &Txn) -> usize {
         let value_bytes = self.cluster.highest_limits().value_bytes_max;
         count_gets(txn).saturating_mul(value_bytes).min(RETURNED_BYTES_MAX)
     }
 
-    /// Checks the leases of a transaction, and reserves memory for the values that it may return and `more_bytes`.
-    pub(crate) async fn prepare_txn(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
-        self.defer_missing_lease(self.authorize_txn_leases(txn).await)?;
-
+    /// Reserves memory for the values that `txn` may return, and `more_bytes`.
+    pub(crate) async fn reserve_for(&self, txn: &Txn, more_bytes: usize) -> Result<(), Problem> {
         match self.returned_bytes(txn) + more_bytes {
             0 => Ok(()),
             bytes => self.reserve(bytes).await,
         }
-    }
-
-    /// Checks the leases of both branches of `txn`.
-    pub(crate) async fn authorize_txn_leases(&self, txn: &Txn) -> Result<(), Problem> {
-        self.authorize_leases(&txn.then).await?;
-        self.authorize_leases(&txn.or_else).await
     }
 
     /// Changes settings and quotas in the name of the caller.
@@ -193,34 +151,6 @@ impl Call {
         let _ = self.connection.admit(&Client::User((*user).into()));
         let author = Author::Password { name: user.clone(), hash };
         self.create_token(author, user, None, SESSION_SECONDS).await
-    }
-}
-
-/// Returns the lease for whose absence a check has failed.
-///
-/// # Errors
-/// Any other problem of the check.
-pub(crate) fn missing_lease(checked: Result<(), Problem>) -> Result<Option<LeaseId>, Problem> {
-    let Err(problem) = checked else { return Ok(None) };
-    match problem.cause() {
-        Some(Error::LeaseNotFound { lease }) => Ok(Some(*lease)),
-        _ => Err(problem),
-    }
-}
-
-/// Adds the leases to which `ops` may attach keys to `leases`.
-fn collect_leases(ops: &[Op], leases: &mut BTreeSet<LeaseId>) {
-    for op in ops {
-        match op {
-            Op::PutLeased { lease: KeyLease::Attached(lease), .. } => {
-                leases.insert(*lease);
-            }
-            Op::Txn(inner) => {
-                collect_leases(&inner.then, leases);
-                collect_leases(&inner.or_else, leases);
-            }
-            _ => {}
-        }
     }
 }
 

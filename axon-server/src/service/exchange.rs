@@ -254,7 +254,8 @@ impl Drop for Exchange {
         // Only the state machine refuses a write without `Call::refuse`.
         let is_denied = matches!(status, 401 | 403) && call.route.class == Class::Write;
         if is_denied && !notes.is_refused {
-            call.audit.refused(call.entry(), "the credentials or the permission were revoked");
+            call.audit
+                .refused(call.entry(), "the write was not authorized at its place in the log");
         }
 
         // What a stranger did not achieve is a refusal, or nothing.

@@ -24,7 +24,6 @@ mod request_id;
 mod route;
 mod usage;
 
-pub(crate) use actions::missing_lease;
 pub(crate) use call::Call;
 pub(crate) use exchange::{Failed, Service};
 pub(crate) use members::Question;

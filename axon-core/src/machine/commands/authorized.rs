@@ -4,13 +4,10 @@ use super::{Checked, Command, CommandResult, Outcome, ReplicatedCommand, SpaceUs
 use crate::access::{Access, Author, Authorization, Denial, Permission, check_name};
 use crate::machine::Context;
 use crate::machine::abort::Result;
+use crate::machine::meter::{KEY_PERMISSION_COST, RANGE_PERMISSION_COST};
 use crate::types::Limits;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-/// The cost of comparing a granted permission with a needed key, and with a needed range.
-const KEY_COST: u64 = 2;
-const RANGE_COST: u64 = 64;
 
 /// Applies `command` if `authorization` holds at this place in the log. Its revision, and whatever
 /// it stores besides keys, belong to the author.
@@ -53,16 +50,11 @@ impl ReplicatedCommand for Authorized {
             Err(Denial::Forbidden) => return Ok(Outcome::Forbidden.into()),
         }
 
-        if let Some(lease) = authorization.missing_lease {
-            let earlier = match *command {
-                Command::Idempotent(repeated) => repeated.earlier_outcome(context)?,
-                _ => None,
-            };
-            return Ok(earlier.unwrap_or(Outcome::LeaseNotFound(lease)).into());
-        }
-
         let name = authorization.author.name();
         context.batch.author = name.map(|name| Bytes::copy_from_slice(name.as_bytes()));
+        context.is_author_restricted =
+            matches!(authorization.author, Author::User { .. }) && context.access.is_enforced();
+
         let result = command.apply(context);
         context.batch.author = None;
         result
@@ -73,7 +65,9 @@ impl ReplicatedCommand for Authorized {
 fn cost(access: &Access, authorization: &Authorization) -> u64 {
     let Author::User { name, .. } = &authorization.author else { return 0 };
 
-    let cost = |needed: &Permission| if needed.is_for_range() { RANGE_COST } else { KEY_COST };
+    let cost = |needed: &Permission| {
+        if needed.is_for_range() { RANGE_PERMISSION_COST } else { KEY_PERMISSION_COST }
+    };
     let cost_of_needed: u64 = authorization.permissions.iter().map(cost).sum();
     cost_of_needed * access.permissions(name).count() as u64
 }

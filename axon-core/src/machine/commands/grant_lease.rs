@@ -24,6 +24,12 @@ impl ReplicatedCommand for GrantLease {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        // Otherwise it could take the id of an ended lease, whose holder would keep that one alive.
+        if self.lease.is_some_and(leases::is_reserved) && context.tenant()?.is_some() {
+            let reason = "this lease id is reserved: choose another, or let the cluster choose";
+            return Ok(Outcome::Refused(reason.into()).into());
+        }
+
         let Context { metadata, rows: store, batch, index, .. } = context;
         let lease = match self.lease {
             Some(lease) if leases::read(store, lease)?.is_some() => {

@@ -153,7 +153,7 @@ outcomes! {
     21 => Conflict(u64),
     /// The author has no valid credentials; nothing changed.
     22 => Unauthenticated,
-    /// The author has lost a permission; nothing changed.
+    /// The author has lost a permission, or may not use a lease; nothing changed.
     23 => Forbidden,
     /// A key or a value is over the cluster's limit; nothing changed.
     24 => TooLarge(TooLarge),
@@ -176,6 +176,8 @@ pub(crate) enum SpaceUse {
     Takes,
     /// It removes data, or is needed for that. It takes space only until the history is swept.
     Frees,
+    /// Like `Frees`, but it also leaves a record, even if there was nothing to remove.
+    FreesAndTakes,
     /// It is small, and the cluster needs it at any time.
     Essential,
 }
@@ -459,7 +461,7 @@ mod tests {
             "010901fb2c0102011101017502",
             "010901fb2c01020112060100016b010106016b01016d",
             "010901fb2c0102011402",
-            "010901fb2c010201150201030001016b0176",
+            "010901fb2c0102011502010301016b0176",
             "010901fb2c0102011602030608016b010500",
             "010901fb2c01020117",
         ];

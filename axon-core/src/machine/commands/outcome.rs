@@ -48,6 +48,7 @@ impl From<Rejection> for Outcome {
     fn from(rejection: Rejection) -> Self {
         match rejection {
             Rejection::OverBudget { allowance } => Self::OverBudget(OverBudget { allowance }),
+            Rejection::Forbidden => Self::Forbidden,
             Rejection::KeyNotFound => Self::KeyNotFound,
             Rejection::LeaseNotFound(lease) => Self::LeaseNotFound(lease),
             Rejection::NotANumber => Self::NotANumber,

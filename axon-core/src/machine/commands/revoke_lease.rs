@@ -4,7 +4,7 @@ use super::outcome::stored;
 use super::{CommandResult, Outcome, ReplicatedCommand, SpaceUse};
 use crate::machine::abort::Result;
 use crate::machine::kv::{self, Step};
-use crate::machine::leases::{LeaseRow, key_rows_after, leased_key, row_key};
+use crate::machine::leases::{self, LeaseRow, key_rows_after, leased_key, row_key};
 use crate::machine::{Context, corrupt};
 use crate::storage::Space;
 use crate::types::{LeaseId, Revision};
@@ -40,6 +40,8 @@ impl ReplicatedCommand for RevokeLease {
     }
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        leases::authorize(context, self.lease)?;
+
         let Some(revocation) = Revocation::prepare(context, self.lease)? else {
             return Ok(Outcome::LeaseNotFound(self.lease).into());
         };

@@ -24,7 +24,7 @@ use crate::txn::{Compare, DEPTH_MAX, KeyLease, OPERATIONS_MAX, Op, Relation, Tar
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// What a transaction did.
@@ -105,15 +105,20 @@ impl ReplicatedCommand for Txn {
             edits: Vec::new(),
             edited: BTreeMap::new(),
             granted: Vec::new(),
+            attached: BTreeSet::new(),
             reads: Vec::new(),
             answer_bytes_left: context.batch.answer_bytes_left,
             removals_cost: 0,
         };
         let (succeeded, results) = execution.branch(self)?;
-        let Execution { edits, granted, reads, answer_bytes_left, .. } = execution;
+        let Execution { edits, granted, attached, reads, answer_bytes_left, .. } = execution;
         context.batch.answer_bytes_left = answer_bytes_left;
 
+        for lease in attached {
+            leases::authorize(context, lease)?;
+        }
         leases::grant(context, &granted)?;
+
         let revision = kv::commit(context.metadata, context.batch, edits);
         let stored = Outcome::Txn(TxnOutcome { succeeded, revision, results });
         Ok(CommandResult { reads, ..stored.into() })
@@ -180,6 +185,8 @@ struct Execution<'a> {
     edited: BTreeMap<Bytes, usize>,
     /// The new leases, each with its time to live.
     granted: Vec<(LeaseId, u64)>,
+    /// The existing leases to which it attaches keys.
+    attached: BTreeSet<LeaseId>,
     /// One for each `GotAt` of the results, in their order: the key-value, or `GotAt` if it is too large.
     reads: Vec<OpOutcome>,
     answer_bytes_left: usize,
@@ -279,6 +286,7 @@ impl Execution<'_> {
                 if leases::read(self.store, lease)?.is_none_or(|known| known.is_ending()) {
                     return Err(Rejection::LeaseNotFound(lease).into());
                 }
+                self.attached.insert(lease);
                 Ok(Some(lease))
             }
             KeyLease::New { ttl_millis } => {

@@ -21,10 +21,7 @@ pub(crate) async fn put(call: Arc<Call>, request: PutRequest) -> Result<Reply, S
     let put = call.store.put(request.key, request.value);
     let written = match convert::lease(request.lease) {
         None => put.await?,
-        Some(lease) => {
-            call.authorize_lease(lease).await?;
-            put.lease(lease).await?
-        }
+        Some(lease) => put.lease(lease).await?,
     };
     let response = PutResponse { header: header(&call, written.revision), prev_kv: None };
     Ok(Reply::of(Format::of(&call), &response))

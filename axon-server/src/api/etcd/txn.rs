@@ -61,7 +61,7 @@ async fn commit<'a>(
 
     let mut memory = call.body_permit();
     receive::charge(&mut memory, plan.entries * ENTRY_BYTES)?;
-    call.prepare_txn(&txn, if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 }).await?;
+    call.reserve_for(&txn, if plan.reads_ranges { PAGE_BYTES_MAX } else { 0 }).await?;
     let mut snapshots = BTreeMap::new();
     for revision in plan.revisions {
         // Fails before anything is applied.

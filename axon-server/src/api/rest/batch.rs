@@ -11,18 +11,17 @@ use super::openapi::responses::{BODY, QUORUM, REPLICA, WRITE, problems};
 use super::params::Params;
 use super::{Answer, NDJSON, Request, conditions, json, txn};
 use crate::net::{Client, Permit, receive};
-use crate::service::{Call, Class, missing_lease};
+use crate::service::{Call, Class};
 use crate::wire::batch::{self, Action, CALLS_MAX, NewSession, Reply};
 use crate::wire::kv::Envelope;
 use crate::wire::problem::Problem;
 use crate::wire::text::Text;
 use crate::wire::{self, count_values};
-use axon_core::access::{Authorization, Permission};
+use axon_core::access::Permission;
 use axon_core::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_BYTES_MAX};
 use axon_core::serve::{Read, RequestId, SessionId, Write, WriteRequest, WriteResult};
 use axon_core::{
-    Error, ErrorOutcome, KeyLease, KeyRange, KeyValue, LeaseId, LocalSnapshot, ReadConsistency,
-    Revision, Txn,
+    Error, ErrorOutcome, KeyRange, KeyValue, LeaseId, LocalSnapshot, ReadConsistency, Revision, Txn,
 };
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -377,10 +376,15 @@ impl Batch {
         needed: &[Permission],
     ) -> Result<Line, Problem> {
         let call = &self.call;
-        let missing_lease = missing_lease(self.authorize_leases(&request.write).await)?;
+        if let Write::RevokeLease(lease) = request.write {
+            call.authorize_revoke(lease).await?;
+        }
 
         let returned_bytes = match &request.write {
-            Write::Txn(txn) => call.returned_bytes(txn),
+            Write::Txn(txn) => {
+                txn.check()?;
+                call.returned_bytes(txn)
+            }
             _ => 0,
         };
         let memory = match returned_bytes {
@@ -395,33 +399,15 @@ impl Batch {
             return Err(Error::Timeout { waited, outcome: ErrorOutcome::NotApplied }.into());
         }
 
-        // The keys of a lease are known only to the checks above.
+        // The keys of a lease are known only to the check above.
         let is_revocation = matches!(request.write, Write::RevokeLease(_));
         let needed = if is_revocation { call.caller.used() } else { needed.to_vec() };
         let authorization = call.caller.authorization(&call.cluster, needed);
-        let authorization = Authorization { missing_lease, ..authorization };
 
         let written = call.cluster.write(request, authorization).await;
         let result: WriteResult = written.map_err(|error| call.refuse(error.into()))?;
         let reply = Reply::of(&result, |error| Problem::from(error.clone()).to_document());
         Ok(Line::new(index, reply).charged(memory))
-    }
-
-    /// Checks that the caller may use the leases of `write`.
-    async fn authorize_leases(&self, write: &Write) -> Result<(), Problem> {
-        let call = &self.call;
-        match write {
-            Write::Put { lease: KeyLease::Attached(lease), .. } => {
-                call.authorize_lease_of_put(*lease).await
-            }
-            Write::RevokeLease(lease) => call.authorize_revoke(*lease).await,
-            Write::Txn(txn) => {
-                txn.check()?;
-                call.authorize_txn_leases(txn).await
-            }
-            Write::Commit(commit) => call.authorize_leases(&commit.writes).await,
-            _ => Ok(()),
-        }
     }
 }
 

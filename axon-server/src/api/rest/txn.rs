@@ -48,7 +48,7 @@ pub(crate) async fn transact(call: Arc<Call>, request: Request) -> Answer {
     wire::check_complexity(received.bytes())?;
     let txn = txn::parse(received.bytes()).map_err(malformed)?;
     call.authorize(&needed(&txn)).await?;
-    call.prepare_txn(&txn, 0).await?;
+    call.reserve_for(&txn, 0).await?;
 
     let transaction = store.txn().when(txn.when).then(txn.then).or_else(txn.or_else);
     let result = transaction.commit().await?;

@@ -12,7 +12,6 @@ use axon_core::access::Permission::{Read, Write};
 use axon_core::limits::UNDO_BYTES_MAX;
 use axon_core::{KeyRange, Revision, Undo, UndoPlan};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::SystemTime;
 use utoipa::IntoParams;
@@ -122,11 +121,6 @@ pub(crate) async fn apply(call: Arc<Call>, request: Request) -> Answer {
     }
     let limit = selection.limit;
     let plan = make_plan(&call, selection).await?;
-    // Whoever may write all keys of a lease may also revoke it.
-    let leases: BTreeSet<_> = plan.restore.iter().filter_map(|restore| restore.attaches).collect();
-    for lease in leases {
-        call.authorize_lease(lease).await?;
-    }
     let done = plan.apply().await?;
     Ok(with_revision(done.revision, json(&wire::undo::Undo::new(&done, limit))))
 }

@@ -154,9 +154,6 @@ pub(crate) async fn put(call: Arc<Call>, request: Request) -> Answer {
     require_complete_value(request.headers())?;
     let limit = call.cluster.highest_limits().value_bytes_max;
     let received = call.receive(request.into_body(), limit).await?;
-    if let KeyLease::Attached(lease) = lease {
-        call.defer_missing_lease(call.authorize_lease(lease).await)?;
-    }
     let value = received.keep(received.bytes());
     let written = match condition {
         None => store.put(key, value).key_lease(lease).await?,
