@@ -4,6 +4,7 @@ use super::Cluster;
 use crate::access::{Access, Amendment, Author, Authorization, Edit};
 use crate::error::Error;
 use crate::lifecycle::life::WITHOUT_SECRET;
+use crate::limiter::Tenant;
 use crate::machine::commands::{EditAccess, Outcome};
 use crate::store::Store;
 use std::sync::Arc;
@@ -106,8 +107,10 @@ impl Cluster {
                 reason: format!("users require a cluster secret: {WITHOUT_SECRET}"),
             });
         }
+
+        let tenant = Tenant::of(author.name().map(Arc::from), None);
         let command = EditAccess { edit, author }.into();
-        let editing = self.local.propose(command, self.request_timeout());
+        let editing = self.local.propose_as(tenant, command, None, self.request_timeout());
         if let Outcome::Refused(reason) = self.inner.runtime.run(editing).await? {
             return Err(Error::Refused { reason });
         }

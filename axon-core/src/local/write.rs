@@ -49,9 +49,12 @@ impl Local {
         let WriteRequest { write, user, address, idempotency_key, id, timeout } = request;
         let txn = if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None };
         let mut command = command(write);
+
+        let mut once = None;
         if let Some((key, step)) = idempotency_key {
             let key = stored_key(user.as_deref(), &key, step);
             let fingerprint = xxh3_128(&codec::encode(&command));
+            once = Some((key.clone(), fingerprint));
             command = Idempotent { key, fingerprint, command: Box::new(command) }.into();
         }
         if let Some(user) = &user
@@ -62,12 +65,39 @@ impl Local {
 
         let tenant = Tenant::of(user, address);
         let command = authorized(command, authorization);
-        match (self.propose_as(tenant, command, id, timeout).await?, txn) {
+        let outcome = match (self.propose_as(tenant, command, id, timeout).await, once) {
+            (Err(Error::DiskFull), Some((key, fingerprint))) => {
+                let earlier = Box::pin(self.earlier_outcome(key, fingerprint, timeout)).await?;
+                earlier.ok_or(Error::DiskFull)?
+            }
+            (outcome, _) => outcome?,
+        };
+
+        match (outcome, txn) {
             (Outcome::Txn(outcome), Some(txn)) => {
                 Box::pin(self.complete(txn, outcome, timeout)).await.map(WriteResult::Txn)
             }
             (outcome, _) => result(outcome),
         }
+    }
+
+    /// Returns the outcome of the command with `fingerprint`, if it was applied under the
+    /// idempotency `key`. For a repetition that cannot enter the log.
+    async fn earlier_outcome(
+        &self,
+        key: Bytes,
+        fingerprint: u128,
+        timeout: Duration,
+    ) -> Result<Option<Outcome>, Error> {
+        let replica = self.handle.replica()?;
+        replica.linearize(timeout).await?;
+
+        let view = replica.reader().view();
+        let find = move || {
+            let row = |row: &Bytes| view.row(Space::Sessions, row);
+            idempotency::earlier_outcome(&key, fingerprint, view.moment.metadata.clock, row)
+        };
+        Ok(self.scan(find).await?)
     }
 
     /// Applies `command` once, in this replica's session.
@@ -93,7 +123,7 @@ impl Local {
 
     /// Applies `command` once, at the expense of `tenant`: as the request `id` of a client, or else
     /// in this replica's session.
-    async fn propose_as(
+    pub(crate) async fn propose_as(
         &self,
         tenant: Tenant,
         command: Command,
@@ -127,7 +157,7 @@ impl Local {
                 }
                 Outcome::Forbidden => {
                     return Err(Error::Forbidden {
-                        reason: "the user's permission was revoked".into(),
+                        reason: "the user has lost a permission, or may not use the lease".into(),
                     });
                 }
                 _ => return Ok(outcome),

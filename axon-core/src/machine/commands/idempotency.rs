@@ -58,16 +58,18 @@ pub fn used(
     Ok(known.filter(|known| !known.is_expired(now) && !known.is_conflict()))
 }
 
-/// Returns the outcome of the command with `fingerprint`, if it was applied under `key`.
-pub(super) fn earlier_outcome(
-    context: &Context<'_>,
+/// Returns the outcome of the command with `fingerprint`, if `get` finds that it was applied under
+/// `key`.
+pub fn earlier_outcome(
     key: &[u8],
     fingerprint: u128,
-) -> Result<Option<Outcome>> {
-    let Some(row) = context.rows.get(Space::Sessions, &by_key(key))? else { return Ok(None) };
+    now: ClusterTime,
+    get: impl FnOnce(&Bytes) -> storage::Result<Option<Bytes>>,
+) -> storage::Result<Option<Outcome>> {
+    let Some(row) = get(&by_key(key))? else { return Ok(None) };
     let known = KeyRecord::decode(&row)?;
 
-    let is_repeated = known.fingerprint == fingerprint && !known.is_expired(context.metadata.clock);
+    let is_repeated = known.fingerprint == fingerprint && !known.is_expired(now);
     Ok(is_repeated.then_some(known.outcome))
 }
 
