@@ -119,12 +119,19 @@ pub(super) fn reject_typos(known: &[String], environment: Environment<'_>) -> Re
         let edits_max = if is_short { 1 } else { 2 };
 
         let edits = |known: &&String| strsim::damerau_levenshtein(known, name);
-        let closest = known.iter().min_by_key(edits);
-        if let Some(closest) = closest.filter(|closest| edits(closest) <= edits_max) {
-            return Err(format!("unknown variable {name} (did you mean {closest}?)"));
+        let misspelt = known.iter().min_by_key(edits).filter(|closest| edits(closest) <= edits_max);
+        let guessed = || known.iter().find(|known| stem(known) == stem(name));
+        if let Some(meant) = misspelt.or_else(guessed) {
+            return Err(format!("unknown variable {name} (did you mean {meant}?)"));
         }
     }
     Ok(())
+}
+
+/// Returns the name of a variable without a last word that only says what kind of value it has.
+fn stem(name: &str) -> &str {
+    let mut suffixes = ["_DIR", "_FILE", "_PATH", "_URL"].into_iter();
+    suffixes.find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name)
 }
 
 /// Reads `settings`, all of which the parser of `flags` must have.

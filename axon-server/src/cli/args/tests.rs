@@ -362,6 +362,8 @@ fn an_error_is_one_line_that_names_the_option() {
         (rejected(&["--request-timeout", "5"]), &["--request-timeout", "500ms"]),
         (line(&here, &[("AXON_JOIN", "a")]), &["AXON_JOIN", "no port"]),
         (line(&here, &[("AXON_ARCHIV", "/backups")]), &["AXON_ARCHIV ", "mean AXON_ARCHIVE?"]),
+        (line(&here, &[("AXON_ARCHIVE_URL", "/backups")]), &["mean AXON_ARCHIVE?"]),
+        (line(&here, &[("AXON_SECRET", "s")]), &["mean AXON_SECRET_FILE?"]),
         (line(&here, &[("AXON_TOKN", RANDOM)]), &["mean AXON_TOKEN?"]),
         (line(&here, &[("AXON_ARCHIVE", "")]), &["AXON_ARCHIVE is empty"]),
         (line(&here, &[("AXON_TOKEN_FILE", "")]), &["AXON_TOKEN_FILE is empty"]),
