@@ -126,7 +126,9 @@ fn hint(error: &Error) -> Option<&'static str> {
         Error::NoQuorum { .. } | Error::NoLeader { .. } | Error::NotReady { .. } => {
             "`axon doctor` shows what is wrong with the cluster"
         }
-        Error::DiskFull => "`axon du` shows what takes the space, and `axon rm` still works",
+        Error::DiskFull => {
+            "`axon du` shows what takes the space; `axon rm` works unless another program has filled the disks"
+        }
         Error::QuotaExceeded { .. } => "`axon quota ls` shows the usage, and `axon rm` still works",
         Error::Timeout { .. } => "`axon doctor` looks for the cause; --timeout allows more time",
         Error::Compacted { .. } => {

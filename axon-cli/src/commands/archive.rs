@@ -41,6 +41,7 @@ pub fn problems(survey: &Survey) -> Vec<String> {
         survey.statuses().flat_map(|status| status.warnings.iter().map(move |it| (status, it)));
     let problems = all.filter_map(|(status, it)| match it.kind.strip_prefix("archive_")? {
         "error" => Some(format!("{} {}", status.name, it.text)),
+        "missing" => Some(format!("{} reports: {}", status.name, it.text)),
         _ => (Some(status.node_id) == best).then(|| it.text.clone()),
     });
     problems.collect()

@@ -1,11 +1,12 @@
 //! `config`.
 
 use crate::connection::{Axon, Consent};
-use crate::failure::{Exit, Result};
+use crate::failure::{Exit, Result, malformed};
 use crate::terminal::{self, Table};
 use crate::values::{self, escaped};
 use axon_server::wire::settings::{Settings, SettingsChange};
 use clap::{Subcommand, ValueEnum};
+use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
 
@@ -150,5 +151,6 @@ async fn set(
     }
 
     let after = axon.send("PATCH", "/v1/settings", Some(&json!(change))).await?;
-    axon.done(&after, format_args!("{name} is now {}", escaped(value)))
+    let settings = Settings::deserialize(&after).map_err(malformed)?;
+    axon.done(&after, format_args!("{name} is now {}", setting.show(&settings)))
 }

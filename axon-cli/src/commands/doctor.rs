@@ -25,14 +25,15 @@ const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
 type Finding = (String, String);
 type Check = fn(&Survey) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 11] = [
+const CHECKS: [(&str, Check); 12] = [
     ("redundancy", redundancy),
     ("members", members),
     ("membership", |survey| warnings(survey, &["membership_differs", "other_cluster"])),
     ("elections", |survey| warnings(survey, &["repeated_elections"])),
     ("clocks", clocks),
     ("disk latency", |survey| each(survey, slow_disk)),
-    ("disk space", |survey| each(survey, low_space)),
+    ("disk space", disk_space),
+    ("quotas", |survey| warnings(survey, &["quota_nearly_full"])),
     ("distance", distance),
     ("versions", versions),
     ("certificates", |survey| each(survey, expiring_certificate)),
@@ -45,8 +46,11 @@ pub async fn run(axon: &Axon) -> Result {
         terminal::line(survey.headline())?;
     }
     let archive = archive::best_view(&survey).map(|(_, archive)| archive::summary(archive));
-    let checks = CHECKS.into_iter().filter(|(name, _)| *name != "archive" || archive.is_some());
-    let checks = checks.map(|(name, check)| (name, check(&survey)));
+
+    // A cluster without an archive has nothing to report there, unless it expects one.
+    let checks = CHECKS.into_iter().map(|(name, check)| (name, check(&survey)));
+    let checks = checks
+        .filter(|(name, findings)| *name != "archive" || archive.is_some() || !findings.is_empty());
     for (name, findings) in
         [("readiness", readiness(axon, &survey).await)].into_iter().chain(checks)
     {
@@ -173,6 +177,10 @@ fn warnings(survey: &Survey, kinds: &[&str]) -> Vec<Finding> {
                 "make --members agree with `axon member ls`, and restart the nodes one by one"
             }
             "no_fault_tolerance" => "stop no voter until the warning is cleared",
+            "quota_nearly_full" => "`axon quota ls` shows the usage, and `axon du PREFIX` what takes the space",
+            "disk_too_small" => {
+                "to replace it, stop it, empty its data directory, and start it with --join or a new invitation"
+            }
             _ => "`axon events` shows what has happened",
         };
         (format!("{name} reports: {}", warning.text), remedy.into())
@@ -208,6 +216,10 @@ fn slow_disk(Status { name, sync_p99_ms, .. }: &Status) -> Option<Finding> {
     let remedy = "move its data directory to an SSD that nothing else keeps busy";
     (*sync_p99_ms >= SLOW_SYNC_MS)
         .then(|| (format!("{name} takes up to {sync_p99_ms:.0} ms to sync its log"), remedy.into()))
+}
+
+fn disk_space(survey: &Survey) -> Vec<Finding> {
+    [each(survey, low_space), warnings(survey, &["disk_too_small"])].concat()
 }
 
 fn low_space(Status { name, disk, .. }: &Status) -> Option<Finding> {

@@ -3,7 +3,7 @@
 use crate::connection::Axon;
 use crate::failure::{Result, malformed};
 use crate::terminal::{self, Table, cell};
-use crate::values::{self, Raw, encoded, escaped, size};
+use crate::values::{self, Raw, counted, encoded, escaped, size};
 use axon_server::wire::settings::{self as wire, QuotaRequest, Quotas};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
@@ -69,7 +69,13 @@ impl Quota {
             Self::Set { scope, bytes, keys } => {
                 let request = json!(QuotaRequest { bytes_max: bytes, keys_max: keys });
                 let answer = axon.send("PUT", &scope.target(), Some(&request)).await?;
-                axon.done(&answer, format_args!("set the quota of {}", scope.name()))
+
+                let bytes = bytes.map_or("any size".into(), size);
+                let keys = keys.map_or("any number of keys".into(), |keys| counted(keys, "key"));
+                axon.done(
+                    &answer,
+                    format_args!("set the quota of {}: {bytes}, {keys}", scope.name()),
+                )
             }
             Self::Rm(scope) => {
                 let answer = axon.send("DELETE", &scope.target(), None).await?;
