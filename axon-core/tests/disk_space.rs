@@ -6,7 +6,8 @@ use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::MemNetwork;
 use axon_core::status::{EventKind, Status, WarningKind};
 use axon_core::testing::{Fault, FaultyDisk};
-use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex, ReadConsistency};
+use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex, ReadConsistency, Revision};
+use axon_testkit::bucket::FaultyBucket;
 use axon_testkit::{replicas, simulate, until};
 use std::path::Path;
 use std::sync::Arc;
@@ -207,6 +208,8 @@ fn a_full_store_can_be_emptied_and_then_takes_writes_again() {
             let cluster = on_a_small_disk(root.path()).await;
             let store = cluster.store();
             let lock = store.lock("lock").await.unwrap();
+            let once = store.with_idempotency_key("once").unwrap();
+            let written = once.put("once", "v").await.unwrap();
 
             let put = async |number: u64| {
                 let put = store.put(format!("key/{number}"), vec![0; 500_000]);
@@ -218,6 +221,7 @@ fn a_full_store_can_be_emptied_and_then_takes_writes_again() {
             }
             assert_eq!(put(stored).await, Err(Error::DiskFull));
             assert!(stored > 130, "only {stored} values of 0.5 MB fit");
+            assert_eq!(once.put("once", "v").await, Ok(written), "a repetition has its outcome");
 
             lock.release().await.unwrap();
             store.compact(store.snapshot().await.unwrap().revision()).await.unwrap();
@@ -247,6 +251,74 @@ fn history_gives_way_before_a_write_is_rejected() {
 
         let history_bytes = cluster.metrics().history_bytes;
         assert!(history_bytes > 5_000_000, "only {history_bytes} bytes of history are left");
+    });
+}
+
+#[test]
+fn a_fast_writer_on_a_scarce_disk_leaves_no_gap_in_the_archive() {
+    simulate(1, async {
+        let root = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new();
+        disk.set_size(100 << 20);
+
+        let network = MemNetwork::new();
+        let describe = |number| {
+            describe(root.path(), &network, number, &disk)
+                .archive(FaultyBucket::default().archive())
+                .settings(|config| config.log_retention_bytes = 1 << 20)
+        };
+        let cluster = replicas::start(1, describe).await.remove(0);
+
+        let window = || cluster.status().unwrap().archive?.windows.first().cloned();
+        until("there is a base", async || window()).await;
+
+        let mut last = Revision(0);
+        for _ in 0..80 {
+            last = cluster.store().put("key", vec![0; 1_000_000]).await.unwrap().revision;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        until("it is archived", async || window().filter(|it| it.to.revision >= last)).await;
+    });
+}
+
+#[test]
+fn a_full_follower_and_the_restart_of_another_cost_no_history() {
+    simulate(1, async {
+        let root = tempfile::tempdir().unwrap();
+        let nodes = start_three(root.path()).await;
+        let store = nodes[0].cluster.store();
+        let first = store.put("key", vec![0; 1_000_000]).await.unwrap().revision;
+        for _ in 0..3 {
+            store.put("key", vec![0; 1_000_000]).await.unwrap();
+        }
+
+        nodes[2].set_free(LOW).await;
+        nodes[1].cluster.shutdown().await.unwrap();
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert!(nodes[0].status().compacted_revision < first);
+    });
+}
+
+#[test]
+fn a_replica_without_space_for_a_snapshot_warns_until_it_has_caught_up() {
+    simulate(1, async {
+        let root = tempfile::tempdir().unwrap();
+        let first = Node::start(root.path(), 1).await.remove(0);
+        let learner = first.learner(root.path(), 2).await;
+
+        // On a scarce disk, the leader keeps little log for a member.
+        first.set_free(150 << 20).await;
+        learner.set_free(LOW).await;
+        for number in 0..80 {
+            first.disk.leave_free(150 << 20, TOTAL);
+            first.cluster.store().put(format!("{number}"), vec![0; 1_000_000]).await.unwrap();
+        }
+
+        let warns =
+            || learner.status().warnings.iter().any(|it| it.kind == WarningKind::DiskTooSmall);
+        until("it warns", async || warns().then_some(())).await;
+        learner.set_free(AMPLE).await;
+        until("it has caught up", async || (!warns()).then_some(())).await;
     });
 }
 

@@ -75,7 +75,7 @@ groups:
           summary: "At this rate, the disk is full within four hours."
           runbook: docs/runbook.md#axondiskfillingup
       - alert: AxonDiskFull
-        expr: axon_disk_low == 1
+        expr: axon_disk_low == 1 or ignoring (kind) axon_warning{kind="disk_too_small"} == 1
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -51,6 +51,8 @@ pub enum EventKind {
     SnapshotInstalled,
     /// The log was purged up to its retention limit.
     LogPurged,
+    /// The history was compacted early, because the disks are nearly full.
+    HistoryShortened,
     /// The disk has too little free space: writes are handled by others, or rejected.
     DiskLow,
     /// The disk has free space again, or responds again.
@@ -89,6 +91,7 @@ impl EventKind {
             Self::SnapshotSent => "snapshot_sent",
             Self::SnapshotInstalled => "snapshot_installed",
             Self::LogPurged => "purged",
+            Self::HistoryShortened => "history_shortened",
             Self::DiskLow => "disk_low",
             Self::DiskBack => "disk_back",
             Self::DiskSlow => "disk_slow",

@@ -165,10 +165,13 @@ pub enum WarningKind {
     ArchiveMissing,
     /// A quota is at least 80 % full.
     QuotaNearlyFull,
+    /// This replica's disk has no space for the second copy of the state that it needs: to catch up
+    /// by a snapshot, or to shrink its file.
+    DiskTooSmall,
 }
 
 impl WarningKind {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::RepeatedElections,
         Self::NoFaultTolerance,
         Self::MembershipDiffers,
@@ -179,6 +182,7 @@ impl WarningKind {
         Self::ArchiveUnverified,
         Self::ArchiveMissing,
         Self::QuotaNearlyFull,
+        Self::DiskTooSmall,
     ];
 
     /// Returns the name shown to people and programs.
@@ -195,6 +199,7 @@ impl WarningKind {
             Self::ArchiveUnverified => "archive_unverified",
             Self::ArchiveMissing => "archive_missing",
             Self::QuotaNearlyFull => "quota_nearly_full",
+            Self::DiskTooSmall => "disk_too_small",
         }
     }
 }

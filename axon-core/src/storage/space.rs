@@ -33,6 +33,8 @@ pub(crate) enum SpaceLevel {
     Tight,
     /// Too little for more data.
     Low,
+    /// What is left is only for commands that store nothing.
+    Critical,
 }
 
 /// The space on the disk of a replica, or the least that a majority of the voters has.
@@ -54,7 +56,7 @@ impl Default for Headroom {
 
 impl Headroom {
     pub(crate) fn is_low(&self) -> bool {
-        self.level == SpaceLevel::Low
+        self.level >= SpaceLevel::Low
     }
 }
 

@@ -26,12 +26,14 @@ use crate::machine::commands::{Command, Compact, SWEEP_REVISIONS_MAX, Sweep};
 use crate::mvcc::View;
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
+use crate::runtime;
 use crate::settings::Settings;
-use crate::storage::space::SpaceLevel;
+use crate::status::events::EventKind;
 use crate::types::Revision;
 use futures_util::future::try_join_all;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The maximum of the exponential backoff after an error.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -49,6 +51,8 @@ const WIDTH_MAX: u64 = 32;
 const YIELD_BYTES_MIN: u64 = 32 << 20;
 /// The pause after such a round.
 const YIELD_PAUSE: Duration = Duration::from_secs(1);
+/// The shortest time between two events about that.
+const REPORT_INTERVAL: Duration = Duration::from_mins(10);
 /// The history that never gives way, so that watches and paged reads keep working.
 const KEPT_BYTES: u64 = 1 << 20;
 
@@ -57,6 +61,7 @@ const KEPT_BYTES: u64 = 1 << 20;
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut pause = TICK;
     let mut progress = Progress::default();
+    let mut reported: Option<Instant> = None;
     let mut ticks = replica.ticks();
 
     loop {
@@ -67,9 +72,17 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 
         let Some(settings) = replica.reader().settings() else { continue };
         let Settings { history_bytes: mut budget, history_age: age, .. } = settings.current;
-        let is_tight = replica.admission().policy().majority.level >= SpaceLevel::Tight;
+        let is_tight = replica.admission().policy().history_yields;
         if is_tight {
-            budget = budget.min(after_yield(replica.reader().view().history_bytes()));
+            let bytes = replica.reader().view().history_bytes();
+            budget = budget.min(after_yield(bytes));
+
+            let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
+            if bytes > budget && !is_reported {
+                reported = Some(runtime::now());
+                let text = "the disks are nearly full: the oldest history is deleted early";
+                replica.events().record(EventKind::HistoryShortened, text);
+            }
         }
 
         pause = match round(&replica, age, budget, &mut progress).await {

@@ -9,6 +9,7 @@
 //! * **Low**: new data. A leader hands over (`leadership.rs`), and a follower takes no commands
 //!   while a majority has space without it. If there is no such majority, the leader rejects
 //!   commands that add data. The reserve is released, so that deletes and their checkpoints fit.
+//! * **Critical**: deletes under an idempotency key, which store that key.
 //!
 //! When space is available again, the replica recovers without a restart or a command. Voters
 //! report their disks when they are pinged; one that does not answer counts as full. The log and
@@ -37,6 +38,9 @@ use tokio::time::Instant;
 const STEP_BYTES: u64 = 64 << 20;
 /// How long writes wait for the log and the history to give way, before they are rejected.
 const GRACE: Duration = Duration::from_secs(2);
+/// How long the history is kept for voters that do not answer, and may have space. Writes may fail
+/// meanwhile, but a restart must not cost the history.
+const ABSENCE_GRACE: Duration = Duration::from_mins(10);
 
 /// The thresholds of free space for a disk of one size. Each includes the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,11 +79,15 @@ impl Watermarks {
 
     fn level(self, disk: Measurement, before: SpaceLevel) -> SpaceLevel {
         let free = disk.space.free + disk.reserved;
-        let low = if before == SpaceLevel::Low { self.ok } else { self.low };
+        let low = if before >= SpaceLevel::Low { self.ok } else { self.low };
 
         // Deleting small values frees pages, but the file stays as large. These pages can stand in
         // for the reserve only: the log and large values need the rest.
-        if disk.is_postponed || free + disk.reusable.min(self.reserve) < low {
+        let usable = free + disk.reusable.min(self.reserve);
+
+        if usable < self.low / 2 {
+            SpaceLevel::Critical
+        } else if disk.is_postponed || usable < low {
             SpaceLevel::Low
         } else if free + disk.reusable < self.tight {
             SpaceLevel::Tight
@@ -92,7 +100,7 @@ impl Watermarks {
 
     /// Returns the size that the reserve should have.
     fn reserve_at(self, disk: Measurement, level: SpaceLevel) -> u64 {
-        let is_needed = level == SpaceLevel::Low || disk.space.free + disk.reserved < self.low;
+        let is_needed = level >= SpaceLevel::Low || disk.space.free + disk.reserved < self.low;
         if is_needed { 0 } else { self.reserve }
     }
 }
@@ -161,7 +169,8 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
     let disk =
         reserve.map(|reserve| OwnDisk { reserve, checkpointer: checkpointer.clone(), config });
     let mut ticks = replica.ticks();
-    let mut low_since: Option<Instant> = None;
+    let mut low = Lasting::default();
+    let mut tight = Lasting::default();
 
     loop {
         let mut policy = replica.admission().policy();
@@ -170,8 +179,9 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
         }
         policy = among_voters(&replica, policy);
 
-        low_since = policy.majority.is_low().then(|| low_since.unwrap_or_else(runtime::now));
-        policy.rejects_writes = low_since.is_some_and(|since| since.elapsed() >= GRACE);
+        policy.rejects_writes = low.has_lasted(policy.majority.is_low(), GRACE);
+        policy.history_yields |=
+            tight.has_lasted(policy.majority.level >= SpaceLevel::Tight, ABSENCE_GRACE);
         replica.admission().set_policy(policy);
 
         let Headroom { level, capacity, room } = policy.own;
@@ -185,6 +195,21 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
             checkpointer.relax();
             ticks.next().await;
         }
+    }
+}
+
+/// Since when a condition holds.
+#[derive(Default)]
+struct Lasting(Option<Instant>);
+
+impl Lasting {
+    /// Records whether the condition `holds` now, and reports whether it has for `time`.
+    fn has_lasted(&mut self, holds: bool, time: Duration) -> bool {
+        if !holds {
+            self.0 = None;
+            return false;
+        }
+        self.0.get_or_insert_with(runtime::now).elapsed() >= time
     }
 }
 
@@ -226,12 +251,14 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     let is_full = policy.own.is_low() && !(would_shrink && policy.own.room > 0);
     let other_has_space = |id: NodeId| id != replica.id() && replica.peers().has_space(id);
     let is_dispensable = !replica.is_leader() && is_majority(&configs, other_has_space);
+    let may_have_space = |id| disks.get(&id).is_none_or(|disk| disk.level < SpaceLevel::Tight);
 
     WritePolicy {
         // Without a reachable majority, writes fail for another reason, with another error.
         majority: of_majority(&configs, &disks).unwrap_or_default(),
         is_full,
         pauses_replication: is_full && is_dispensable,
+        history_yields: !is_majority(&configs, may_have_space),
         ..policy
     }
 }
@@ -261,7 +288,7 @@ fn majority_reaches<T: Ord>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use SpaceLevel::{Ample, Low, Scarce, Tight};
+    use SpaceLevel::{Ample, Critical, Low, Scarce, Tight};
 
     const MIB: u64 = 1 << 20;
 
@@ -286,6 +313,8 @@ mod tests {
             ([177, 64, 0], Ample, (Scarce, 64)),
             ([113, 64, 0], Scarce, (Tight, 64)),
             ([49, 64, 0], Tight, (Low, 0)),
+            ([56, 0, 0], Low, (Critical, 0)),
+            ([118, 0, 0], Critical, (Low, 0)),
             ([118, 0, 0], Low, (Low, 0)),
             ([119, 0, 0], Low, (Tight, 64)),
             // Free pages in the state stand in for the reserve, but for nothing else.
@@ -302,7 +331,7 @@ mod tests {
             let marks = marks(1_000);
             let level = marks.level(disk, before);
             assert_eq!((level, marks.reserve_at(disk, level) / MIB), expected, "{figures:?}");
-            assert_eq!(marks.level(Measurement { is_postponed: true, ..disk }, before), Low);
+            assert!(marks.level(Measurement { is_postponed: true, ..disk }, before) >= Low);
         }
     }
 

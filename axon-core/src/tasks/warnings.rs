@@ -24,6 +24,8 @@ const BEHIND_AFTER: usize = 10;
 /// So many elections within [`ELECTIONS_WITHIN`] are too many.
 const ELECTIONS_MAX: usize = 3;
 const ELECTIONS_WITHIN: Duration = Duration::from_mins(1);
+/// Unused bytes in the state file that are not worth a warning on a full disk.
+const UNUSED_BYTES_MAX: u64 = 128 << 20;
 
 /// Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
@@ -47,6 +49,7 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
                 WarningKind::OtherCluster => replica.other_clusters(),
                 WarningKind::ArchiveMissing => archive_missing(&replica),
                 WarningKind::QuotaNearlyFull => quota_nearly_full(&replica),
+                WarningKind::DiskTooSmall => disk_too_small(&replica),
                 WarningKind::ArchiveError
                 | WarningKind::ArchiveLag
                 | WarningKind::ArchiveGap
@@ -187,4 +190,24 @@ fn quota_nearly_full(replica: &Replica) -> Option<String> {
         more => format!(", and {more} more are nearly full"),
     };
     Some(format!("the quota of {name} is {percent} % full{others}: delete keys, or raise it"))
+}
+
+fn disk_too_small(replica: &Replica) -> Option<String> {
+    let unused_bytes = replica.checkpointer().reusable_bytes();
+    let cannot_shrink =
+        replica.admission().policy().own.is_low() && unused_bytes > UNUSED_BYTES_MAX;
+
+    let problem = if let Some(bytes) = replica.refused_snapshot_bytes() {
+        format!("this replica is behind, and a snapshot of {} MiB does not fit", bytes >> 20)
+    } else if cannot_shrink {
+        format!(
+            "{} MiB of the state file are unused, and a smaller copy does not fit",
+            unused_bytes >> 20
+        )
+    } else {
+        return None;
+    };
+    Some(format!(
+        "{problem} on its disk: enlarge the disk, or replace this member with an empty one"
+    ))
 }

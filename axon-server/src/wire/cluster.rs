@@ -118,8 +118,8 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
     /// `repeated_elections`, `no_fault_tolerance`, `membership_differs`, `other_cluster`, `archive_error`,
-    /// `archive_lag`, `archive_gap`, `archive_unverified`, `archive_missing` or
-    /// `quota_nearly_full`.
+    /// `archive_lag`, `archive_gap`, `archive_unverified`, `archive_missing`,
+    /// `quota_nearly_full` or `disk_too_small`.
     pub kind: String,
     /// A description, with the remedy.
     pub text: String,

@@ -15,7 +15,9 @@ use crate::archive::objects::{
 };
 use crate::archive::users;
 use crate::raft::replica::Replica;
+use crate::raft::ticker::Ticks;
 use crate::runtime;
+use crate::storage::space::SpaceLevel;
 use crate::types::LogIndex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +31,8 @@ const GAP_INTERVALS: u32 = 18;
 const GAP_AFTER_MIN: Duration = Duration::from_secs(90);
 /// How long a round waits for a quorum. Without one, it uploads what is applied.
 const QUORUM_DEADLINE: Duration = Duration::from_millis(500);
+/// The interval between rounds while disk space is scarce.
+const HURRIED_INTERVAL: Duration = Duration::from_millis(500);
 /// The entries of a segment, however well they compress.
 const ENTRY_BYTES_MAX: u64 = 64 << 20;
 
@@ -55,11 +59,30 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
             _ if has_diverged || writer.is_last_round => break,
             _ => tokio::select! {
                 () = sleep_until(due) => {}
+                () = space_is_needed(replica, &mut ticks), if round == Some(Round::Done) => {
+                    // It counts whole intervals.
+                    writer.unchanged = writer.unchanged.saturating_sub(1);
+                }
                 _ = stopping.wait_for(|stops| *stops) => {}
             },
         }
     }
     replica.archiving().state().writable = None;
+}
+
+/// Waits until disk space is scarce and more entries are applied. They can be purged only once
+/// they are archived.
+async fn space_is_needed(replica: &Replica, ticks: &mut Ticks) {
+    let applied = || *replica.reader().applied().borrow();
+    let applied_before = applied();
+
+    loop {
+        ticks.after(HURRIED_INTERVAL).await;
+        let is_scarce = replica.admission().policy().own.level >= SpaceLevel::Scarce;
+        if is_scarce && applied() > applied_before {
+            return;
+        }
+    }
 }
 
 /// The result of a round.

@@ -19,16 +19,12 @@ pub struct Idempotent {
     pub command: Box<Command>,
 }
 
-impl Idempotent {
-    /// Returns the outcome of the same command under the same key, if that was applied before.
-    pub(super) fn earlier_outcome(&self, context: &Context<'_>) -> Result<Option<Outcome>> {
-        idempotency::earlier_outcome(context, &self.key, self.fingerprint)
-    }
-}
-
 impl ReplicatedCommand for Idempotent {
     fn space_use(&self) -> SpaceUse {
-        self.command.space_use()
+        match self.command.space_use() {
+            SpaceUse::Takes => SpaceUse::Takes,
+            _ => SpaceUse::FreesAndTakes,
+        }
     }
 
     fn cluster_version(&self) -> u16 {

@@ -5,7 +5,8 @@
 //! * A leader accepts only commands whose checkpoint fits on a majority. Their allowances bound
 //!   what they write, and each tick has a budget of allowances. So writes slow down as the disks
 //!   fill.
-//! * Without a majority that has space, only commands that add data are rejected.
+//! * Without a majority that has space, only commands that add data are rejected. Deletes that
+//!   store an idempotency key may use half of what is left, so they cannot keep others out.
 //! * Heartbeats, votes, blank entries and changes of membership are never held back.
 //! * A follower's pause ends when the other replicas do not commit the held entries without it: a
 //!   wrong assumption about the others costs a second, not the cluster.
@@ -16,7 +17,7 @@ use crate::raft::engine::types::TypeConfig;
 use crate::runtime::{self, codec, lock};
 use crate::sizes::Sizes;
 use crate::storage::disk::DiskSpace;
-use crate::storage::space::Headroom;
+use crate::storage::space::{Headroom, SpaceLevel};
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -52,6 +53,8 @@ pub(crate) struct WritePolicy {
     pub(crate) pauses_replication: bool,
     /// The leader rejects commands that add data: the majority has been low for a while.
     pub(crate) rejects_writes: bool,
+    /// The leader compacts the history early, to free space.
+    pub(crate) history_yields: bool,
 }
 
 /// Whether a command may enter the leader's log.
@@ -171,8 +174,9 @@ impl WriteAdmission {
             SpaceUse::Essential => Verdict::Admitted,
             _ if allowance > majority.capacity => Verdict::Rejected,
             SpaceUse::Takes if rejects_writes => Verdict::Rejected,
-            SpaceUse::Frees if try_charge() => Verdict::Admitted,
-            SpaceUse::Takes | SpaceUse::Frees => Verdict::Deferred,
+            SpaceUse::FreesAndTakes if majority.level == SpaceLevel::Critical => Verdict::Rejected,
+            SpaceUse::Frees | SpaceUse::FreesAndTakes if try_charge() => Verdict::Admitted,
+            _ => Verdict::Deferred,
         }
     }
 
@@ -200,7 +204,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::machine::clock::Stamp;
-    use crate::machine::commands::{Command, Delete, Put, SettleNode};
+    use crate::machine::commands::{Command, Delete, Idempotent, Put, SettleNode};
     use crate::raft::engine::entry;
     use crate::raft::engine::types::{Entry, Membership, Proposal, Vote};
     use crate::types::NodeId;
@@ -274,24 +278,27 @@ mod tests {
 
     #[test]
     fn a_command_passes_by_what_it_does_and_by_what_its_checkpoint_may_need() {
-        use crate::storage::space::SpaceLevel::{Low, Tight};
+        use crate::storage::space::SpaceLevel::{Critical, Low, Tight};
         use Verdict::{Admitted, Deferred, Rejected};
 
         let put = Command::from(Put { key: "k".into(), value: "v".into() });
         let delete = Command::from(Delete { key: "k".into() });
+        let command = Box::new(delete.clone());
+        let delete_once = Command::from(Idempotent { key: "i".into(), fingerprint: 0, command });
         let settle = Command::from(SettleNode { id: NodeId(3) });
 
         for (level, rejects_writes, allowance, expected) in [
-            (Tight, false, 400, [Admitted, Admitted, Admitted]),
-            (Tight, false, 401, [Deferred, Deferred, Admitted]),
-            (Tight, false, 1_001, [Rejected, Rejected, Admitted]),
-            (Low, false, 400, [Deferred, Admitted, Admitted]),
-            (Low, true, 400, [Rejected, Admitted, Admitted]),
+            (Tight, false, 400, [Admitted, Admitted, Admitted, Admitted]),
+            (Tight, false, 401, [Deferred, Deferred, Deferred, Admitted]),
+            (Tight, false, 1_001, [Rejected, Rejected, Rejected, Admitted]),
+            (Low, false, 400, [Deferred, Admitted, Admitted, Admitted]),
+            (Low, true, 400, [Rejected, Admitted, Admitted, Admitted]),
+            (Critical, true, 400, [Rejected, Rejected, Admitted, Admitted]),
         ] {
             let majority = Headroom { level, capacity: 1_000, room: 400 };
             let policy = WritePolicy { majority, rejects_writes, ..WritePolicy::default() };
 
-            let verdicts = [&put, &delete, &settle].map(|command| {
+            let verdicts = [&put, &delete_once, &delete, &settle].map(|command| {
                 let admission = WriteAdmission::default();
                 admission.set_policy(policy);
                 admission.admit(&encoded(allowance, command.clone()))

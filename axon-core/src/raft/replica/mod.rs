@@ -100,6 +100,7 @@ pub(crate) struct Replica {
     state_store: Arc<dyn StateStore>,
     snapshots: Arc<SnapshotCounters>,
     incoming_snapshots: IncomingSnapshots,
+    refused_snapshot: Mutex<Option<receive_snapshot::RefusedSnapshot>>,
     join_requests: JoinRequests,
     /// Claims of other clusters that this replica is their member.
     claims: Claims,

@@ -2,11 +2,13 @@
 //!
 //! * A purge never goes beyond the last checkpoint.
 //! * It spares what the archive and the followers that are alive still need, each up to a limit.
-//! * When disk space is scarce, nothing else stays, and that limit is low.
+//! * When disk space is scarce, nothing else stays, and that limit is low. It stays high for an
+//!   archive that makes progress: a gap is worse than writes that wait for an upload.
 
 use super::Replica;
 use crate::raft::engine::types::without_log;
 use crate::raft::ticker::TICK;
+use crate::runtime;
 use crate::storage::space::SpaceLevel;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
@@ -15,15 +17,29 @@ use std::time::Duration;
 
 /// How often the size of the log is checked.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
+/// An archive that has not advanced for this many of its intervals makes no progress.
+const ARCHIVE_INTERVALS: u32 = 3;
 
 /// Purges the log until the replica stops.
 pub(super) async fn run(replica: Arc<Replica>) {
     let mut ticks = replica.ticks();
+    let mut last_needed = None;
+    let mut advanced = runtime::now();
+
     loop {
         let is_scarce = replica.admission().policy().own.level >= SpaceLevel::Scarce;
         ticks.after(if is_scarce { TICK } else { PURGE_INTERVAL }).await;
 
-        let upto = if is_scarce {
+        let needed = replica.archiving.state().needed;
+        if needed != last_needed {
+            last_needed = needed;
+            advanced = runtime::now();
+        }
+        let is_archiving = advanced.elapsed() < ARCHIVE_INTERVALS * replica.config.archive_interval;
+
+        let upto = if is_scarce && is_archiving {
+            spare_archive(&replica, unneeded(&replica))
+        } else if is_scarce {
             unneeded(&replica)
         } else {
             let beyond_retention = replica.log.purgeable(replica.config.log_retention_bytes);

@@ -5,10 +5,9 @@ use crate::mvcc::transfer::SnapshotSink;
 use crate::raft::engine::snapshot::{SnapshotData, SnapshotHeader, SnapshotReply, failed, meta};
 use crate::raft::engine::types::{LogId, TypeConfig, Vote};
 use crate::raft::replica::Replica;
-use crate::runtime;
-use crate::runtime::codec;
+use crate::runtime::{self, codec, lock};
 use crate::transport::{Channel, within};
-use crate::types::NodeId;
+use crate::types::{LogIndex, NodeId};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use openraft::alias::SnapshotOf;
@@ -41,7 +40,8 @@ async fn receive_and_install(
 ) -> Result<SnapshotResponse<TypeConfig>, TransportError> {
     let begun = runtime::now();
     let first = next(replica, leader, channel).await?;
-    let SnapshotHeader { vote, position } = codec::decode(&first).map_err(failed)?;
+    let SnapshotHeader { vote, position, bytes: expected_bytes } =
+        codec::decode(&first).map_err(failed)?;
     let vote = Vote::from(vote);
     let meta = meta(&position).map_err(failed)?;
     replica.known().check(leader, &vote, &meta.last_log_id).map_err(failed)?;
@@ -58,7 +58,7 @@ async fn receive_and_install(
         return install(SnapshotData::Covered).await;
     }
     check_consistent(replica, last)?;
-    check_disk_space(replica)?;
+    check_disk_space(replica, expected_bytes, 0)?;
 
     let permit = within(replica.incoming_snapshots.begin(vote)).await?;
     let permit = permit.ok_or_else(|| failed("a newer leader is already sending a snapshot"))?;
@@ -77,7 +77,7 @@ async fn receive_and_install(
         if chunk.is_empty() {
             break;
         }
-        check_disk_space(replica)?;
+        check_disk_space(replica, expected_bytes, bytes)?;
         bytes += chunk.len() as u64;
         let take = move || sink.take_chunk(&chunk).map(|()| (sink, permit));
         (sink, permit) = runtime::paced(take).await.map_err(failed)?;
@@ -95,11 +95,34 @@ async fn receive_and_install(
     Ok(installed)
 }
 
-/// Fails while the disk is full: until it is installed, a snapshot takes space in addition to the
-/// state.
-fn check_disk_space(replica: &Replica) -> Result<(), TransportError> {
-    let is_full = replica.leader_client.admission.policy().is_full;
-    if is_full { Err(failed("low on disk space")) } else { Ok(()) }
+/// Fails unless the disk has space for a snapshot of `bytes`, of which some are `received`. Until
+/// it is installed, a snapshot takes space in addition to the state.
+fn check_disk_space(replica: &Replica, bytes: u64, received: u64) -> Result<(), TransportError> {
+    let policy = replica.leader_client.admission.policy();
+    let may_fit = received > 0 || bytes <= policy.own.capacity;
+    if may_fit && !policy.is_full {
+        return Ok(());
+    }
+
+    let applied = *replica.reader.applied().borrow();
+    *lock(&replica.refused_snapshot) = Some(RefusedSnapshot { bytes, applied });
+    Err(failed("low on disk space"))
+}
+
+/// The last snapshot for which the disk had no space.
+#[derive(Clone, Copy)]
+pub(super) struct RefusedSnapshot {
+    bytes: u64,
+    /// The last entry that the replica had applied then.
+    applied: LogIndex,
+}
+
+impl Replica {
+    /// Returns the size of a snapshot that did not fit, if this replica has made no progress since.
+    pub(crate) fn refused_snapshot_bytes(&self) -> Option<u64> {
+        let refused = (*lock(&self.refused_snapshot))?;
+        (refused.applied == *self.reader.applied().borrow()).then_some(refused.bytes)
+    }
 }
 
 fn committed(replica: &Replica) -> Option<LogId> {

@@ -126,6 +126,7 @@ async fn start_tasks(
         responder,
         state_health: StateHealth::default(),
         archiving: Archiving::default(),
+        refused_snapshot: Mutex::default(),
         warnings: Mutex::default(),
         other_clusters: Mutex::default(),
         initial_settings,

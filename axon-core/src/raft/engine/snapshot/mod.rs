@@ -1,6 +1,6 @@
 //! Snapshots: the last checkpoint is the snapshot, so building one is O(1). Sending it streams its rows.
 //!
-//! Each transfer has its own channel: one frame with the leader's vote and the snapshot's position, then the
+//! Each transfer has its own channel: one frame with the leader's vote and the snapshot's position and size, then the
 //! chunks of [`transfer`](crate::mvcc::transfer), an empty frame at the end, and one frame back. Both
 //! replicas continue to serve reads and writes until the follower has verified the complete new state and
 //! replaces its own with it. A follower that does not need or cannot take the snapshot replies early, which ends the transfer.
@@ -118,6 +118,8 @@ pub(crate) fn meta(position: &Position) -> Result<SnapshotMetaOf<TypeConfig>, St
 pub(crate) struct SnapshotHeader {
     pub(crate) vote: EncodedVote,
     pub(crate) position: Position,
+    /// The bytes of the snapshot's rows.
+    pub(crate) bytes: u64,
 }
 
 /// The follower's reply.
@@ -138,7 +140,11 @@ pub(crate) async fn send(
     let SnapshotData::Source(mut source) = snapshot.snapshot else {
         return Err(failed("a received snapshot cannot be forwarded"));
     };
-    let header = SnapshotHeader { vote: vote.into(), position: source.position().clone() };
+    let header = SnapshotHeader {
+        vote: vote.into(),
+        position: source.position().clone(),
+        bytes: source.summary().totals.all_bytes(),
+    };
     let Channel { mut sink, mut stream, .. } = channel;
 
     let mut bytes = 0;

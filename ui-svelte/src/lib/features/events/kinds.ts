@@ -70,6 +70,7 @@ const KINDS: Record<string, Look> = {
 	snapshot_sent: { label: 'Snapshot sent', group: 'Storage', icon: HardDrive },
 	snapshot_installed: { label: 'Snapshot installed', group: 'Storage', icon: HardDrive },
 	purged: { label: 'Log purged', group: 'Storage', icon: HardDrive },
+	history_shortened: { label: 'History shortened', group: 'Storage', icon: HardDrive },
 	disk_low: { label: 'Disk space low', group: 'Storage', icon: HardDrive },
 	disk_back: { label: 'Disk recovered', group: 'Storage', icon: HardDrive, tone: 'ok' },
 	disk_slow: { label: 'Slow disk', group: 'Storage', icon: HardDrive },
