@@ -10,11 +10,12 @@
 //!   kernels behave this way, which is why a sync is never retried.
 //!
 //! Its space is unlimited until [`leave_free`](FaultyDisk::leave_free) sets a limit; then an allocation, or a
-//! write beyond the blocks that a file occupies, can fail because the disk is full. A hole made by setting a
-//! length occupies nothing.
+//! write beyond the blocks that a file occupies, can fail because the disk is full. Files are sparse: a
+//! hole occupies nothing.
 //!
 //! A clone is the same disk. Files may stay open across renames and removals.
 
+use super::occupancy::Occupancy;
 use super::rng::Rng;
 use crate::storage::disk::{Disk, DiskFile, DiskSpace};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -121,8 +122,7 @@ struct Contents {
     durable: Vec<u8>,
     /// The changes that lead from `durable` to `now`.
     unsynced: Vec<Change>,
-    /// Bytes occupied on the disk: up to the end of what was written or allocated.
-    occupied: u64,
+    occupied: Occupancy,
     /// Bytes that were allocated.
     allocated: u64,
 }
@@ -148,11 +148,11 @@ impl Contents {
                     resize(&mut self.now, end);
                 }
                 self.now[begin..end].copy_from_slice(bytes);
-                self.occupied = self.occupied.max(end as u64);
+                self.occupied.fill(&(*offset..end as u64));
             }
             Change::Length(len) => {
                 resize(&mut self.now, *len as usize);
-                self.occupied = self.occupied.min(*len);
+                self.occupied.truncate(*len);
             }
         }
         self.unsynced.push(change);
@@ -271,7 +271,8 @@ impl FaultyDisk {
         let mut image = State { directories: state.directories.clone(), ..State::default() };
         for (path, file) in names {
             let unsynced = Unsynced::draw(&mut rng);
-            image.add(path, state.files[file].survivor(unsynced, &mut rng));
+            let before = &state.files[file];
+            image.add(path, before.survivor(unsynced, &mut rng), before.occupied.clone());
         }
         Self(Arc::new(Mutex::new(image)))
     }
@@ -282,7 +283,8 @@ impl FaultyDisk {
         let state = self.state();
         let mut image = State { directories: state.directories.clone(), ..State::default() };
         for (path, file) in &state.names {
-            image.add(path.clone(), state.files[*file].now.clone());
+            let before = &state.files[*file];
+            image.add(path.clone(), before.now.clone(), before.occupied.clone());
         }
         Self(Arc::new(Mutex::new(image)))
     }
@@ -399,9 +401,9 @@ impl FaultyDisk {
 }
 
 impl State {
-    fn add(&mut self, path: PathBuf, bytes: Vec<u8>) {
+    fn add(&mut self, path: PathBuf, bytes: Vec<u8>, mut occupied: Occupancy) {
         let file = self.files.len();
-        let occupied = bytes.len() as u64;
+        occupied.truncate(bytes.len() as u64);
         self.files.push(Contents {
             now: bytes.clone(),
             durable: bytes,
@@ -428,7 +430,7 @@ impl State {
 
     /// Returns the bytes occupied by files that have a name.
     fn occupied(&self) -> u64 {
-        self.names.values().map(|file| self.files[*file].occupied).sum()
+        self.names.values().map(|file| self.files[*file].occupied.bytes()).sum()
     }
 
     fn space(&self) -> DiskSpace {
@@ -436,9 +438,9 @@ impl State {
         DiskSpace { free: total.saturating_sub(self.occupied() + others), total }
     }
 
-    /// Fails if the disk has no space for the file to extend to `end`.
-    fn require_space(&self, file: usize, end: u64) -> io::Result<()> {
-        let more = end.saturating_sub(self.files[file].occupied);
+    /// Fails if the disk has no space for `range` of the file.
+    fn require_space(&self, file: usize, range: Range<u64>) -> io::Result<()> {
+        let more = self.files[file].occupied.growth(&range);
         let fits = self.limits.is_none() || more <= self.space().free;
         fits.then_some(()).ok_or_else(|| Fault::NoSpace.error())
     }
@@ -552,6 +554,10 @@ impl DiskFile for FaultyFile {
         Ok(file.allocated.max(file.now.len() as u64))
     }
 
+    fn allocated(&self) -> io::Result<u64> {
+        Ok(self.disk.state().files[self.file].occupied.bytes())
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut state = self.disk.state();
         state.operate()?;
@@ -578,7 +584,7 @@ impl DiskFile for FaultyFile {
         match state.failing_write {
             Some((nth, fault)) if nth == state.writes => Err(fault.error()),
             _ => {
-                state.require_space(self.file, offset + bytes.len() as u64)?;
+                state.require_space(self.file, offset..offset + bytes.len() as u64)?;
                 let file = &mut state.files[self.file];
                 if file.allocated > file.now.len() as u64 {
                     file.apply(Change::Length(file.allocated));
@@ -615,9 +621,9 @@ impl DiskFile for FaultyFile {
     fn allocate(&self, len: u64) -> io::Result<()> {
         let mut state = self.disk.state();
         state.operate()?;
-        state.require_space(self.file, len)?;
+        state.require_space(self.file, 0..len)?;
         // The zeros are made at the first write: most such files are never used.
-        state.files[self.file].occupied = len;
+        state.files[self.file].occupied.fill(&(0..len));
         state.files[self.file].allocated = len;
         Ok(())
     }

@@ -8,6 +8,7 @@ mod faulty_disk;
 #[doc(hidden)]
 pub mod internals;
 mod log_suite;
+mod occupancy;
 mod rng;
 mod state_suite;
 mod tamper;
