@@ -40,6 +40,13 @@ const _: () = assert!(
 );
 const _: () = assert!(RESULT_BYTES_MAX + 16 <= MEMO_BYTES_MAX, "a memo has a header");
 
+/// A write under an idempotency key, which may have been applied before.
+struct Repetition {
+    key: Bytes,
+    fingerprint: u128,
+    authorization: Authorization,
+}
+
 impl Local {
     pub(crate) async fn apply(
         &self,
@@ -54,7 +61,11 @@ impl Local {
         if let Some((key, step)) = idempotency_key {
             let key = stored_key(user.as_deref(), &key, step);
             let fingerprint = xxh3_128(&codec::encode(&command));
-            once = Some((key.clone(), fingerprint));
+            once = Some(Repetition {
+                key: key.clone(),
+                fingerprint,
+                authorization: authorization.clone(),
+            });
             command = Idempotent { key, fingerprint, command: Box::new(command) }.into();
         }
         if let Some(user) = &user
@@ -66,8 +77,8 @@ impl Local {
         let tenant = Tenant::of(user, address);
         let command = authorized(command, authorization);
         let outcome = match (self.propose_as(tenant, command, id, timeout).await, once) {
-            (Err(Error::DiskFull), Some((key, fingerprint))) => {
-                let earlier = Box::pin(self.earlier_outcome(key, fingerprint, timeout)).await?;
+            (Err(Error::DiskFull), Some(repetition)) => {
+                let earlier = Box::pin(self.earlier_outcome(repetition, timeout)).await?;
                 earlier.ok_or(Error::DiskFull)?
             }
             (outcome, _) => outcome?,
@@ -81,16 +92,18 @@ impl Local {
         }
     }
 
-    /// Returns the outcome of the command with `fingerprint`, if it was applied under the
-    /// idempotency `key`. For a repetition that cannot enter the log.
+    /// Returns the outcome of an earlier attempt, for a write that cannot enter the log.
     async fn earlier_outcome(
         &self,
-        key: Bytes,
-        fingerprint: u128,
+        repetition: Repetition,
         timeout: Duration,
     ) -> Result<Option<Outcome>, Error> {
+        let Repetition { key, fingerprint, authorization } = repetition;
         let replica = self.handle.replica()?;
         replica.linearize(timeout).await?;
+        if replica.reader().access().check_authorization(&authorization).is_err() {
+            return Ok(None);
+        }
 
         let view = replica.reader().view();
         let find = move || {
