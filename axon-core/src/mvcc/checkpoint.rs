@@ -93,12 +93,7 @@ impl Checkpointer {
 
     /// Returns the free disk space that the checkpoints of everything applied may need.
     pub(crate) fn needed_bytes(&self) -> u64 {
-        let moment = self.inner.moment();
-        let mut footprint = Footprint::worst_case(&moment.active, &moment.base);
-        if let Some(frozen) = &moment.frozen {
-            footprint = footprint.and(Footprint::worst_case(frozen, &moment.base));
-        }
-        footprint.needed_bytes(&*self.inner.store)
+        Footprint::of_overlays(&self.inner.moment()).needed_bytes()
     }
 
     /// Returns the unused space inside of the engine's files.
@@ -111,6 +106,7 @@ impl Checkpointer {
     /// at full speed and return all the space that they can. May block while a command is applied.
     pub(crate) fn hurry(&self) {
         let inner = &self.inner;
+        inner.measure_free_space();
         let mut core = inner.core();
 
         // Earlier checkpoints may have left garbage, even if nothing has changed since.
@@ -164,6 +160,24 @@ pub(crate) fn schedule(inner: &Arc<SharedState>, core: &mut Core) {
         bytes if bytes < due / 3 => Pace::Normal,
         _ => Pace::Full,
     });
+}
+
+/// Starts a checkpoint if the overlays are about to outgrow the free disk space. Returns whether
+/// apply should wait for it.
+///
+/// The leader admits only what a majority has room for. But this replica may be in the minority, or
+/// apply a long backlog at once.
+pub(crate) fn make_room(inner: &Arc<SharedState>, core: &mut Core) -> bool {
+    let free_bytes = inner.free_bytes.load(Ordering::Relaxed);
+    if !Footprint::of_overlays(&core.moment).takes_half_of(free_bytes) {
+        return false;
+    }
+
+    begin(inner, core);
+    inner.pacer.set(Pace::Full);
+
+    // Reads and changes of membership must go on, however long that takes.
+    !inner.postponed.load(Ordering::Relaxed)
 }
 
 /// Starts a checkpoint, unless one is running, there is nothing to write, or checkpoints are held.
@@ -237,6 +251,7 @@ impl CheckpointJob {
             let wanted = self.is_wanted(&inner.core());
             if inner.postponed.swap(wanted, Ordering::Relaxed) != wanted && wanted {
                 tracing::warn!("checkpoint postponed: not enough disk space");
+                inner.ticks.send_replace(());
             }
             if !wanted {
                 return false;
@@ -286,6 +301,7 @@ impl CheckpointJob {
         drop(core);
         drop(obsolete);
         inner.renew_held_views();
+        inner.measure_free_space();
         inner.ticks.send_replace(());
     }
 

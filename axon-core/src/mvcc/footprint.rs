@@ -6,6 +6,7 @@
 
 use super::base::Base;
 use super::overlay::Overlay;
+use super::view::Moment;
 use crate::storage::{Result, Space, StateStore};
 use bytes::Bytes;
 use std::ops::Bound;
@@ -20,8 +21,7 @@ const ROW_BYTES: u64 = 16;
 /// What a commit writes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Footprint {
-    value_bytes: u64,
-    page_bytes: u64,
+    bytes: u64,
 }
 
 impl Footprint {
@@ -31,7 +31,13 @@ impl Footprint {
         let row_bytes = (overlay.bytes() as u64).saturating_sub(value_bytes);
         let copied_bytes = (overlay.rows() as u64 * RUN_BYTES).min(2 * base.totals.table_bytes());
 
-        Self { value_bytes, page_bytes: 2 * row_bytes + copied_bytes }
+        Self { bytes: value_bytes + 2 * row_bytes + copied_bytes }
+    }
+
+    /// Returns the worst case for all overlays of `moment`.
+    pub(super) fn of_overlays(moment: &Moment) -> Self {
+        let each = moment.overlays().map(|overlay| Self::worst_case(overlay, &moment.base).bytes);
+        Self { bytes: each.sum() }
     }
 
     /// Counts the runs of adjacent rows in a frozen overlay. Blocks on the disk.
@@ -46,10 +52,10 @@ impl Footprint {
             for (key, row) in overlay.newest(space) {
                 match row {
                     Some(value) if space == Space::Values => {
-                        footprint.value_bytes += value.len() as u64;
+                        footprint.bytes += value.len() as u64;
                     }
                     Some(row) => {
-                        footprint.page_bytes += 2 * (ROW_BYTES + (key.len() + row.len()) as u64);
+                        footprint.bytes += 2 * (ROW_BYTES + (key.len() + row.len()) as u64);
                     }
                     None => {}
                 }
@@ -59,27 +65,25 @@ impl Footprint {
                 }
                 previous = Some(key);
             }
-            footprint.page_bytes += copied_bytes;
+            footprint.bytes += copied_bytes;
         }
         Ok(footprint)
     }
 
-    /// Returns what two commits write together.
-    pub(super) fn and(self, other: Self) -> Self {
-        Self {
-            value_bytes: self.value_bytes + other.value_bytes,
-            page_bytes: self.page_bytes + other.page_bytes,
-        }
+    /// Reports whether it takes more than half of what a commit could write into `free_bytes`.
+    pub(super) const fn takes_half_of(self, free_bytes: u64) -> bool {
+        self.bytes > free_bytes.saturating_sub(COMMIT_BYTES) / 2
     }
 
-    /// Returns the bytes that must be free on the disk of `store`.
-    pub(super) fn needed_bytes(self, store: &dyn StateStore) -> u64 {
-        self.value_bytes + self.page_bytes.saturating_sub(store.reusable_bytes()) + COMMIT_BYTES
+    /// Returns the bytes that must be free on the disk. The engine's unused pages do not count:
+    /// their number is an estimate, and a commit cannot be taken back halfway.
+    pub(super) const fn needed_bytes(self) -> u64 {
+        self.bytes + COMMIT_BYTES
     }
 
     /// Reports whether the disk of `store` has space for it.
     pub(super) fn fits(self, store: &dyn StateStore) -> bool {
-        store.free_bytes().is_none_or(|free| free >= self.needed_bytes(store))
+        store.free_bytes().is_none_or(|free| free >= self.needed_bytes())
     }
 }
 

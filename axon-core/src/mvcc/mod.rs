@@ -297,7 +297,7 @@ pub(crate) struct SharedState {
     applied: Sender<LogIndex>,
     access: Sender<Arc<Access>>,
     compared: Sender<Option<Comparison>>,
-    /// Changes when a checkpoint has ended or is cancelled, or a snapshot is installed.
+    /// Changes when a checkpoint has ended or is postponed or cancelled, or a snapshot is installed.
     ticks: Sender<()>,
     durable: Receiver<LogIndex>,
     queue: WorkerQueue<CheckpointJob>,
@@ -307,6 +307,8 @@ pub(crate) struct SharedState {
     scrubbed_at_open: bool,
     /// A checkpoint waits for disk space.
     postponed: AtomicBool,
+    /// The free disk space, as of the last checkpoint or [`Checkpointer::hurry`].
+    free_bytes: AtomicU64,
     /// Disk space is short: see [`Checkpointer::hurry`].
     is_urgent: AtomicBool,
     checkpoint_micros: Mutex<Histogram>,
@@ -356,6 +358,10 @@ impl SharedState {
 
     fn moment(&self) -> Arc<Moment> {
         runtime::read_lock(&self.published).moment()
+    }
+
+    fn measure_free_space(&self) {
+        self.free_bytes.store(self.store.free_bytes().unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Bounds the memory and the disk space that only slow readers keep.
@@ -440,10 +446,13 @@ impl State {
             applied_entries: AtomicU64::new(0),
             scrubbed_at_open: scrub,
             postponed: AtomicBool::new(false),
+            free_bytes: AtomicU64::new(u64::MAX),
             is_urgent: AtomicBool::new(false),
             checkpoint_micros: Mutex::default(),
             core: Mutex::new(core),
         });
+        inner.measure_free_space();
+
         let timer = inner.faults.spawn(Box::pin(checkpoint::run_timer(Arc::downgrade(&inner))));
         Ok(Self { inner, _checkpoint_timer: AbortOnDrop(timer) })
     }
@@ -477,15 +486,16 @@ impl State {
         self.inner.core().batch.last_revision = Some(revision);
     }
 
-    /// Waits until the overlay can take another batch: it is full while the previous one is still being
-    /// written.
+    /// Waits until the overlay can take another batch. It cannot while the previous one is still
+    /// being written, and it is full or its checkpoint might not fit on the disk.
     pub async fn wait_for_capacity(&mut self) {
-        let SharedState { config, faults, .. } = &*self.inner;
+        let inner = &self.inner;
         let has_capacity = |core: &mut Core| {
-            let full = core.moment.active.bytes() >= config.memory().overlay_bytes_max;
-            (!full || core.running.is_none() || faults.check().is_err()).then_some(())
+            let is_full = core.moment.active.bytes() >= inner.config.memory().overlay_bytes_max;
+            let must_wait = is_full || checkpoint::make_room(inner, core);
+            (!must_wait || core.running.is_none() || inner.faults.check().is_err()).then_some(())
         };
-        self.inner.wait_until(has_capacity).await;
+        inner.wait_until(has_capacity).await;
     }
 
     /// Replaces the state by a snapshot, atomically for readers.

@@ -165,8 +165,8 @@ pub enum WarningKind {
     ArchiveMissing,
     /// A quota is at least 80 % full.
     QuotaNearlyFull,
-    /// This replica's disk has no space for the second copy of the state that it needs: to catch up
-    /// by a snapshot, or to shrink its file.
+    /// This replica's disk has no space for a checkpoint, or for the second copy of the state that
+    /// it needs to catch up by a snapshot or to shrink its file.
     DiskTooSmall,
 }
 

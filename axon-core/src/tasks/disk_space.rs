@@ -24,6 +24,7 @@ use crate::raft::peers::{PeerReport, is_majority};
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
 use crate::runtime;
+use crate::sizes::Sizes;
 use crate::status::events::{EventKind, Events};
 use crate::storage::disk::DiskSpace;
 use crate::storage::space::{Headroom, Reserve, SpaceLevel};
@@ -68,8 +69,11 @@ struct Measurement {
 
 impl Watermarks {
     fn of(config: &Config, total: u64) -> Self {
-        let free_min = config.disk_low_bytes.min(total / 20);
         let reserve = config.disk_reserve_bytes.min(total / 10);
+
+        // The reserve is released only at `low`. Until then, a step of a delete must fit beside it.
+        let delete_bytes = COMMIT_BYTES + reserve.min(8 * Sizes::current().step_cost);
+        let free_min = config.disk_low_bytes.min(total / 20).max(delete_bytes);
 
         let low = free_min + reserve;
         let tight = low + STEP_BYTES.min(total / 5);
@@ -256,7 +260,6 @@ fn among_voters(replica: &Replica, policy: WritePolicy) -> WritePolicy {
     WritePolicy {
         // Without a reachable majority, writes fail for another reason, with another error.
         majority: of_majority(&configs, &disks).unwrap_or_default(),
-        is_full,
         pauses_replication: is_full && is_dispensable,
         history_yields: !is_majority(&configs, may_have_space),
         ..policy
@@ -301,8 +304,11 @@ mod tests {
         let large = marks(1 << 20);
         assert_eq!((large.low, large.reserve), (576 * MIB, 64 * MIB));
 
-        let small = marks(200);
-        assert_eq!((small.low, small.ok, small.reserve), (30 * MIB, 31 * MIB, 20 * MIB));
+        let small = marks(800);
+        assert_eq!((small.low, small.ok, small.reserve), (104 * MIB, 108 * MIB, 64 * MIB));
+
+        let tiny = marks(200);
+        assert_eq!((tiny.low, tiny.reserve), (44 * MIB, 20 * MIB), "a delete must fit");
     }
 
     #[test]

@@ -199,6 +199,8 @@ fn disk_too_small(replica: &Replica) -> Option<String> {
 
     let problem = if let Some(bytes) = replica.refused_snapshot_bytes() {
         format!("this replica is behind, and a snapshot of {} MiB does not fit", bytes >> 20)
+    } else if replica.checkpointer().is_postponed() {
+        "this replica's next checkpoint does not fit".into()
     } else if cannot_shrink {
         format!(
             "{} MiB of the state file are unused, and a smaller copy does not fit",
@@ -208,6 +210,6 @@ fn disk_too_small(replica: &Replica) -> Option<String> {
         return None;
     };
     Some(format!(
-        "{problem} on its disk: enlarge the disk, or replace this member with an empty one"
+        "{problem} on its disk: free space on it, enlarge it, or replace this member with an empty one"
     ))
 }

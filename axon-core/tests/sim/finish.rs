@@ -4,13 +4,14 @@
 //! key reads the same on every replica, and watches have delivered everything.
 
 use crate::client::{Client, key};
+use crate::filler::DISK_BYTES;
 use crate::lessee::TTL_MAX;
 use crate::watcher::Progress;
 use crate::world::{Instance, World, address};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::Faults;
-use axon_core::status::Status;
+use axon_core::status::{Status, WarningKind};
 use axon_core::testing::Fault;
 use axon_core::{Error, Revision};
 use axon_testkit::history::Action;
@@ -67,6 +68,8 @@ pub async fn keep_running_until(world: &World, work: impl Future) {
 pub async fn wait_until_serving(world: &World) {
     let deadline = runtime::now() + SERVE_DEADLINE;
     loop {
+        enlarge_small_disks(world);
+
         let missing = match restart_stopped(world).await {
             Some(missing) => missing,
             None => match membership_problem(world).await {
@@ -82,6 +85,16 @@ pub async fn wait_until_serving(world: &World) {
                 .fail("converge", format!("{missing}, {SERVE_DEADLINE:?} after all faults ended"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Follows the advice of the replicas that have no space for a snapshot or a checkpoint.
+fn enlarge_small_disks(world: &World) {
+    for Instance { number, cluster, .. } in world.running() {
+        let warnings = cluster.status().map(|status| status.warnings).unwrap_or_default();
+        if warnings.iter().any(|warning| warning.kind == WarningKind::DiskTooSmall) {
+            world.with(number, |replica| replica.disk.set_size(4 * DISK_BYTES));
+        }
     }
 }
 

@@ -194,6 +194,9 @@ impl Plan {
         };
         self.weights.retain(|(kind, _)| is_kept(kind));
 
+        // A snapshot of hundreds of chunks starts again whenever its channel breaks.
+        self.network.break_probability = 0.0;
+
         self.config.memory_bytes = Some(32 << 20);
         self.config.disk_reserve_bytes = Config::default().disk_reserve_bytes;
         self.config.request_timeout += Duration::from_secs(2);

@@ -151,6 +151,9 @@ async fn play(seed: u64, adapt: impl Fn(Plan, &mut Rng) -> Plan) -> Report {
     if tokio::time::timeout(DEADLINE, driving).await.is_err() {
         world.fail("deadline", format!("the run does not end within {DEADLINE:?}"));
     }
+    if world.has_failed() && world.plan.fills_disks {
+        world.note_disks();
+    }
     if let Err(violation) = record.check() {
         world.fail("history", violation);
     }

@@ -16,13 +16,14 @@ use axon_core::config::{Origin, Promotion, Secret};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
+use axon_core::status::{Metrics, Status};
 use axon_core::storage::StorageError;
 use axon_core::testing::FaultyDisk;
 use axon_core::transport::Transport;
 use axon_core::{Cluster, Config, Error, NodeId, Store};
 use axon_testkit::fill;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -161,6 +162,28 @@ impl World {
         if failure.is_none() {
             self.trace.note(format!("VIOLATION: {check}: {text}"));
             *failure = Some(Failure { check, text });
+        }
+    }
+
+    /// Adds to the trace how far each replica has come, and what its disk holds.
+    pub fn note_disks(&self) {
+        for Instance { number, cluster, .. } in self.running() {
+            let Ok(status) = cluster.status() else { continue };
+            let Status { applied_index, checkpoint_index, purged_index, disk, .. } = status;
+            let Metrics { keys, history_bytes, state_row_bytes, .. } = cluster.metrics();
+            self.trace.note(format!(
+                "n{number}: applied {applied_index}, checkpoint {checkpoint_index}, purged \
+                 {purged_index}; {keys} keys, {state_row_bytes} bytes, of them {history_bytes} of \
+                 history; {disk:?}"
+            ));
+
+            let disk = self.with(number, |replica| replica.disk.clone());
+            let describe = |path: PathBuf| {
+                let kib = disk.contents(&path).map_or(0, |bytes| bytes.len() >> 10);
+                format!("{} {kib}", path.file_name().unwrap().display())
+            };
+            let files: Vec<_> = disk.paths().into_iter().map(describe).collect();
+            self.trace.note(format!("n{number}: files in KiB: {}", files.join(", ")));
         }
     }
 

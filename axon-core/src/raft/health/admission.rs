@@ -47,8 +47,6 @@ pub(crate) struct WritePolicy {
     pub(crate) space: Option<DiskSpace>,
     pub(crate) own: Headroom,
     pub(crate) majority: Headroom,
-    /// This replica's disk is low, and catching up would free nothing.
-    pub(crate) is_full: bool,
     /// This follower holds commands back: it is full, and a majority manages without it.
     pub(crate) pauses_replication: bool,
     /// The leader rejects commands that add data: the majority has been low for a while.

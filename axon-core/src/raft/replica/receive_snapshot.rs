@@ -15,6 +15,9 @@ use openraft::raft::SnapshotResponse;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
 
+/// The disk space that a snapshot leaves free, for the log.
+const FREE_BYTES_MIN: u64 = 2 << 20;
+
 /// Receives a snapshot, installs it, and sends the result back.
 pub(crate) async fn receive(
     replica: &Arc<Replica>,
@@ -99,8 +102,12 @@ async fn receive_and_install(
 /// it is installed, a snapshot takes space in addition to the state.
 fn check_disk_space(replica: &Replica, bytes: u64, received: u64) -> Result<(), TransportError> {
     let policy = replica.leader_client.admission.policy();
-    let may_fit = received > 0 || bytes <= policy.own.capacity;
-    if may_fit && !policy.is_full {
+    let free = policy.space.map_or(u64::MAX, |space| space.free);
+    let has_space = free > if received == 0 { bytes + FREE_BYTES_MIN } else { FREE_BYTES_MIN };
+
+    // One that is smaller than the state frees space, so it may use the reserve.
+    let is_smaller = bytes < replica.reader.view().totals().all_bytes();
+    if has_space && (is_smaller || !policy.own.is_low()) {
         return Ok(());
     }
 

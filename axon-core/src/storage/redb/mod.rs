@@ -219,7 +219,10 @@ impl StateStore for RedbState {
 
         let tolerance = if is_urgent { Tolerance::URGENT } else { Tolerance::NORMAL };
         let has_garbage = self.collect_values(tolerance)?;
-        let is_shrinking = self.shrink(live_bytes, shrink::FILE_BYTES_MIN, shrink::STEP_BYTES)?;
+
+        let file_min =
+            if is_urgent { shrink::URGENT_FILE_BYTES_MIN } else { shrink::FILE_BYTES_MIN };
+        let is_shrinking = self.shrink(live_bytes, file_min, shrink::STEP_BYTES)?;
 
         let allocated_bytes = self.allocated_bytes();
         lock(&self.free_pages).update(&self.shared.current(), allocated_bytes, live_bytes);

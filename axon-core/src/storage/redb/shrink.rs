@@ -12,7 +12,7 @@
 //!   copy starts during one.
 
 use super::load::{Load, remove_leftover};
-use super::{NEW_FILE_NAME, RedbState, RedbView};
+use super::{COMMIT_BYTES, NEW_FILE_NAME, RedbState, RedbView};
 use crate::error::StorageError;
 use crate::runtime::{self, lock};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
@@ -23,8 +23,10 @@ use std::sync::{Arc, Weak};
 pub(super) const STEP_BYTES: u64 = 32 << 20;
 /// A file below this size is left alone.
 pub(super) const FILE_BYTES_MIN: u64 = 64 << 20;
-/// Bytes that must be free on the disk in addition to the copy.
-const FREE_BYTES_MIN: u64 = 16 << 20;
+/// The same while disk space is short.
+pub(super) const URGENT_FILE_BYTES_MIN: u64 = 8 << 20;
+/// Bytes that must be free for the checkpoints during a long copy.
+const MARGIN_BYTES_MAX: u64 = 12 << 20;
 /// The cache of the copy while it is being made.
 const CACHE_BYTES: usize = 8 << 20;
 
@@ -207,7 +209,8 @@ impl RedbState {
         let file_bytes = self.shared.current().tables.database.file.len().unwrap_or_default();
         let is_half_free = file_bytes >= file_min && self.allocated_bytes() / 2 > needed;
 
-        let has_space = || self.free_bytes().is_none_or(|free| free > 2 * needed + FREE_BYTES_MIN);
+        let copy_bytes = 2 * needed + needed.min(MARGIN_BYTES_MAX) + COMMIT_BYTES;
+        let has_space = || self.free_bytes().is_none_or(|free| free > copy_bytes);
         let is_receiving = || self.has_new_file().unwrap_or(true);
         is_half_free && has_space() && !is_receiving()
     }
