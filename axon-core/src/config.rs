@@ -141,8 +141,8 @@ pub struct Config {
     /// Whether it hands leadership to another voter that has caught up: for a small or distant machine. It leads only
     /// while no other voter can. Default `false`.
     pub prefer_follower: bool,
-    /// A member that no other has reached for this long is removed: at least 5 s. The leader's setting applies. Default `None`: no
-    /// member is removed automatically.
+    /// A member that no other has reached for this long is removed: at least 5 s. The leader's
+    /// setting applies. Default `None`: no member is removed automatically.
     pub remove_after: Option<Duration>,
     /// No voter is removed automatically if fewer than this many would be left. Default 3.
     pub voters_min: usize,
@@ -195,8 +195,8 @@ pub struct Config {
     /// Bytes reserved on its disk, and released for deletes when the disk is full; at most a tenth
     /// of the disk. Default 64 MiB, which is enough for the largest delete.
     pub disk_reserve_bytes: u64,
-    /// Free bytes on its disk below which it accepts no more data; at most 5 % of the disk. Default
-    /// 512 MiB.
+    /// Free bytes on its disk below which it accepts no more data; at most 5 % of the disk. It is
+    /// raised to what a delete needs, up to 36 MiB. Default 512 MiB.
     pub disk_low_bytes: u64,
     /// A leader hands over leadership if the 99th percentile of its log syncs stays above this, and another
     /// voter's is at most half as long. Default 500 ms.

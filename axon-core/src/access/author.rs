@@ -153,7 +153,7 @@ impl Access {
             return Err(reason::NOT_AUTHORIZED);
         }
 
-        // Otherwise the thief of a named token or a certificate would stay inside after it has ended.
+        // Otherwise the thief of a named token or a certificate would outlast it.
         let presented = token.and_then(|digest| self.tokens.get(digest));
         let has_session = presented.is_some_and(|token| token.name.is_none());
         if !has_session && is_own && matches!(edit, Edit::AddToken(_)) {

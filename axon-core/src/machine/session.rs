@@ -6,8 +6,9 @@
 //!   one that exceeded its allowance is tried again, if it comes with a higher one.
 //! * A request below the window, or of an unknown session, is answered with [`Outcome::Expired`] and
 //!   not applied. Whether it was applied before is no longer known.
-//! * A window spans at most [`SessionId::window`] sequence numbers, and at most [`SESSIONS_MAX`] sessions of replicas are
-//!   open. A session that was idle for [`IDLE_MAX`] may expire, the longest idle first. All of this
+//! * A window spans at most [`SessionId::window`] sequence numbers, and at most [`SESSIONS_MAX`]
+//!   sessions of replicas are open.
+//! * A session that was idle for [`IDLE_MAX`] may expire, the longest idle first. All of this
 //!   depends on the log alone, so that it happens on every replica alike.
 //! * Clients of servers are not trusted to acknowledge outcomes. So their sessions are bounded by [weight](weight), each
 //!   and together, and never displace those of replicas. When they are too heavy together, the user

@@ -111,7 +111,7 @@ impl KeyCounter {
         blocks.take_while(|block| self.covers(block))
     }
 
-    /// Counts the keys of these blocks. Reading more changes than that to update them saves nothing.
+    /// Counts the keys of these blocks. Updating them by more changes than that saves nothing.
     fn cached_keys(&self, cache: &CountCache) -> u64 {
         self.blocks(cache).map(Block::keys).sum()
     }

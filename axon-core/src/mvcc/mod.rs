@@ -297,7 +297,7 @@ pub(crate) struct SharedState {
     applied: Sender<LogIndex>,
     access: Sender<Arc<Access>>,
     compared: Sender<Option<Comparison>>,
-    /// Changes when a checkpoint has ended or is postponed or cancelled, or a snapshot is installed.
+    /// Changes when a checkpoint ends, is postponed or is cancelled, or a snapshot is installed.
     ticks: Sender<()>,
     durable: Receiver<LogIndex>,
     queue: WorkerQueue<CheckpointJob>,

@@ -209,7 +209,7 @@ fn disk_too_small(replica: &Replica) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!(
-        "{problem} on its disk: free space on it, enlarge it, or replace this member with an empty one"
-    ))
+
+    let remedy = "free space on it, enlarge it, or replace this member with an empty one";
+    Some(format!("{problem} on its disk: {remedy}"))
 }

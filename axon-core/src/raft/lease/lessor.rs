@@ -178,7 +178,7 @@ impl<'a> Lessor<'a> {
         Ok(())
     }
 
-    /// Writes a step of expiry and a step of the checkpoint, if they are due. Keepalives wait meanwhile.
+    /// Writes a step of expiry and a step of the checkpoint, if due. Keepalives wait meanwhile.
     async fn write_due(&mut self) -> Result<(), TermEnded> {
         let leases = self.deadlines.next_expired(self.clock.now(), EXPIRED_PER_COMMAND);
         if !leases.is_empty() {
@@ -196,8 +196,8 @@ impl<'a> Lessor<'a> {
         self.checkpoint(&remaining).await
     }
 
-    /// Reports whether keepalives can be served. While they cannot, no time may pass for leases, even
-    /// if the term goes on afterwards.
+    /// Reports whether keepalives can be served. While they cannot, no time may pass for leases,
+    /// even if the term goes on afterwards.
     fn leads_a_quorum(&self) -> bool {
         self.leader_client.is_leader() && self.leader_client.peers.is_acknowledged()
     }

@@ -90,8 +90,8 @@ impl FreePages {
     pub(super) fn update(&mut self, view: &Arc<RedbView>, allocated_bytes: u64, live_bytes: u64) {
         self.estimate(allocated_bytes, live_bytes);
 
-        // The view of the last commit is about to be closed. While an older one is open, the commits
-        // since may have used up all pages that were free before it.
+        // The view of the last commit is about to be closed. While an older one is open, the
+        // commits since may have used up all pages that were free before it.
         let last = self.views.pop();
         self.views.retain(|(view, _)| view.strong_count() > 0);
         for (_, bytes) in &mut self.views {

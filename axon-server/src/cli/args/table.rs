@@ -189,6 +189,7 @@ settings! {
         /// Disk space reserved in advance and released when the disk is full; at most 10% of the disk.
         "disk-reserve-bytes": size() => config.disk_reserve_bytes;
         /// Free disk space below which the replica rejects writes; at most 5% of the disk.
+        /// It is raised to what a delete needs, up to 36MiB.
         "disk-low-bytes": size() => config.disk_low_bytes;
     }
 

@@ -1,6 +1,6 @@
 //! Snapshots: the last checkpoint is the snapshot, so building one is O(1). Sending it streams its rows.
 //!
-//! Each transfer has its own channel: one frame with the leader's vote and the snapshot's position and size, then the
+//! Each transfer has its own channel: one frame with a [`SnapshotHeader`], then the
 //! chunks of [`transfer`](crate::mvcc::transfer), an empty frame at the end, and one frame back. Both
 //! replicas continue to serve reads and writes until the follower has verified the complete new state and
 //! replaces its own with it. A follower that does not need or cannot take the snapshot replies early, which ends the transfer.
