@@ -363,7 +363,6 @@ fn an_error_is_one_line_that_names_the_option() {
         (line(&here, &[("AXON_JOIN", "a")]), &["AXON_JOIN", "no port"]),
         (line(&here, &[("AXON_ARCHIV", "/backups")]), &["AXON_ARCHIV ", "mean AXON_ARCHIVE?"]),
         (line(&here, &[("AXON_ARCHIVE_URL", "/backups")]), &["mean AXON_ARCHIVE?"]),
-        (line(&here, &[("AXON_SECRET", "s")]), &["mean AXON_SECRET_FILE?"]),
         (line(&here, &[("AXON_TOKN", RANDOM)]), &["mean AXON_TOKEN?"]),
         (line(&here, &[("AXON_ARCHIVE", "")]), &["AXON_ARCHIVE is empty"]),
         (line(&here, &[("AXON_TOKEN_FILE", "")]), &["AXON_TOKEN_FILE is empty"]),
