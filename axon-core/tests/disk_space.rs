@@ -269,7 +269,7 @@ fn a_fast_writer_on_a_scarce_disk_leaves_no_gap_in_the_archive() {
         };
         let cluster = replicas::start(1, describe).await.remove(0);
 
-        let window = || cluster.status().unwrap().archive?.windows.first().cloned();
+        let window = || cluster.status().unwrap().archive?.windows.first().copied();
         until("there is a base", async || window()).await;
 
         let mut last = Revision(0);
