@@ -113,7 +113,7 @@ pub(crate) struct FileSwap {
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
-    _lock: File,
+    lock: File,
 }
 
 impl DataDir {
@@ -225,7 +225,7 @@ impl DataDir {
             }
             _ => {}
         }
-        Ok(Self { path: path.to_path_buf(), _lock: lock })
+        Ok(Self { path: path.to_path_buf(), lock })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -397,6 +397,13 @@ pub(crate) fn sync_dir(path: &Path) -> Result<(), StorageError> {
     system::sync_names(path).map_err(failed("cannot sync", path))
 }
 
+impl Drop for DataDir {
+    /// Closing the file is not enough: a child process shares it while it is being started.
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -519,5 +526,15 @@ mod tests {
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         let refused = parse::<Identity>(&bytes, IDENTITY_MAGIC, Path::new("identity")).unwrap_err();
         assert!(matches!(refused, StorageError::NewerFormat { supported: FORMAT, .. }));
+    }
+
+    #[test]
+    fn a_child_process_does_not_keep_the_directory_locked() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = DataDir::lock(dir.path()).unwrap();
+        let _inherited = data.lock.try_clone().unwrap();
+
+        drop(data);
+        DataDir::lock(dir.path()).unwrap();
     }
 }
