@@ -244,10 +244,12 @@ impl LeaseDeadlines {
         let outdated = leases.filter_map(|(lease, known)| Some((known.time_to_log(now)?, *lease)));
         let mut outdated: Vec<_> = outdated.collect();
 
-        outdated.sort_unstable();
-        if is_young(now) {
+        if is_young(now) && outdated.len() > INHERITED_MAX {
+            outdated.select_nth_unstable(INHERITED_MAX);
             outdated.truncate(INHERITED_MAX);
         }
+
+        outdated.sort_unstable();
         self.outdated = outdated.into_iter().rev().map(|(_, lease)| lease).collect();
     }
 
