@@ -103,7 +103,8 @@ async fn receive_and_install(
 fn check_disk_space(replica: &Replica, bytes: u64, received: u64) -> Result<(), TransportError> {
     let policy = replica.leader_client.admission.policy();
     let free = policy.space.map_or(u64::MAX, |space| space.free);
-    let has_space = free > if received == 0 { bytes + FREE_BYTES_MIN } else { FREE_BYTES_MIN };
+    let needed = if received == 0 { bytes } else { 0 };
+    let has_space = free.saturating_sub(needed) > FREE_BYTES_MIN;
 
     // One that is smaller than the state frees space, so it may use the reserve.
     let is_smaller = bytes < replica.reader.view().totals().all_bytes();
