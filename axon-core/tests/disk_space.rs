@@ -277,7 +277,9 @@ fn a_fast_writer_on_a_scarce_disk_leaves_no_gap_in_the_archive() {
             last = cluster.store().put("key", vec![0; 1_000_000]).await.unwrap().revision;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        until("it is archived", async || window().filter(|it| it.to.revision >= last)).await;
+
+        let complete_window = async || window().filter(|window| window.to.revision >= last);
+        until("it is archived", complete_window).await;
     });
 }
 
@@ -314,8 +316,10 @@ fn a_replica_without_space_for_a_snapshot_warns_until_it_has_caught_up() {
             first.cluster.store().put(format!("{number}"), vec![0; 1_000_000]).await.unwrap();
         }
 
-        let warns =
-            || learner.status().warnings.iter().any(|it| it.kind == WarningKind::DiskTooSmall);
+        let warns = || {
+            let warnings = learner.status().warnings;
+            warnings.iter().any(|warning| warning.kind == WarningKind::DiskTooSmall)
+        };
         until("it warns", async || warns().then_some(())).await;
         learner.set_free(AMPLE).await;
         until("it has caught up", async || (!warns()).then_some(())).await;

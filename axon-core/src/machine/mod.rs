@@ -345,10 +345,10 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     /// Returns the author, unless it may write all keys.
     pub fn tenant(&self) -> abort::Result<Option<&str>> {
-        let Some(author) = self.batch.author.as_deref().filter(|_| self.is_author_restricted)
-        else {
+        if !self.is_author_restricted {
             return Ok(None);
-        };
+        }
+        let Some(author) = self.batch.author.as_deref() else { return Ok(None) };
 
         let name = str::from_utf8(author).expect("the name of a user is text");
         self.rows.charge(RANGE_PERMISSION_COST * self.access.permissions(name).count() as u64)?;
