@@ -165,7 +165,7 @@ impl Contents {
         Ok(Self {
             cluster_id: metadata.cluster_id,
             revision: metadata.revision,
-            time: UNIX_EPOCH + Duration::from_millis(metadata.wall_millis),
+            time: UNIX_EPOCH + Duration::from_millis(metadata.wall_clock.millis()),
             keys: totals.rows[Space::Kv.place()],
             users: Summary::access(view)?.users.into_keys().collect(),
         })

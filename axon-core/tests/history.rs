@@ -8,7 +8,7 @@ use axon_core::{Cluster, Config, Error, ErrorOutcome, Op, Revision};
 use axon_testkit::fill;
 use axon_testkit::{replicas, simulate, until};
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 const DEADLINE: Duration = Duration::from_mins(1);
 const BUDGET: u64 = 1 << 20;
@@ -40,7 +40,7 @@ impl Replicas {
             let mut all = self.0.iter();
             let leader_of = |replica: &Cluster| {
                 let status = replica.status().ok()?;
-                let leader = status.leader.map(|(id, _)| id);
+                let leader = status.leader.map(|leader| leader.id);
                 (status.raft_state.is_leader() && leader == Some(status.node_id)).then_some(())
             };
             all.find(|(_, replica)| leader_of(replica).is_some()).map(|(number, _)| *number)
@@ -122,6 +122,30 @@ fn latest_only_keeps_no_history() {
         .await;
         let metrics = replicas.converge().await;
         assert!(metrics.history_bytes < 2 << 10, "{metrics:?}");
+    });
+}
+
+#[test]
+fn revisions_have_the_right_time_after_all_clocks_were_a_year_ahead() {
+    const YEAR_MILLIS: i64 = 365 * 86_400_000;
+
+    simulate(1, async {
+        let replicas = Replicas::three(SMALL).await;
+        for shift in [YEAR_MILLIS, -YEAR_MILLIS] {
+            for node in 1..=3 {
+                simulation::shift_wall_clock(node, shift);
+            }
+            replicas.overwrite(1).await;
+            tokio::time::sleep(Duration::from_secs(4)).await;
+        }
+
+        let store = replicas.0[&1].store();
+        let earlier = store.put("earlier", "").await.unwrap().revision;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        store.put("later", "").await.unwrap();
+
+        let now = UNIX_EPOCH + Duration::from_millis(runtime::wall_clock_millis());
+        assert_eq!(store.revision_at(now - Duration::from_secs(5)).await.unwrap(), earlier);
     });
 }
 

@@ -58,7 +58,8 @@ pub(super) struct Point {
 
 impl Point {
     fn new(index: LogIndex, metadata: &Metadata, hash: u128) -> Self {
-        let Metadata { revision, clock, wall_millis, .. } = *metadata;
+        let Metadata { revision, clock, .. } = *metadata;
+        let wall_millis = metadata.wall_clock.millis();
         Self { index, revision, hash, cluster_millis: clock.millis(), wall_millis }
     }
 

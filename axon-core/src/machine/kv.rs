@@ -173,7 +173,7 @@ where
     let mut copies = [const { None }; INLINED_KEYS_MAX];
     let author = batch.author.clone();
     let changes = batch.row(|out| {
-        rows::put_header(out, metadata.wall_millis, author.as_deref());
+        rows::put_header(out, metadata.wall_clock.millis(), author.as_deref());
         for (position, edit) in edits.as_ref().iter().enumerate() {
             let change = edit.describe(may_inline);
             rows::put_change(out, &change);

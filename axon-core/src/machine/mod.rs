@@ -30,6 +30,7 @@ pub mod rows;
 pub mod session;
 pub mod settings;
 pub mod values;
+pub mod wall_clock;
 
 use crate::access::{Access, Permission};
 use crate::error::StorageError;
@@ -58,6 +59,7 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use values::ValueChange;
+use wall_clock::WallClock;
 
 /// The current rows: with every change of earlier batches, and of this one so far.
 pub trait ReadRows {
@@ -157,8 +159,8 @@ pub struct Metadata {
     pub requested_compaction: Revision,
     /// Cluster time.
     pub clock: ClusterTime,
-    /// The time of the next revision: the highest wall clock in the log, in milliseconds since 1970.
-    pub wall_millis: u64,
+    /// The time of the next revision.
+    pub wall_clock: WallClock,
     /// The cluster's id; `None` before [`Bootstrap`](crate::machine::commands::Bootstrap).
     pub cluster_id: Option<ClusterId>,
     /// The version of the commands and formats in use. It is raised only in a cluster with an id.
@@ -187,9 +189,10 @@ pub struct Metadata {
     pub released_value_bytes: u64,
 }
 
-const METADATA_FORMAT: u8 = 2;
-/// The format in older backups, which has no counters of values.
-const METADATA_FORMAT_WITHOUT_VALUES: u8 = 1;
+const METADATA_FORMAT: u8 = 3;
+/// The formats in older backups. The first has no counters of values, and neither has the jumps of
+/// the wall clock.
+const BACKUP_METADATA_FORMATS: [u8; 2] = [1, 2];
 
 impl Default for Metadata {
     /// Those of an empty store. Like a restored one, it has no history up to its first revision.
@@ -199,7 +202,7 @@ impl Default for Metadata {
             compacted_revision: Revision::INITIAL,
             requested_compaction: Revision(0),
             clock: ClusterTime::default(),
-            wall_millis: 0,
+            wall_clock: WallClock::default(),
             cluster_id: None,
             cluster_version: 1,
             last_node_id: NodeId::default(),
@@ -223,11 +226,17 @@ impl Metadata {
         self.idempotency_stored.saturating_sub(self.idempotency_removed)
     }
 
+    fn follow_clocks(&mut self, stamp: Stamp) {
+        let elapsed = stamp.cluster_millis.saturating_sub(self.clock.millis());
+        self.clock.advance(stamp.cluster_millis);
+        self.wall_clock.follow(stamp.wall_millis, elapsed, self.revision);
+    }
+
     /// Marks everything before the current revision as compacted and swept. The caller removes the rows.
     pub(crate) fn forget_history(&mut self) {
         Compact { upto: self.revision, is_requested: true }.raise(self);
         self.swept_revision = self.revision;
-        self.swept_millis = self.wall_millis;
+        self.swept_millis = self.wall_clock.millis();
         self.released_value_bytes = 0;
     }
 
@@ -245,12 +254,13 @@ impl Metadata {
         self.revision_times.encode(&mut out);
         put_varint(&mut out, self.leases);
         put_varint(&mut out, self.leased_keys);
-        put_varint(&mut out, self.wall_millis);
+        put_varint(&mut out, self.wall_clock.millis());
         put_varint(&mut out, self.swept_millis);
         put_varint(&mut out, self.requested_compaction.0);
         self.deletions.encode(&mut out);
         put_varint(&mut out, self.next_value_id);
         put_varint(&mut out, self.released_value_bytes);
+        self.wall_clock.encode_jumps(&mut out);
 
         if let Some(ClusterId(id)) = self.cluster_id {
             out.extend_from_slice(&id.to_be_bytes());
@@ -263,8 +273,9 @@ impl Metadata {
 
     /// Decodes the row.
     pub fn decode(row: &Bytes) -> Result<Self> {
-        let has_values = row.first() != Some(&METADATA_FORMAT_WITHOUT_VALUES);
-        let format = if has_values { METADATA_FORMAT } else { METADATA_FORMAT_WITHOUT_VALUES };
+        let older = row.first().filter(|format| BACKUP_METADATA_FORMATS.contains(format));
+        let format = older.copied().unwrap_or(METADATA_FORMAT);
+        let has_values = format > BACKUP_METADATA_FORMATS[0];
         let mut reader = Reader::new("metadata", row, format)?;
 
         let mut metadata = Self {
@@ -278,7 +289,7 @@ impl Metadata {
             revision_times: RevisionTimes::decode(&mut reader)?,
             leases: reader.varint()?,
             leased_keys: reader.varint()?,
-            wall_millis: reader.varint()?,
+            wall_clock: WallClock::at(reader.varint()?),
             swept_millis: reader.varint()?,
             requested_compaction: Revision(reader.varint()?),
             deletions: Deletions::decode(&mut reader)?,
@@ -288,6 +299,9 @@ impl Metadata {
             cluster_version: 1,
         };
 
+        if format == METADATA_FORMAT {
+            metadata.wall_clock.decode_jumps(&mut reader)?;
+        }
         if reader.remaining() > 0 {
             metadata.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
         }
@@ -466,8 +480,7 @@ impl StateMachine {
             batch.answer_bytes_left = Sizes::current().answer_bytes;
         }
 
-        self.metadata.clock.advance(stamp.cluster_millis);
-        self.metadata.wall_millis = self.metadata.wall_millis.max(stamp.wall_millis);
+        self.metadata.follow_clocks(stamp);
         let Some(LoggedCommand { allowance, request, command }) = command else {
             return Ok(Outcome::Done);
         };

@@ -13,6 +13,7 @@ use super::base::Summary;
 use super::row_checksums::{RowHasher, seal, unseal};
 use crate::machine::rows::{self, Version};
 use crate::machine::values;
+use crate::machine::wall_clock::WallClock;
 use crate::runtime;
 use crate::storage::{Result, Row, RowChange, Space, StateStore};
 use crate::types::Revision;
@@ -43,7 +44,7 @@ impl Summary {
         let swept = metadata.swept_revision;
         let first = first_revision(metadata.revision);
         metadata.revision = first;
-        metadata.wall_millis = runtime::wall_clock_millis();
+        metadata.wall_clock = WallClock::at(runtime::wall_clock_millis());
         metadata.forget_history();
 
         let view = store.view()?;

@@ -191,17 +191,22 @@ impl View {
     /// Returns when and by whom `revision` was made; `None` if that is not stored any more.
     pub fn header(&self, revision: Revision) -> Result<Option<Header>> {
         let row = self.row(Space::Changes, &rows::number_key(revision.0))?;
-        if row.is_none() && revision == self.swept_revision() {
-            let millis = self.moment.metadata.swept_millis;
-            return Ok((revision > Revision::INITIAL).then_some(Header { millis, author: None }));
-        }
-        let header = row.map(|row| rows::header(&row)).transpose();
-        header.inspect_err(|error| self.faults.latch(error))
+        let metadata = &self.moment.metadata;
+
+        let stored = match row {
+            Some(row) => rows::header(&row).inspect_err(|error| self.faults.latch(error))?,
+            None if revision == self.swept_revision() && revision > Revision::INITIAL => {
+                Header { millis: metadata.swept_millis, author: None }
+            }
+            None => return Ok(None),
+        };
+        Ok(Some(Header { millis: metadata.wall_clock.time_of(revision, stored.millis), ..stored }))
     }
 
     /// Returns the last revision that was made at or before `millis`; `None` if it is older than the swept one.
     pub fn revision_at(&self, millis: u64) -> Result<Option<Revision>> {
-        if millis < self.moment.metadata.swept_millis {
+        let metadata = &self.moment.metadata;
+        if millis < metadata.wall_clock.time_of(metadata.swept_revision, metadata.swept_millis) {
             return Ok(None);
         }
         let (mut low, mut high) = (self.swept_revision().0, self.revision().0);

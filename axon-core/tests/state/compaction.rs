@@ -269,13 +269,14 @@ fn registers_keep_their_layout() {
     assert_eq!((metadata.clock.millis(), metadata.last_node_id.0), (300, 3));
     assert_eq!((metadata.idempotency_removed, metadata.idempotency_stored), (5, 6));
     assert_eq!((metadata.leases, metadata.leased_keys), (8, 9));
-    assert_eq!((metadata.wall_millis, metadata.swept_millis), (12, 11));
+    assert_eq!((metadata.wall_clock.millis(), metadata.swept_millis), (12, 11));
     assert_eq!(metadata.requested_compaction, Revision(3));
     assert_eq!(metadata.cluster_id.unwrap().0, 10);
 
-    // That was the format of older backups. The current one has two counters of values.
-    row[0] = 2;
-    row.splice(19..19, [20, 21]);
+    // That was the format of older backups. The current one has two counters of values, and the
+    // jumps of the wall clock.
+    row[0] = 3;
+    row.splice(19..19, [20, 21, 0, 0]);
     let metadata = Metadata { next_value_id: 20, released_value_bytes: 21, ..metadata };
     assert_eq!(metadata.encode(), row);
     assert_eq!(Metadata::decode(&row.into()).unwrap(), metadata);

@@ -1,0 +1,152 @@
+//! The wall clock in the log, from which revisions get their times.
+//!
+//! The times of revisions never decrease, so that the revision of a time can be found by bisection.
+//! A clock that is behind therefore has no effect. But if all clocks jump into the future and
+//! return, that would keep every later revision there. So:
+//!
+//! * A jump is an advance of the wall clock that cluster time does not share.
+//! * The clock may go back, but only to undo the last jump.
+//! * The revisions in between keep their rows. A correction limits the time that is read from them.
+
+use super::corrupt;
+use super::rows::{Reader, put_varint};
+use crate::storage::Result;
+use crate::types::Revision;
+use bytes::BytesMut;
+use std::sync::Arc;
+
+/// Smaller differences come from the clocks of different leaders, and from elections.
+const JUMP_MILLIS_MIN: u64 = 5_000;
+/// The most corrections that are stored. Beyond that, the oldest two become one.
+const CORRECTIONS_MAX: usize = 16;
+
+/// The time of the next revision, and the corrections of earlier ones. Times are milliseconds since
+/// 1970. Cheap to clone.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WallClock {
+    millis: u64,
+    /// The time before the last jump; 0 if there was none.
+    before_jump: u64,
+    /// Sorted by revision and by time.
+    corrections: Arc<Vec<Correction>>,
+}
+
+/// No revision up to this one was made after this time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Correction {
+    revision: Revision,
+    millis: u64,
+}
+
+impl WallClock {
+    /// Returns a clock without a past.
+    pub(crate) fn at(millis: u64) -> Self {
+        Self { millis, ..Self::default() }
+    }
+
+    /// Returns the time of the next revision.
+    #[must_use]
+    pub const fn millis(&self) -> u64 {
+        self.millis
+    }
+
+    /// Follows the `stamp` of an entry, which was made `elapsed` milliseconds of cluster time after
+    /// the previous one. The store is at `revision`.
+    pub(super) fn follow(&mut self, stamp: u64, elapsed: u64, revision: Revision) {
+        let expected = self.millis.saturating_add(elapsed);
+        if stamp.saturating_sub(expected) >= JUMP_MILLIS_MIN {
+            self.before_jump = self.millis;
+        }
+
+        let is_back = self.millis.saturating_sub(stamp) >= JUMP_MILLIS_MIN;
+        let undoes_jump = self.before_jump > 0 && stamp >= self.before_jump;
+        if is_back && undoes_jump {
+            // The clock may have returned long before this entry.
+            let millis = stamp.saturating_sub(elapsed).max(self.before_jump);
+            self.correct(Correction { revision, millis });
+            self.millis = stamp;
+        }
+
+        self.millis = self.millis.max(stamp);
+    }
+
+    fn correct(&mut self, correction: Correction) {
+        let corrections = Arc::make_mut(&mut self.corrections);
+        corrections.retain(|earlier| earlier.millis < correction.millis);
+        corrections.push(correction);
+
+        if corrections.len() > CORRECTIONS_MAX {
+            corrections[0].revision = corrections.remove(1).revision;
+        }
+    }
+
+    /// Returns the time of `revision`, whose row has the time `stored`.
+    #[must_use]
+    pub fn time_of(&self, revision: Revision, stored: u64) -> u64 {
+        let next = self.corrections.iter().find(|correction| correction.revision >= revision);
+        next.map_or(stored, |correction| stored.min(correction.millis))
+    }
+
+    /// Encodes all but [`millis`](Self::millis), which older backups have as well.
+    pub(super) fn encode_jumps(&self, out: &mut BytesMut) {
+        put_varint(out, self.before_jump);
+        put_varint(out, self.corrections.len() as u64);
+        for correction in self.corrections.iter() {
+            put_varint(out, correction.revision.0);
+            put_varint(out, correction.millis);
+        }
+    }
+
+    pub(super) fn decode_jumps(&mut self, reader: &mut Reader) -> Result<()> {
+        self.before_jump = reader.varint()?;
+
+        let count = reader.varint()?;
+        if count > CORRECTIONS_MAX as u64 {
+            return Err(corrupt("wall clock", "too many corrections"));
+        }
+
+        let mut corrections = Vec::new();
+        for _ in 0..count {
+            let revision = Revision(reader.varint()?);
+            corrections.push(Correction { revision, millis: reader.varint()? });
+        }
+        self.corrections = Arc::new(corrections);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Makes a revision at each of the `stamps`, one second of cluster time apart, and returns their
+    /// times in the end. All are in seconds.
+    fn times(stamps: &[u64]) -> Vec<u64> {
+        let mut clock = WallClock::default();
+        let mut stored = Vec::new();
+        for (revision, stamp) in (0..).zip(stamps) {
+            clock.follow(stamp * 1_000, 1_000, Revision(revision));
+            stored.push((Revision(revision + 1), clock.millis()));
+        }
+        stored
+            .into_iter()
+            .map(|(revision, millis)| clock.time_of(revision, millis) / 1_000)
+            .collect()
+    }
+
+    #[test]
+    fn the_clock_goes_back_only_to_undo_a_jump() {
+        assert_eq!(times(&[100, 101, 9_000, 9_001, 104]), [100, 101, 103, 103, 104]);
+        assert_eq!(times(&[100, 101, 1, 2, 104]), [100, 101, 101, 101, 104]);
+        assert_eq!(times(&[100, 9_000, 1, 9_002]), [100, 9_000, 9_000, 9_002]);
+        assert_eq!(times(&[100, 101, 99, 103]), [100, 101, 101, 103]);
+    }
+
+    #[test]
+    fn times_stay_sorted_after_any_number_of_corrections() {
+        let stamps: Vec<u64> = (100..200).map(|now| now + 9_000 * (now % 2)).collect();
+        let times = times(&stamps);
+        assert!(times.is_sorted(), "{times:?}");
+        assert_eq!(times[98], 198);
+    }
+}
