@@ -20,6 +20,11 @@ pub trait Bucket: Send + Sync + 'static {
     /// Reads an object; `None` if it does not exist.
     async fn get(&self, path: &str) -> Result<Option<Bytes>, ArchiveError>;
 
+    /// Returns how many bytes all gets have received so far. While this grows, no get times out.
+    fn received_bytes(&self) -> u64 {
+        0
+    }
+
     /// Creates or replaces an object.
     async fn put(&self, path: &str, object: Bytes) -> Result<(), ArchiveError>;
 

@@ -16,8 +16,11 @@ const REQUEST_DEADLINE: Duration = Duration::from_mins(1);
 const LIST_DEADLINE: Duration = Duration::from_mins(5);
 
 async fn within<T>(deadline: Duration, request: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| ArchiveError::Unavailable(format!("no response within {deadline:?}"));
-    tokio::time::timeout(deadline, request).await.map_err(late)?
+    tokio::time::timeout(deadline, request).await.map_err(|_| late(deadline))?
+}
+
+fn late(deadline: Duration) -> ArchiveError {
+    ArchiveError::Unavailable(format!("no response within {deadline:?}"))
 }
 
 /// Separates damage, which the caller can work around, from other errors.
@@ -51,13 +54,28 @@ impl Folder {
     /// Reads an object that must exist.
     pub(super) async fn get<T: DeserializeOwned + Send + 'static>(&self, name: &str) -> Result<T> {
         let (path, encryption) = (self.path(name), self.archive.encryption.clone());
-        let object = within(REQUEST_DEADLINE, self.archive.bucket.get(&path)).await?;
+        let object = self.download(&path).await?;
         let Some(object) = object else { return Err(ArchiveError::Missing(path)) };
         runtime::blocking(move || {
             let content = encryption.unseal(&path, object)?;
             codec::decode(&content).map_err(|error| ArchiveError::damaged(&path, error))
         })
         .await
+    }
+
+    /// Gets an object. The deadline is for silence: several downloads may share a slow link.
+    async fn download(&self, path: &str) -> Result<Option<Bytes>> {
+        let bucket = &self.archive.bucket;
+        let mut get = bucket.get(path);
+
+        loop {
+            let received = bucket.received_bytes();
+            match tokio::time::timeout(REQUEST_DEADLINE, &mut get).await {
+                Ok(object) => return object,
+                Err(_) if bucket.received_bytes() > received => {}
+                Err(_) => return Err(late(REQUEST_DEADLINE)),
+            }
+        }
     }
 
     async fn seal(&self, name: &str, value: impl Serialize + Send + 'static) -> Bytes {

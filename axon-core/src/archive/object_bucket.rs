@@ -17,6 +17,7 @@ use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode,
 use std::collections::BTreeMap;
 use std::env;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// More than any object of an archive has.
@@ -24,6 +25,11 @@ const OBJECT_BYTES_MAX: u64 = 32 << 20;
 const RETRIES_MAX: usize = 4;
 /// No request is retried after this long.
 const RETRY_WITHIN: Duration = Duration::from_secs(40);
+/// How long a response may be silent. That includes the upload before it.
+const SILENCE_MAX: &str = "50s";
+/// The limit for a whole request, which `object_store` would set to 30 s. A part of 4 MiB may share
+/// a slow link with seven others.
+const TRANSFER_MAX: &str = "1h";
 
 type Store = Arc<dyn ObjectStore>;
 
@@ -32,6 +38,7 @@ pub(super) struct ObjectBucket {
     store: Store,
     credentials: Option<AwsCredentialProvider>,
     runtime: TaskRuntime,
+    received_bytes: Arc<AtomicU64>,
 }
 
 impl ObjectBucket {
@@ -52,7 +59,7 @@ impl ObjectBucket {
             _ => return Err("expected s3://BUCKET/PATH, or the path of a directory".into()),
         };
         let runtime = TaskRuntime::start(1).map_err(|it| format!("cannot start a thread: {it}"))?;
-        Ok(Self { url, store, credentials, runtime })
+        Ok(Self { url, store, credentials, runtime, received_bytes: Arc::default() })
     }
 
     async fn send<T, F>(&self, path: &str, request: impl FnOnce(Store, Path) -> F) -> Result<T>
@@ -86,14 +93,28 @@ impl Bucket for ObjectBucket {
 
     async fn get(&self, path: &str) -> Result<Option<Bytes>> {
         let too_large = ArchiveError::damaged(path, "the object is too large");
+        let received_bytes = self.received_bytes.clone();
+
         let get = |store: Store, path| async move {
-            match store.get(&path).await {
-                Err(Error::NotFound { .. }) => Ok(Ok(None)),
-                Ok(found) if found.meta.size > OBJECT_BYTES_MAX => Ok(Err(too_large)),
-                found => Ok(Ok(Some(found?.bytes().await?))),
+            let found = match store.get(&path).await {
+                Err(Error::NotFound { .. }) => return Ok(Ok(None)),
+                Ok(found) if found.meta.size > OBJECT_BYTES_MAX => return Ok(Err(too_large)),
+                found => found?,
+            };
+
+            let mut object = Vec::with_capacity(found.meta.size as usize);
+            let mut chunks = found.into_stream();
+            while let Some(chunk) = chunks.try_next().await? {
+                received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+                object.extend_from_slice(&chunk);
             }
+            Ok(Ok(Some(object.into())))
         };
         self.send(path, get).await?
+    }
+
+    fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Ordering::Relaxed)
     }
 
     async fn put(&self, path: &str, object: Bytes) -> Result<()> {
@@ -188,9 +209,14 @@ fn s3(bucket: &str) -> Result<AmazonS3, String> {
     }
     let retry =
         RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_WITHIN, ..<_>::default() };
-    // As in the AWS tools, the scheme of the endpoint decides.
-    let builder =
-        builder.with_config(AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp), "true");
+    for (key, value) in [
+        // As in the AWS tools, the scheme of the endpoint decides.
+        (ClientConfigKey::AllowHttp, "true"),
+        (ClientConfigKey::ReadTimeout, SILENCE_MAX),
+        (ClientConfigKey::Timeout, TRANSFER_MAX),
+    ] {
+        builder = builder.with_config(AmazonS3ConfigKey::Client(key), value);
+    }
     builder.with_bucket_name(bucket).with_retry(retry).build().map_err(|error| describe(&error))
 }
 

@@ -6,6 +6,7 @@ use axon_core::archive::{Archive, ArchiveError, Bucket, Key};
 use axon_core::internals::runtime;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -22,6 +23,8 @@ pub enum Behaviour {
     /// Requests are slow. Some fail before or after they take effect, and some take effect seconds later, or twice.
     Flaky,
     Hangs,
+    /// Each get takes ten minutes, in which bytes keep arriving.
+    Trickles,
     Denies,
     /// Conditional writes overwrite.
     Overwrites,
@@ -35,6 +38,7 @@ pub struct FaultyBucket {
     objects: Arc<Mutex<Objects>>,
     late: Arc<Mutex<Vec<LateRequest>>>,
     behaviour: Arc<Mutex<Behaviour>>,
+    received_bytes: Arc<AtomicU64>,
 }
 
 impl FaultyBucket {
@@ -110,7 +114,17 @@ impl Bucket for FaultyBucket {
     }
 
     async fn get(&self, path: &str) -> Result<Option<Bytes>> {
+        if self.behaviour() == Behaviour::Trickles {
+            for _ in 0..60 {
+                sleep(Duration::from_secs(10)).await;
+                self.received_bytes.fetch_add(1, Ordering::Relaxed);
+            }
+        }
         self.send(path, |objects, path| objects.get(path).cloned()).await
+    }
+
+    fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Ordering::Relaxed)
     }
 
     async fn put(&self, path: &str, object: Bytes) -> Result<()> {
