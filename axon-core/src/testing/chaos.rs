@@ -80,7 +80,7 @@ async fn run(
             cluster
                 .replica(*number)
                 .status()
-                .is_ok_and(|status| status.leader.is_some_and(|(id, _)| id == status.node_id))
+                .is_ok_and(|status| status.leader.is_some_and(|leader| leader.id == status.node_id))
         });
         let victim = leader.filter(|_| hits_leader || faults.is_empty()).unwrap_or(any);
         let millis = rng.below(FAULT_MILLIS_MAX);

@@ -42,11 +42,27 @@ pub enum Cut {
     Stall,
 }
 
+/// What a [`Cut`] affects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Scope {
+    /// Every channel.
+    #[default]
+    All,
+    /// The channels that the sending side dials, as with a firewall before the other side's port.
+    Dialled,
+    /// The channels of one lane.
+    Lane(Lane),
+    /// Each channel from its first frame with more bytes on, as with a wrong MTU. It always stalls.
+    FramesAbove(usize),
+}
+
 /// The faults of a link from one address to another. The default is none.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Faults {
     /// Whether and how it is cut.
     pub cut: Option<Cut>,
+    /// What is cut.
+    pub scope: Scope,
     /// Holds frames until it is `false` again; dialling still works.
     pub hold: bool,
     /// The shortest delay of a frame.
@@ -58,8 +74,27 @@ pub struct Faults {
 }
 
 impl Faults {
+    /// Returns those of one channel of the link. `is_dialled`: the sending side has dialled it.
+    fn of_channel(self, lane: Lane, is_dialled: bool) -> Self {
+        let is_affected = match self.scope {
+            Scope::All | Scope::FramesAbove(_) => true,
+            Scope::Dialled => is_dialled,
+            Scope::Lane(affected) => affected == lane,
+        };
+        if is_affected { self } else { Self { cut: None, ..self } }
+    }
+
+    /// Returns the cut that affects every frame of a channel.
+    fn whole_cut(&self) -> Option<Cut> {
+        if matches!(self.scope, Scope::FramesAbove(_)) { None } else { self.cut }
+    }
+
     fn silent(&self) -> bool {
-        self.hold || self.cut == Some(Cut::Stall)
+        self.hold || self.whole_cut() == Some(Cut::Stall)
+    }
+
+    fn stops(&self, frame: &[u8]) -> bool {
+        self.cut.is_some() && matches!(self.scope, Scope::FramesAbove(bytes) if frame.len() > bytes)
     }
 
     fn draw_delay(&self, rng: &mut SmallRng) -> Duration {
@@ -90,7 +125,14 @@ struct NetworkState {
     addresses: BTreeSet<String>,
     faults: BTreeMap<(String, String), Faults>,
     default: Faults,
-    wires: Vec<(String, String, Weak<Wire>)>,
+    channels: Vec<OpenChannel>,
+}
+
+struct OpenChannel {
+    dialer: String,
+    acceptor: String,
+    lane: Lane,
+    wire: Weak<Wire>,
 }
 
 impl NetworkState {
@@ -99,16 +141,25 @@ impl NetworkState {
         self.faults.get(&link).copied().unwrap_or(self.default)
     }
 
+    /// Returns the faults of a channel that `from` dials: those on the way there, and back.
+    fn channel_faults(&self, from: &str, to: &str, lane: Lane) -> [Faults; 2] {
+        [
+            self.faults(from, to).of_channel(lane, true),
+            self.faults(to, from).of_channel(lane, false),
+        ]
+    }
+
     fn set(&mut self, from: &str, to: &str, faults: Faults) {
         self.faults.insert((from.to_owned(), to.to_owned()), faults);
-        self.wires.retain(|(_, _, wire)| wire.strong_count() > 0);
-        for (dialer, acceptor, wire) in &self.wires {
+        self.channels.retain(|channel| channel.wire.strong_count() > 0);
+
+        for OpenChannel { dialer, acceptor, lane, wire } in &self.channels {
             let Some(wire) = wire.upgrade() else { continue };
             if (dialer.as_str(), acceptor.as_str()) == (from, to) {
-                wire.set_faults(0, faults);
+                wire.set_faults(0, faults.of_channel(*lane, true));
             }
             if (acceptor.as_str(), dialer.as_str()) == (from, to) {
-                wire.set_faults(1, faults);
+                wire.set_faults(1, faults.of_channel(*lane, false));
             }
         }
     }
@@ -187,31 +238,35 @@ impl MemNetwork {
     }
 
     /// Waits while a dial between the two would stall; fails if it would be rejected.
-    async fn reach(&self, from: &str, to: &str) -> Result<[Faults; 2], TransportError> {
+    async fn reach(&self, from: &str, to: &str, lane: Lane) -> Result<[Faults; 2], TransportError> {
         loop {
             // Enabled before the check, or a change in between would be missed.
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
-            let links = {
-                let state = lock(&self.state);
-                [state.faults(from, to), state.faults(to, from)]
-            };
-            if links.iter().any(|link| link.cut == Some(Cut::Break)) {
+
+            let links = lock(&self.state).channel_faults(from, to, lane);
+            if links.iter().any(|link| link.whole_cut() == Some(Cut::Break)) {
                 return Err(TransportError::unreachable(to, "the link is cut"));
             }
-            if links.iter().all(|link| link.cut.is_none()) {
+            if links.iter().all(|link| link.whole_cut().is_none()) {
                 return Ok(links);
             }
             changed.await;
         }
     }
 
-    fn join(&self, from: &str, to: &str) -> (Channel, Channel) {
+    fn join(&self, from: &str, to: &str, lane: Lane) -> (Channel, Channel) {
         let mut state = lock(&self.state);
-        let (out, back) = (state.faults(from, to), state.faults(to, from));
-        let wire = Arc::new(Wire::new(out, back));
-        state.wires.retain(|(_, _, wire)| wire.strong_count() > 0);
-        state.wires.push((from.to_owned(), to.to_owned(), Arc::downgrade(&wire)));
+        let [there, back] = state.channel_faults(from, to, lane);
+        let wire = Arc::new(Wire::new(there, back));
+
+        state.channels.retain(|channel| channel.wire.strong_count() > 0);
+        state.channels.push(OpenChannel {
+            dialer: from.to_owned(),
+            acceptor: to.to_owned(),
+            lane,
+            wire: Arc::downgrade(&wire),
+        });
         (Wire::end(&wire, 0), Wire::end(&wire, 1))
     }
 }
@@ -235,8 +290,8 @@ impl MemTransport {
 
 #[async_trait]
 impl Transport for MemTransport {
-    async fn connect(&self, address: &str, _lane: Lane) -> Result<Channel, TransportError> {
-        let links = self.network.reach(&self.address, address).await?;
+    async fn connect(&self, address: &str, lane: Lane) -> Result<Channel, TransportError> {
+        let links = self.network.reach(&self.address, address, lane).await?;
         let (mut rng, mut round_trip) = (runtime::rng(), Duration::ZERO);
         for link in links {
             if link.draw_break(&mut rng) {
@@ -249,13 +304,13 @@ impl Transport for MemTransport {
         }
         if !round_trip.is_zero() {
             tokio::time::sleep(round_trip).await;
-            self.network.reach(&self.address, address).await?;
+            self.network.reach(&self.address, address, lane).await?;
         }
         let nobody = || TransportError::unreachable(address, "connection refused");
         let listener = lock(&self.network.state).listeners.get(address).cloned();
         let queue = listener.ok_or_else(nobody)?;
         let place = queue.reserve().await.map_err(|_| nobody())?;
-        let (mine, theirs) = self.network.join(&self.address, address);
+        let (mine, theirs) = self.network.join(&self.address, address, lane);
         place.send(theirs);
         Ok(mine)
     }

@@ -51,7 +51,7 @@ impl Wire {
             opposite.answers_silent = faults.silent();
             opposite.wake();
         }
-        if faults.cut == Some(Cut::Break) {
+        if faults.whole_cut() == Some(Cut::Break) {
             self.break_off();
         }
     }
@@ -162,7 +162,8 @@ impl Direction {
         if self.broken {
             return ReadResult::Broken;
         }
-        if self.faults.silent() {
+        let is_stopped = self.queue.front().is_some_and(|(_, frame)| self.faults.stops(frame));
+        if self.faults.silent() || is_stopped {
             return ReadResult::Nothing;
         }
         let Some(due) = self.queue.front().map(|(due, _)| *due).or(self.closes) else {
