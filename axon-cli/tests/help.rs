@@ -124,7 +124,7 @@ async fn run(shell: &Shell, example: &str, line: &str) {
     let (code, printed) = job.end().await;
     let is_expected = match example {
         // Other tests keep the machine busy, and `faults doctor` checks what it finds.
-        "axon doctor" => code <= 1 && printed.contains("ok       redundancy"),
+        "axon doctor" => code <= 1 && printed.contains("voters online"),
         _ => code == if endless.is_some() && !example.contains("import-etcd") { 130 } else { 0 },
     };
     assert!(is_expected && !printed.contains(PASSWORD), "{example}: {code}\n{printed}");

@@ -41,7 +41,8 @@
 //!   revisions cannot be read or watched ([`Error::Compacted`]).
 //! * Replicas authenticate each other and encrypt their traffic with a shared secret ([`Builder::secret`]).
 //!   Whoever has it is trusted.
-//! * An old copy of a data directory that replaces the current one of a running cluster cannot be detected.
+//! * A replica that starts from an old copy of its directory is detected only by members that have
+//!   run since before it was replaced.
 //!
 //! # Features
 //!
@@ -118,6 +119,7 @@ pub mod config;
 mod lifecycle;
 #[cfg(feature = "replica")]
 mod limiter;
+#[cfg(feature = "replica")]
 mod local;
 #[cfg(feature = "replica")]
 #[allow(missing_debug_implementations, reason = "public only through `internals`")]

@@ -93,7 +93,7 @@ async fn a_node_can_join_through_any_member() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path();
     let cluster = start_three(root).await;
-    let leader = cluster[0].status().unwrap().leader.unwrap().0;
+    let leader = cluster[0].status().unwrap().leader.unwrap().id;
     let follower = cluster.iter().find(|replica| id(replica) != leader).unwrap();
 
     let manual = fill!(Config {

@@ -4,7 +4,7 @@
 use axon_core::config::Promotion;
 use axon_core::internals::storage::builtin::DiskEngine;
 use axon_core::internals::transport::memory::MemNetwork;
-use axon_core::status::{EventKind, Status, WarningKind};
+use axon_core::status::{EventKind, Status};
 use axon_core::testing::{Fault, FaultyDisk};
 use axon_core::{Builder, Cluster, Error, ErrorOutcome, LogIndex, ReadConsistency, Revision};
 use axon_testkit::bucket::FaultyBucket;
@@ -59,6 +59,10 @@ impl Node {
         let cluster = builder.start().await.unwrap();
         until("the learner is ready", async || cluster.readiness().ok()).await;
         Self { cluster, disk, network }
+    }
+
+    fn finding(&self, kind: &str) -> Option<String> {
+        Some(self.cluster.health().unwrap().finding(kind)?.text.clone())
     }
 
     fn status(&self) -> Status {
@@ -141,8 +145,8 @@ async fn a_leader_without_space_transfers_leadership_pauses_and_recovers() {
     let error = nodes[full].cluster.store().get("key 49").await.unwrap_err();
     assert!(matches!(error, Error::NotReady { .. }), "its state may be stale: {error}");
     nodes[next].cluster.store().get("key 49").await.unwrap().unwrap();
-    let warning = until("a warning", async || nodes[next].status().warnings.pop()).await;
-    assert_eq!(warning.kind, WarningKind::NoFaultTolerance);
+    let health = nodes[next].cluster.health().unwrap();
+    assert!(health.writable && health.failures_tolerated == 0, "{health:?}");
 
     nodes[full].set_free(AMPLE).await;
     nodes[full].put("back").await.unwrap();
@@ -316,10 +320,7 @@ fn a_replica_without_space_for_a_snapshot_warns_until_it_has_caught_up() {
             first.cluster.store().put(format!("{number}"), vec![0; 1_000_000]).await.unwrap();
         }
 
-        let warns = || {
-            let warnings = learner.status().warnings;
-            warnings.iter().any(|warning| warning.kind == WarningKind::DiskTooSmall)
-        };
+        let warns = || learner.finding("disk_too_small").is_some();
         until("it warns", async || warns().then_some(())).await;
         learner.set_free(AMPLE).await;
         until("it has caught up", async || (!warns()).then_some(())).await;
@@ -348,10 +349,9 @@ async fn a_paused_replica_catches_up_when_it_is_needed() {
         until("reads continue", async || node.cluster.store().get("key 19").await.ok().flatten())
             .await;
     }
-    until("the warning names both", async || {
-        let text = nodes[0].status().warnings.pop()?.text;
-        let parts = ["writes depend on", "start, replace or remove", "cannot keep up"];
-        parts.iter().all(|part| text.contains(part)).then_some(())
+    until("the verdict names both", async || {
+        nodes[0].finding("read_only")?;
+        nodes[0].finding("disk_full").and(nodes[0].finding("member_unreachable"))
     })
     .await;
 }
@@ -365,10 +365,7 @@ async fn no_change_of_voters_makes_writes_depend_on_a_full_disk() {
     let [leader, healthy, full] = [0, 1, 2].map(|step| &nodes[(leading + step) % 3]);
     learner.set_free(LOW).await;
     full.set_free(LOW).await;
-    until("the leader knows", async || {
-        leader.status().warnings.pop().filter(|it| it.text.contains("cannot keep up"))
-    })
-    .await;
+    until("the leader knows", async || leader.finding("no_fault_tolerance")).await;
 
     let error = leader.cluster.promote(learner.status().node_id).await.unwrap_err();
     assert!(error.to_string().contains("node4 is low on disk space"), "{error}");

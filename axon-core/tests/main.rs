@@ -7,6 +7,7 @@ mod cluster;
 mod discovery;
 mod disk_space;
 mod exactly_once;
+mod findings;
 mod formats;
 mod golden;
 mod history;

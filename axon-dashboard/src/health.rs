@@ -1,260 +1,264 @@
-//! The cluster and its nodes, from the reports of the members that respond. Pure.
+//! The cluster and its nodes as the dashboard shows them, from the reports of the members that
+//! respond. Pure.
 //!
-//! The members are those that the most up-to-date node reports, or else the last ones reported. The nodes are the members,
-//! whoever started them, and the processes of the launcher.
+//! The verdict is that of `axon-core`, on the view of the member that knows the cluster best. The
+//! nodes are the members, whoever started them, and the processes of the launcher.
 //!
-//! * A node is online if it reports, or else if another one reaches it. Of its own processes, the launcher knows better.
+//! * Of its own processes the launcher knows better than the members: one that has ended is stopped
+//!   in the view at once.
+//! * When no member responds, the last view counts, with all members stopped.
 //! * Unknown values are `None`. The lag is what the leader reports, and unknown without a leader.
-//! * A voter that was stopped on request counts as missing: it cannot vote. Such a learner does not.
-//! * A leader without a quorum means no quorum and no leader, even if the other voters respond to this monitor.
 
-use crate::report::{Member, Replica};
-use crate::wire::{Archive, Cluster, Health, Node, State};
-use axon_core::status::{Membership, RaftState};
+use crate::report::Replica;
+use crate::wire::{Archive, Cluster, Node, State, millis};
+use axon_core::NodeId;
+use axon_core::status::{Change, ClusterView, Health, Member, MemberView, Membership, RaftState};
 use std::collections::BTreeMap;
-
-/// Returns the size of a quorum of `voters`.
-pub(crate) fn majority(voters: usize) -> usize {
-    voters / 2 + 1
-}
+use std::time::Duration;
 
 impl Node {
-    /// Returns whether it responds, to this monitor or to a member.
-    pub(crate) fn is_online(&self) -> bool {
-        self.term.is_some() || self.state == State::Running
-    }
-
     /// Returns whether it has `membership`.
     pub fn is(&self, membership: Membership) -> bool {
         self.membership.as_deref() == Some(membership.as_str())
     }
+
+    /// Returns why its process does not take part in the cluster, if the launcher knows a reason.
+    fn absence(&self) -> Option<String> {
+        let exit = self.exit.as_ref().map(|exit| exit.text.clone());
+        Some(match self.state {
+            State::Running | State::Decommissioning | State::Unreachable => return None,
+            State::Stopped | State::Stopping | State::Removed => "it was stopped".into(),
+            State::Unhealthy => "it is running, but not responding".into(),
+            State::Crashed => self.error.clone().or(exit).unwrap_or_else(|| "it has exited".into()),
+            State::Starting if self.failures > 0 => exit.unwrap_or_else(|| "it is starting".into()),
+            State::Starting => "it is starting".into(),
+        })
+    }
 }
 
 /// The reports that a monitor has, by the name of their member.
-pub(crate) struct Reports<'a> {
-    all: BTreeMap<&'a str, &'a Replica>,
-    /// That of the node that claims to be the leader, with or without a quorum.
-    claimant: Option<&'a Replica>,
-    /// That of the most up-to-date node.
-    pub(crate) informed: Option<&'a Replica>,
+pub(crate) struct Reports<'a>(pub(crate) BTreeMap<&'a str, &'a Replica>);
+
+/// What a monitor shows.
+pub(crate) struct Assessment {
+    pub(crate) cluster: Cluster,
+    pub(crate) nodes: Vec<Node>,
+    /// The view that the verdict is on; `None` if no member responds.
+    pub(crate) view: Option<ClusterView>,
 }
 
 impl<'a> Reports<'a> {
-    pub(crate) fn new(all: BTreeMap<&'a str, &'a Replica>) -> Self {
-        let replicas = || all.values().copied();
-        // Two may claim it: the one of the older term does not know yet that it was deposed.
-        let leaders = replicas().filter(|it| it.role == RaftState::Leader.as_str());
-        let claimant = leaders.max_by_key(|it| it.term);
+    /// Returns the report of the member that knows the cluster best.
+    pub(crate) fn most_recent(&self) -> Option<&'a Replica> {
         // The log of a node that has just joined has no members yet.
-        let members = replicas().filter(|it| !it.members.is_empty());
-        let informed = claimant.or_else(|| members.max_by_key(|it| (it.term, it.applied)));
-        Self { all, claimant, informed }
+        let members = self.0.values().copied().filter(|replica| !replica.members.is_empty());
+        members.max_by_key(|replica| replica.status.recency())
     }
 
-    /// Returns the members as each replica sees them.
-    fn views(&self) -> impl Iterator<Item = &'a Member> {
-        self.all.values().flat_map(|replica| &replica.members)
-    }
+    /// Returns the cluster and its nodes: the launcher's `processes`, then the other members of the
+    /// `last` report that was the most recent one. Each `since` stays as it is.
+    pub(crate) fn assess(&self, last: &Replica, processes: Vec<Node>) -> Assessment {
+        let is_known = self.most_recent().is_some();
+        let view = current_view(&last.view, is_known, &processes);
+        let health = view.health();
 
-    /// Returns the report of the leader, if a quorum acknowledges it.
-    fn leader(&self) -> Option<&'a Replica> {
-        self.claimant.filter(|it| !it.quorum_lost)
-    }
-
-    /// Returns the id of the leader. One that does not report is known from its followers.
-    fn leader_id(&self) -> Option<u64> {
-        if self.claimant.is_some() {
-            return self.leader().map(|leader| leader.id);
-        }
-        self.informed?.leader.filter(|id| self.all.values().all(|it| it.id != *id))
-    }
-
-    /// Returns the cluster and its nodes: the launcher's `processes`, then the other `members`. Each `since` stays as it is.
-    pub(crate) fn assess(&self, members: &[Member], processes: Vec<Node>) -> (Cluster, Vec<Node>) {
         let mut nodes = processes;
-        for member in members {
+        for (id, member) in &last.members {
             if nodes.iter().all(|node| node.id != member.name) {
-                nodes.push(self.unmanaged(member));
+                nodes.push(self.unmanaged(*id, member, &view, &health));
             }
         }
+
         for node in &mut nodes {
-            self.complete(node, members);
+            self.add_own_report(node, &health);
+            if is_known {
+                self.add_membership(node, &view, &health);
+            }
         }
-        (self.cluster(members, &nodes), nodes)
+
+        let cluster = self.cluster(&view, health);
+        Assessment { cluster, nodes, view: is_known.then_some(view) }
     }
 
-    fn unmanaged(&self, member: &Member) -> Node {
-        let report = self.all.get(member.name.as_str());
-        let mut views = self.views().filter(|view| view.id == member.id);
-        let is_online = report.is_some() || self.views().any(|it| it.id == member.id && it.alive);
-        let role = match self.leader_id() {
-            Some(leader) if leader == member.id => RaftState::Leader,
-            _ if member.voter => RaftState::Follower,
-            _ => RaftState::Learner,
+    /// Returns a member that the launcher does not run, as the others see it.
+    fn unmanaged(&self, id: NodeId, member: &Member, view: &ClusterView, health: &Health) -> Node {
+        let report = self.0.get(member.name.as_str());
+        let is_online = report.is_some() || view.is_online(id);
+
+        let role = if health.leader == Some(id) {
+            RaftState::Leader
+        } else if view.is_voter(id) {
+            RaftState::Follower
+        } else {
+            RaftState::Learner
         };
+        let error =
+            if is_online { None } else { view.member(id).and_then(|own| own.error.clone()) };
+
         Node {
             id: member.name.clone(),
+            node_id: Some(id.0),
             address: member.address.clone(),
             peer_address: member.peer_address.clone(),
             state: if is_online { State::Running } else { State::Unreachable },
             desired_running: true,
-            error: views.find_map(|view| view.error.clone()).filter(|_| !is_online),
+            error,
             pid: report.map(|report| report.pid),
             started: report.map(|report| report.boot),
             role: is_online.then(|| role.as_str().to_owned()),
-            ready: is_online && self.leader_id().is_some(),
+            ready: is_online && health.leader.is_some(),
             ..Node::default()
         }
     }
 
-    /// Adds what the node itself reports, and what the others report of it.
-    fn complete(&self, node: &mut Node, members: &[Member]) {
-        let own = self.all.get(node.id.as_str());
-        // A node that has lost its data has a new id, while its former self is still a member.
-        let is_it = |it: &&Member| it.name == node.id && own.is_none_or(|own| own.id == it.id);
-        let member = members.iter().find(is_it);
-        node.node_id = own.map(|own| own.id).or(member.map(|it| it.id)).or(node.node_id);
-        let membership = match member {
-            Some(member) if member.voter => Membership::Voter,
-            Some(_) => Membership::Learner,
-            None => Membership::None,
-        };
-        node.membership = self.informed.map(|_| membership.as_str().to_owned());
-        (node.matched, node.lag) = match (self.leader(), member) {
-            (Some(leader), Some(member)) if leader.id == member.id => {
-                (Some(leader.last_log), Some(0))
-            }
-            (Some(_), Some(member)) => (member.matched, member.lag),
-            _ => (None, None),
-        };
-        let Some(own) = own else {
+    /// Adds what the node reports about itself.
+    fn add_own_report(&self, node: &mut Node, health: &Health) {
+        let Some(own) = self.0.get(node.id.as_str()) else {
             node.ready &= !node.managed;
             return;
         };
         node.ready = own.ready && (node.ready || !node.managed);
+
         // Without a leader no node can serve: that is the cluster's problem, not the node's.
-        if node.state == State::Running && !own.ready && self.leader().is_some() {
+        if node.state == State::Running && !own.ready && health.leader.is_some() {
             node.state = State::Unhealthy;
         }
-        (node.role, node.version) = (Some(own.role.clone()), Some(own.version.clone()));
-        (node.term, node.vote, node.leader_seen) = (Some(own.term), own.vote, own.leader);
-        (node.last_log, node.committed) = (Some(own.last_log), Some(own.committed));
-        (node.applied, node.snapshot) = (Some(own.applied), Some(own.snapshot));
-        (node.purged, node.quorum_ack_age_ms) = (Some(own.purged), own.quorum_ack_age_ms);
-        (node.sync_p99_ms, node.rss) = (Some(own.sync_p99_ms), own.rss);
-        (node.disk, node.disk_free, node.disk_low) = (Some(own.disk), own.disk_free, own.disk_low);
+
+        let status = &own.status;
+        node.node_id = Some(status.node_id.0);
+        node.role = Some(status.raft_state.as_str().into());
+        node.version = Some(status.version.clone());
+
+        node.term = Some(status.term);
+        node.vote = status.vote.map(|id| id.0);
+        node.leader_seen = status.leader.as_ref().map(|leader| leader.id.0);
+        node.quorum_ack_age_ms = status.quorum_ack_age.map(|age| age.as_millis() as u64);
+
+        node.last_log = Some(status.last_log_index.0);
+        node.committed = Some(status.committed_index.0);
+        node.applied = Some(status.applied_index.0);
+        node.snapshot = Some(status.checkpoint_index.0);
+        node.purged = Some(status.purged_index.0);
+
+        node.sync_p99_ms = Some(fractional_millis(status.sync_p99));
+        node.rss = own.rss;
+        node.disk = Some(own.disk);
+        node.disk_free = status.disk.map(|disk| disk.free);
+        node.disk_low = status.disk.map(|disk| disk.low);
     }
 
-    /// Returns the newest view of the archive, with the errors of all nodes.
+    /// Adds the node's place in the membership, and how far the leader has brought it.
+    fn add_membership(&self, node: &mut Node, view: &ClusterView, health: &Health) {
+        // A node that has lost its data has a new id, while its former self is still a member.
+        let own_id = self.0.get(node.id.as_str()).map(|own| own.status.node_id);
+        let is_node = |member: &&MemberView| {
+            member.name == node.id && own_id.is_none_or(|id| id == member.id)
+        };
+
+        let Some(member) = view.members.iter().find(is_node) else {
+            node.membership = Some(Membership::None.as_str().into());
+            return;
+        };
+        let membership =
+            if view.is_voter(member.id) { Membership::Voter } else { Membership::Learner };
+        node.membership = Some(membership.as_str().into());
+        node.node_id = Some(member.id.0);
+
+        // An operation that waits for it must not go on while the verdict still does without it.
+        node.ready &= view.is_online(member.id) && !member.is_behind;
+
+        let mut statuses = self.0.values().map(|replica| &replica.status);
+        let Some(leader) = statuses.find(|status| Some(status.node_id) == health.leader) else {
+            return;
+        };
+        if leader.node_id == member.id {
+            node.matched = Some(leader.last_log_index.0);
+            node.lag = Some(0);
+        } else if let Some(peer) = leader.peers.iter().find(|peer| peer.id == member.id) {
+            node.matched = peer.matched.map(|index| index.0);
+            node.lag = peer.lag;
+        }
+    }
+
+    /// Returns the archive as the member that has seen most of it knows it.
     fn archive(&self) -> Option<Archive> {
-        let views = || self.all.values().filter_map(|replica| replica.archive.as_ref());
-        let mut best =
-            views().max_by_key(|it| (it.windows.last().map(|(_, to)| to), it.verified))?.clone();
-        best.problems.retain(|it| it.node.is_none());
-        best.problems
-            .extend(views().flat_map(|it| &it.problems).filter(|it| it.node.is_some()).cloned());
-        Some(best)
+        let views = self.0.values().filter_map(|replica| replica.status.archive.as_ref());
+        let best = views
+            .max_by_key(|view| (view.windows.last().map(|last| last.to.time), view.verified))?;
+
+        let windows = best.windows.iter();
+        Some(Archive {
+            url: best.url.clone(),
+            encrypted: best.encrypted,
+            windows: windows
+                .map(|window| (millis(window.from.time), millis(window.to.time)))
+                .collect(),
+            lag_ms: best.lag.as_millis() as u64,
+            verified: best.verified.map(millis),
+        })
     }
 
-    fn cluster(&self, members: &[Member], nodes: &[Node]) -> Cluster {
-        let names = |voter: bool| -> Vec<String> {
-            members.iter().filter(|it| it.voter == voter).map(|it| it.name.clone()).collect()
-        };
-        let is_online = |member: &&Member| {
-            nodes.iter().any(|node| node.node_id == Some(member.id) && node.is_online())
-        };
-        let mut voters = names(true);
-        if voters.is_empty() {
-            voters = nodes.iter().map(|node| node.id.clone()).collect();
-        }
-        let mut online = members.iter().filter(|it| it.voter).filter(is_online).count();
-        let mut quorum = majority(voters.len());
-        // In these cases the leader knows more than this monitor.
-        if let Some(leader) = self.claimant.filter(|leader| leader.quorum_lost || leader.joint) {
-            (online, quorum) = (online.min(leader.quorum.0), leader.quorum.1);
-        }
-        // Other nodes that should run and do not respond.
-        let is_missing = |node: &&Node| {
-            matches!(node.state, State::Crashed | State::Unhealthy | State::Unreachable)
-                && node.desired_running
-                && !node.is_online()
-                && !voters.contains(&node.id)
-        };
-        let missing: Vec<String> =
-            nodes.iter().filter(is_missing).map(|it| it.id.clone()).collect();
-        // The leader may not have noticed yet that it lost its quorum.
-        let leads = |member: &&Member| Some(member.id) == self.leader_id() && online >= quorum;
-        let leader = members.iter().filter(is_online).find(leads);
-        let health = match leader {
-            _ if online < quorum => Health::NoQuorum,
-            None => Health::NoLeader,
-            Some(_) if online < voters.len() || !missing.is_empty() => Health::Degraded,
-            Some(_) => Health::Healthy,
-        };
-        let mut cluster = Cluster {
+    fn cluster(&self, view: &ClusterView, health: Health) -> Cluster {
+        let (voters, learners): (Vec<_>, Vec<_>) =
+            view.members.iter().partition(|member| view.is_voter(member.id));
+        let names =
+            |members: Vec<&MemberView>| members.iter().map(|member| member.name.clone()).collect();
+
+        let leader = health.leader.and_then(|id| view.member(id));
+        let recent = self.most_recent().map(|replica| &replica.status);
+
+        Cluster {
             id: String::new(),
-            health,
-            sentence: String::new(),
+            health: health.state,
+            sentence: health.summary,
             since: 0,
-            term: self.all.values().map(|replica| replica.term).max(),
+            term: self.0.values().map(|replica| replica.status.term).max(),
             leader: leader.map(|leader| leader.name.clone()),
-            failures_tolerated: Some(online.saturating_sub(quorum)),
-            committed: self.informed.map(|informed| informed.committed),
-            joint: self.informed.is_some_and(|informed| informed.joint),
+            voters: names(voters),
+            learners: names(learners),
+            quorum: health.voters.needed,
+            online: health.voters.online,
+            failures_tolerated: health.failures_tolerated,
+            findings: health.findings,
+            committed: recent.map(|status| status.committed_index.0),
+            joint: recent.is_some_and(|status| status.joint),
             archive: self.archive(),
-            quorum,
-            online,
-            voters,
-            learners: names(false),
-        };
-        cluster.sentence = sentence(&cluster, &missing);
-        cluster
+        }
     }
 }
 
-fn sentence(cluster: &Cluster, missing: &[String]) -> String {
-    let Cluster { health, online, quorum, voters, .. } = cluster;
-    let spare = online.saturating_sub(*quorum);
-    let online_of = format!("{online} of {} voters online", voters.len());
-    let survives = match spare {
-        0 => "another failure stops writes".to_owned(),
-        1 => "the cluster survives 1 more failure".to_owned(),
-        _ => format!("the cluster survives {spare} more failures"),
-    };
-    match health {
-        // Three voters are the fewest that survive a failure.
-        Health::Healthy if spare == 0 && voters.len() < 3 => {
-            let more = if voters.len() == 2 { "a node" } else { "2 nodes" };
-            format!(
-                "No redundancy. {online_of}; a failure stops writes. Add {more} to survive one."
-            )
-        }
-        Health::Healthy => format!("Healthy. {online_of}; {survives}."),
-        Health::Degraded => {
-            let missing = missing.join(", ");
-            let missing = if missing.is_empty() { missing } else { format!(", {missing} missing") };
-            let survives = match spare {
-                0 => ", but another failure stops them".to_owned(),
-                _ => format!(" and {survives}"),
-            };
-            format!("Degraded. {online_of}{missing}; writes continue{survives}.")
-        }
-        Health::NoLeader => "Electing a leader.".to_owned(),
-        Health::NoQuorum if voters.is_empty() => {
-            "This node has not joined a cluster yet.".to_owned()
-        }
-        Health::NoQuorum => {
-            let back = match quorum - online {
-                1 => "one more is back".to_owned(),
-                short => format!("{short} more are back"),
-            };
-            let are = if *quorum == 1 { "is" } else { "are" };
-            format!(
-                "No quorum. {online_of}, {quorum} {are} needed; writes and linearizable reads are \
-                 rejected until {back}."
-            )
+/// Returns the `last` view with what has happened since. `is_known`: some member still responds.
+fn current_view(last: &ClusterView, is_known: bool, processes: &[Node]) -> ClusterView {
+    let mut view =
+        if last.members.is_empty() { view_of_processes(processes) } else { last.clone() };
+
+    for at in 0..view.members.len() {
+        let MemberView { id, name, .. } = &view.members[at];
+        let absence = processes.iter().find(|node| node.id == *name).and_then(Node::absence);
+
+        if absence.is_some() || !is_known {
+            view = view.after(Change::Stop(*id));
+            view.members[at].error = absence;
         }
     }
+    view
+}
+
+/// Returns a view in which the launcher's nodes are the voters, for a launcher that has not heard
+/// from any of them yet.
+fn view_of_processes(processes: &[Node]) -> ClusterView {
+    let member = |(id, node): (u64, &Node)| MemberView {
+        id: NodeId(id),
+        name: node.id.clone(),
+        ..MemberView::default()
+    };
+
+    let members: Vec<_> = (1..).zip(processes).map(member).collect();
+    ClusterView { configs: vec![members.iter().map(|member| member.id).collect()], members }
+}
+
+pub(crate) fn fractional_millis(duration: Duration) -> f64 {
+    duration.as_micros() as f64 / 1e3
 }
 
 #[cfg(test)]

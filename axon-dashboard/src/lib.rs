@@ -10,20 +10,24 @@
 //! |---|---|
 //! | [`wire`] | the JSON types of `/api/v1`, from which those of the pages are generated |
 //! | [`files`] | durable and private files |
+//! | `availability` | when the cluster is known to have taken writes |
 //! | [`report`] | what monitors exchange |
 //! | [`events`] | the event log |
-//! | `health` | the cluster and its nodes, from the reports |
+//! | `health` | the cluster and its nodes as they are shown: the verdict of `axon-core`, and the reports |
 //! | [`plan`] | the effect of an action on the quorum |
 //! | `metrics` | 24 hours of rates, latencies and resources |
 //! | `incidents` | what needs attention, and which monitor sends the alert |
+//! | `history` | the files that keep these across restarts |
 //! | `webhook` | the formats of alerts, and their delivery |
 //! | [`ring`] | the stream that the pages follow |
 //! | `monitor` | runs all of these |
 //! | [`ui`] | the files of the pages |
 
+mod availability;
 pub mod events;
 pub mod files;
 mod health;
+mod history;
 mod incidents;
 mod metrics;
 mod monitor;

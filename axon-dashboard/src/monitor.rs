@@ -5,18 +5,19 @@
 
 use crate::events::EventLog;
 use crate::events::reported::{collect, is_recorded};
-use crate::files::{private_directory, replace_file};
-use crate::health::Reports;
+use crate::health::{Assessment, Reports, fractional_millis};
+use crate::history::History;
 use crate::incidents::{Incidents, conditions};
-use crate::metrics::history::{self, MetricsHistory};
+use crate::metrics::history::MetricsHistory;
 use crate::metrics::work::{Sample, Samples, work};
-use crate::report::{self, Member, Query, ReplicaEvent, Report};
+use crate::plan::ClusterState;
+use crate::report::{self, Query, Replica, ReplicaEvent, Report};
 use crate::ring::{EVENTS_MAX, Ring};
 use crate::wire::{
-    AlertSettings, Cluster, Event, Health, Incident, MetricsPage, Node, NodeTick, Operation,
-    Severity, Snapshot, State, millis,
+    AlertSettings, Cluster, Event, Incident, MetricsPage, Node, NodeTick, Operation, Severity,
+    Snapshot, State, millis,
 };
-use axon_core::status::EventKind;
+use axon_core::status::{EventKind, HealthState};
 use axon_core::wire::counters::Counters;
 use futures_util::future::{BoxFuture, join, join_all, join3};
 use parking_lot::Mutex;
@@ -39,9 +40,6 @@ const POLL_EVERY_UNWATCHED: u64 = 1_000;
 /// The time between updates of the stream while it has readers.
 const UPDATE_EVERY: Duration = Duration::from_millis(100);
 
-/// How often the metrics are saved.
-const SAVE_EVERY: Duration = Duration::from_mins(5);
-
 /// How long a cluster may take to start. Until it has had a leader, or this is over, nothing is an incident.
 const START_TIME: Duration = Duration::from_secs(30);
 
@@ -53,9 +51,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The ticks in a snapshot, in milliseconds.
 const SNAPSHOT_TICKS: u64 = 15 * 60_000;
-
-const INCIDENTS_FILE: &str = "incidents.json";
-const METRICS_FILE: &str = "metrics.json";
 
 /// How a [`Monitor`] reaches the cluster.
 pub trait Source: Send + Sync {
@@ -94,7 +89,6 @@ pub struct Monitor {
     /// The event log.
     pub events: Arc<EventLog>,
     source: Box<dyn Source>,
-    directory: Option<PathBuf>,
     started: Instant,
     readers: Arc<Semaphore>,
     /// Signals a new reader.
@@ -104,20 +98,20 @@ pub struct Monitor {
     metrics: Mutex<MetricsHistory>,
     /// The incidents whose alerts are due, and a signal that there are some.
     alerts: (Mutex<Vec<Incident>>, Notify),
-    /// Held while the files are written: the revision of the incidents in them, and when the metrics were saved.
-    saved: Arc<tokio::sync::Mutex<(u64, Instant)>>,
+    /// Locked while its files are written.
+    history: Arc<tokio::sync::Mutex<History>>,
 }
 
 /// What was last learned about the cluster.
 #[derive(Default)]
 struct Memory {
     samples: Samples,
-    cluster_id: String,
-    members: Vec<Member>,
+    /// The last report that was the most recent one.
+    last: Replica,
     /// The revisions of the incidents that were last exchanged with each member: this monitor's, and the member's.
     exchanged: BTreeMap<String, (u64, u64)>,
     /// The health, and the state of each node, with when they began.
-    health: Option<(Health, u64)>,
+    health: Option<(HealthState, u64)>,
     states: BTreeMap<String, (State, u64)>,
     /// Whether there was a quorum at the last update; `None` before there was a leader.
     had_quorum: Option<bool>,
@@ -127,7 +121,7 @@ struct Memory {
 
 impl fmt::Debug for Monitor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Monitor").field("directory", &self.directory).finish_non_exhaustive()
+        f.debug_struct("Monitor").finish_non_exhaustive()
     }
 }
 
@@ -151,10 +145,7 @@ impl Monitor {
         events: Arc<EventLog>,
         directory: Option<PathBuf>,
     ) -> Self {
-        let path = |name| directory.as_ref().map(|directory| directory.join(name));
-        let stored = path(INCIDENTS_FILE).and_then(|path| std::fs::read(path).ok());
-        let shared = stored.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let incidents = Incidents::new(shared.unwrap_or_default(), now());
+        let (history, incidents, metrics) = History::load(directory, now());
         Self {
             ring: Ring::default(),
             events,
@@ -163,11 +154,10 @@ impl Monitor {
             readers: Arc::new(Semaphore::new(READERS_MAX as usize)),
             watched: Notify::new(),
             memory: Mutex::default(),
-            saved: Arc::new((incidents.revision(), Instant::now()).into()),
+            history: Arc::new(history.into()),
             incidents: Mutex::new(incidents),
-            metrics: Mutex::new(MetricsHistory::load(path(METRICS_FILE).as_deref())),
+            metrics: Mutex::new(metrics),
             alerts: Default::default(),
-            directory,
         }
     }
 
@@ -213,7 +203,7 @@ impl Monitor {
         names.extend(self.source.name().map(str::to_owned));
         {
             let mut memory = self.memory.lock();
-            names.extend(memory.members.iter().map(|member| member.name.clone()));
+            names.extend(memory.last.members.iter().map(|(_, member)| member.name.clone()));
             memory.samples.retain(|name, _| names.contains(name));
             memory.exchanged.retain(|name, _| names.contains(name));
         }
@@ -238,7 +228,11 @@ impl Monitor {
             memory.samples.remove(&name);
             return None;
         };
-        report.shared.into_iter().for_each(|shared| self.incidents.lock().merge(shared));
+        {
+            let mut incidents = self.incidents.lock();
+            report.shared.into_iter().for_each(|shared| incidents.merge(shared));
+            incidents.availability.merge(report.availability);
+        }
         memory.exchanged.insert(name.clone(), (revision, report.revision));
         let boot = report.replica.boot;
         let (at, round_trip, replica) = (Instant::now(), begun.elapsed(), report.replica.into());
@@ -262,51 +256,65 @@ impl Monitor {
         let is_known = query.shared.is_none() && query.revision == Some(incidents.revision());
         query.shared.into_iter().for_each(|shared| incidents.merge(shared));
         let shared = (!is_known).then(|| incidents.shared().clone());
-        Ok(Report { replica, events, revision: incidents.revision(), shared })
+
+        let availability = incidents.availability.clone();
+        Ok(Report { replica, events, revision: incidents.revision(), shared, availability })
     }
 
     /// Returns the cluster and its nodes.
     pub fn state(&self) -> (Cluster, Vec<Node>) {
-        self.assess(&mut self.memory.lock())
+        let Assessment { cluster, nodes, .. } = self.assess(&mut self.memory.lock());
+        (cluster, nodes)
     }
 
-    fn assess(&self, memory: &mut Memory) -> (Cluster, Vec<Node>) {
-        let processes = self.source.processes();
+    /// Returns what decides on actions. See [`ClusterState::of`] for the arguments.
+    pub fn cluster_state(&self, formed: bool, blank: impl Fn(&str) -> bool) -> ClusterState {
+        let Assessment { nodes, view, .. } = self.assess(&mut self.memory.lock());
+        ClusterState::of(&nodes, view, formed, blank)
+    }
+
+    fn assess(&self, memory: &mut Memory) -> Assessment {
         // The launcher knows at once when a process ends.
-        for node in processes
-            .iter()
-            .filter(|it| !matches!(it.state, State::Running | State::Decommissioning))
-        {
-            memory.samples.remove(&node.id);
+        let processes = self.source.processes();
+        for node in &processes {
+            if !matches!(node.state, State::Running | State::Decommissioning) {
+                memory.samples.remove(&node.id);
+            }
         }
-        let reports =
-            Reports::new(memory.samples.iter().map(|(name, it)| (&**name, &*it.replica)).collect());
-        if let Some(informed) = reports.informed {
-            memory.members.clone_from(&informed.members);
-            memory.cluster_id.clone_from(&informed.cluster_id);
+
+        let samples = memory.samples.iter();
+        let reports = Reports(samples.map(|(name, sample)| (&**name, &*sample.replica)).collect());
+        if let Some(recent) = reports.most_recent() {
+            memory.last.clone_from(recent);
         }
-        let (mut cluster, mut nodes) = reports.assess(&memory.members, processes);
-        cluster.id = self.source.cluster_id().unwrap_or_else(|| memory.cluster_id.clone());
+        let Assessment { mut cluster, mut nodes, view } = reports.assess(&memory.last, processes);
+
+        let reported_id = || {
+            let is_known = !memory.last.members.is_empty();
+            is_known.then(|| memory.last.status.cluster_id.to_string())
+        };
+        cluster.id = self.source.cluster_id().or_else(reported_id).unwrap_or_default();
         cluster.since = since(memory.health, cluster.health);
         memory.health = Some((cluster.health, cluster.since));
+
         for node in &mut nodes {
             if !node.managed {
                 node.since = since(memory.states.get(&node.id).copied(), node.state);
             }
             let Some(sample) = memory.samples.get(&node.id) else { continue };
-            node.probe_rtt_ms = Some(sample.round_trip.as_micros() as f64 / 1e3);
+            node.probe_rtt_ms = Some(fractional_millis(sample.round_trip));
             node.cpu =
                 memory.ticked.iter().find(|tick| tick.id == node.id).and_then(|tick| tick.cpu);
         }
         memory.states =
             nodes.iter().map(|node| (node.id.clone(), (node.state, node.since))).collect();
-        (cluster, nodes)
+        Assessment { cluster, nodes, view }
     }
 
     /// Adds the work since the `last` samples to the metrics, and returns the current ones.
     fn tick(&self, last: &Samples) -> Samples {
         let mut memory = self.memory.lock();
-        let (_, nodes) = self.assess(&mut memory);
+        let nodes = self.assess(&mut memory).nodes;
         let mut work = work(now(), last, &memory.samples);
         for tick in &mut work.tick.nodes {
             let Some(node) = nodes.iter().find(|node| node.id == tick.id) else { continue };
@@ -324,20 +332,19 @@ impl Monitor {
     pub fn update(&self) {
         // Locked to the end: an older state must not be sent after a newer one.
         let mut memory = self.memory.lock();
-        let (cluster, nodes) = self.assess(&mut memory);
+        let Assessment { cluster, nodes, .. } = self.assess(&mut memory);
         let mut incidents = self.incidents.lock();
         if !self.source.is_stopping() {
             self.record_quorum(&mut memory, &cluster);
             let has_started = memory.had_quorum.is_some() || self.started.elapsed() > START_TIME;
             if has_started && !cluster.voters.is_empty() {
-                let settings = &incidents.shared().settings;
-                let conditions = conditions(self.source.name(), &cluster, &nodes, settings);
-                incidents.observe(now(), &conditions);
+                incidents.observe(now(), &conditions(self.source.name(), &cluster));
             }
         }
-        let id = |name: Option<&str>| memory.samples.get(name?).map(|sample| sample.replica.id);
-        let own = id(self.source.name()).unwrap_or(u64::MAX);
-        let rank = memory.samples.values().filter(|sample| sample.replica.id < own).count();
+
+        let id = |sample: &Sample| sample.replica.status.node_id.0;
+        let own = self.source.name().and_then(|name| memory.samples.get(name)).map_or(u64::MAX, id);
+        let rank = memory.samples.values().filter(|sample| id(sample) < own).count();
         let due = incidents.due_alerts(now(), rank);
         if !due.is_empty() {
             self.alerts.1.notify_one();
@@ -352,18 +359,18 @@ impl Monitor {
             self.ring.event(event);
         }
         self.ring.incidents(&incidents.shared().incidents);
-        if let Ok(saved) = self.saved.clone().try_lock_owned() {
-            let has_metrics = saved.1.elapsed() >= SAVE_EVERY;
-            if has_metrics || saved.0 != incidents.revision() {
-                tokio::task::spawn_blocking(self.saving(saved, &incidents, has_metrics));
-            }
+
+        if let Ok(mut history) = self.history.clone().try_lock_owned()
+            && let Some(due) = history.due(&incidents, &self.metrics)
+        {
+            tokio::task::spawn_blocking(move || history.write(&due));
         }
     }
 
     /// Records that the quorum is lost or back, which no node reports if all are down. A cluster that is starting has not
     /// lost its quorum.
     fn record_quorum(&self, memory: &mut Memory, cluster: &Cluster) {
-        let (has_quorum, before) = (cluster.health != Health::NoQuorum, memory.had_quorum);
+        let (has_quorum, before) = (cluster.health != HealthState::NoQuorum, memory.had_quorum);
         memory.had_quorum = (before.is_some() || cluster.leader.is_some()).then_some(has_quorum);
         let (severity, kind) = match before.filter(|_| self.source.name().is_none()) {
             Some(true) if !has_quorum => (Severity::Error, EventKind::QuorumLost),
@@ -373,31 +380,6 @@ impl Monitor {
         let event = Event::new(severity, kind.as_str(), &cluster.sentence);
         if !is_recorded(&event, &self.events) {
             self.events.record(event);
-        }
-    }
-
-    /// Returns a function that writes the incidents, and the metrics if `has_metrics`.
-    fn saving(
-        &self,
-        mut saved: tokio::sync::OwnedMutexGuard<(u64, Instant)>,
-        incidents: &Incidents,
-        has_metrics: bool,
-    ) -> impl FnOnce() + use<> {
-        *saved = (incidents.revision(), if has_metrics { Instant::now() } else { saved.1 });
-        let shared = serde_json::to_vec(incidents.shared()).expect("API types serialize to JSON");
-        let metrics = has_metrics.then(|| self.metrics.lock().saved());
-        let directory = self.directory.clone();
-        move || {
-            let Some(directory) = directory else { return };
-            let written = private_directory(&directory)
-                .and_then(|()| replace_file(&directory.join(INCIDENTS_FILE), &shared))
-                .and_then(|()| {
-                    metrics.map_or(Ok(()), |it| history::save(&directory.join(METRICS_FILE), &it))
-                });
-            if let Err(error) = written {
-                tracing::warn!(%error, "cannot save the dashboard's history in {}", directory.display());
-            }
-            drop(saved);
         }
     }
 
@@ -438,7 +420,7 @@ impl Monitor {
         self.send(&Incident { causes, ..Incident::new("test", now()) }).await
     }
 
-    /// Returns the thresholds of incidents, and the webhook.
+    /// Returns the settings of alerts.
     pub fn settings(&self) -> AlertSettings {
         self.incidents.lock().shared().settings.clone()
     }
@@ -493,10 +475,10 @@ impl Monitor {
         self.update();
         self.ring.close("the server is stopping", Duration::from_secs(1));
         let saving = async {
-            let saved = self.saved.clone().lock_owned().await;
-            let (save, events) =
-                (self.saving(saved, &self.incidents.lock(), true), self.events.clone());
-            tokio::task::spawn_blocking(move || (save(), events.flush())).await
+            let mut history = self.history.clone().lock_owned().await;
+            let due = history.close(&self.incidents.lock(), &self.metrics);
+            let events = self.events.clone();
+            tokio::task::spawn_blocking(move || (history.write(&due), events.flush())).await
         };
         timeout(CLOSE_TIMEOUT, join(self.readers.acquire_many(READERS_MAX), saving)).await.ok();
     }

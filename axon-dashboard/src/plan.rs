@@ -5,11 +5,11 @@
 //! * A rolling restart, a replacement, a decommission and a promotion are rejected when too few voters would be online.
 //! * When no node responds, the voters are unknown, and so is the effect.
 //!
-//! The cluster decides last: its leader may reject a removal or a promotion.
+//! The effect is what the verdict of `axon-core` would be afterwards. The cluster decides last: its leader may reject a removal or a promotion.
 
-use crate::health::majority;
 use crate::wire::{DryRun, Effect, Node, State};
-use axon_core::status::{Membership, RaftState};
+use axon_core::NodeId;
+use axon_core::status::{Change, ClusterView, MajorityChange, Membership, RaftState};
 use serde::Deserialize;
 
 /// Why an action is rejected.
@@ -74,6 +74,8 @@ impl Action {
 #[allow(clippy::struct_excessive_bools, reason = "facts, each independent of the others")]
 pub struct NodeState {
     pub name: String,
+    /// Its id, if it is a member.
+    pub id: Option<NodeId>,
     /// Whether the launcher runs it.
     pub managed: bool,
     /// Its membership; `None` also when that is unknown.
@@ -93,8 +95,8 @@ pub struct NodeState {
 /// The state of the cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterState {
-    /// Whether any node reports the voters.
-    pub known: bool,
+    /// The members with their reports; `None` if no node responds.
+    pub view: Option<ClusterView>,
     /// Whether the cluster exists.
     pub formed: bool,
     /// All nodes; first those of the launcher.
@@ -119,10 +121,17 @@ impl DryRun {
 }
 
 impl ClusterState {
-    /// Takes what matters from `nodes`. `blank` reports whether the launcher has no data of a node.
-    pub fn of(nodes: &[Node], formed: bool, blank: impl Fn(&str) -> bool) -> Self {
+    /// Takes what matters from `nodes`. `formed`: the cluster exists. `blank` reports whether the
+    /// launcher has no data of a node.
+    pub fn of(
+        nodes: &[Node],
+        view: Option<ClusterView>,
+        formed: bool,
+        blank: impl Fn(&str) -> bool,
+    ) -> Self {
         let state = |node: &Node| NodeState {
             name: node.id.clone(),
+            id: if node.is(Membership::None) { None } else { node.node_id.map(NodeId) },
             managed: node.managed,
             membership: [Membership::Voter, Membership::Learner]
                 .into_iter()
@@ -136,8 +145,7 @@ impl ClusterState {
             leaving: node.state == State::Decommissioning,
             blank: node.managed && node.pid.is_none() && blank(&node.id),
         };
-        let known = nodes.iter().any(|node| node.membership.is_some());
-        Self { known, formed, nodes: nodes.iter().map(state).collect() }
+        Self { view, formed, nodes: nodes.iter().map(state).collect() }
     }
 
     pub fn node(&self, name: &str) -> Option<&NodeState> {
@@ -148,26 +156,6 @@ impl ClusterState {
     pub fn leader(&self) -> Option<&NodeState> {
         self.nodes.iter().find(|node| node.is_leader)
     }
-
-    fn voters(&self) -> impl Iterator<Item = &NodeState> {
-        self.nodes.iter().filter(|node| node.membership == Membership::Voter)
-    }
-
-    /// Returns the quorum as it is, without an action.
-    fn effect(&self) -> Effect {
-        let voters = self.voters().count();
-        let online = self.voters().filter(|voter| voter.online).count();
-        let needed = majority(voters);
-        Effect {
-            voters_before: voters,
-            online_before: online,
-            needed_before: needed,
-            voters_after: voters,
-            online_after: online,
-            needed_after: needed,
-            moves_leadership: false,
-        }
-    }
 }
 
 const UNKNOWN: &str = "no node responds, so the voters are unknown";
@@ -175,7 +163,7 @@ const UNKNOWN: &str = "no node responds, so the voters are unknown";
 /// Decides on an action; `None` when there is no such node.
 pub fn decide(cluster: &ClusterState, action: Action, name: &str) -> Option<Decision> {
     let node = cluster.node(name)?;
-    let effect = cluster.known.then(|| effect(cluster, action, node));
+    let effect = cluster.view.as_ref().map(|view| effect(view, action, node));
     let checked = check(cluster, action, node, effect.as_ref());
     let warnings = warnings(cluster, action, node, effect.as_ref());
     let moves = effect.as_ref().is_some_and(|effect| effect.moves_leadership);
@@ -193,27 +181,34 @@ fn decision(
     (DryRun { allowed: reason.is_none(), reason, warnings, effect, steps }, checked)
 }
 
-fn effect(cluster: &ClusterState, action: Action, node: &NodeState) -> Effect {
-    let mut effect = cluster.effect();
-    let votes = node.membership == Membership::Voter;
-    let counted = usize::from(votes && node.online);
-    match action {
-        Action::Start => effect.online_after += usize::from(votes && !node.online),
-        Action::Stop | Action::Kill | Action::Restart | Action::Replace => {
-            effect.online_after -= counted;
-        }
-        Action::Promote if node.membership == Membership::Learner => {
-            effect.voters_after += 1;
-            effect.online_after += usize::from(node.online);
-        }
-        Action::Decommission if votes => {
-            effect.voters_after -= 1;
-            effect.online_after -= counted;
-        }
-        // The others change no vote.
-        Action::Promote | Action::Transfer | Action::Decommission => {}
+/// Returns the effect of `change`, if there is one, without a transfer of leadership.
+fn effect_of(view: &ClusterView, change: Option<Change>) -> Effect {
+    let MajorityChange { before, after } = match change {
+        Some(change) => view.majority_change(change),
+        None => MajorityChange { before: view.majority(), after: view.majority() },
+    };
+
+    Effect {
+        voters_before: before.voters,
+        online_before: before.available,
+        needed_before: before.needed,
+        voters_after: after.voters,
+        online_after: after.available,
+        needed_after: after.needed,
+        moves_leadership: false,
     }
-    effect.needed_after = majority(effect.voters_after);
+}
+
+fn effect(view: &ClusterView, action: Action, node: &NodeState) -> Effect {
+    let change = node.id.and_then(|id| match action {
+        Action::Start => Some(Change::Start(id)),
+        Action::Stop | Action::Kill | Action::Restart | Action::Replace => Some(Change::Stop(id)),
+        Action::Promote => Some(Change::Promote(id)),
+        Action::Decommission => Some(Change::Remove(id)),
+        Action::Transfer => None,
+    });
+
+    let mut effect = effect_of(view, change);
     effect.moves_leadership = match action {
         // Without a majority, no other node can take over.
         Action::Stop | Action::Restart | Action::Replace | Action::Decommission => {
@@ -382,13 +377,13 @@ pub fn rolling_order(cluster: &ClusterState) -> Vec<&NodeState> {
 /// Decides on a rolling restart.
 pub fn decide_rolling(cluster: &ClusterState) -> Decision {
     let nodes = rolling_order(cluster);
-    let effect = cluster.known.then(|| {
-        let mut effect = cluster.effect();
-        if nodes.iter().any(|node| node.membership == Membership::Voter && node.online) {
-            effect.online_after -= 1;
-        }
-        effect.moves_leadership = nodes.iter().any(|node| node.is_leader);
-        effect
+    let effect = cluster.view.as_ref().map(|view| {
+        // One at a time is down, so the effect is that of the one which is missed most.
+        let each = nodes.iter().map(|node| effect_of(view, node.id.map(Change::Stop)));
+        let worst = each.min_by_key(|effect| effect.online_after);
+
+        let moves_leadership = nodes.iter().any(|node| node.is_leader);
+        Effect { moves_leadership, ..worst.unwrap_or_else(|| effect_of(view, None)) }
     });
     let absent: Vec<&str> =
         nodes.iter().filter(|node| !node.ready).map(|node| node.name.as_str()).collect();

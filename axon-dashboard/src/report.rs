@@ -1,9 +1,10 @@
 //! What monitors exchange: a [`Query`], and the [`Report`] of the member that responds.
 
-use crate::wire::{AlertSettings, Archive, ArchiveProblem, Incident, millis};
-use axon_core::status::{MemberStatus, Membership, Status, WarningKind};
+use crate::availability::Availability;
+use crate::wire::{AlertSettings, Incident};
+use axon_core::status::{ClusterView, Member, Status};
 use axon_core::wire::counters::Counters;
-use axon_core::{Cluster, Error};
+use axon_core::{Cluster, Error, NodeId};
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use rustix::param::{clock_ticks_per_second, page_size};
@@ -30,6 +31,7 @@ pub struct Report {
     pub(crate) revision: u64,
     /// The member's, unless the sender has them.
     pub(crate) shared: Option<Shared>,
+    pub(crate) availability: Availability,
 }
 
 /// What all monitors of a cluster have in common. They merge it, rather than write it to the Raft log, because it must
@@ -43,57 +45,22 @@ pub(crate) struct Shared {
     pub(crate) incidents: Vec<Incident>,
 }
 
-/// The state of a replica and its process. [`Node`](crate::wire::Node) describes the fields that it shares.
+/// The state of a replica and its process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[allow(clippy::struct_excessive_bools, reason = "facts, each independent of the others")]
 pub(crate) struct Replica {
-    pub(crate) cluster_id: String,
-    pub(crate) id: u64,
-    pub(crate) version: String,
+    pub(crate) status: Status,
+    pub(crate) view: ClusterView,
+    pub(crate) members: Vec<(NodeId, Member)>,
+    pub(crate) ready: bool,
     /// When it started. The numbers of its events and its counters begin then.
     pub(crate) boot: u64,
-    pub(crate) role: String,
-    pub(crate) ready: bool,
-    pub(crate) term: u64,
-    pub(crate) vote: Option<u64>,
-    pub(crate) leader: Option<u64>,
-    pub(crate) last_log: u64,
-    pub(crate) committed: u64,
-    pub(crate) applied: u64,
-    pub(crate) snapshot: u64,
-    pub(crate) purged: u64,
-    pub(crate) quorum_ack_age_ms: Option<u64>,
-    pub(crate) sync_p99_ms: f64,
-    pub(crate) joint: bool,
-    /// The voters that it reaches and needs; in a joint configuration, of the half that is closest to losing its quorum.
-    pub(crate) quorum: (usize, usize),
-    pub(crate) quorum_lost: bool,
-    pub(crate) members: Vec<Member>,
+    /// The size of its log and its state on disk.
     pub(crate) disk: u64,
-    pub(crate) disk_free: Option<u64>,
-    pub(crate) disk_low: Option<bool>,
-    pub(crate) archive: Option<Archive>,
     pub(crate) pid: u32,
     /// The CPU time of its process; unknown on systems other than Linux, like `rss`.
     pub(crate) cpu_ms: Option<u64>,
     pub(crate) rss: Option<u64>,
     pub(crate) counters: Counters,
-}
-
-/// A member, as a replica sees it.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Member {
-    pub(crate) id: u64,
-    pub(crate) name: String,
-    pub(crate) address: String,
-    pub(crate) peer_address: String,
-    pub(crate) voter: bool,
-    pub(crate) alive: bool,
-    /// Why it cannot be reached.
-    pub(crate) error: Option<String>,
-    /// Known to the leader only, like `lag`.
-    pub(crate) matched: Option<u64>,
-    pub(crate) lag: Option<u64>,
 }
 
 /// An event in a replica's own list.
@@ -111,7 +78,7 @@ pub(crate) fn read(
     counters: Counters,
     position: Option<(u64, u64)>,
 ) -> Result<(Replica, Vec<ReplicaEvent>), Error> {
-    let (status, (_, boot)) = (cluster.status()?, cluster.events(u64::MAX)?);
+    let (_, boot) = cluster.events(u64::MAX)?;
     let after = position.filter(|(known, _)| *known == boot).map_or(0, |(_, seq)| seq);
     let events = cluster.events(after)?.0.into_iter().map(|event| ReplicaEvent {
         seq: event.seq,
@@ -119,73 +86,21 @@ pub(crate) fn read(
         kind: event.kind.as_str().into(),
         text: event.text,
     });
-    let member = |found: MemberStatus| {
-        let peer = status.peers.iter().find(|peer| peer.id == found.id);
-        Member {
-            id: found.id.0,
-            name: found.member.name,
-            address: found.member.address,
-            peer_address: found.member.peer_address,
-            voter: found.membership == Membership::Voter,
-            alive: found.alive,
-            error: peer.and_then(|peer| peer.error.clone()),
-            matched: peer.and_then(|peer| Some(peer.matched?.0)),
-            lag: peer.and_then(|peer| peer.lag),
-        }
-    };
+
     let stat = Stat::from_file("/proc/self/stat").ok();
     let millis = |ticks: u64| ticks * 1_000 / clock_ticks_per_second().max(1);
+
     let replica = Replica {
-        cluster_id: status.cluster_id.to_string(),
-        id: status.node_id.0,
-        version: env!("CARGO_PKG_VERSION").into(),
-        boot,
-        role: status.raft_state.as_str().into(),
+        status: cluster.status()?,
+        view: cluster.view()?,
+        members: cluster.members()?.into_iter().map(|found| (found.id, found.member)).collect(),
         ready: cluster.readiness().is_ok(),
-        term: status.term,
-        vote: status.vote.map(|id| id.0),
-        leader: status.leader.as_ref().map(|(id, _)| id.0),
-        last_log: status.last_log_index.0,
-        committed: status.committed_index.0,
-        applied: status.applied_index.0,
-        snapshot: status.checkpoint_index.0,
-        purged: status.purged_index.0,
-        quorum_ack_age_ms: status.quorum_ack_age.map(|age| age.as_millis() as u64),
-        sync_p99_ms: status.sync_p99.as_micros() as f64 / 1e3,
-        joint: status.joint,
-        quorum: (status.quorum.alive, status.quorum.needed),
-        quorum_lost: status.quorum.lost,
-        members: cluster.members()?.into_iter().map(member).collect(),
+        boot,
         disk: counters.log_bytes + cluster.metrics().state_disk_bytes,
-        disk_free: status.disk.map(|disk| disk.free),
-        disk_low: status.disk.map(|disk| disk.low),
-        archive: archive(&status),
         pid: std::process::id(),
         cpu_ms: stat.as_ref().map(|stat| millis(stat.utime + stat.stime)),
         rss: stat.map(|stat| stat.rss * page_size() as u64),
         counters,
     };
     Ok((replica, events.collect()))
-}
-
-fn archive(status: &Status) -> Option<Archive> {
-    let archive = status.archive.as_ref()?;
-    let warnings = status.warnings.iter().filter(|it| it.kind.as_str().starts_with("archive_"));
-    let problems = warnings.map(|warning| ArchiveProblem {
-        kind: warning.kind.as_str().into(),
-        node: (warning.kind == WarningKind::ArchiveError).then(|| status.name.clone()),
-        text: warning.text.clone(),
-    });
-    Some(Archive {
-        url: archive.url.clone(),
-        encrypted: archive.encrypted,
-        windows: archive
-            .windows
-            .iter()
-            .map(|it| (millis(it.from.time), millis(it.to.time)))
-            .collect(),
-        lag_ms: archive.lag.as_millis() as u64,
-        verified: archive.verified.map(millis),
-        problems: problems.collect(),
-    })
 }

@@ -3,8 +3,7 @@
 //! Whoever sets the webhook chooses an address that the node connects to. So they learn only whether it has accepted the
 //! message: the reason of a failure would tell them which ports are open. It is logged at the level `debug`.
 
-use crate::incidents::OUTAGE;
-use crate::wire::{Incident, Webhook, WebhookFormat};
+use crate::wire::{Incident, Severity, Webhook, WebhookFormat};
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, TRANSFER_ENCODING};
 use axum::http::{HeaderName, HeaderValue, Request, Uri};
 use hyper_rustls::HttpsConnectorBuilder;
@@ -124,7 +123,7 @@ impl Webhook {
                     "alertname": format!("axon_{kind}"),
                     "cluster": cluster,
                     "node": node.as_deref().unwrap_or_default(),
-                    "severity": if kind == OUTAGE { "critical" } else { "warning" },
+                    "severity": if incident.severity == Severity::Error { "critical" } else { "warning" },
                 },
                 "annotations": { "summary": causes, "description": text },
                 "startsAt": rfc3339(*started),
@@ -154,7 +153,8 @@ mod tests {
     fn each_format_names_the_cluster() {
         let incident = |ended: Option<u64>| -> Incident {
             let fields = json!({
-                "id": 7, "kind": "outage", "severity": "error", "started": 1_000, "ended": ended,
+                "id": 7, "kind": "no_quorum", "outage": true, "refuted": false,
+                "severity": "error", "started": 1_000, "ended": ended,
                 "causes": ["node2: <!channel>"], "failed_requests": 0, "next_step": "Read its log",
             });
             serde_json::from_value(fields).unwrap()
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(message("slack", Some("prod"), Some(29_000)), json!({ "text": text }));
         let [firing, resolved] =
             [None, Some(29_000)].map(|ended| message("alertmanager", Some("prod"), ended));
-        let labels = json!({"alertname": "axon_outage", "cluster": "prod", "node": "", "severity": "critical"});
+        let labels = json!({"alertname": "axon_no_quorum", "cluster": "prod", "node": "", "severity": "critical"});
         assert_eq!((&firing[0]["labels"], &resolved[0]["labels"]), (&labels, &labels));
         assert_eq!(firing[0]["endsAt"], "1970-01-31T00:00:01.000Z");
         assert_eq!(resolved[0]["endsAt"], "1970-01-01T00:00:29.000Z");

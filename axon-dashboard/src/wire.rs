@@ -3,6 +3,7 @@
 //! Times are milliseconds since 1970 on the monitor's wall clock. Unknown values are `null`, never 0. The
 //! pages' types are generated from these: see `wire/tests.rs`.
 
+use axon_core::status::{Finding, HealthState};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -122,21 +123,6 @@ pub struct Exit {
     pub lines: Vec<String>,
 }
 
-/// The health of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
-#[serde(rename_all = "snake_case")]
-pub enum Health {
-    /// There is a leader, and all nodes are online.
-    Healthy,
-    /// There is a leader, but a node is offline.
-    Degraded,
-    /// A quorum is online, but no leader is elected yet.
-    NoLeader,
-    /// Too few voters are online to commit.
-    NoQuorum,
-}
-
 /// The archive, as the node that has seen most of it reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -149,18 +135,6 @@ pub struct Archive {
     pub lag_ms: u64,
     /// When a test restore last succeeded.
     pub verified: Option<u64>,
-    pub problems: Vec<ArchiveProblem>,
-}
-
-/// A warning about the archive.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
-pub struct ArchiveProblem {
-    /// The kind of the warning, and of its incident.
-    pub kind: String,
-    /// The node that cannot use the archive; null for a problem of the archive itself.
-    pub node: Option<String>,
-    pub text: String,
 }
 
 /// The cluster, as `GET /api/v1/cluster` and the stream's `cluster` event show it.
@@ -168,7 +142,11 @@ pub struct ArchiveProblem {
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Cluster {
     pub id: String,
-    pub health: Health,
+    #[cfg_attr(
+        test,
+        ts(type = "'healthy' | 'degraded' | 'read_only' | 'no_leader' | 'no_quorum'")
+    )]
+    pub health: HealthState,
     /// A summary: whether it accepts writes, and how many more failures it tolerates.
     pub sentence: String,
     /// When `health` last changed.
@@ -184,8 +162,15 @@ pub struct Cluster {
     pub quorum: usize,
     /// The number of voters that are online.
     pub online: usize,
-    /// How many more voters may fail without losing the quorum; null if unknown.
-    pub failures_tolerated: Option<usize>,
+    /// How many more voters may fail before writes stop.
+    pub failures_tolerated: usize,
+    /// What an operator should know, most severe first.
+    #[cfg_attr(
+        test,
+        ts(type = "Array<{ kind: string; severity: 'info' | 'warning' | 'critical'; \
+                   member: string | null; text: string; remedy: string }>")
+    )]
+    pub findings: Vec<Finding>,
     /// The highest known commit index.
     pub committed: Option<u64>,
     /// Whether the cluster is in a joint configuration.
@@ -290,7 +275,8 @@ pub struct DryRun {
     pub steps: Vec<String>,
 }
 
-/// The quorum before and after an action.
+/// The quorum before and after an action. If it takes away a voter that works, voters that are full or
+/// behind do not count as online.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Effect {
@@ -368,8 +354,13 @@ pub struct MetricsPage {
 pub struct Incident {
     /// Later incidents have higher ids. Each monitor has its own id for the same incident.
     pub id: u64,
-    /// `outage`, `node_down`, `no_redundancy`, `lag`, `slow_disk` or `low_space`.
+    /// The kind of its finding, such as `no_quorum` or `member_unreachable`.
     pub kind: String,
+    /// Whether the cluster took no writes.
+    pub outage: bool,
+    /// Whether the node that took it for an outage was only cut off from the others. It is removed
+    /// once its end was announced.
+    pub refuted: bool,
     /// The highest severity that it reached.
     pub severity: Severity,
     /// The node that it is about; null: the cluster.
@@ -397,25 +388,13 @@ pub enum Alert {
     Resolved,
 }
 
-/// The thresholds of incidents, and the webhook: `/api/v1/alerts`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The settings of alerts: `/api/v1/alerts`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub struct AlertSettings {
     /// Receives a message when an incident begins or ends; null disables it.
     pub webhook: Option<Webhook>,
-    /// The lag of a node, in entries, that is an incident after a minute.
-    pub lag_entries: u64,
-    /// The 99th percentile of the fsync latency that is an incident after 30 s.
-    pub sync_p99_ms: u64,
-    /// The minutes without redundancy after which that is an incident.
-    pub redundancy_minutes: u64,
-}
-
-impl Default for AlertSettings {
-    fn default() -> Self {
-        Self { webhook: None, lag_entries: 1_000, sync_p99_ms: 500, redundancy_minutes: 5 }
-    }
 }
 
 /// Where alerts are sent.

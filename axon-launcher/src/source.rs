@@ -5,7 +5,6 @@ use crate::operations::Operations;
 use crate::supervisor::Supervisor;
 use crate::supervisor::client::Observation;
 use crate::supervisor::lifecycle::Phase;
-use crate::supervisor::report::id_of;
 use crate::supervisor::view::View;
 use axon_dashboard::Source;
 use axon_dashboard::report::{Query, Report};
@@ -74,7 +73,7 @@ fn node(spec: &NodeSpec, view: &View) -> Node {
     Node {
         id: spec.name.to_string(),
         managed: true,
-        node_id: id_of(spec, Some(view)).map(|id| id.0),
+        node_id: view.id(spec).map(|id| id.0),
         address: format!("127.0.0.1:{}", spec.api_port),
         peer_address: format!("127.0.0.1:{}", spec.peer_port),
         state,
@@ -86,7 +85,7 @@ fn node(spec: &NodeSpec, view: &View) -> Node {
         next_start: view.next_start,
         pid: view.pid,
         started: view.started,
-        ready: view.online() && view.observed.ready(),
+        ready: view.is_ready(),
         ..Node::default()
     }
 }
@@ -97,14 +96,14 @@ mod tests {
     use super::*;
     use crate::data_dir::manifest::{Decommission, Manifest};
     use crate::supervisor::lifecycle::tests::failed;
-    use crate::supervisor::report::tests::view;
     use crate::supervisor::view::LastExit;
+    use crate::supervisor::view::tests::view;
     use axon_dashboard::wire::Exit;
 
     #[test]
     fn each_phase_has_its_state() {
         let spec = &mut Manifest::new(9000, 1).unwrap().nodes[0];
-        let mut view = view("node1", 1, "follower", 4);
+        let mut view = view("node1");
         assert_eq!(node(spec, &view).state, State::Running);
         view.observed = Observation::Joining;
         for (phase, wanted) in [

@@ -80,12 +80,12 @@ fn until_voters(node: &Running, count: usize) -> Value {
 }
 
 #[track_caller]
-fn until_warning(node: &Running, kind: &str, part: &str) {
-    until_status(node, &format!("the warning {kind} with {part:?}"), |status| {
-        let mut warnings = status["warnings"].as_array().into_iter().flatten();
-        warnings.any(|it| it["kind"] == kind && it["text"].as_str().unwrap().contains(part))
+fn until_finding(node: &Running, kind: &str, part: &str) {
+    until_status(node, &format!("the finding {kind} with {part:?}"), |status| {
+        let mut findings = status["health"]["findings"].as_array().into_iter().flatten();
+        findings.any(|it| it["kind"] == kind && it["text"].as_str().unwrap().contains(part))
     });
-    assert!(node.call("GET", "/metrics", "").contains(&format!("{{kind=\"{kind}\"}} 1")));
+    assert!(node.call("GET", "/metrics", "").contains(&format!("axon_finding{{kind=\"{kind}\",")));
     node.logged(kind);
 }
 
@@ -155,7 +155,7 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
             let answer = node.request("GET", "/readyz", "", WAIT_MAX);
             answer.filter(|(_, reason)| reason.contains("different clusters"))
         });
-        assert!(reason.contains("empty their directories"), "{reason}");
+        assert!(reason.contains("`axon doctor` has the remedy"), "{reason}");
         assert_eq!(node.request("PUT", "/v1/kv/k", "v", WAIT_MAX).unwrap().0, 503);
     }
     // A node does not forget it while the others are down.
@@ -164,7 +164,7 @@ fn clusters_behind_one_list_take_no_writes_until_one_is_left() {
     assert_eq!(nodes[2].request("PUT", "/v1/kv/k", "v", WAIT_MAX).unwrap().0, 503);
     nodes[0] = site.run(1, &site.members(3));
     let kept = until_status(&nodes[2], "a status", |_| true)["cluster_id"].clone();
-    until_warning(&nodes[2], "other_cluster", &site.address(2, 1));
+    until_finding(&nodes[2], "other_cluster", &site.address(2, 1));
     // The second must not join the first, which it asks first.
     for node in [2, 1] {
         nodes[usize::from(node) - 1].kill();
@@ -185,11 +185,11 @@ fn members_leave_are_removed_by_name_and_are_missed() {
     let join = format!("--join {}", site.address(1, 1));
     let mut fourth = site.run(4, &join);
     until_voters(&first, 4);
-    until_warning(&first, "membership_differs", "node4 at");
+    until_finding(&first, "membership_differs", "node4 at");
     fourth.kill();
-    until_warning(&first, "no_fault_tolerance", "remove node4");
+    until_finding(&first, "no_fault_tolerance", "node4 cannot write");
     second.call("DELETE", "/v1/members/node4", "");
-    until_status(&first, "no warnings", |status| status["warnings"] == json!([]));
+    until_status(&first, "healthy", |status| status["health"]["state"] == "healthy");
 
     let mut fifth = site.run(5, &format!("{join} --leave-on-stop"));
     until_voters(&fifth, 4);
@@ -205,7 +205,7 @@ fn members_leave_are_removed_by_name_and_are_missed() {
     let removed = second.request("POST", "/v3/cluster/member/remove", &body.to_string(), WAIT_MAX);
     assert_eq!(removed.unwrap().0, 200);
     assert_eq!((third.exit_code(), second.exit_code()), (Some(4), Some(4)));
-    until_warning(&first, "membership_differs", "is listed, but is not a member");
+    until_finding(&first, "membership_differs", "which is not a member");
 }
 
 #[test]
@@ -216,6 +216,9 @@ fn a_number_that_is_an_id_and_another_name_removes_nobody() {
     let second = site.run(2, &format!("--join {}", site.address(1, 1)));
     until_voters(&second, 2);
     assert_eq!(first.request("DELETE", "/v1/members/2", "", WAIT_MAX).unwrap().0, 409);
+
+    first.call("DELETE", "/v1/members/id:2", "");
+    assert_eq!(until_voters(&first, 1)["voters"][0], 1);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests metrics, status and logs of running nodes.
 
+use axon_core::wire::counters::Counters;
 use axon_testkit::harness::running::{Running, run_to_end};
 use axon_testkit::server::{Server, WAIT_MAX};
 use axon_testkit::within;
@@ -158,6 +159,23 @@ async fn the_metrics_page_is_valid() {
     assert!(page.value("process_start_time_seconds", &[]).unwrap() < now + 2.0);
 }
 
+#[tokio::test]
+async fn the_calls_of_the_host_are_counted_with_those_of_clients() {
+    let server = Server::start().await;
+    let counts = async || {
+        let counters = server.call("GET", "/v1/counters", "").await.json();
+        let counters: Counters = serde_json::from_value(counters).unwrap();
+        [counters.reads.count(), counters.writes.count()]
+    };
+
+    server.call("PUT", "/v1/kv/k", "of a client").await;
+    assert_eq!(counts().await, [0, 1]);
+
+    server.cluster.store().put("k", "of the host").await.unwrap();
+    server.cluster.store().get("k").await.unwrap();
+    assert_eq!(counts().await, [1, 2]);
+}
+
 fn start(directory: &Path, name: &str, extra: &[&str]) -> Running {
     let data = directory.join(name);
     let mut flags = vec!["--name", name, "--data-dir", data.to_str().unwrap()];
@@ -235,7 +253,7 @@ fn status_shows_replication_on_the_leader_and_contact_on_a_follower() {
     });
     assert_eq!(leads["peers"][0]["id"], follows["node_id"]);
     assert_eq!(leads["peers"][0]["matched"], leads["last_log_index"]);
-    assert!(leads["quorum_ack_age_ms"].as_u64().unwrap() < 20_000, "{leads}");
+    assert!(leads["quorum_ack_age_ms"].as_f64().unwrap() < 20_000.0, "{leads}");
     assert_eq!(leads["vote"], leads["node_id"]);
     let peer = &follows["peers"][0];
     assert_eq!(
@@ -243,7 +261,7 @@ fn status_shows_replication_on_the_leader_and_contact_on_a_follower() {
         (&leads["node_id"], &Value::Null, &Value::Null)
     );
     assert!(
-        peer["last_contact_ms"].is_u64() && follows["quorum_ack_age_ms"].is_null(),
+        peer["last_contact_ms"].is_f64() && follows["quorum_ack_age_ms"].is_null(),
         "{follows}"
     );
     for status in [&leads, &follows] {

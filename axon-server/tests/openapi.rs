@@ -88,6 +88,9 @@ fn check(value: &Value, schema: &Value, document: &Value, place: &str) {
         let other = kinds.iter().find(|kind| kind["type"] != "null").unwrap();
         return check(value, other, document, place);
     }
+    if let Some(parts) = schema["allOf"].as_array() {
+        return check(value, &merged(parts, document), document, place);
+    }
     for (at, item) in value.as_array().into_iter().flatten().enumerate() {
         check(item, &schema["items"], document, &format!("{place}[{at}]"));
     }
@@ -102,6 +105,19 @@ fn check(value: &Value, schema: &Value, document: &Value, place: &str) {
             properties.get(name).unwrap_or_else(|| panic!("{place}: {name} is not described"));
         check(value, property, document, &format!("{place}.{name}"));
     }
+}
+
+/// Returns the schema of an object with the members of all `parts`.
+fn merged(parts: &[Value], document: &Value) -> Value {
+    let mut properties = serde_json::Map::new();
+    let mut required = Vec::new();
+
+    for part in parts {
+        let part = part["$ref"].as_str().map_or(part, |at| document.pointer(&at[1..]).unwrap());
+        properties.extend(part["properties"].as_object().unwrap().clone());
+        required.extend(part["required"].as_array().unwrap().clone());
+    }
+    serde_json::json!({ "properties": properties, "required": required })
 }
 
 #[tokio::test]

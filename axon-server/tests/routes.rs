@@ -275,7 +275,7 @@ async fn status_and_members_have_the_documented_form() {
     assert_eq!(status["leader"]["id"], status["node_id"]);
     assert_eq!(status["voters"], json!([status["node_id"]]));
     assert_eq!(status["cluster_id"].as_str().unwrap().len(), 32);
-    assert_eq!(status["state_hash"]["hash"].as_str().unwrap().len(), 32);
+    assert_eq!(status["state_hash"].as_str().unwrap().len(), 32);
 
     let members = server.call("GET", "/v1/members", "").await.json();
     let member = &members["members"][0];

@@ -103,7 +103,7 @@ grep -q "one at a time" <(helm upgrade axon deploy/helm --reuse-values --set rep
 eval "$(documented Kubernetes 4)" >/dev/null
 stop TERM axon-3
 roll axon-{2,1,0}
-eventually prints "ok *membership" axon doctor
+eventually prints "Healthy" axon doctor
 
 # A lost volume, and then an archive: here in each pod's volume.
 stop KILL axon-1

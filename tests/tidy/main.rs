@@ -16,7 +16,7 @@ const LAYERS: [(&str, &str); 5] = [
     ),
     (
         "axon-dashboard",
-        "wire files report events health plan metrics incidents webhook ring monitor ui",
+        "wire files availability report events health plan metrics incidents history webhook ring monitor ui",
     ),
     ("axon-server", "wire net auth service api embed cli"),
     ("axon-cli", "values failure interrupt terminal context connection commands help"),

@@ -9,13 +9,12 @@ use crate::failure::{Exit, Failure, Result};
 use crate::values::{Raw, counted, duration, escaped, timestamp};
 use crate::{interrupt, terminal};
 use axon_core::archive::{ArchivedStore, RestorePoint, Selection};
-use axon_core::wire::kv::{Envelope, time};
+use axon_core::status::{self, ArchiveWindow};
+use axon_core::wire::kv::Envelope;
 use axon_core::{
     Bytes, ClusterId, Compare, KeyLease, KeyRange, KeyValue, Relation, Revision, Snapshot,
 };
 use axon_server::cli::archive::{explain, open, progress_bar};
-use axon_server::wire::Status;
-use axon_server::wire::archive::{Archive, Window};
 use clap::Args;
 use console::style;
 use futures_util::TryStreamExt;
@@ -28,36 +27,30 @@ use std::time::{Duration, Instant};
 /// How many differences are shown, unless it is a dry run.
 const SHOWN_KEYS: u64 = 20;
 
-/// Returns the member that has seen most of the archive, and what it has seen.
-pub fn best_view(survey: &Survey) -> Option<(&Status, &Archive)> {
-    let views = survey.statuses().filter_map(|it| Some((it, it.archive.as_ref()?)));
-    views.max_by_key(|(_, it)| (it.windows.last().map(|it| it.to_time), it.verified))
+/// Returns the archive as the member that has seen most of it knows it.
+pub fn best_view(survey: &Survey) -> Option<&status::ArchiveStatus> {
+    let views = survey.statuses().filter_map(|status| status.archive.as_ref());
+    views.max_by_key(|view| (view.windows.last().map(|window| window.to.time), view.verified))
 }
 
 /// Returns what is wrong with the archive.
-pub fn problems(survey: &Survey) -> Vec<String> {
-    let best = best_view(survey).map(|(status, _)| status.node_id);
-    let all =
-        survey.statuses().flat_map(|status| status.warnings.iter().map(move |it| (status, it)));
-    let problems = all.filter_map(|(status, it)| match it.kind.strip_prefix("archive_")? {
-        "error" => Some(format!("{} {}", status.name, it.text)),
-        "missing" => Some(format!("{} reports: {}", status.name, it.text)),
-        _ => (Some(status.node_id) == best).then(|| it.text.clone()),
-    });
-    problems.collect()
+fn problems(survey: &Survey) -> Vec<String> {
+    let findings = survey.health.findings.iter();
+    let of_archive = findings.filter(|finding| finding.kind.starts_with("archive_"));
+    of_archive.map(|finding| finding.text.clone()).collect()
 }
 
 /// Returns the window, the lag and the last verification, as lines.
-pub fn summary(archive: &Archive) -> Vec<String> {
-    let at = |millis| timestamp(time(millis));
-    let window = |it: &Window| {
-        let (from, to) = (at(it.from_time), at(it.to_time));
-        format!("restorable  {from} to {to}, revisions {} to {}", it.from_revision, it.to_revision)
+pub fn summary(archive: &status::ArchiveStatus) -> Vec<String> {
+    let window = |ArchiveWindow { from, to }: &ArchiveWindow| {
+        let times = format!("{} to {}", timestamp(from.time), timestamp(to.time));
+        format!("restorable  {times}, revisions {} to {}", from.revision, to.revision)
     };
+
     let mut lines: Vec<_> = archive.windows.iter().map(window).collect();
     lines.extend(lines.is_empty().then(|| "restorable  nothing".into()));
-    lines.push(format!("lag         {:.1} s", archive.lag_ms as f64 / 1e3));
-    lines.push(format!("verified    {}", archive.verified.map_or("never".into(), at)));
+    lines.push(format!("lag         {:.1} s", archive.lag.as_secs_f64()));
+    lines.push(format!("verified    {}", archive.verified.map_or("never".into(), timestamp)));
     lines
 }
 
@@ -81,14 +74,15 @@ impl ArchiveStatus {
         let revision = survey.statuses().map(|it| it.revision).max();
         let is_behind = |survey: &Survey| {
             best_view(survey)
-                .is_some_and(|(_, it)| it.windows.last().map(|it| it.to_revision) < revision)
+                .is_some_and(|view| view.windows.last().map(|last| last.to.revision) < revision)
         };
         while self.wait > Some(begun.elapsed()) && is_behind(&survey) {
             tokio::time::sleep(Duration::from_millis(250)).await;
             survey = Survey::take(axon).await?;
         }
-        let ((_, archive), mut problems) =
-            (best_view(&survey).ok_or_else(no_archive)?, problems(&survey));
+
+        let archive = best_view(&survey).ok_or_else(no_archive)?;
+        let mut problems = problems(&survey);
         if self.wait.is_some() && is_behind(&survey) {
             problems.push("the earlier writes were not archived in time".into());
         }
@@ -203,8 +197,7 @@ impl RestorePrefix {
             for problem in survey.iter().flat_map(problems) {
                 terminal::say(format_args!("warning: {}", escaped(problem)));
             }
-            let url =
-                survey.and_then(|it| Ok(best_view(&it).ok_or_else(no_archive)?.1.url.clone()));
+            let url = survey.and_then(|it| Ok(best_view(&it).ok_or_else(no_archive)?.url.clone()));
             url.map_err(|failure| failure.hint("name the archive with --archive URL"))?
         };
         let archive = open(&url, self.archive_key_file.as_deref(), self.archive_plaintext);

@@ -5,9 +5,10 @@ use crate::failure::{Exit, Result, malformed};
 use crate::terminal::{self, Table, cell};
 use crate::values::{encoded, escaped, size, timestamp};
 use axon_core::NodeId;
+use axon_core::status::{Health, HealthState, Status};
 use axon_core::wire::kv::time;
 use axon_server::wire::cluster::MemberStatus;
-use axon_server::wire::{self, Invitations, ListedInvitation, Members, Status};
+use axon_server::wire::{self, Invitations, ListedInvitation, Members, NodeStatus};
 use clap::{Args, Subcommand};
 use console::style;
 use futures_util::future::join_all;
@@ -33,32 +34,37 @@ pub async fn ask<T: DeserializeOwned>(
 
 /// The cluster as its members see it.
 pub struct Survey {
-    /// The status of the leader if that answers, or else of another node.
+    /// The status of the leader if that answers, or else of the node that reaches most voters.
     pub view: Status,
+    /// The verdict of the same node.
+    pub health: Health,
     pub members: Vec<(MemberStatus, Result<Status>)>,
 }
 
 impl Survey {
     pub async fn take(axon: &Axon) -> Result<Self> {
-        let (first, Members { members, .. }): (Status, _) =
+        let (first, Members { members, .. }): (NodeStatus, _) =
             tokio::try_join!(axon.get("/v1/status"), axon.get("/v1/members"))?;
-        let status = async |member: &MemberStatus| match member.id {
-            id if id == first.node_id => Ok(first.clone()),
-            id => ask(axon, member, "/v1/status").await.and_then(|status: Status| {
-                let other = || {
-                    Exit::Failed.because(format!("id {} answers at its address", status.node_id))
-                };
-                if status.node_id == id { Ok(status) } else { Err(other()) }
-            }),
+
+        let ask_member = async |member: &MemberStatus| {
+            if member.id == first.status.node_id {
+                return Ok(first.clone());
+            }
+
+            let answer: NodeStatus = ask(axon, member, "/v1/status").await?;
+            let id = answer.status.node_id;
+            if id != member.id {
+                return Err(Exit::Failed.because(format!("id {id} answers at its address")));
+            }
+            Ok(answer)
         };
-        let statuses = join_all(members.iter().map(status)).await;
-        let leader = statuses
-            .iter()
-            .flatten()
-            .filter(|it| it.raft_state == "leader")
-            .max_by_key(|it| it.term);
-        let view = leader.cloned().unwrap_or(first);
-        Ok(Self { view, members: members.into_iter().zip(statuses).collect() })
+        let answers = join_all(members.iter().map(ask_member)).await;
+
+        let best = answers.iter().flatten().max_by_key(|node| node.status.recency());
+        let NodeStatus { status: view, health } = best.cloned().unwrap_or(first);
+
+        let statuses = answers.into_iter().map(|answer| answer.map(|node| node.status));
+        Ok(Self { view, health, members: members.into_iter().zip(statuses).collect() })
     }
 
     /// Returns the status of each member that has answered.
@@ -74,22 +80,26 @@ impl Survey {
     pub fn state(&self, member: &MemberStatus, status: &Result<Status>) -> String {
         match status {
             Ok(_) if !self.is_alive(member) => "cut off".into(),
-            Ok(status) => status.raft_state.clone(),
+            Ok(status) => status.raft_state.as_str().into(),
             Err(_) if self.is_alive(member) => "no answer".into(),
             Err(_) => "down".into(),
         }
     }
 
     pub fn headline(&self) -> String {
-        let Status { cluster_id, leader, revision, quorum, .. } = &self.view;
+        let Status { cluster_id, leader, revision, .. } = &self.view;
         let leader = leader
             .as_ref()
-            .map_or("no leader".into(), |it| format!("leader {}", escaped(&it.name)));
-        let lost = if quorum.alive < quorum.needed { ", NO QUORUM" } else { "" };
-        format!(
-            "cluster {cluster_id}, revision {revision}, {leader}, {} of {} voters up{lost}",
-            quorum.alive, quorum.voters
-        )
+            .map_or("no leader".into(), |leader| format!("leader {}", escaped(&leader.name)));
+
+        let outage = match self.health.state {
+            HealthState::NoQuorum => ", NO QUORUM",
+            HealthState::ReadOnly => ", READ-ONLY",
+            _ => "",
+        };
+        let voters =
+            format!("{} of {} voters up", self.health.voters.online, self.health.voters.total);
+        format!("cluster {cluster_id}, revision {revision}, {leader}, {voters}{outage}")
     }
 }
 
@@ -129,8 +139,7 @@ pub async fn status(axon: &Axon) -> Result {
         }
     }
 
-    if !survey.view.warnings.is_empty() || survey.members.iter().any(|(it, _)| !survey.is_alive(it))
-    {
+    if survey.health.state != HealthState::Healthy {
         terminal::say("something is wrong: `axon doctor` says what to do");
     }
     Ok(())
@@ -292,7 +301,7 @@ async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
         return Ok(());
     }
 
-    let answer = axon.send("DELETE", &format!("/v1/members/{id}"), None).await?;
+    let answer = axon.send("DELETE", &format!("/v1/members/id:{id}"), None).await?;
     axon.done(&answer, format_args!("removed {name}; `axon member invite` adds another member"))
 }
 
@@ -305,15 +314,15 @@ async fn find_joining(axon: &Axon, text: &str) -> Option<NodeId> {
 
 async fn find(axon: &Axon, member: &str) -> Result<MemberStatus> {
     let Members { mut members, .. } = axon.get("/v1/members").await?;
-    members.retain(|it| it.name == member || it.id.to_string() == member);
+    let id = member.strip_prefix("id:").unwrap_or(member);
+    members.retain(|known| known.name == member || known.id.to_string() == id);
     match &members[..] {
         [one] => Ok(one.clone()),
         [] => Err(Exit::Absent
             .because(format!("no member {member}"))
             .hint("`axon member ls` lists them")),
-        _ => Err(Exit::Usage.because(format!(
-            "{member} means several members: use an id or a name that is unique"
-        ))),
+        _ => Err(Exit::Usage
+            .because(format!("{member} means several members: name one by its id, as in id:3"))),
     }
 }
 

@@ -6,7 +6,7 @@
 //! * No call on the store waits for the archive. If all replicas are lost, so are the writes of the last
 //!   [`archive_interval`](crate::Config::archive_interval) and of one upload.
 //! * A follower restores each base, replays the log after it, and compares the state hash with the cluster's.
-//!   [`Status::archive`](crate::status::Status::archive) and the warnings report the result.
+//!   [`Status::archive`](crate::status::Status::archive) and the findings report the result.
 //! * Retention deletes only what precedes a verified base.
 //! * A restore reaches exactly the requested moment, or fails.
 //!

@@ -64,6 +64,23 @@ impl Archive {
         .await
     }
 
+    /// Returns the clusters that have a folder here.
+    pub(crate) async fn clusters(&self) -> Result<Vec<ClusterId>> {
+        Ok(Folder::all(self).await?.into_iter().map(|folder| folder.cluster_id).collect())
+    }
+
+    /// Returns the cluster with the latest moment that can be restored, if there is one.
+    pub(crate) async fn latest_cluster(&self) -> Result<Option<ClusterId>> {
+        let mut latest = None;
+        for folder in Folder::all(self).await? {
+            let cluster_id = folder.cluster_id;
+            let source = Source::open(folder, &drop).await?;
+            latest =
+                latest.max(source.catalog.windows().last().map(|last| (last.to.time, cluster_id)));
+        }
+        Ok(latest.map(|(_, cluster_id)| cluster_id))
+    }
+
     /// Restores a moment of the archive for reading, into a new directory below `parent`, which other users should not be able to
     /// read. Must be called inside a tokio runtime.
     ///

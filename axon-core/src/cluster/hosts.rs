@@ -6,7 +6,7 @@ use crate::raft::peers::message::{Reply, Request};
 use crate::types::NodeId;
 use bytes::Bytes;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How long another host may take to respond, on a fast network.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(800);
@@ -23,7 +23,14 @@ impl Cluster {
         &self,
         respond: impl Fn(&[u8]) -> Result<Bytes, String> + Send + Sync + 'static,
     ) {
-        self.inner.responder.set(Arc::new(respond));
+        self.inner.host.set_responder(Arc::new(respond));
+    }
+
+    /// Tells the replica when the certificate of its host's API expires; `None` if there is none, or
+    /// it renews itself. Two weeks before, that becomes a finding of [`health`](Self::health).
+    pub fn set_certificate_expiry(&self, expires: Option<SystemTime>) {
+        let since_epoch = expires.map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default());
+        self.inner.host.set_certificate_expiry(since_epoch);
     }
 
     /// Sends `request` to the process that hosts the member `id`, and returns its response. Uses the connection between
@@ -38,7 +45,7 @@ impl Cluster {
         let unknown = || Error::UnknownMember { member: id.to_string() };
         let (member, _) = replica.member(id).ok_or_else(unknown)?;
         let reply = if id == replica.id() {
-            Ok(self.inner.responder.reply(&request))
+            Ok(self.inner.host.reply(&request))
         } else {
             let request = Request::Host(request);
             let asking = replica.peers().ask(id, &member.peer_address, &request, RESPONSE_TIMEOUT);

@@ -2,11 +2,13 @@
 
 use super::seen_nodes::seen_nodes;
 use super::{Cluster, RETRY_INTERVAL};
-use crate::config::Promotion;
-use crate::error::{Error, ErrorOutcome};
+use crate::error::Error;
 use crate::runtime;
 use crate::status::events::Event;
-use crate::status::{MemberStatus, Membership, Metrics, SeenNode, Status};
+use crate::status::{
+    ClusterView, FindingKind, Health, MemberStatus, Metrics, SeenNode, Status, health,
+};
+use crate::tasks::findings;
 use crate::types::NodeId;
 use std::time::Duration;
 
@@ -41,9 +43,10 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn metrics(&self) -> Metrics {
-        let mut metrics = Metrics::default();
+        let mut metrics = Metrics { calls: self.inner.calls.read(), ..Metrics::default() };
         if let Ok(running) = self.inner.running() {
             metrics.status = Some(running.replica.status());
+            metrics.health = Some(running.replica.view().health());
             running.replica.add_metrics(&mut metrics);
             let watches = running.hub.metrics();
             metrics.watchers = watches.watchers;
@@ -127,8 +130,9 @@ impl Cluster {
     ///
     /// It is ready once it has applied what its leader has committed, and votes, unless it shall stay a learner
     /// ([`Config::promotion`](crate::Config::promotion)). It is no longer ready when that takes
-    /// longer than 2 s, when it has not heard from the leader for an election timeout, while its disk does not
-    /// answer, or while it is the only voter and a [listed](crate::Builder::members) address is in another cluster.
+    /// longer than 2 s, when it has not heard from the leader for an election timeout or cannot reach it, while its
+    /// disk does not answer, or while it is the only voter and a [listed](crate::Builder::members) address is in
+    /// another cluster.
     ///
     /// # Errors
     /// The reason.
@@ -143,39 +147,57 @@ impl Cluster {
     /// # Ok(()) }
     /// ```
     pub fn readiness(&self) -> Result<(), Error> {
-        let running = self.inner.running()?;
-        let replica = &running.replica;
-        if let Some(fault) = replica.fault().or_else(|| replica.state_health().corrupt_error()) {
-            return Err(fault);
-        }
-        if let Some(paused) = replica.paused() {
-            return Err(paused);
-        }
-        replica.check_split_brain()?;
-        let status = self.status()?;
-        // Its first snapshot brings the membership, without which it knows no leader.
-        if status.membership == Membership::None && replica.is_receiving_snapshot() {
-            return Err(Error::NotReady { reason: "receiving a snapshot from the leader".into() });
-        }
-        // A leader without a quorum, and a follower of it, still know a leader.
-        if status.leader.is_none() || replica.peers().quorum().lost {
-            return Err(replica.unavailable(runtime::now(), ErrorOutcome::NotApplied));
-        }
-        if status.membership == Membership::None {
-            return Err(Error::NotReady { reason: "not a member yet".into() });
-        }
-        // Otherwise the first restart could take away the only voter of a new cluster.
-        let promotes = self.inner.config.promotion == Promotion::Auto;
-        if promotes && status.membership == Membership::Learner {
-            return Err(Error::NotReady { reason: "not promoted to voter yet".into() });
-        }
-        // Others would be sent to its old address.
-        let registered = replica.member(status.node_id);
-        if registered.is_some_and(|(registered, _)| registered != running.member) {
-            return Err(Error::NotReady {
-                reason: "the membership does not have this replica's current address yet".into(),
-            });
-        }
-        replica.lag().map_or(Ok(()), |reason| Err(Error::NotReady { reason }))
+        self.inner.running()?.replica.readiness()
+    }
+
+    /// Returns the health of the cluster: whether it takes writes, how many failures it tolerates,
+    /// and what needs attention.
+    ///
+    /// It follows from what the members have reported within the last second, so it needs no quorum
+    /// and never waits. A replica that is cut off cannot know that the others have a quorum.
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// let health = cluster.health()?;
+    /// assert!(health.writable);
+    /// for finding in &health.findings {
+    ///     println!("{}: {}; {}", finding.severity.as_str(), finding.text, finding.remedy);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn health(&self) -> Result<Health, Error> {
+        Ok(self.view()?.health())
+    }
+
+    /// Returns the reports from which [`health`](Self::health) follows, to ask what it would be after
+    /// a change.
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let cluster = axon_core::Cluster::open(dir.path()).await?;
+    /// use axon_core::status::Change;
+    ///
+    /// let myself = cluster.status()?.node_id;
+    /// let voters = cluster.view()?.after(Change::Stop(myself)).health().voters;
+    /// assert!(voters.working < voters.needed, "the only voter cannot be spared");
+    /// # Ok(()) }
+    /// ```
+    pub fn view(&self) -> Result<ClusterView, Error> {
+        Ok(self.inner.running()?.replica.view())
+    }
+
+    /// Returns all kinds of findings that this release makes.
+    #[must_use]
+    pub fn finding_kinds() -> Vec<FindingKind> {
+        health::cluster_kinds().chain(findings::kinds()).collect()
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn seen_nodes(replica: &Replica, from_gossip: Vec<SeenNode>) -> Vec<S
         let ago = report.received.elapsed();
         node.last_heard = Some(node.last_heard.map_or(ago, |heard| heard.min(ago)));
         node.applied_index = node.applied_index.max(Some(LogIndex(report.pong.applied_index)));
-        node.version.get_or_insert(report.pong.version);
+        node.version.get_or_insert_with(|| report.pong.health.version.clone());
     }
     let known = |request: &RecentJoinRequest| {
         let is = |node: &SeenNode| node.peer_address == request.member.peer_address && node.alive;

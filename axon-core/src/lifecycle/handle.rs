@@ -2,16 +2,17 @@
 //! dropped, the replica stops.
 
 use super::life::{Life, Phase, RunningReplica, StopMode};
+use super::plugins::Plugins;
 use super::resources::{self, Resources};
-use super::startup::Plugins;
 use crate::config::{Config, Origin, RuntimeChoice};
 use crate::error::{ConfigError, Error};
 use crate::limiter::Limiter;
 use crate::mvcc::watch::Hub;
-use crate::raft::peers::host::Responder;
+use crate::raft::peers::host::Host;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
 use crate::session::Session;
+use crate::status::calls::CallCounters;
 use crate::store::Contention;
 use crate::transport::Transport;
 use futures_util::future::BoxFuture;
@@ -34,7 +35,8 @@ pub(crate) struct Handle {
     scans: ScanPool,
     pub(crate) lookups: ScanPool,
     pub(crate) contention: Contention,
-    pub(crate) responder: Responder,
+    pub(crate) host: Host,
+    pub(crate) calls: CallCounters,
     /// Set before the replica is returned.
     pub(crate) transport: OnceLock<Arc<dyn Transport>>,
     pub(crate) phase: watch::Sender<Phase>,
@@ -78,15 +80,17 @@ impl Handle {
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),
                 contention: Contention::default(),
-                responder: Responder::default(),
+                host: Host::default(),
+                calls: CallCounters::default(),
                 transport: OnceLock::new(),
                 phase: phase.clone(),
                 stop,
                 resources: resources.id(),
                 runtime,
             };
-            let (config, responder) = (inner.config.clone(), inner.responder.clone());
-            let life = Life { config, phase, stop: stop_receiver, resources, responder };
+            let config = inner.config.clone();
+            let life =
+                Life { config, phase, stop: stop_receiver, resources, host: inner.host.clone() };
             let (started, result) = oneshot::channel();
             // It lives on after the last handle, until it has stopped.
             let runtime = inner.runtime.clone();

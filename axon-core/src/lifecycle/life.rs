@@ -6,15 +6,16 @@
 //! * When it reports [`Phase::Stopped`], the data directory and the address are free.
 
 use super::gossip::{self, GossipHandle};
+use super::plugins::{Creation, Plugins};
 use super::resources::Resources;
-use super::startup::{self, OpenedReplica, Plugins};
+use super::startup::{self, Joined, Joiner, OpenedReplica};
 use crate::config::{Config, Origin, Promotion};
 use crate::error::{ConfigError, Error};
 use crate::machine::commands::CLUSTER_VERSION;
 use crate::mvcc::watch::Hub;
 use crate::raft::peers::Myself;
 use crate::raft::peers::claims;
-use crate::raft::peers::host::Responder;
+use crate::raft::peers::host::Host;
 use crate::raft::replica::Replica;
 use crate::raft::{self, Parts};
 use crate::runtime;
@@ -23,8 +24,8 @@ use crate::storage::StorageEngine;
 use crate::storage::identity::DataDir;
 use crate::tasks::membership::{self, Departure};
 use crate::tasks::{
-    compaction, dead_members, disk_space, integrity, leadership, other_clusters, settings,
-    stale_watches, warnings,
+    compaction, dead_members, disk_space, findings, integrity, leadership, other_clusters,
+    settings, stale_watches,
 };
 use crate::transport::Transport;
 use crate::types::Member;
@@ -59,8 +60,6 @@ pub(crate) enum Phase {
 
 pub(crate) struct RunningReplica {
     pub(crate) replica: Arc<Replica>,
-    /// Its entry in the membership.
-    pub(crate) member: Member,
     pub(crate) hub: Arc<Hub>,
     pub(crate) gossip: GossipHandle,
 }
@@ -80,7 +79,7 @@ pub(crate) struct Life {
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) stop: watch::Receiver<Option<StopMode>>,
     pub(crate) resources: Resources,
-    pub(crate) responder: Responder,
+    pub(crate) host: Host,
 }
 
 /// A replica whose storage is open, unless it has to join first.
@@ -143,7 +142,7 @@ impl Life {
             Ok(opened)
         } else {
             report(Ok(transport.clone()));
-            self.join(&storage, &transport, &member).await
+            self.join(&plugins, &storage, &transport, &member).await
         };
         let replica = match opened {
             Ok(opened) => self.start_replica(opened, transport.clone(), member, plugins).await,
@@ -202,8 +201,18 @@ impl Life {
     /// Opens the storage and the transport. Changes nothing if it fails.
     async fn open(&self, plugins: Plugins) -> Result<Opening, Error> {
         let config = self.config.clone();
-        let storage = startup::storage_engine(&config, plugins.storage);
+        let storage = startup::storage_engine(&config, plugins.storage.clone());
         startup::check_before_changes(&config, &*storage)?;
+
+        let is_empty = config.data_dir.as_deref().is_some_and(|path| !DataDir::holds_replica(path));
+        if is_empty && matches!(config.origin, Origin::Init(_)) {
+            let creation = plugins.creation(&config).await;
+            let refusal = |reason| ConfigError { setting: "existing_archive", reason };
+            if let Creation::Restore(archived) = creation.map_err(refusal)? {
+                Box::pin(plugins.restore(&config, archived)).await?;
+            }
+        }
+
         let alone = plugins.transport.is_none() && config.listen.is_none();
         let transport = startup::transport(&config, plugins.transport).await?;
         // Without a network there is no address to publish.
@@ -228,16 +237,32 @@ impl Life {
     /// Asks to join until a cluster accepts this replica, or until it is asked to stop.
     async fn join(
         &mut self,
-        storage: &Arc<dyn StorageEngine>,
+        plugins: &Plugins,
+        engine: &Arc<dyn StorageEngine>,
         transport: &Arc<dyn Transport>,
         member: &Member,
     ) -> Result<OpenedReplica, Error> {
-        let (config, phase) = (self.config.clone(), self.phase.clone());
-        let on_wait = |reason| drop(phase.send_replace(Phase::Joining(reason)));
+        let config = self.config.clone();
+        let joiner = Joiner { config: &config, plugins, engine, transport, member };
+
+        let on_wait = |reason| drop(self.phase.send_replace(Phase::Joining(reason)));
         let stopped = async {
             requested(&mut self.stop).await;
         };
-        startup::join(&config, storage, transport, member, on_wait, stopped).await
+        let archived = match startup::join(&joiner, on_wait, stopped).await? {
+            Joined::Member(opened) => return Ok(opened),
+            Joined::MustRestore(archived) => archived,
+        };
+
+        self.phase.send_replace(Phase::Joining("restoring the cluster from its archive".into()));
+        tokio::select! {
+            restored = Box::pin(plugins.restore(&config, archived)) => restored?,
+            _ = requested(&mut self.stop) => return Err(Error::ShutDown),
+        }
+
+        let engine = engine.clone();
+        let opened = runtime::blocking(move || startup::open_or_create(&config, &*engine)).await?;
+        opened.ok_or_else(|| Error::Halted { cause: "the restored replica has vanished".into() })
     }
 
     /// Starts a replica that has an identity, with all its tasks.
@@ -256,9 +281,9 @@ impl Life {
             name: identity.name.clone(),
             peer_address: member.peer_address.clone(),
         };
-        let responder = self.responder.clone();
         let parts = Parts {
             myself,
+            own_entry: member.clone(),
             storage,
             transport,
             config: config.clone(),
@@ -266,7 +291,7 @@ impl Life {
                 archive_expected: plugins.has_archive(),
                 ..config.initial_settings()
             },
-            responder,
+            host: self.host.clone(),
         };
         let (replica, changes) = raft::start(parts).await?;
         #[cfg(feature = "archive")]
@@ -298,7 +323,7 @@ impl Life {
         replica.spawn(disk_space::watch(replica.clone(), reserve, config.clone()));
         replica.spawn(leadership::run(replica.clone(), config.clone()));
         replica.spawn(dead_members::run(replica.clone(), config.clone()));
-        replica.spawn(warnings::run(replica.clone(), config.clone()));
+        replica.spawn(findings::run(replica.clone(), config.clone()));
         let promote = config.promotion == Promotion::Auto;
         let known = config.origin.addresses().iter().filter(|one| **one != member.peer_address);
         let addresses: Vec<String> = known.cloned().chain(addresses).collect();
@@ -310,7 +335,7 @@ impl Life {
         replica.spawn(stale_watches::run(replica.clone(), hub.clone()));
         let ended =
             Box::pin(ended(replica.clone(), config, directory.clone(), created_cluster, announced));
-        let running = Arc::new(RunningReplica { replica, member, hub, gossip });
+        let running = Arc::new(RunningReplica { replica, hub, gossip });
         Ok(StartedReplica { running, directory, ended })
     }
 }

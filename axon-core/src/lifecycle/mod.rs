@@ -9,6 +9,7 @@ mod bootstrap;
 pub(crate) mod gossip;
 pub(crate) mod handle;
 pub(crate) mod life;
+pub(crate) mod plugins;
 pub mod recovery;
 pub(crate) mod resources;
 pub(crate) mod startup;

@@ -8,6 +8,7 @@
 //! * Everything that can be rejected is rejected before anything is changed.
 
 use super::bootstrap::{self, BootstrapPoll, JoiningNode, RoundResult};
+use super::plugins::{Creation, Plugins};
 use crate::config::{Config, Origin};
 use crate::error::{Error, StorageError};
 use crate::raft::peers;
@@ -39,29 +40,6 @@ const LEARNED_ADDRESSES_MAX: usize = 32;
 const REQUESTS_PER_ROUND_MAX: usize = 64;
 /// The timeout of one join request.
 const JOIN_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
-
-/// Components that replace the built-in ones.
-#[derive(Clone, Default)]
-pub(crate) struct Plugins {
-    pub(crate) transport: Option<Arc<dyn Transport>>,
-    pub(crate) storage: Option<Arc<dyn StorageEngine>>,
-    #[cfg(feature = "archive")]
-    pub(crate) archive: Option<crate::archive::Archive>,
-}
-
-impl Plugins {
-    #[cfg_attr(
-        not(feature = "archive"),
-        allow(clippy::unused_self, reason = "as with the feature")
-    )]
-    pub(crate) fn has_archive(&self) -> bool {
-        #[cfg(feature = "archive")]
-        if self.archive.is_some() {
-            return true;
-        }
-        false
-    }
-}
 
 /// A replica with an identity, its storage open.
 pub(crate) struct OpenedReplica {
@@ -290,16 +268,30 @@ fn open(
     Ok(OpenedReplica { identity, storage, directory, reserve, addresses, quarantine })
 }
 
+/// What a replica with an empty directory needs to join a cluster.
+pub(super) struct Joiner<'a> {
+    pub(super) config: &'a Config,
+    pub(super) plugins: &'a Plugins,
+    pub(super) engine: &'a Arc<dyn StorageEngine>,
+    pub(super) transport: &'a Arc<dyn Transport>,
+    pub(super) member: &'a Member,
+}
+
+/// How a replica has found its cluster.
+pub(super) enum Joined<T> {
+    Member(T),
+    /// No listed replica has a cluster, so this one must restore the archived one with this id.
+    MustRestore(ClusterId),
+}
+
 /// Asks to join until a leader accepts this node, or `stopped` is ready. `on_wait` gets the reason after each
 /// unsuccessful round.
-pub(crate) async fn join(
-    config: &Config,
-    engine: &Arc<dyn StorageEngine>,
-    transport: &Arc<dyn Transport>,
-    member: &Member,
+pub(super) async fn join(
+    joiner: &Joiner<'_>,
     on_wait: impl FnMut(String),
     stopped: impl Future<Output = ()>,
-) -> Result<OpenedReplica, Error> {
+) -> Result<Joined<OpenedReplica>, Error> {
+    let Joiner { config, engine, transport, member, .. } = *joiner;
     let (data_dir, fresh) = (config.data_dir.clone(), runtime::random_u128());
     let locking = runtime::blocking(move || -> Result<_, StorageError> {
         let directory = data_dir.as_deref().map(DataDir::lock).transpose()?;
@@ -318,10 +310,13 @@ pub(crate) async fn join(
     }
     let mut targets = JoinTargets::new(configured.iter().chain(known), member);
     let joining_node = Arc::new(JoiningNode::new(config, nonce, quarantine.is_some()));
-    let joining =
-        obtain_identity(config, transport, member, nonce, &joining_node, &mut targets, on_wait);
+
+    let joining = obtain_identity(joiner, nonce, &joining_node, &mut targets, on_wait);
     let identity = tokio::select! {
-        identity = joining => identity?,
+        joined = joining => match joined {
+            Joined::Member(identity) => identity,
+            Joined::MustRestore(archived) => return Ok(Joined::MustRestore(archived)),
+        },
         () = stopped => return Err(Error::ShutDown),
         never = bootstrap::serve(&joining_node, transport) => match never {},
     };
@@ -341,19 +336,18 @@ pub(crate) async fn join(
     })
     .await?;
     let addresses = targets.learned.into_iter().chain(opened.addresses).collect();
-    Ok(OpenedReplica { addresses, ..opened })
+    Ok(Joined::Member(OpenedReplica { addresses, ..opened }))
 }
 
 /// Asks to join until this replica has an identity: an id in a cluster, or in a new one that it creates.
 async fn obtain_identity(
-    config: &Config,
-    transport: &Arc<dyn Transport>,
-    member: &Member,
+    joiner: &Joiner<'_>,
     nonce: u128,
     joining_node: &JoiningNode,
     targets: &mut JoinTargets,
     mut on_wait: impl FnMut(String),
-) -> Result<Identity, Error> {
+) -> Joined<Identity> {
+    let Joiner { config, transport, member, .. } = *joiner;
     let join = JoinRequest { nonce, member: member.clone() };
     // A replica that rejoins after a quarantine replaces its own old member.
     let replaces = config.replace || joining_node.rejoins;
@@ -372,20 +366,15 @@ async fn obtain_identity(
                 tracing::info!("joining cluster {cluster_id} with id {node_id}");
                 let origin = identity::IdentityOrigin::Join(nonce);
                 let (name, log_id) = (member.name.clone(), runtime::random_u128());
-                return Ok(Identity { cluster_id, node_id, name, log_id, origin });
+                return Joined::Member(Identity { cluster_id, node_id, name, log_id, origin });
             }
             Err(reason) => poll.end_round(reason),
         };
         let reason = match round {
-            RoundResult::Create if joining_node.may_create_cluster() => {
-                let identity = first_identity(config, None);
-                tracing::info!(
-                    "creating cluster {}: no listed member has one",
-                    identity.cluster_id
-                );
-                return Ok(identity);
-            }
-            RoundResult::Create => "the cluster to rejoin was not found".into(),
+            RoundResult::Create => match create_cluster(joiner, joining_node).await {
+                Ok(created) => return created,
+                Err(reason) => reason,
+            },
             RoundResult::RetrySoon(reason) => {
                 pause = JOIN_PAUSE_MIN;
                 reason
@@ -397,6 +386,25 @@ async fn obtain_identity(
         tokio::time::sleep(pause + runtime::jitter(pause)).await;
         pause = (pause * 2).min(JOIN_PAUSE_MAX);
     }
+}
+
+/// Creates the cluster that no listed replica has, or returns why not.
+async fn create_cluster(
+    joiner: &Joiner<'_>,
+    joining_node: &JoiningNode,
+) -> Result<Joined<Identity>, String> {
+    let creation = joiner.plugins.creation(joiner.config).await;
+    let creation = creation.inspect_err(|reason| tracing::error!("{reason}"))?;
+    if !joining_node.may_create_cluster() {
+        return Err("the cluster to rejoin was not found".into());
+    }
+
+    if let Creation::Restore(archived) = creation {
+        return Ok(Joined::MustRestore(archived));
+    }
+    let identity = first_identity(joiner.config, None);
+    tracing::info!("creating cluster {}: no listed member has one", identity.cluster_id);
+    Ok(Joined::Member(identity))
 }
 
 /// The addresses that a joining node asks: the configured ones, and those learned from members.

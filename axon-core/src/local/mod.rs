@@ -20,7 +20,8 @@ use crate::mvcc::{HeldView, View};
 use crate::raft::lease::client::CALL_QUERIES_MAX;
 use crate::raft::peers::message::{LeaseQuery, LeaseTimes};
 use crate::raft::replica::Replica;
-use crate::runtime::TaskRuntime;
+use crate::runtime::{self, TaskRuntime};
+use crate::status::calls::CallKind;
 use crate::storage::Space;
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing,
@@ -70,6 +71,21 @@ impl Local {
 
     fn authorization(&self) -> Authorization {
         self.authorize.as_ref().map_or(Authorization::TRUSTED, |authorize| authorize())
+    }
+
+    /// Makes a call, and counts it if it is the host's own and not that of a server's client.
+    ///
+    /// Takes a function, because a future as an argument would double the size of this one.
+    async fn counted<T, F>(&self, kind: CallKind, call: impl FnOnce() -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let begun = runtime::now();
+        let result = call().await;
+        if self.authorize.is_none() {
+            self.handle.calls.record(kind, result.as_ref().err(), begun.elapsed());
+        }
+        result
     }
 
     /// Returns the state that `reading` sees.
@@ -230,7 +246,7 @@ impl Backend for Local {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        self.apply(request, self.authorization()).await
+        self.counted(CallKind::Write, || self.apply(request, self.authorization())).await
     }
 
     fn trusted(&self) -> Option<Arc<dyn Backend>> {
@@ -266,15 +282,17 @@ impl Backend for Local {
 
     async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
         let deadline = Deadline::after(reading.timeout);
-        self.read_key(&self.snapshot(reading).await?, key, deadline).await
+        let get =
+            || async move { self.read_key(&self.snapshot(reading).await?, key, deadline).await };
+        self.counted(CallKind::Read, get).await
     }
 
     async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
-        self.read_listing(reading, read, delimiter).await
+        self.counted(CallKind::Read, || self.read_listing(reading, read, delimiter)).await
     }
 
     async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted> {
-        self.read_count(reading, read).await
+        self.counted(CallKind::Read, || self.read_count(reading, read)).await
     }
 
     async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream> {

@@ -10,15 +10,18 @@
 //! * **Leader stickiness** (section 4.2.3): a replica that has just heard from its leader grants no vote.
 //! * **Check quorum** (section 6.2): a leader that no quorum acknowledges appends nothing, and its heartbeats no longer
 //!   keep followers from electing another one. It continues to send them, so it resumes as soon as a quorum answers.
+//!   A follower that answers but gets no entries is no part of a quorum (`health/followers.rs`).
+//! * A peer that was rolled back gets no pre-vote, and its own does not count (`peers/rollbacks.rs`).
 
 use super::engine::apply::Raft;
 use super::engine::role::RoleWatch;
-use super::engine::types::{StoredMembership, TypeConfig, Vote, without_log};
+use super::engine::types::{LogId, StoredMembership, TypeConfig, Vote, without_log};
+use super::health::followers::Sample;
 use super::leader::{LeaderClient, halted};
-use super::peers::is_majority;
 use super::peers::message::{Reply, Request};
-use super::peers::network::VOTE_DEADLINE;
+use super::peers::network::{VOTE_DEADLINE, transfer_time};
 use super::peers::votes::RequestVote;
+use super::peers::{Peers, is_majority};
 use crate::error::Error;
 use crate::runtime;
 use crate::types::NodeId;
@@ -26,7 +29,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::rt::WatchReceiver;
-use openraft::{Instant, ServerState};
+use openraft::{Instant, RaftMetrics, ServerState};
 use rand::RngExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,6 +37,8 @@ use std::time::Duration;
 
 /// The most by which failed elections multiply the wait for the next one. Votes may be slow, since they are synced.
 const BACK_OFF_MAX: usize = 4;
+/// How long a leader that made no progress campaigns later than the others.
+const STALL_REMEMBERED: Duration = Duration::from_secs(30);
 
 /// Reports whether `id` is the only voter. Once it returns, the Raft core has published its metrics.
 pub(crate) async fn is_only_voter(raft: &Raft, id: NodeId) -> Result<bool, Error> {
@@ -89,17 +94,60 @@ pub(crate) async fn run(
 }
 
 async fn send_heartbeats(leader_client: &LeaderClient, interval: Duration) {
-    let (raft, contact) = (&leader_client.raft, leader_client.peers.contact());
+    let raft = &leader_client.raft;
+    let contact = leader_client.peers.contact();
+
     // A quorum has just voted for it, or has acknowledged the last membership.
     contact.record(runtime::now());
+
     while without_log(raft.trigger().heartbeat()).await.is_ok() {
         tokio::time::sleep(interval).await;
-        let acknowledged = raft.metrics().borrow_watched().last_quorum_acked;
-        if let Some(sent) = acknowledged {
+
+        let metrics = raft.metrics().borrow_watched().clone();
+        update_followers(leader_client, &metrics);
+
+        let configs = metrics.membership_config.membership().get_joint_config();
+        let can_commit = is_majority(configs, |id| !leader_client.followers.is_stalled(id));
+        let Some(sent) = metrics.last_quorum_acked else { continue };
+
+        if can_commit {
             let now = runtime::now();
             contact.record(now.checked_sub(sent.elapsed()).unwrap_or(now));
+        } else if sent.elapsed() < leader_client.peers.timing().leader_stickiness()
+            && !leader_client.peers.is_acknowledged()
+        {
+            // Its heartbeats arrive, so it is not merely cut off.
+            contact.record_stall();
         }
     }
+}
+
+fn update_followers(leader_client: &LeaderClient, metrics: &RaftMetrics<TypeConfig>) {
+    let peers = &leader_client.peers;
+    let mut samples = Vec::new();
+
+    for (id, matched) in metrics.replication.iter().flatten() {
+        let id = NodeId(*id);
+        if id == peers.myself().id {
+            continue;
+        }
+
+        // Another leader would not make the follower's disk any faster. An append waits for the
+        // running sync, and then for its own.
+        let pong = peers.report(id).map(|report| report.pong);
+        let sync = Duration::from_micros(pong.as_ref().map_or(0, |pong| pong.sync_p99_micros));
+        let transfer = transfer_time(peers.append_bytes(id));
+
+        samples.push(Sample {
+            id,
+            matched: matched.map_or(0, |matched| matched.index),
+            snapshot_bytes: pong.map_or(0, |pong| pong.snapshot_bytes),
+            step_time: peers.timing().election_timeout().end / 2 + transfer + 2 * sync,
+        });
+    }
+
+    let last_index = metrics.last_log_index.unwrap_or(0);
+    leader_client.followers.update(metrics.current_term, last_index, &samples);
 }
 
 /// Starts an election with `vote` whenever the leader is silent and a majority agrees.
@@ -134,7 +182,16 @@ async fn election_timeout(leader_client: &LeaderClient) {
         let back_off = contact.elections_since(last).clamp(1, BACK_OFF_MAX) as u32;
         let restarts = [last.map(|last| last + sticky), contact.pre_vote().map(|(_, at)| at)];
         let silent_from = restarts.into_iter().flatten().fold(begun, Ord::max);
-        let due = silent_from + back_off * timeout.saturating_sub(sticky);
+
+        // A leader whose entries did not arrive would probably fail again, so it lets the others go
+        // first.
+        let handicap = if contact.has_stalled_within(STALL_REMEMBERED) {
+            2 * range.end
+        } else {
+            Duration::ZERO
+        };
+
+        let due = silent_from + handicap + back_off * timeout.saturating_sub(sticky);
         if runtime::now() >= due {
             return;
         }
@@ -153,8 +210,11 @@ async fn wins_pre_vote(
     let request = &Request::PreVote(RequestVote::new(vote, last_log_id));
     let ask = async |id: NodeId| {
         let address = peers.address_of(id, membership.get_node(&id.0)?);
-        let reply = peers.ask(id, &address, request, VOTE_DEADLINE).await;
-        matches!(reply, Ok(Reply::Vote(response)) if response.granted).then_some(id)
+        let Ok(Reply::Vote(reply)) = peers.ask(id, &address, request, VOTE_DEADLINE).await else {
+            return None;
+        };
+        let response = VoteResponse::from(reply);
+        (response.vote_granted && has_kept_its_log(peers, id, response.last_log_id)).then_some(id)
     };
     let mut granted = BTreeSet::from([peers.myself().id]);
     let others = membership.voter_ids().map(NodeId).filter(|id| !granted.contains(id));
@@ -166,17 +226,26 @@ async fn wins_pre_vote(
     true
 }
 
+/// Reports whether the log of `id`, which ends at `last`, has all that this replica has seen in it.
+fn has_kept_its_log(peers: &Peers, id: NodeId, last: Option<LogId>) -> bool {
+    let rollbacks = peers.rollbacks();
+    !rollbacks.includes(id) && last.map_or(0, |last| last.index) >= rollbacks.durable_index(id)
+}
+
 /// Answers whether this replica would vote for a candidate. Its term and its vote stay.
 pub(crate) fn pre_vote(
     leader_client: &LeaderClient,
     request: &VoteRequest<TypeConfig>,
 ) -> VoteResponse<TypeConfig> {
     let last_log_id = leader_client.raft.data_metrics().borrow_watched().last_log;
+    let candidate = NodeId(request.vote.leader_id.voted_for);
+
     let granted = !leader_client.peers.has_leader()
         && request.last_log_id >= last_log_id
+        && has_kept_its_log(&leader_client.peers, candidate, request.last_log_id)
         && leader_client.fatal().is_none();
     if granted {
-        leader_client.peers.contact().record_pre_vote(NodeId(request.vote.leader_id.voted_for));
+        leader_client.peers.contact().record_pre_vote(candidate);
     }
     VoteResponse::new(request.vote, last_log_id, granted)
 }

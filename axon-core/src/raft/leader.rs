@@ -7,6 +7,7 @@ use super::engine::apply::Raft;
 use super::engine::clock::ClusterClock;
 use super::engine::types::{Proposal, TypeConfig, without_log};
 use super::health::admission::{Verdict, WriteAdmission};
+use super::health::followers::Followers;
 use super::health::lag::Lag;
 use super::peers::Peers;
 use super::peers::message::{BatchTraces, Proposed};
@@ -50,6 +51,7 @@ pub(crate) struct LeaderClient {
     pub(crate) reader: StateReader,
     pub(crate) admission: Arc<WriteAdmission>,
     pub(crate) lag: Lag,
+    pub(crate) followers: Followers,
     pub(crate) counters: Counters,
 }
 

@@ -360,8 +360,11 @@ impl BatchSender {
                 forwarded.fetch_add(commands.len() as u64, Ordering::Relaxed);
                 let frame = message::encode_forward(commands.iter(), &traces);
                 let left = deadline.saturating_duration_since(runtime::now());
-                let client = self.leader_client.peers.client(*id, address);
-                let reply = client.request(frame, left).await.map_err(|error| {
+                let peers = &self.leader_client.peers;
+                let reply = peers.client(*id, address).request(frame, left).await;
+                peers.record_forward(*id, &reply);
+
+                let reply = reply.map_err(|error| {
                     !matches!(
                         error,
                         TransportError::Unreachable { .. } | TransportError::Refused { .. }

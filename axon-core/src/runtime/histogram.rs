@@ -3,6 +3,8 @@
 //! Finding a value's bucket takes one instruction, for any unit (microseconds, entries, bytes), and a
 //! quantile is off by at most a factor of two. It has no lock of its own.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 /// Counts of values by size, with their sum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Histogram {
@@ -23,8 +25,7 @@ impl Histogram {
 
     /// Counts `value`.
     pub fn record(&mut self, value: u64) {
-        let bucket = u64::BITS - value.saturating_sub(1).leading_zeros();
-        self.counts[(bucket as usize).min(Self::BUCKETS - 1)] += 1;
+        self.counts[bucket_of(value)] += 1;
         self.sum = self.sum.saturating_add(value);
     }
 
@@ -44,6 +45,32 @@ impl Histogram {
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
+    }
+}
+
+fn bucket_of(value: u64) -> usize {
+    let bucket = u64::BITS - value.saturating_sub(1).leading_zeros();
+    (bucket as usize).min(Histogram::BUCKETS - 1)
+}
+
+/// A [`Histogram`] in which many threads record at once.
+#[derive(Debug, Default)]
+pub(crate) struct SharedHistogram {
+    counts: [AtomicU64; Histogram::BUCKETS],
+    sum: AtomicU64,
+}
+
+impl SharedHistogram {
+    pub(crate) fn record(&self, value: u64) {
+        self.counts[bucket_of(value)].fetch_add(1, Ordering::Relaxed);
+        self.sum.fetch_add(value, Ordering::Relaxed);
+    }
+
+    pub(crate) fn read(&self) -> Histogram {
+        Histogram {
+            counts: self.counts.each_ref().map(|count| count.load(Ordering::Relaxed)),
+            sum: self.sum.load(Ordering::Relaxed),
+        }
     }
 }
 

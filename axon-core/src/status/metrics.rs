@@ -1,6 +1,6 @@
 //! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to `/metrics`.
 
-use super::{ArchiveStatus, Histogram, PeerStatus, Status, Transfers, WarningKind};
+use super::{ArchiveStatus, Calls, Health, Histogram, PeerStatus, Status, Transfers};
 use crate::settings::QuotaStatus;
 use crate::types::Revision;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,8 +45,11 @@ counters! {
 pub struct Metrics {
     /// `None` while the replica is joining, and after it has stopped.
     pub(crate) status: Option<Status>,
+    pub(crate) health: Option<Health>,
     pub(crate) counters: Vec<Measurement>,
     pub(crate) quotas: Vec<QuotaStatus>,
+    /// The calls of the process that hosts the replica.
+    pub calls: Calls,
     /// The log's counters.
     pub log: crate::storage::LogMetrics,
     /// Writes that this replica has proposed, and that have no result yet.
@@ -151,9 +154,11 @@ impl Metrics {
         let mut list = List(Vec::with_capacity(64));
         if let Some(status) = &self.status {
             list.replica(status);
-            list.warnings(status);
             list.peers(&status.peers);
             status.archive.iter().for_each(|archive| list.archive(archive));
+        }
+        if let Some(health) = &self.health {
+            list.health(health);
         }
         list.log_and_state(self);
         list.quotas(&self.quotas);
@@ -228,7 +233,7 @@ impl List {
         ];
         let help = "The identity of this replica.";
         self.add("axon_info", help, labels, MeasuredValue::Gauge(1.0));
-        let leader = status.leader.as_ref().map_or(0, |(id, _)| id.0);
+        let leader = status.leader.as_ref().map_or(0, |leader| leader.id.0);
         measure! { self:
             gauge "axon_raft_is_leader", status.raft_state.is_leader(), "1 if this replica is the leader.";
             gauge "axon_raft_leader_id", leader, "Id of the leader; 0 if unknown.";
@@ -276,12 +281,20 @@ impl List {
         }
     }
 
-    fn warnings(&mut self, status: &Status) {
-        for kind in WarningKind::ALL {
-            let help = "1 while the status has a warning of this kind.";
-            let is_raised = status.warnings.iter().any(|warning| warning.kind == kind);
-            let labels = vec![("kind", kind.as_str().to_owned())];
-            self.add("axon_warning", help, labels, MeasuredValue::Gauge(is_raised.number()));
+    fn health(&mut self, health: &Health) {
+        measure! { self:
+            gauge "axon_cluster_writable", health.writable, "1 if the cluster takes writes, as seen from here.";
+            gauge "axon_failures_tolerated", health.failures_tolerated, "Voters that may fail before writes stop.";
+        }
+
+        for finding in &health.findings {
+            let help = "1 for each finding about the cluster or a member.";
+            let labels = vec![
+                ("kind", finding.kind.clone()),
+                ("severity", finding.severity.as_str().to_owned()),
+                ("member", finding.member.clone().unwrap_or_default()),
+            ];
+            self.add("axon_finding", help, labels, MeasuredValue::Gauge(1.0));
         }
     }
 

@@ -1,19 +1,30 @@
 //! The status of a replica and its cluster. Plain data, returned by [`Cluster`](crate::Cluster).
 
+pub(crate) mod calls;
 pub(crate) mod events;
+pub(crate) mod health;
+mod json;
 mod metrics;
 
 pub use crate::runtime::histogram::Histogram;
 pub use crate::types::Member;
+pub use calls::Calls;
 pub use events::{Event, EventKind};
+pub use health::{
+    Change, ClusterView, DiskState, Finding, FindingKind, Health, HealthState, Majority,
+    MajorityChange, MemberReport, MemberView, Severity, VoterCount,
+};
 pub(crate) use metrics::Counters;
 pub use metrics::{MeasuredValue, Measurement, Metrics};
 
 use crate::types::{ClusterId, LogIndex, NodeId, Revision};
+use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 
 /// A replica's role in the Raft protocol.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
 pub enum RaftState {
     /// It decides what is appended to the log.
     Leader,
@@ -46,7 +57,9 @@ impl RaftState {
 }
 
 /// A replica's role in the membership.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
 pub enum Membership {
     /// It votes.
     Voter,
@@ -70,10 +83,15 @@ impl Membership {
 }
 
 /// A replica's view of itself and its cluster at one moment.
-#[derive(Debug, Clone, Default, PartialEq)]
+///
+/// In JSON, durations are milliseconds, and times are milliseconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Status {
     /// Its cluster.
+    #[serde(with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = String))]
     pub cluster_id: ClusterId,
     /// Its id.
     pub node_id: NodeId,
@@ -83,8 +101,8 @@ pub struct Status {
     pub raft_state: RaftState,
     /// Its role in the membership, as far as it knows.
     pub membership: Membership,
-    /// The leader that it follows, and the leader's entry in the membership; `None` after an election timeout of silence.
-    pub leader: Option<(NodeId, Member)>,
+    /// The leader that it follows; `None` after an election timeout of silence.
+    pub leader: Option<Leader>,
     /// Its Raft term.
     pub term: u64,
     /// The last revision applied here.
@@ -104,6 +122,8 @@ pub struct Status {
     /// The candidate it last voted for; `None` before its first term.
     pub vote: Option<NodeId>,
     /// How long ago a quorum last answered it, if it is the leader.
+    #[serde(rename = "quorum_ack_age_ms", with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = Option<f64>))]
     pub quorum_ack_age: Option<Duration>,
     /// Whether a voter is being replaced (joint consensus).
     pub joint: bool,
@@ -116,92 +136,47 @@ pub struct Status {
     /// The learners, sorted.
     pub learners: Vec<NodeId>,
     /// The hash of the whole state as of `applied_index`.
+    #[serde(with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = String))]
     pub state_hash: u128,
     /// The results of the checks of its state.
     pub integrity: Integrity,
     /// The 99th percentile of its log's latest syncs.
+    #[serde(rename = "sync_p99_ms", with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = f64))]
     pub sync_p99: Duration,
     /// The space on its disk; `None` if it is not monitored, as in memory.
     pub disk: Option<DiskStatus>,
     /// Its archive, if it has one.
     pub archive: Option<ArchiveStatus>,
-    /// What an operator should attend to, at most one of each kind.
-    pub warnings: Vec<Warning>,
     /// Why it has halted, if it has.
     pub halted: Option<String>,
+    /// The version of Axon that it runs.
+    pub version: String,
 }
 
-/// A condition that an operator should attend to. It lasts until its cause is gone.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Warning {
-    /// Its kind.
-    pub kind: WarningKind,
-    /// A description for people, with the remedy.
-    pub text: String,
-}
-
-/// The kind of a [`Warning`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum WarningKind {
-    /// Silent leaders were replaced several times within a minute.
-    RepeatedElections,
-    /// The quorum is lost, or writes stop if one more voter fails. A voter with a full disk, or far behind, does not count.
-    NoFaultTolerance,
-    /// The membership differs from this replica's settings, such as its list of members.
-    MembershipDiffers,
-    /// A listed member belongs to another cluster.
-    OtherCluster,
-    /// This replica cannot use its archive.
-    ArchiveError,
-    /// The archive is far behind.
-    ArchiveLag,
-    /// Entries were purged before they were archived.
-    ArchiveGap,
-    /// A verification of the archive has failed, or is overdue.
-    ArchiveUnverified,
-    /// The cluster expects an archive, and this replica has none.
-    ArchiveMissing,
-    /// A quota is at least 80 % full.
-    QuotaNearlyFull,
-    /// This replica's disk has no space for a checkpoint, or for the second copy of the state that
-    /// it needs to catch up by a snapshot or to shrink its file.
-    DiskTooSmall,
-}
-
-impl WarningKind {
-    pub(crate) const ALL: [Self; 11] = [
-        Self::RepeatedElections,
-        Self::NoFaultTolerance,
-        Self::MembershipDiffers,
-        Self::OtherCluster,
-        Self::ArchiveError,
-        Self::ArchiveLag,
-        Self::ArchiveGap,
-        Self::ArchiveUnverified,
-        Self::ArchiveMissing,
-        Self::QuotaNearlyFull,
-        Self::DiskTooSmall,
-    ];
-
-    /// Returns the name shown to people and programs.
+impl Status {
+    /// Returns a key that is greatest for the replica that knows its cluster best: the leader of the
+    /// latest term, or else the replica that reaches most voters.
     #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::RepeatedElections => "repeated_elections",
-            Self::NoFaultTolerance => "no_fault_tolerance",
-            Self::MembershipDiffers => "membership_differs",
-            Self::OtherCluster => "other_cluster",
-            Self::ArchiveError => "archive_error",
-            Self::ArchiveLag => "archive_lag",
-            Self::ArchiveGap => "archive_gap",
-            Self::ArchiveUnverified => "archive_unverified",
-            Self::ArchiveMissing => "archive_missing",
-            Self::QuotaNearlyFull => "quota_nearly_full",
-            Self::DiskTooSmall => "disk_too_small",
-        }
+    pub fn recency(&self) -> impl Ord + use<> {
+        let has_leader = self.leader.is_some();
+        let leads = has_leader && self.raft_state.is_leader();
+        (self.term, leads, has_leader, self.quorum.alive, self.applied_index)
     }
+}
+
+/// The leader, as a replica sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Leader {
+    /// Its id.
+    pub id: NodeId,
+    /// Its name.
+    pub name: String,
+    /// The address of its API; empty if it has none.
+    pub address: String,
 }
 
 /// How far an upgrade has come.
@@ -217,7 +192,8 @@ pub struct UpgradeStatus {
 }
 
 /// The archive of a replica, as that replica has last read it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct ArchiveStatus {
     /// Its location.
@@ -227,13 +203,18 @@ pub struct ArchiveStatus {
     /// What can be restored, oldest first: one window, unless there are gaps or damage.
     pub windows: Vec<ArchiveWindow>,
     /// How long ago this replica applied the oldest entry that it has not seen in the archive; zero if there is none.
+    #[serde(rename = "lag_ms", with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = f64))]
     pub lag: Duration,
     /// When a replica last restored the archive and got the cluster's state hash.
+    #[serde(with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = Option<u64>))]
     pub verified: Option<SystemTime>,
 }
 
 /// A span in which every moment can be restored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 pub struct ArchiveWindow {
     /// The first moment.
     pub from: ArchivePoint,
@@ -242,16 +223,20 @@ pub struct ArchiveWindow {
 }
 
 /// A moment in an archive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 pub struct ArchivePoint {
     /// The store's revision.
     pub revision: Revision,
     /// The time.
+    #[serde(with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = u64))]
     pub time: SystemTime,
 }
 
 /// The space on the disk of a replica's data directory.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct DiskStatus {
     /// Free bytes.
@@ -263,7 +248,8 @@ pub struct DiskStatus {
 }
 
 /// The results of the checks of a replica's state.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Integrity {
     /// The last entry at which it noted the hash of its state for a comparison; `None` if it has not since it
@@ -272,6 +258,8 @@ pub struct Integrity {
     /// The entry of the last checkpoint that was verified by a background scrub.
     pub scrubbed_index: Option<LogIndex>,
     /// How long ago that scrub ended.
+    #[serde(rename = "scrubbed_age_ms", with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = Option<f64>))]
     pub scrubbed_age: Option<Duration>,
     /// Why it no longer serves requests, if its state is damaged or differs.
     pub corruption: Option<String>,
@@ -279,7 +267,8 @@ pub struct Integrity {
 
 /// The reachable voters and the number needed. During a membership change, of the configuration that is worse
 /// off.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Quorum {
     /// Reachable voters, including this replica if it votes.
@@ -293,7 +282,8 @@ pub struct Quorum {
 }
 
 /// Another member, as seen by this replica.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct PeerStatus {
     /// Its id.
@@ -305,10 +295,15 @@ pub struct PeerStatus {
     /// Whether it answered recently.
     pub alive: bool,
     /// How long ago it last answered; `None` if it has not since this replica started.
+    #[serde(rename = "last_contact_ms", with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = Option<f64>))]
     pub last_contact: Option<Duration>,
     /// How far its wall clock was ahead of this replica's then, in milliseconds; negative if it was behind.
+    #[serde(rename = "clock_offset_ms")]
     pub clock_offset_millis: Option<i64>,
     /// The round trip to it: the upper quartile of the latest pings. `None` until it is measured.
+    #[serde(rename = "round_trip_ms", with = "json")]
+    #[cfg_attr(feature = "client", schema(value_type = Option<f64>))]
     pub round_trip: Option<Duration>,
     /// Why it cannot be reached. It may still be alive on a connection that was opened earlier.
     pub error: Option<String>,

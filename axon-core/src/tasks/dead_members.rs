@@ -22,14 +22,14 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     loop {
         ticks.after(INTERVAL).await;
 
-        let peers = replica.peers();
-        unreachable.retain(|id, _| !peers.is_reached_by_any(*id) && replica.member(*id).is_some());
-        if !peers.has_leader() {
+        let view = replica.view();
+        unreachable.retain(|id, _| !view.is_online(*id) && view.member(*id).is_some());
+        if !replica.peers().has_leader() {
             continue;
         }
 
         for (id, member, is_voter) in replica.members() {
-            if peers.is_reached_by_any(id) {
+            if view.is_online(id) || id == replica.id() {
                 continue;
             }
 

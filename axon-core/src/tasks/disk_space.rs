@@ -16,6 +16,7 @@
 //! the checkpoints wait for space instead of failing: see `storage/wal/pool.rs` and
 //! `mvcc/checkpoint.rs`.
 
+use super::lasting::Lasting;
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::mvcc::{COMMIT_BYTES, Checkpointer};
@@ -33,7 +34,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The distance between two watermarks: two segments of the log, or two value files.
 const STEP_BYTES: u64 = 64 << 20;
@@ -188,6 +188,7 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
             tight.has_lasted(policy.majority.level >= SpaceLevel::Tight, ABSENCE_GRACE);
         replica.admission().set_policy(policy);
 
+        // Apply checks the room as well, but does not run when another process fills the disk.
         let Headroom { level, capacity, room } = policy.own;
         if level >= SpaceLevel::Tight || room < capacity / 2 {
             let checkpointer = checkpointer.clone();
@@ -199,21 +200,6 @@ pub(crate) async fn watch(replica: Arc<Replica>, reserve: Option<Reserve>, confi
             checkpointer.relax();
             ticks.next().await;
         }
-    }
-}
-
-/// Since when a condition holds.
-#[derive(Default)]
-struct Lasting(Option<Instant>);
-
-impl Lasting {
-    /// Records whether the condition `holds` now, and reports whether it has for `time`.
-    fn has_lasted(&mut self, holds: bool, time: Duration) -> bool {
-        if !holds {
-            self.0 = None;
-            return false;
-        }
-        self.0.get_or_insert_with(runtime::now).elapsed() >= time
     }
 }
 

@@ -19,7 +19,8 @@
 //! **Quarantine.** The replica records in its directory that its files must not be used, and halts. At its
 //! next start it joins as a new node (`storage/identity/quarantine.rs`).
 //!
-//! * A replica gives up its files only if a majority of voters has a different hash.
+//! * A replica gives up its files only if a majority of voters has a different hash, or if it was
+//!   rolled back (`raft/peers/rollbacks.rs`).
 //! * Nothing here is part of the state: noting a hash changes no row.
 //! * Writes pay only for the entries of the comparisons.
 //!
@@ -229,9 +230,38 @@ pub(crate) struct HaltOrder {
     resolution: Resolution,
 }
 
+/// Returns when this replica must halt, because of a comparison or because it was rolled back.
+pub(crate) async fn must_halt(replica: &Replica) -> HaltOrder {
+    tokio::select! {
+        biased;
+        halt_order = lost_comparison(replica) => halt_order,
+        witness = replica.peers().rollbacks().own() => rolled_back(replica, witness),
+    }
+}
+
+fn rolled_back(replica: &Replica, witness: NodeId) -> HaltOrder {
+    let myself = replica.id();
+    HaltOrder {
+        reason: format!(
+            "quarantined: id {witness} has found that id {myself} lacks entries which it had \
+             acknowledged, so its directory is an old copy. Restart the node to rejoin as a new \
+             member"
+        ),
+        resolution: rejoin_through_others(replica, &[myself]),
+    }
+}
+
+/// Returns how to rejoin through all members but the `excluded` ones.
+fn rejoin_through_others(replica: &Replica, excluded: &[NodeId]) -> Resolution {
+    let others = replica.members().into_iter().filter(|(id, ..)| !excluded.contains(id));
+    let addresses = others.map(|(id, member, _)| replica.peers().address_of(id, &member));
+    let addresses = addresses.filter(|address| !address.is_empty()).collect();
+    Resolution::Rejoin { addresses, cleared: false }
+}
+
 /// Returns when a comparison requires this replica to halt. Records the differences that every comparison
 /// found.
-pub(crate) async fn must_halt(replica: &Replica) -> HaltOrder {
+async fn lost_comparison(replica: &Replica) -> HaltOrder {
     let mut compared = replica.reader().compared();
     // Comparisons in the log at the start were recorded before, but still apply.
     let recorded_up_to = replica.last_log_index();
@@ -276,15 +306,12 @@ fn check_comparison(
                     format!("has a state hash that differs from the majority as of entry {index}");
                 record(format!("{} {what}, so it halts and rejoins as a new node", named(*id)));
             }
-            let others = members.iter().filter(|(id, ..)| *id != myself && !differ.contains(id));
-            let addresses = others.map(|(id, member, _)| replica.peers().address_of(*id, member));
-            let addresses = addresses.filter(|address| !address.is_empty()).collect();
             differ.contains(&myself).then(|| HaltOrder {
                 reason: format!(
                     "quarantined: the state hash of id {myself} differs from the majority as of \
                      entry {index}. Restart the node to rejoin as a new member"
                 ),
-                resolution: Resolution::Rejoin { addresses, cleared: false },
+                resolution: rejoin_through_others(replica, &differ),
             })
         }
         ComparisonResult::Contradiction => {
@@ -322,7 +349,7 @@ pub(crate) async fn quarantine(
         }
     }
     if rejoins {
-        replica.step_down("state hash differs from the majority").await;
+        replica.step_down("leader is quarantined").await;
     } else {
         tokio::time::sleep(HALT_DELAY).await;
     }

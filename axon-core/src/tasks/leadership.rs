@@ -1,16 +1,23 @@
-//! Transfers leadership away from a replica whose disk is full, stalled or slow, or that prefers to follow.
+//! Transfers leadership away from a replica whose disk is full, stalled or slow, that other voters
+//! cannot reach, or that prefers to follow.
+//!
+//! A leader whose entries do not arrive cannot transfer anything. Its followers replace it
+//! (`raft/election.rs`).
 
+use super::lasting::Lasting;
 use crate::config::Config;
+use crate::raft::peers::is_majority;
 use crate::raft::replica::Replica;
 use crate::raft::ticker::TICK;
 use crate::runtime;
+use crate::status::ClusterView;
 use crate::status::events::EventKind;
 use crate::types::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause before a leader with a full or stalled disk tries again to transfer leadership.
+/// The pause before a leader that cannot serve tries again to transfer leadership.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long syncs must be slow before the replica reacts.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
@@ -19,55 +26,122 @@ const SLOW_AFTER: Duration = Duration::from_secs(5);
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// The pause between two transfers because of slow syncs: leadership must not flap.
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_mins(1);
+/// How long a majority must be unable to reach the leader, on a fast network. Reports of members are
+/// up to two ticks old.
+const UNREACHABLE_AFTER: Duration = Duration::from_millis(750);
+/// How long another voter must be connected to more voters than a leader that has a majority.
+const WORSE_CONNECTED_AFTER: Duration = Duration::from_secs(30);
 
 /// Transfers leadership whenever another voter would be the better leader, until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
-    let sync_p99_max = config.sync_p99_max;
-    let mut slow = SlowSyncs::default();
-    let (mut unfit_retry_at, mut slow_retry_at) = (runtime::now(), runtime::now());
+    let mut fitness = Fitness {
+        slow: SlowSyncs::default(),
+        unreachable: Lasting::default(),
+        worse_connected: Lasting::default(),
+        retry_at: runtime::now(),
+        slow_retry_at: runtime::now(),
+    };
+
     let mut ticks = replica.ticks();
     loop {
         ticks.after(TICK).await;
+
+        if let Some(Transfer { target, reason }) = fitness.check(&replica, &config).await
+            && let Err(error) = replica.transfer_leadership_to(target, &reason).await
+        {
+            tracing::warn!("leadership transfer to id {target} failed ({reason}): {error}");
+        }
+    }
+}
+
+/// Since when this replica is unfit to lead, for each reason.
+struct Fitness {
+    slow: SlowSyncs,
+    unreachable: Lasting,
+    worse_connected: Lasting,
+    retry_at: Instant,
+    slow_retry_at: Instant,
+}
+
+struct Transfer {
+    target: NodeId,
+    reason: String,
+}
+
+impl Fitness {
+    /// Returns the transfer that is due, if this replica is the leader. Called at each tick.
+    async fn check(&mut self, replica: &Replica, config: &Config) -> Option<Transfer> {
         let log = replica.log_metrics();
-        let is_stalled =
-            check_stall(&replica, Duration::from_micros(log.pending_micros), sync_p99_max);
+        let pending = Duration::from_micros(log.pending_micros);
+        let is_stalled = check_stall(replica, pending, config.sync_p99_max);
+
         let p99 = Duration::from_micros(log.sync_p99_micros);
-        let (lasts, started) = slow.update(p99 > sync_p99_max);
-        if started && !is_stalled {
-            let text = format!(
-                "slow disk: fsync p99 {} ms, limit {} ms",
-                p99.as_millis(),
-                sync_p99_max.as_millis()
-            );
+        let (is_slow, became_slow) = self.slow.update(p99 > config.sync_p99_max);
+        if became_slow && !is_stalled {
+            let limit = config.sync_p99_max.as_millis();
+            let text = format!("slow disk: fsync p99 {} ms, limit {limit} ms", p99.as_millis());
             replica.events().record(EventKind::DiskSlow, text);
         }
+
         if !replica.is_leader() {
-            continue;
+            self.unreachable = Lasting::default();
+            self.worse_connected = Lasting::default();
+            return None;
         }
-        let allowed = replica.admission().policy();
-        if (is_stalled || allowed.own.is_low() && !allowed.majority.is_low())
-            && runtime::now() >= unfit_retry_at
-        {
-            unfit_retry_at = runtime::now() + RETRY_INTERVAL;
-            let reason =
-                if is_stalled { "disk I/O is stalled" } else { "leader is low on disk space" };
-            if let Some(target) = most_complete(&replica) {
-                transfer_leadership(&replica, target, reason).await;
+        let voters = Voters { replica, view: replica.view() };
+
+        if let Some(reason) = self.cannot_serve(&voters, is_stalled) {
+            if runtime::now() < self.retry_at {
+                return None;
             }
-        } else if lasts && runtime::now() >= slow_retry_at {
-            let Some((target, theirs)) = fastest(&replica, p99 / 2) else { continue };
-            slow_retry_at = runtime::now() + SLOW_RETRY_INTERVAL;
+            let target = voters.best_connected()?;
+            self.retry_at = runtime::now() + RETRY_INTERVAL;
+            return Some(Transfer { target, reason: reason.into() });
+        }
+
+        if is_slow && runtime::now() >= self.slow_retry_at {
+            let (target, theirs) = voters.fastest(p99 / 2)?;
+            self.slow_retry_at = runtime::now() + SLOW_RETRY_INTERVAL;
+
             let reason = format!(
                 "fsync p99 is {} ms on the old leader, {} ms on the new one",
                 p99.as_millis(),
                 theirs.as_millis()
             );
-            transfer_leadership(&replica, target, &reason).await;
-        } else if config.prefers_follower()
-            && let Some(target) = preferred(&replica, sync_p99_max)
-            && replica.has_caught_up(target).await
-        {
-            transfer_leadership(&replica, target, "it prefers to be a follower").await;
+            return Some(Transfer { target, reason });
+        }
+
+        if config.prefers_follower() {
+            let target = voters.preferred(config.sync_p99_max)?;
+            let reason = "it prefers to be a follower".into();
+            return replica.has_caught_up(target).await.then_some(Transfer { target, reason });
+        }
+        None
+    }
+
+    /// Returns why this leader fails some or all of its clients.
+    fn cannot_serve(&mut self, voters: &Voters<'_>, is_stalled: bool) -> Option<&'static str> {
+        let replica = voters.replica;
+        let policy = replica.admission().policy();
+
+        let lacks_majority = !voters.has_majority(replica.id());
+        let is_unreachable =
+            self.unreachable.has_lasted(lacks_majority, replica.deadline(UNREACHABLE_AFTER));
+
+        let best = voters.best_connected().map_or(0, |id| voters.connections(id));
+        let has_fewer = voters.connections(replica.id()) < best;
+        let is_worse_connected = self.worse_connected.has_lasted(has_fewer, WORSE_CONNECTED_AFTER);
+
+        if is_stalled {
+            Some("disk I/O is stalled")
+        } else if policy.own.is_low() && !policy.majority.is_low() {
+            Some("leader is low on disk space")
+        } else if is_unreachable {
+            Some("a majority cannot reach the leader")
+        } else if is_worse_connected {
+            Some("some voters cannot reach the leader")
+        } else {
+            None
         }
     }
 }
@@ -88,52 +162,71 @@ fn check_stall(replica: &Replica, pending: Duration, sync_p99_max: Duration) -> 
     is_stalled
 }
 
-async fn transfer_leadership(replica: &Replica, target: NodeId, reason: &str) {
-    if let Err(error) = replica.transfer_leadership_to(target, reason).await {
-        tracing::warn!("leadership transfer to id {target} failed ({reason}): {error}");
+/// The voters, as the leader sees them.
+struct Voters<'a> {
+    replica: &'a Replica,
+    view: ClusterView,
+}
+
+impl Voters<'_> {
+    /// Counts the voters that are connected to `id`, itself included.
+    fn connections(&self, id: NodeId) -> usize {
+        let voters = self.view.members.iter().filter(|member| self.view.is_voter(member.id));
+        voters.filter(|voter| self.view.are_connected(id, voter.id)).count()
     }
-}
 
-/// Returns the other voters with a responsive disk that has space.
-fn candidates(replica: &Replica) -> impl Iterator<Item = NodeId> {
-    let voters = replica.members().into_iter().filter(|(_, _, voter)| *voter);
-    let answers = |id: NodeId| {
-        let sync = replica.peers().report(id).map(|report| report.pong.sync_p99_micros);
-        sync.is_some_and(|micros| Duration::from_micros(micros) < STALLED_AFTER)
-    };
-    let fit =
-        move |id: &NodeId| *id != replica.id() && replica.peers().has_space(*id) && answers(*id);
-    voters.map(|(id, ..)| id).filter(fit)
-}
+    fn has_majority(&self, id: NodeId) -> bool {
+        is_majority(&self.replica.configs(), |other| self.view.are_connected(id, other))
+    }
 
-fn most_complete(replica: &Replica) -> Option<NodeId> {
-    candidates(replica).max_by_key(|id| (wants_to_lead(replica, *id), replica.matched_index(*id)))
-}
+    fn sync_p99(&self, id: NodeId) -> Duration {
+        let report = self.replica.peers().report(id);
+        report.map_or(Duration::MAX, |report| Duration::from_micros(report.pong.sync_p99_micros))
+    }
 
-/// Returns a voter that wants to lead, and would not hand leadership back because of its syncs.
-fn preferred(replica: &Replica, sync_p99_max: Duration) -> Option<NodeId> {
-    let is_fast = |id: NodeId| {
-        let sync = replica.peers().report(id).map(|report| report.pong.sync_p99_micros);
-        sync.is_some_and(|micros| Duration::from_micros(micros) <= sync_p99_max)
-    };
-    let willing = candidates(replica).filter(|id| wants_to_lead(replica, *id) && is_fast(*id));
-    willing.max_by_key(|id| replica.matched_index(*id))
+    /// Returns the other voters that could lead: they have a majority, and a disk that works.
+    fn candidates(&self) -> impl Iterator<Item = NodeId> {
+        let others = self.view.members.iter().map(|member| member.id);
+        others.filter(|id| {
+            let is_other_voter = *id != self.replica.id() && self.view.is_voter(*id);
+            let has_disk =
+                self.replica.peers().has_space(*id) && self.sync_p99(*id) < STALLED_AFTER;
+            is_other_voter && has_disk && self.view.is_working(*id) && self.has_majority(*id)
+        })
+    }
+
+    /// Returns the candidates that would not hand leadership back for lack of connections.
+    fn equally_connected(&self) -> impl Iterator<Item = NodeId> {
+        let own = self.connections(self.replica.id());
+        self.candidates().filter(move |id| self.connections(*id) >= own)
+    }
+
+    fn best_connected(&self) -> Option<NodeId> {
+        let replica = self.replica;
+        self.candidates().max_by_key(|id| {
+            (self.connections(*id), wants_to_lead(replica, *id), replica.matched_index(*id))
+        })
+    }
+
+    /// Returns a voter that wants to lead, and would not hand leadership back because of its syncs.
+    fn preferred(&self, sync_p99_max: Duration) -> Option<NodeId> {
+        let is_willing = |id| wants_to_lead(self.replica, id) && self.sync_p99(id) <= sync_p99_max;
+        let willing = self.equally_connected().filter(|id| is_willing(*id));
+        willing.max_by_key(|id| self.replica.matched_index(*id))
+    }
+
+    /// Returns the voter with the shortest syncs, if they are shorter than `below`. Voters without
+    /// recent syncs are ignored.
+    fn fastest(&self, below: Duration) -> Option<(NodeId, Duration)> {
+        let timed = self.equally_connected().map(|id| (id, self.sync_p99(id)));
+        timed.filter(|(_, p99)| !p99.is_zero() && *p99 < below).min_by_key(|(_, p99)| *p99)
+    }
 }
 
 /// Reports whether another replica answers, and does not prefer to be a follower.
 pub(super) fn wants_to_lead(replica: &Replica, id: NodeId) -> bool {
     let report = replica.peers().report(id);
     report.is_some_and(|report| report.is_alive() && !report.pong.prefers_follower)
-}
-
-/// Returns the voter with the shortest syncs, if they are shorter than `below`. Voters without recent syncs
-/// are ignored.
-fn fastest(replica: &Replica, below: Duration) -> Option<(NodeId, Duration)> {
-    let timed = candidates(replica).filter_map(|id| {
-        let micros = replica.peers().report(id)?.pong.sync_p99_micros;
-        Some((id, Duration::from_micros(micros)))
-    });
-    timed.filter(|(_, p99)| !p99.is_zero() && *p99 < below).min_by_key(|(_, p99)| *p99)
 }
 
 /// How long syncs have been slow.

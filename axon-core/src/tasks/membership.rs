@@ -46,6 +46,7 @@ use crate::raft::replica::change::change_membership;
 use crate::raft::replica::{MembershipChange, Replica};
 use crate::raft::ticker::TICK;
 use crate::runtime;
+use crate::status::{Change, Majority};
 use crate::types::{Member, NodeId};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -423,24 +424,29 @@ async fn remove(replica: &Replica, id: NodeId) -> Decided {
     Ok(Reply::Done)
 }
 
-/// Rejects a removal that leaves the voters `rest` if too few of them answer and have space.
+/// Rejects a removal after which the voters `rest` could not commit writes.
 async fn check_quorum_without(
     replica: &Replica,
     removed: NodeId,
     name: &str,
     rest: &BTreeSet<u64>,
 ) -> Result<(), Reply> {
-    let (voters, needed) = (rest.len(), rest.len() / 2 + 1);
-    let is_full = |id| replica.report(id).is_some_and(|report| report.pong.disk.is_low());
-    // Removing a dead or full voter stops no write, and may be the only way to a majority with space.
-    let needs_space = replica.peers().is_alive(removed) && !is_full(removed);
-    let (full, ids): (Vec<NodeId>, Vec<NodeId>) =
-        rest.iter().copied().map(NodeId).partition(|id| needs_space && is_full(*id));
-    let alive = alive_of(replica, &ids, needed).await.len();
-    if voters > 0 && alive >= needed {
+    let rest: Vec<NodeId> = rest.iter().copied().map(NodeId).collect();
+    let answered = alive_of(replica, &rest, rest.len()).await;
+
+    let mut view = replica.view();
+    for silent in rest.iter().filter(|id| !answered.contains(id)) {
+        view = view.after(Change::Stop(*silent));
+    }
+
+    let Majority { voters, available: alive, needed } =
+        view.majority_change(Change::Remove(removed)).after;
+    if alive >= needed {
         return Ok(());
     }
-    let state = if full.is_empty() { "are reachable" } else { "are reachable and have disk space" };
+
+    let state =
+        if alive < answered.len() { "are reachable and can write" } else { "are reachable" };
     let reason = match voters {
         0 => format!("{name} is the only voter"),
         _ => format!("without {name}, {alive} of {voters} voters {state}, and {needed} are needed"),

@@ -3,10 +3,11 @@
 pub(crate) mod compaction;
 pub(crate) mod dead_members;
 pub(crate) mod disk_space;
+pub(crate) mod findings;
 pub(crate) mod integrity;
+mod lasting;
 pub(crate) mod leadership;
 pub(crate) mod membership;
 pub(crate) mod other_clusters;
 pub(crate) mod settings;
 pub(crate) mod stale_watches;
-pub(crate) mod warnings;

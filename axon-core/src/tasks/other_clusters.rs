@@ -87,9 +87,8 @@ impl Search {
         let addresses = addresses.join(", ");
         self.replica.set_other_clusters((!self.found.is_empty()).then(|| {
             format!(
-                "the listed members belong to different clusters: another one was found at {addresses}. \
-                 Keep the cluster with the right data; stop the nodes of the others, empty their \
-                 directories and start them again, or take them out of the list"
+                "the listed members belong to different clusters: another one was found at \
+                 {addresses}"
             )
         }));
     }

@@ -1,5 +1,5 @@
-//! Ends the watches of a replica that no longer learns of changes. Otherwise they would look like those of a quiet
-//! store. An election is shorter than the time that this takes.
+//! Ends the watches of a replica that cannot serve. If it no longer learns of changes, they would look
+//! like those of a quiet store. An election is shorter than the time that this takes.
 
 use crate::error::{Error, ErrorOutcome};
 use crate::mvcc::watch::Hub;
@@ -16,23 +16,38 @@ const ELECTION_TIMEOUTS: u32 = 3;
 pub(crate) async fn run(replica: Arc<Replica>, hub: Arc<Hub>) {
     // Counted in checks: a process that was suspended has not missed its leader.
     let mut lasted = Duration::ZERO;
+    let applied = replica.reader().applied();
     let mut ticks = replica.ticks();
+
     loop {
+        let before = *applied.borrow();
         ticks.after(TICK).await;
-        let cause = cause(&replica);
+        let has_applied = *applied.borrow() > before;
+
+        let cause = cause(&replica, has_applied);
         lasted = if cause.is_some() { lasted + TICK } else { Duration::ZERO };
+
         let limit = ELECTION_TIMEOUTS * replica.peers().timing().election_timeout().end;
-        hub.set_stale(cause.filter(|_| lasted >= limit));
+        hub.set_stale(if lasted >= limit { cause } else { None });
     }
 }
 
-/// Returns why the replica does not learn of changes now.
-fn cause(replica: &Replica) -> Option<Error> {
-    if replica.peers().has_leader() {
-        return replica.paused();
+/// Returns why the replica's watchers should go elsewhere. One that is catching up may keep them.
+fn cause(replica: &Replica, has_applied: bool) -> Option<Error> {
+    let not_ready =
+        |reason: &str| Error::NotReady { reason: format!("{reason}: use another replica") };
+
+    if !replica.peers().has_leader() {
+        return Some(match replica.unavailable(runtime::now(), ErrorOutcome::NotApplied) {
+            error @ Error::NoQuorum { .. } => error,
+            _ => not_ready("no contact with a leader"),
+        });
     }
-    Some(match replica.unavailable(runtime::now(), ErrorOutcome::NotApplied) {
-        error @ Error::NoQuorum { .. } => error,
-        _ => Error::NotReady { reason: "no contact with a leader: use another replica".into() },
-    })
+
+    if let Some(error) = replica.paused().or_else(|| replica.check_leader_reachable().err()) {
+        return Some(error);
+    }
+
+    let is_stuck = !replica.is_current() && !has_applied;
+    is_stuck.then(|| not_ready("the leader's entries do not arrive"))
 }

@@ -26,6 +26,21 @@ pub struct Latencies(pub BTreeMap<u64, u64>);
 pub const UNBOUNDED: u64 = u64::MAX;
 
 impl Latencies {
+    /// Converts the `counts` of a histogram whose bucket `i` ends at `1 << i` microseconds, except
+    /// for the last one.
+    #[must_use]
+    pub fn of_micros(counts: &[u64]) -> Self {
+        let mut latencies = BTreeMap::new();
+        let mut total = 0;
+
+        for (bucket, count) in counts.iter().enumerate() {
+            total += count;
+            let is_last = bucket + 1 == counts.len();
+            latencies.insert(if is_last { UNBOUNDED } else { 1 << bucket }, total);
+        }
+        Self(latencies)
+    }
+
     /// Returns the number of requests.
     #[must_use]
     pub fn count(&self) -> u64 {

@@ -65,7 +65,7 @@ fn a_follower_writes_for_a_leader_that_cannot() {
             archived(&replicas[2]).await;
             assert!(begun.elapsed() < intervals * INTERVAL, "{behaviour:?}: {:?}", begun.elapsed());
             assert_restores(&bucket, &replicas[0], revision).await;
-            until_warned(&replicas[0], WarningKind::ArchiveError).await;
+            until_found(&replicas[0], "archive_error").await;
         });
     }
 }
@@ -103,14 +103,14 @@ fn a_bucket_that_hangs_slows_no_put_and_gets_the_backlog_later() {
             sleep(2 * INTERVAL).await;
             tokio::time::timeout(Duration::from_millis(20), put(replica)).await.unwrap();
         }
-        assert!(warning(replica, WarningKind::ArchiveLag).is_some());
+        assert!(finding(replica, "archive_lag").is_some());
         until_status(replica, |it| it.lag >= Duration::from_mins(10)).await;
         let segments = bucket.paths("/log/").len();
         bucket.set(Behaviour::Healthy);
         assert_eq!(archived(replica).await.windows.len(), 1);
         assert!(bucket.paths("/log/").len() >= segments + 2, "segments are bounded");
         assert_restores(&bucket, replica, revision).await;
-        until_status(replica, |_| replica.status().unwrap().warnings.is_empty()).await;
+        until_status(replica, |_| is_healthy(replica)).await;
     });
 }
 
@@ -129,7 +129,7 @@ fn an_outage_beyond_the_backlog_leaves_a_gap_that_is_reported_and_refused() {
         bucket.set(Behaviour::Healthy);
         let windows = archived(replica).await.windows;
         assert_eq!(windows.len(), 2);
-        until_warned(replica, WarningKind::ArchiveGap).await;
+        until_found(replica, "archive_gap").await;
         assert_eq!(
             read(&bucket, RestorePoint::Revision(lost)).await,
             Err(ArchiveError::OutsideWindow(windows))
@@ -160,9 +160,7 @@ fn an_archive_that_vanishes_is_reported_and_an_older_copy_is_continued() {
             if vanishes {
                 bucket.objects().clear();
                 put(replica).await;
-                assert!(
-                    until_warned(replica, WarningKind::ArchiveError).await.contains("vanished")
-                );
+                assert!(until_found(replica, "archive_error").await.contains("vanished"));
                 assert!(bucket.objects().is_empty());
             }
             bucket.objects().clone_from(&older);
@@ -202,7 +200,7 @@ fn a_bucket_that_ignores_conditional_writes_is_refused() {
         bucket.set(Behaviour::Overwrites);
         let replica = &start(&[&bucket], |_| {}).await[0];
         put(replica).await;
-        assert!(until_warned(replica, WarningKind::ArchiveError).await.contains("conditional"));
+        assert!(until_found(replica, "archive_error").await.contains("conditional"));
         assert_eq!(bucket.paths(""), bucket.paths("/origin"));
     });
 }
@@ -220,13 +218,13 @@ fn verification_finds_damage_and_a_new_base_covers_it() {
             let path = bucket.paths(kind).pop().unwrap();
             let intact = bucket.objects()[&path].clone();
             flip(&bucket, &path);
-            assert!(until_warned(replica, WarningKind::ArchiveUnverified).await.contains(&path));
+            assert!(until_found(replica, "archive_unverified").await.contains(&path));
             assert_eq!(archived(replica).await.windows.last().unwrap().from.revision, revision);
             assert_restores(&bucket, replica, revision).await;
 
             bucket.objects().insert(path, intact);
             sleep(14 * INTERVAL).await;
-            assert_eq!(replica.status().unwrap().warnings, [], "the object was repaired");
+            assert!(is_healthy(replica), "the object was repaired");
             assert_eq!(archived(replica).await.windows.len(), 1);
         });
     }
@@ -290,7 +288,7 @@ fn retention_deletes_nothing_behind_a_damaged_base_or_for_a_wrong_clock() {
             }
         };
         tokio::join!(lose_new_parts, write);
-        assert!(warning(replica, WarningKind::ArchiveUnverified).is_some());
+        assert!(finding(replica, "archive_unverified").is_some());
         for _ in 0..4 {
             simulation::shift_wall_clock(1, 86_400_000);
             put(replica).await;

@@ -4,7 +4,7 @@ mod failures;
 mod restore;
 
 use axon_core::archive::{ArchiveError, RestorePoint, Selection};
-use axon_core::status::{ArchiveStatus, WarningKind};
+use axon_core::status::{ArchiveStatus, HealthState};
 use axon_core::{Cluster, KeyRange, KeyValue, Revision};
 use axon_testkit::bucket::FaultyBucket;
 use axon_testkit::try_until;
@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_mins(5);
 async fn until_status(replica: &Cluster, holds: impl Fn(&ArchiveStatus) -> bool) -> ArchiveStatus {
     let probe = async || {
         let status = replica.status().unwrap();
-        let text = format!("{:?}, {:?}", status.archive, status.warnings);
+        let text = format!("{:?}, {:?}", status.archive, replica.health());
         status.archive.filter(&holds).map(Some).ok_or(text)
     };
     try_until("the archive has the expected status", DEADLINE, probe).await.unwrap()
@@ -31,12 +31,17 @@ async fn archived(replica: &Cluster) -> ArchiveStatus {
     until_status(replica, |it| is_complete(it) && it.verified.is_some()).await
 }
 
-fn warning(replica: &Cluster, kind: WarningKind) -> Option<String> {
-    replica.status().unwrap().warnings.into_iter().find(|it| it.kind == kind).map(|it| it.text)
+fn is_healthy(replica: &Cluster) -> bool {
+    replica.health().unwrap().state == HealthState::Healthy
 }
 
-async fn until_warned(replica: &Cluster, kind: WarningKind) -> String {
-    try_until(kind.as_str(), DEADLINE, async || Ok(warning(replica, kind))).await.unwrap()
+/// Returns the text of a finding of `kind`.
+fn finding(replica: &Cluster, kind: &str) -> Option<String> {
+    replica.health().unwrap().finding(kind).map(|finding| finding.text.clone())
+}
+
+async fn until_found(replica: &Cluster, kind: &str) -> String {
+    try_until(kind, DEADLINE, async || Ok(finding(replica, kind))).await.unwrap()
 }
 
 /// Writes a new key, and returns the revision.

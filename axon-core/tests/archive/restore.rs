@@ -4,6 +4,8 @@ use super::failures::start;
 use super::*;
 use axon_core::archive::{Archive, Decryptor, Encryption, Encryptor, Key};
 use axon_core::backup::{self, RestoreOptions};
+use axon_core::config::ExistingArchive;
+use axon_testkit::bucket::Behaviour;
 use axon_testkit::{ARCHIVE_KEY, simulate};
 use futures_util::future::join_all;
 use std::path::Path;
@@ -116,6 +118,50 @@ fn any_missing_damaged_or_swapped_object_is_named_or_not_needed() {
     });
 }
 
+#[test]
+fn a_restore_waits_for_a_slow_bucket_but_not_for_a_silent_one() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        put(replica).await;
+        archived(replica).await;
+
+        for (behaviour, succeeds) in [(Behaviour::Trickles, true), (Behaviour::Hangs, false)] {
+            let copy = bucket.fork();
+            copy.set(behaviour);
+
+            let scratch = tempfile::tempdir().unwrap();
+            let restored = copy.archive().read(LATEST, scratch.path(), drop).await;
+            assert_eq!(restored.is_ok(), succeeds, "{behaviour:?}: {:?}", restored.err());
+        }
+    });
+}
+
+#[tokio::test]
+async fn an_empty_cluster_is_created_beside_an_archive_only_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = FaultyBucket::default();
+    let old = open(&dir.path().join("old"), &bucket).await;
+    old.store().put("kept", "").await.unwrap();
+    archived(&old).await;
+    old.shutdown().await.unwrap();
+
+    let start_empty = async |name: &str, existing| {
+        let builder = Cluster::builder().data_dir(dir.path().join(name)).init();
+        let builder = builder.settings(|config| config.existing_archive = existing);
+        builder.archive(bucket.fork().archive()).start().await
+    };
+
+    let refusal = start_empty("refused", ExistingArchive::default()).await.unwrap_err();
+    assert!(refusal.to_string().contains("axon-server restore"), "{refusal}");
+
+    let restored = start_empty("restored", ExistingArchive::Restore).await.unwrap();
+    assert!(restored.store().get("kept").await.unwrap().is_some());
+
+    let empty = start_empty("empty", ExistingArchive::Ignore).await.unwrap();
+    assert!(empty.store().get("kept").await.unwrap().is_none());
+}
+
 async fn open(path: &Path, bucket: &FaultyBucket) -> Cluster {
     let builder = Cluster::builder().data_dir(path).init().archive(bucket.archive());
     let builder = builder.settings(|config| config.archive_interval = Duration::from_millis(100));
@@ -186,7 +232,7 @@ fn a_copy_of_a_cluster_stops_archiving_and_cannot_be_spliced_in() {
         let before = bucket.objects().clone();
         for copy in [&behind, &ahead] {
             let replica = open(copy, &bucket).await;
-            assert!(until_warned(&replica, WarningKind::ArchiveError).await.contains("a copy"));
+            assert!(until_found(&replica, "archive_error").await.contains("a copy"));
             put(&replica).await;
             replica.shutdown().await.unwrap();
             assert!(*bucket.objects() == before);

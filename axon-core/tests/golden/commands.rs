@@ -17,11 +17,13 @@
 //! timed <command>              also prints whether the result was immediate
 //! start_load N, stop_load      puts one value after the other through N; ends that and prints a summary
 //! partition 1 | 2 3, heal      cuts links in both directions; restores all links
-//! cut 1 > 2, reset 1 2         cuts one direction; breaks the open channels
+//! cut 1 > 2 [dialled|large]    cuts one direction: all of it, the channels that 1 dials, or large frames
+//! reset 1 2                    breaks the open channels
 //! distance 400                 sets the round trip of all links, in milliseconds
 //! kill N, restart N, stop N    crash; start again on its disk; graceful shutdown
 //! pause N, resume N            suspends all tasks of N; resumes them
 //! copy N M                     copies the directory of N, which is not running, for M; `restart M` uses it
+//! roll_back N M                replaces the directory of N, which is not running, by the copy for M
 //! add N [via=M] [name=..] [manual|never] [replace]   starts a node that joins through M, with that
 //!                              promotion policy; `replace`: it may replace a silent member with its name
 //! join N ...                   the same, without waiting until it is a member
@@ -29,7 +31,7 @@
 //! members, term                [via=M]
 //! status [N ...]               every replica's own view
 //! events N [kind ...]          the events of N, of these kinds or all
-//! warnings N                   the warnings of N
+//! health N                     the verdict of N, with its findings
 //! history [N ...]              how much history every replica retains
 //! wait leader [N ...]          those replicas, or all, agree on the leader
 //! wait any leader [N ...]      the same, without printing the leader
@@ -48,10 +50,12 @@
 //! ```
 
 use super::leases;
-use super::world::{DEADLINE, Replica, Start, World, address, until};
+use super::waits::{self, wait_leader, wait_voters};
+use super::words::Words;
+use super::world::{DEADLINE, Start, World, address};
 use axon_core::config::{History, Origin, Promotion};
 use axon_core::internals::runtime::{self, simulation};
-use axon_core::internals::transport::memory::{Cut, Faults};
+use axon_core::internals::transport::memory::{Cut, Faults, Scope};
 use axon_core::status::MemberStatus;
 use axon_core::{
     Error, ErrorOutcome, Expect, KeyValue, NodeId, ReadConsistency, Revision, Store, Swap,
@@ -66,56 +70,6 @@ const IMMEDIATE_MAX: Duration = Duration::from_millis(50);
 const LOAD_INTERVAL: Duration = Duration::from_millis(10);
 /// How long writes may pause while leadership moves.
 const PAUSE_MAX: Duration = Duration::from_millis(1_500);
-
-/// The words of a command.
-struct Words<'a> {
-    plain: Vec<&'a str>,
-    place: &'a str,
-}
-
-impl<'a> Words<'a> {
-    fn parse(command: &'a str, place: &'a str) -> Self {
-        Self { plain: command.split_whitespace().collect(), place }
-    }
-
-    /// Returns the value of the setting `name=value`.
-    fn setting(&self, name: &str) -> Option<&'a str> {
-        let settings = self.plain.iter().filter_map(|word| word.split_once('='));
-        settings.filter(|(known, _)| *known == name).map(|(_, value)| value).next()
-    }
-
-    fn flag(&self, name: &str) -> bool {
-        self.plain.contains(&name)
-    }
-
-    fn word(&self, at: usize) -> &'a str {
-        self.plain.get(at).copied().unwrap_or_else(|| panic!("{}: too few words", self.place))
-    }
-
-    fn number(&self, at: usize) -> u64 {
-        self.word(at).parse().unwrap_or_else(|_| panic!("{}: not a number", self.place))
-    }
-
-    /// Returns the numbers from `at` to the first word that is not a number.
-    fn numbers(&self, at: usize) -> Vec<u64> {
-        self.plain.iter().skip(at).map_while(|word| word.parse().ok()).collect()
-    }
-
-    fn via<'w>(&self, world: &'w World) -> &'w Replica {
-        match self.setting("via") {
-            Some(number) => world.replica(number.parse().unwrap()),
-            None => world.first(),
-        }
-    }
-
-    /// Returns the replicas whose numbers start at `at`, or all if there are no numbers.
-    fn replicas(&self, at: usize, world: &World) -> Vec<Replica> {
-        let numbers = self.numbers(at);
-        let all = world.replicas.values();
-        let wanted = all.filter(|one| numbers.is_empty() || numbers.contains(&one.number));
-        wanted.cloned().collect()
-    }
-}
 
 /// Runs one command and returns its output, without the final newline.
 pub async fn run(world: &mut World, command: &str, place: &str) -> String {
@@ -163,6 +117,10 @@ async fn one(world: &mut World, command: &str, place: &str) -> String {
             world.copy(words.number(1), words.number(2));
             String::new()
         }
+        "roll_back" => {
+            world.roll_back(words.number(1), words.number(2));
+            String::new()
+        }
         "checkpoint" => {
             let replica = world.replica(words.number(1)).clone();
             replica.run(replica.cluster.checkpoint()).await.unwrap();
@@ -172,8 +130,8 @@ async fn one(world: &mut World, command: &str, place: &str) -> String {
             world.damage(words.number(1), words.word(2), words.number(3) as u8);
             String::new()
         }
-        "members" | "status" | "term" | "history" | "events" | "warnings" => view(world, &words),
-        "wait" => wait(world, &words).await,
+        "members" | "status" | "term" | "history" | "events" | "health" => view(world, &words),
+        "wait" => waits::wait(world, &words).await,
         "sleep" => {
             tokio::time::sleep(seconds(words.word(1))).await;
             String::new()
@@ -321,7 +279,15 @@ fn network(world: &World, words: &Words<'_>) -> String {
         "heal" => world.network.heal(),
         "cut" => {
             let (from, to) = (address(words.number(1)), address(words.number(3)));
-            world.network.cut_one_way(&from, &to, Some(Cut::Stall));
+            let scope = match words.plain.get(4) {
+                Some(&"dialled") => Scope::Dialled,
+                Some(&"large") => Scope::FramesAbove(1_400),
+                _ => Scope::All,
+            };
+
+            let faults =
+                Faults { cut: Some(Cut::Stall), scope, ..world.network.faults(&from, &to) };
+            world.network.set_faults(&from, &to, faults);
         }
         "distance" => {
             let delay = Duration::from_millis(words.number(1)) / 2;
@@ -410,10 +376,10 @@ fn view(world: &World, words: &Words<'_>) -> String {
             let lines = events.map(|event| format!("{}: {}", event.kind.as_str(), event.text));
             lines.collect::<Vec<_>>().join("\n")
         }
-        "warnings" => {
-            let warnings = world.replica(words.number(1)).status().unwrap().warnings;
-            let lines = warnings.iter().map(|it| format!("{}: {}", it.kind.as_str(), it.text));
-            lines.collect::<Vec<_>>().join("\n")
+        "health" => {
+            let health = world.replica(words.number(1)).cluster.health().unwrap();
+            let findings = health.findings.iter().map(|one| format!("{}: {}", one.kind, one.text));
+            [health.summary.clone()].into_iter().chain(findings).collect::<Vec<_>>().join("\n")
         }
         "history" => {
             let lines = words.replicas(1, world).into_iter().map(|replica| {
@@ -454,130 +420,4 @@ fn member(member: &MemberStatus) -> String {
         known.peer_address,
         member.membership.as_str()
     )
-}
-
-async fn wait(world: &World, words: &Words<'_>) -> String {
-    match words.word(1) {
-        "leader" => wait_leader(&words.replicas(2, world), words.place).await,
-        "any" => {
-            wait_leader(&words.replicas(3, world), words.place).await;
-            String::new()
-        }
-        "voters" => {
-            let voters = words.numbers(2);
-            let on = words.plain.iter().position(|word| *word == "on");
-            let on = on.map_or_else(Vec::new, |at| words.numbers(at + 1));
-            wait_voters(world, words, &voters, &on).await;
-            String::new()
-        }
-        "members" => {
-            let (replica, wanted) = (words.via(world), words.number(2) as usize);
-            until(words.place, || {
-                let count = replica.cluster.members().map_or(0, |members| members.len());
-                if count == wanted { Ok(String::new()) } else { Err(format!("{count} members")) }
-            })
-            .await
-        }
-        "ready" => {
-            let replicas = words.replicas(2, world);
-            until(words.place, || {
-                let each = replicas.iter().map(|replica| replica.cluster.readiness());
-                let all: Result<(), Error> = each.collect();
-                all.map(|()| String::new()).map_err(|error| error.to_string())
-            })
-            .await
-        }
-        "rev" => {
-            let replica = world.replica(words.number(2));
-            let wanted = words.number(3);
-            until(words.place, || {
-                let revision = replica.status().map_or(0, |status| status.revision.0);
-                if revision >= wanted { Ok(String::new()) } else { Err(format!("{revision}")) }
-            })
-            .await
-        }
-        "swept" => {
-            until(words.place, || {
-                let replicas = world.replicas.values();
-                let swept = replicas.map(|one| one.cluster.metrics().swept_revision.0).min();
-                let done = swept >= Some(words.number(2));
-                if done { Ok(String::new()) } else { Err(format!("{swept:?}")) }
-            })
-            .await
-        }
-        "scrubbed" => wait_scrubbed(world.replica(words.number(2)), words.place).await,
-        "dead" | "alive" => {
-            let (replica, id) = (words.via(world), NodeId(words.number(2)));
-            let wanted = words.word(1) == "alive";
-            until(words.place, || {
-                let members = replica.cluster.members().map_err(|error| error.to_string())?;
-                let found = members.iter().any(|member| member.id == id && member.alive == wanted);
-                if found { Ok(String::new()) } else { Err(format!("{members:?}")) }
-            })
-            .await
-        }
-        "equal" => wait_equal(world, words.place).await,
-        other => panic!("{}: unknown condition: {other}", words.place),
-    }
-}
-
-async fn wait_scrubbed(replica: &Replica, place: &str) -> String {
-    until(place, || {
-        let integrity = replica.status().map(|status| status.integrity);
-        let scrubbed = integrity.as_ref().is_some_and(|known| known.scrubbed_index.is_some());
-        if scrubbed { Ok(String::new()) } else { Err(format!("{integrity:?}")) }
-    })
-    .await
-}
-
-async fn wait_leader(replicas: &[Replica], place: &str) -> String {
-    until(place, || {
-        let views = replicas.iter().map(|replica| {
-            let status = replica.status()?;
-            let (leader, _) = status.leader?;
-            Some((leader, leader == status.node_id && status.raft_state.is_leader()))
-        });
-        let views: Vec<Option<(NodeId, bool)>> = views.collect();
-        let leaders: Vec<NodeId> =
-            views.iter().flatten().filter(|(_, is_leader)| *is_leader).map(|(id, _)| *id).collect();
-        match leaders[..] {
-            [leader] if views.iter().all(|view| view.is_some_and(|(known, _)| known == leader)) => {
-                Ok(format!("leader {leader}"))
-            }
-            _ => Err(format!("{views:?}")),
-        }
-    })
-    .await
-}
-
-async fn wait_voters(world: &World, words: &Words<'_>, voters: &[u64], on: &[u64]) {
-    let replicas = world.replicas.values();
-    let replicas = replicas.filter(|one| on.is_empty() || on.contains(&one.number));
-    let replicas: Vec<Replica> = replicas.cloned().collect();
-    let wanted: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
-    until(words.place, || {
-        let views = replicas.iter().map(|replica| {
-            let status = replica.status();
-            status.map(|status| (status.voters, status.learners))
-        });
-        let views: Vec<_> = views.collect();
-        let agreed = views
-            .iter()
-            .all(|views| views.as_ref().is_some_and(|view| view.0 == wanted && view.1.is_empty()));
-        if agreed { Ok(()) } else { Err(format!("{views:?}")) }
-    })
-    .await;
-}
-
-async fn wait_equal(world: &World, place: &str) -> String {
-    until(place, || {
-        let views = world.replicas.values().map(|replica| {
-            let status = replica.status();
-            status.map(|status| (status.applied_index, status.revision, status.state_hash))
-        });
-        let views: Vec<_> = views.collect();
-        let equal = views.windows(2).all(|two| two[0] == two[1]) && views[0].is_some();
-        if equal { Ok(String::new()) } else { Err(format!("{views:?}")) }
-    })
-    .await
 }

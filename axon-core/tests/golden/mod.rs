@@ -11,6 +11,8 @@ mod commands;
 mod engine;
 mod leases;
 mod script;
+mod waits;
+mod words;
 mod world;
 
 /// Defines one test for each script, named after it.
@@ -40,6 +42,8 @@ scripts! {
     a_joining_node_retries_until_there_is_a_leader
     a_killed_replica_resumes_on_its_disks
     a_leader_removed_while_it_is_cut_off_is_notified
+    a_leader_that_nobody_reaches_hands_over
+    a_leader_whose_entries_do_not_arrive_is_replaced
     a_leader_with_a_different_state_steps_down_and_halts
     a_leader_without_a_quorum_does_not_hold_its_followers
     a_leader_without_a_quorum_is_replaced_by_its_last_follower
@@ -56,6 +60,7 @@ scripts! {
     a_removed_leader_transfers_leadership_first
     a_removed_member_is_notified_and_disturbs_nobody
     a_removed_member_that_keeps_running_does_not_raise_the_term
+    a_replica_that_was_rolled_back_is_quarantined_and_rejoins
     a_replica_with_a_different_state_is_quarantined_and_rejoins
     a_restarting_member_keeps_its_name
     a_scrub_finds_a_damaged_row
@@ -70,7 +75,7 @@ scripts! {
     leadership_is_transferred_on_request
     leases_outlive_their_leader
     quorum_loss_is_reported_immediately
-    repeated_elections_raise_a_warning
+    repeated_elections_and_restarts_are_findings
     states_without_a_majority_halt_all_replicas
     two_dead_members_with_one_name_are_replaced_together
     writes_continue_while_leadership_moves

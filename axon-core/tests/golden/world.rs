@@ -160,6 +160,13 @@ impl World {
         self.settings.insert(to, fill!(Config { data_dir: Some(copy), listen, ..original }));
     }
 
+    /// Replaces the directory of a stopped replica by one that [`copy`](Self::copy) has made.
+    pub fn roll_back(&self, number: u64, copy: u64) {
+        let directory = |number| self.settings[&number].data_dir.clone().expect("it has a disk");
+        std::fs::remove_dir_all(directory(number)).unwrap();
+        std::fs::rename(directory(copy), directory(number)).unwrap();
+    }
+
     /// Changes a row of a replica's base so that only the hash of its state reveals it.
     pub fn damage(&self, number: u64, key: &str, bit: u8) {
         let directory = self.settings[&number].data_dir.clone().expect("the replica has a disk");

@@ -197,8 +197,8 @@ fn a_slow_follower_holds_the_log_that_it_lacks_until_space_is_scarce() {
         let (purged, received) = (status(0).purged_index, status(2).applied_index);
         assert!(purged > LogIndex(80) && received < LogIndex(130), "{purged} and {received}");
         assert_eq!(replicas[0].metrics().snapshot_sends.micros.count(), 0);
-        let warnings = format!("{:?}", status(0).warnings);
-        assert!(warnings.contains("node3 cannot keep up"), "{warnings}");
+        let health = replicas[0].health().unwrap();
+        assert_eq!(health.finding("member_behind").unwrap().member.as_deref(), Some("node3"));
 
         // Far above the watermark of 10 MiB, but less than two segments of the log.
         disk.leave_free(60 << 20, 200 << 20);

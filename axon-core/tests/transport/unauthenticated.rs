@@ -133,10 +133,12 @@ async fn invalid_forwarded_commands_do_not_affect_valid_ones() {
     let leader = cluster.iter().find(|replica| {
         replica
             .status()
-            .is_ok_and(|status| status.leader.is_some_and(|(id, _)| id == status.node_id))
+            .is_ok_and(|status| status.leader.is_some_and(|leader| leader.id == status.node_id))
     });
-    let leader = leader.expect("one of the two is the leader").status().unwrap();
-    let (_, member) = leader.leader.clone().unwrap();
+    let leader = leader.expect("one of the two is the leader");
+    let term = leader.status().unwrap().term;
+    let members = leader.members().unwrap();
+    let member = members.into_iter().find(|member| member.leader).unwrap().member;
     let hello = hello_of(&cluster[0]);
     let transport = Arc::new(TcpTransport::bind("127.0.0.1:0", Some(&secret())).await.unwrap());
     let client = Client::new(transport, member.peer_address, hello, None);
@@ -160,7 +162,7 @@ async fn invalid_forwarded_commands_do_not_affect_valid_ones() {
             assert_eq!(store.get(key).await.unwrap().unwrap().value, "forwarded");
         }
         let status = replica.status().unwrap();
-        assert_eq!((status.halted, status.term), (None, leader.term));
+        assert_eq!((status.halted, status.term), (None, term));
     }
 }
 

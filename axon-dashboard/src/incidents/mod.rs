@@ -7,14 +7,18 @@
 //!   what happened while it was down, who has acknowledged an incident, and which alerts were sent.
 //! * Each monitor would send each alert, but waits [`TURN`] for every monitor before it that it can reach. So one sends it,
 //!   the next one if that fails, and one on each side of a partition.
+//! * An outage is compared with the [`Availability`] that all monitors have seen. It is refuted if the
+//!   others took writes meanwhile, and added afterwards if no monitor ran.
 //! * The latest [`INCIDENTS_MAX`] are kept.
 
 mod conditions;
 
-pub(crate) use conditions::{OUTAGE, conditions};
+pub(crate) use conditions::conditions;
 
+use crate::availability::{Availability, GAP_MIN};
 use crate::report::Shared;
 use crate::wire::{Alert, AlertSettings, Incident, Severity};
+use axon_core::status::HealthState;
 use conditions::{Condition, SECOND};
 use std::collections::BTreeMap;
 
@@ -30,12 +34,16 @@ const SKEW: u64 = 2 * SECOND;
 const TURN: u64 = 15 * SECOND;
 /// An alert about an incident that ended longer ago is not sent any more.
 const STALE: u64 = 3_600 * SECOND;
+/// A shorter time without any observation may be that of a busy machine.
+const UNOBSERVED_MIN: u64 = 10 * SECOND;
 
 impl Incident {
     pub(crate) fn new(kind: &str, started: u64) -> Self {
         Self {
             id: 0,
             kind: kind.to_owned(),
+            outage: false,
+            refuted: false,
             severity: Severity::Info,
             node: None,
             started,
@@ -68,11 +76,34 @@ impl Incident {
             && reaches(other, self)
     }
 
+    /// Ends it at `held`, when its condition last held.
+    fn end(&mut self, held: u64, availability: &Availability) {
+        let ended = held.max(self.started);
+        self.ended = Some(ended);
+        self.next_step = None;
+        if !self.outage {
+            return;
+        }
+
+        // The others may have needed an election to go on without this node.
+        let uncovered = availability.uncovered(self.started..ended).unwrap_or_default();
+        let outage_time = uncovered.end - uncovered.start;
+        let covered_time = ended - self.started - outage_time;
+
+        if outage_time <= GAP_MIN + SKEW && covered_time >= GAP_MIN {
+            self.refuted = true;
+            self.causes = vec!["this node was cut off, while the others took writes".into()];
+        } else if !uncovered.is_empty() {
+            self.started = uncovered.start;
+            self.ended = Some(uncovered.end);
+        }
+    }
+
     fn extend(&mut self, condition: &Condition) {
         self.severity = self.severity.max(condition.severity);
         self.next_step = Some(condition.next_step.clone());
         // Those of other kinds have figures that change all the time.
-        let limit = if self.kind == OUTAGE { CAUSES_MAX } else { 1 };
+        let limit = if self.outage { CAUSES_MAX } else { 1 };
         for cause in &condition.causes {
             let cause = cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned();
             if self.causes.len() < limit && !self.causes.contains(&cause) {
@@ -101,19 +132,37 @@ pub(crate) struct Incidents {
     shared: Shared,
     /// Increases whenever the others should learn of a change of `shared`.
     revision: u64,
-    /// The conditions that hold, by kind and node: since when, and how many requests have failed since.
-    holding: BTreeMap<(&'static str, Option<String>), (u64, u64)>,
+    /// The conditions that hold, by kind and node.
+    holding: BTreeMap<(String, Option<String>), Holding>,
+    pub(crate) availability: Availability,
+    /// The gaps in it up to this time were compared with the incidents.
+    gaps_checked: u64,
     /// When the condition of each ongoing incident last held.
     held: BTreeMap<u64, u64>,
     /// Since when each alert is due.
     due: BTreeMap<(u64, Alert), u64>,
 }
 
+/// A condition that holds.
+#[derive(Debug, Clone, Copy)]
+struct Holding {
+    since: u64,
+    is_outage: bool,
+    failed_requests: u64,
+}
+
 impl Incidents {
     /// Continues with what an earlier run has stored.
-    pub(crate) fn new(shared: Shared, now: u64) -> Self {
-        let (holding, held, due) = Default::default();
-        Self { shared, revision: now * 1_000, holding, held, due }
+    pub(crate) fn new(shared: Shared, availability: Availability, now: u64) -> Self {
+        Self {
+            shared,
+            revision: now * 1_000,
+            holding: BTreeMap::new(),
+            availability,
+            gaps_checked: now,
+            held: BTreeMap::new(),
+            due: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn shared(&self) -> &Shared {
@@ -137,41 +186,86 @@ impl Incidents {
     /// Opens, continues and ends incidents by the `conditions` that hold `now`.
     pub(crate) fn observe(&mut self, now: u64, conditions: &[Condition]) {
         self.holding.retain(|(kind, node), _| {
-            conditions.iter().any(|it| it.kind == *kind && it.node == *node)
+            conditions.iter().any(|condition| condition.kind == *kind && condition.node == *node)
         });
-        if conditions.is_empty() && self.shared.incidents.iter().all(|it| it.ended.is_some()) {
+        if conditions.iter().all(|condition| !condition.is_outage) {
+            self.availability.record(now);
+        }
+        self.add_unobserved_outage(now);
+
+        let is_over = |incident: &Incident| incident.ended.is_some() && !incident.refuted;
+        if conditions.is_empty() && self.shared.incidents.iter().all(is_over) {
             return;
         }
+
         self.change(|this| {
             for condition in conditions {
                 this.hold(now, condition);
             }
-            for incident in this.shared.incidents.iter_mut().filter(|it| it.ended.is_none()) {
-                // After a restart it is unknown when the condition last held.
-                let held = *this.held.entry(incident.id).or_insert(now);
-                if now.abs_diff(held) >= QUIET {
-                    (incident.ended, incident.next_step) = (Some(held.max(incident.started)), None);
-                    this.held.remove(&incident.id);
-                }
-            }
+            this.end_quiet_incidents(now);
         });
     }
 
     fn hold(&mut self, now: u64, condition: &Condition) {
-        let Condition { kind, node, .. } = condition.clone();
-        let (started, failed) = *self.holding.entry((kind, node.clone())).or_insert((now, 0));
-        let is_it = |it: &Incident| it.kind == kind && it.node == node && it.ended.is_none();
-        let at = match self.shared.incidents.iter().position(is_it) {
+        let Condition { kind, node, is_outage, .. } = condition.clone();
+        let first = Holding { since: now, is_outage, failed_requests: 0 };
+        let holding = *self.holding.entry((kind.clone(), node.clone())).or_insert(first);
+
+        let is_ongoing = |incident: &Incident| {
+            incident.kind == kind && incident.node == node && incident.ended.is_none()
+        };
+        let at = match self.shared.incidents.iter().position(is_ongoing) {
             Some(at) => at,
-            None if now.saturating_sub(started) < condition.lasts => return,
+            None if now.saturating_sub(holding.since) < condition.lasts => return,
             None => self.push(Incident {
                 node,
-                failed_requests: failed,
-                ..Incident::new(kind, started)
+                outage: is_outage,
+                failed_requests: holding.failed_requests,
+                ..Incident::new(&kind, holding.since)
             }),
         };
+
         self.shared.incidents[at].extend(condition);
         self.held.insert(self.shared.incidents[at].id, now);
+    }
+
+    fn end_quiet_incidents(&mut self, now: u64) {
+        let incidents = &mut self.shared.incidents;
+        for incident in incidents.iter_mut().filter(|incident| incident.ended.is_none()) {
+            // After a restart it is unknown when the condition last held.
+            let held = *self.held.entry(incident.id).or_insert(now);
+            if now.abs_diff(held) >= QUIET {
+                incident.end(held, &self.availability);
+                self.held.remove(&incident.id);
+            }
+        }
+
+        incidents.retain(|incident| !incident.refuted || incident.alerted == Some(Alert::Firing));
+    }
+
+    /// Adds an outage for a time in which nobody saw the cluster take writes, unless there is one.
+    fn add_unobserved_outage(&mut self, now: u64) {
+        // By then the other monitors have said what they saw.
+        let is_settled = |end: u64| end > self.gaps_checked && end + QUIET <= now;
+        let Some(gap) = self.availability.gaps().find(|gap| is_settled(gap.end)) else { return };
+        self.gaps_checked = gap.end;
+
+        let overlaps = |incident: &Incident| {
+            incident.started < gap.end && incident.ended.is_none_or(|ended| ended > gap.start)
+        };
+        let is_known = self.shared.incidents.iter().any(|known| known.outage && overlaps(known));
+        if is_known || gap.end - gap.start < UNOBSERVED_MIN {
+            return;
+        }
+
+        let outage = Incident {
+            outage: true,
+            severity: Severity::Error,
+            ended: Some(gap.end),
+            causes: vec!["no majority of the voters was running".into()],
+            ..Incident::new(HealthState::NoQuorum.as_str(), gap.start)
+        };
+        self.change(|this| this.push(outage));
     }
 
     /// Adds `incident` with an id of this monitor, and returns its position.
@@ -185,9 +279,11 @@ impl Incidents {
 
     /// Counts requests that have just failed, if there is an outage. The others learn the number with its end.
     pub(crate) fn count_failures(&mut self, failed: u64) {
-        self.holding.entry((OUTAGE, None)).and_modify(|(_, count)| *count += failed);
+        for holding in self.holding.values_mut().filter(|holding| holding.is_outage) {
+            holding.failed_requests += failed;
+        }
         for incident in &mut self.shared.incidents {
-            if incident.ended.is_none() && incident.kind == OUTAGE {
+            if incident.ended.is_none() && incident.outage {
                 incident.failed_requests = incident.failed_requests.saturating_add(failed);
             }
         }
@@ -200,7 +296,8 @@ impl Incidents {
                 (this.shared.settings, this.shared.settings_time) =
                     (other.settings, other.settings_time);
             }
-            for theirs in other.incidents.into_iter().take(INCIDENTS_MAX) {
+            let theirs = other.incidents.into_iter().take(INCIDENTS_MAX);
+            for theirs in theirs.filter(|incident| !incident.refuted) {
                 let same = this.shared.incidents.iter_mut().filter(|ours| ours.is_same(&theirs));
                 match same.min_by_key(|ours| ours.started.abs_diff(theirs.started)) {
                     Some(ours) => {

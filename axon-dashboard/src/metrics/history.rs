@@ -45,7 +45,7 @@ struct Tier {
 }
 
 /// The content of the file: the ticks of each tier.
-type Saved = [Vec<Tick>; TIERS.len()];
+pub(crate) type Saved = [Vec<Tick>; TIERS.len()];
 
 /// Replaces the file. May block.
 pub(crate) fn save(path: &Path, saved: &Saved) -> io::Result<()> {

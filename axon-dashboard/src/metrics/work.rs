@@ -57,7 +57,7 @@ pub(crate) fn work(t: u64, last: &Samples, samples: &Samples) -> Work {
         work.reads.add(&reads);
         work.writes.add(&writes);
         // That of the node that commits most; one that has restarted only learns what was committed before.
-        let commits = replica.committed.checked_sub(before.committed);
+        let commits = replica.status.committed_index.0.checked_sub(before.status.committed_index.0);
         if let Some(commits) = commits.filter(|_| replica.ready && before.ready) {
             let rate = to_thousandths(commits as f64 / seconds);
             tick.commits = Some(rate.max(tick.commits.unwrap_or_default()));
@@ -83,9 +83,10 @@ mod tests {
             let [reads, writes, errors] = counts
                 .map(|count| Latencies([(1_000, 0), (2_500, count), (UNBOUNDED, count)].into()));
             let counters = Counters { reads, writes, errors, log_bytes: 8 };
-            let (cpu_ms, committed) = (Some(counts[1]), counts[1] / 10);
-            let replica =
-                Replica { boot, ready: true, committed, cpu_ms, counters, ..Replica::default() };
+            let cpu_ms = Some(counts[1]);
+
+            let mut replica = Replica { boot, ready: true, cpu_ms, counters, ..Replica::default() };
+            replica.status.committed_index = (counts[1] / 10).into();
             Sample { at, round_trip: Duration::ZERO, replica: replica.into() }
         };
         (1..).map(|number| format!("node{number}")).zip(nodes.iter().map(sample)).collect()

@@ -1,7 +1,9 @@
 //! The effect of each action on the quorum, as tables.
 #![allow(clippy::unwrap_used, reason = "tests")]
 use super::*;
-use crate::health::tests::site;
+use crate::health::Assessment;
+use crate::health::tests::nodes;
+use axon_core::status::{DiskState, MemberReport, MemberView};
 
 const ACTIONS: [Action; 8] = [
     Action::Start,
@@ -14,18 +16,19 @@ const ACTIONS: [Action; 8] = [
     Action::Decommission,
 ];
 
-/// A cluster in letters, node1 first: `L` is the leader, `v` a voter that responds, `x` one that does not, `l` a
-/// learner that responds, `y` one that does not, `n` runs and is no member, `b` has no data.
+/// A cluster in letters, node1 first: `L` is the leader, `v` a voter that responds, `x` one that does not, `f` one
+/// with a full disk, `l` a learner that responds, `y` one that does not, `n` runs and is no member, `b` has no data.
 fn cluster(letters: &str) -> ClusterState {
     let node = |(number, letter): (usize, char)| NodeState {
         name: format!("node{}", number + 1),
+        id: (!matches!(letter, 'n' | 'b')).then_some(NodeId(number as u64 + 1)),
         managed: true,
         membership: match letter {
-            'L' | 'v' | 'x' => Membership::Voter,
+            'L' | 'v' | 'x' | 'f' => Membership::Voter,
             'l' | 'y' => Membership::Learner,
             _ => Membership::None,
         },
-        online: matches!(letter, 'L' | 'v' | 'l' | 'n'),
+        online: matches!(letter, 'L' | 'v' | 'f' | 'l' | 'n'),
         ready: matches!(letter, 'L' | 'v' | 'l'),
         is_leader: letter == 'L',
         wanted: true,
@@ -33,7 +36,28 @@ fn cluster(letters: &str) -> ClusterState {
         blank: letter == 'b',
     };
     let nodes: Vec<NodeState> = letters.chars().enumerate().map(node).collect();
-    ClusterState { known: nodes.iter().any(|node| node.online), formed: true, nodes }
+    let is_known = nodes.iter().any(|node| node.online);
+    ClusterState { view: is_known.then(|| view(&nodes, letters)), formed: true, nodes }
+}
+
+fn view(nodes: &[NodeState], letters: &str) -> ClusterView {
+    let ids = |is: fn(&&NodeState) -> bool| nodes.iter().filter(is).filter_map(|node| node.id);
+    let reachable: Vec<_> = ids(|node| node.online).collect();
+
+    let mut members = Vec::new();
+    for (node, letter) in nodes.iter().zip(letters.chars()) {
+        let Some(id) = node.id else { continue };
+        let disk = if letter == 'f' { DiskState::Full } else { DiskState::Working };
+        let report = MemberReport { reachable: reachable.clone(), disk, ..MemberReport::default() };
+        members.push(MemberView {
+            id,
+            report: node.online.then_some(report),
+            ..MemberView::default()
+        });
+    }
+
+    let voters = ids(|node| node.membership == Membership::Voter);
+    ClusterView { configs: vec![voters.collect()], members }
 }
 
 fn decided(letters: &str, action: Action, name: &str) -> DryRun {
@@ -68,6 +92,10 @@ const TABLE: &str = "
     L replace node1 1/0/1 replacing node1 leaves 0 of 1 voters, 1 is needed
     Lvxl replace node4 3/2/2
     vxx replace node2 3/1/2 replacing node2 leaves 1 of 3 voters, 2 are needed
+    # A voter with a full disk stands in for no other, but may itself be replaced.
+    Lvf stop node2 3/1/2
+    Lvf replace node2 3/1/2 replacing node2 leaves 1 of 3 voters, 2 are needed
+    Lff replace node2 3/2/2
     # Fewer voters need fewer.
     Lvv decommission node1 2/2/2
     Lvx decommission node3 2/2/2
@@ -222,9 +250,11 @@ fn a_rolling_restart_ends_with_the_leader_and_needs_all_nodes() {
 
 #[test]
 fn the_cluster_state_has_the_members_that_the_launcher_does_not_run() {
-    let mut site = site(3, 1, 4, true);
-    site.manage("node2", State::Stopped);
-    let cluster = ClusterState::of(&site.assess().1, true, |_| true);
+    let mut test = nodes(3, 1, 4, true);
+    test.manage("node2", State::Stopped);
+
+    let Assessment { nodes, view, .. } = test.assess();
+    let cluster = ClusterState::of(&nodes, view, true, |_| true);
     let nodes = cluster.nodes.iter().map(|it| (it.membership, it.online, it.is_leader, it.blank));
     assert_eq!(
         nodes.collect::<Vec<_>>(),
@@ -238,6 +268,4 @@ fn the_cluster_state_has_the_members_that_the_launcher_does_not_run() {
     let removal = |name| decide(&cluster, Action::Decommission, name).unwrap().0;
     assert_eq!(removal("node4").steps, ["remove node4 from the cluster"]);
     assert!(removal("node4").allowed && !removal("node3").allowed);
-    site.reports.clear();
-    assert!(!ClusterState::of(&site.assess().1, true, |_| false).known);
 }

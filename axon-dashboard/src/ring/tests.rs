@@ -2,11 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
-use crate::health::tests::site;
-use crate::wire::{Health, Progress, Severity};
+use crate::health::tests::nodes;
+use crate::wire::{Progress, Severity};
+use axon_core::status::HealthState;
 
 fn cluster() -> Cluster {
-    site(1, 0, 0, false).assess().0
+    nodes(1, 0, 0, false).assess().cluster
 }
 
 fn node(name: &str) -> Node {
@@ -74,7 +75,7 @@ fn figures_are_delayed_and_changes_of_state_are_not() {
     assert_eq!(show(500, with_lag(2), committed(1)), ["node"]);
     assert_eq!(show(600, with_lag(3), committed(3)), ["node", "cluster"]);
     let crashed = Node { state: crate::wire::State::Crashed, ..with_lag(3) };
-    let lost = Cluster { health: Health::NoLeader, ..committed(3) };
+    let lost = Cluster { health: HealthState::NoLeader, ..committed(3) };
     assert_eq!(show(610, crashed, lost), ["node", "cluster", "cluster", "node"]);
 }
 

@@ -151,18 +151,11 @@ async fn remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), Contro
 
 /// Requests the removal from one node after the other, until one decides.
 async fn try_remove(supervisor: &Supervisor, node: &NodeHandle) -> Result<(), ControlError> {
-    let name = node.name().as_str();
     let reason = "no other node of the cluster is online and ready".to_owned();
     let mut outcome = Err(ControlError::Unavailable(reason));
     // The leader first, and never the node itself.
-    let mut others: Vec<_> = supervisor
-        .report()
-        .into_values()
-        .filter(|other| other.status == "online" && other.ready && other.id != name)
-        .collect();
-    others.sort_by_key(|other| !other.is_leader);
-    for other in others {
-        outcome = remove_through(supervisor, node, other.api_port).await;
+    for other in supervisor.nodes.ready().iter().filter(|other| other.name() != node.name()) {
+        outcome = remove_through(supervisor, node, other.location.api_port).await;
         if matches!(outcome, Ok(()) | Err(ControlError::Rejected(_))) {
             break;
         }

@@ -240,13 +240,6 @@ fn is_voter(shown: &Node) -> bool {
     shown.is(Membership::Voter)
 }
 
-/// Returns whether the supervisor's probes agree with `shown`. `/api/control` reports those, and must not lag behind an
-/// operation that is done.
-fn is_probed(supervisor: &Supervisor, shown: &Node) -> bool {
-    let probed = supervisor.report().remove(&shown.id);
-    probed.is_some_and(|it| it.role == shown.role && it.membership == shown.membership.as_deref())
-}
-
 /// Waits until a node is as `wanted`; notes what is missing.
 pub async fn until_shown(
     actions: &Actions,
@@ -261,7 +254,7 @@ pub async fn until_shown(
         actions.monitor.refresh().await;
         let shown = actions.monitor.state().1.into_iter().find(|shown| shown.id == name);
         let shown = shown.ok_or_else(|| ControlError::UnknownNode(name.to_owned()))?;
-        if wanted(&shown) && is_probed(&actions.supervisor, &shown) {
+        if wanted(&shown) {
             run.note("");
             return Ok(());
         }
@@ -308,20 +301,18 @@ async fn move_leadership(actions: &Actions, node: &NodeHandle) -> Result<(), Con
 
 fn id_of(supervisor: &Supervisor, node: &NodeHandle) -> Result<NodeId, ControlError> {
     let name = node.name();
-    let report = supervisor.report().remove(name.as_str());
-    report
-        .and_then(|node| node.node_id)
-        .ok_or_else(|| ControlError::Rejected(format!("{name} has not joined the cluster yet")))
+    let manifest = supervisor.manifest.get();
+    let id = manifest.node(name).and_then(|spec| node.view().id(spec));
+    id.ok_or_else(|| ControlError::Rejected(format!("{name} has not joined the cluster yet")))
 }
 
 /// Requests a change of the cluster from the leader, or else from a node that is ready.
 async fn change(supervisor: &Supervisor, path: &str, body: String) -> Result<(), ControlError> {
-    let nodes = supervisor.report().into_values().filter(|node| node.ready);
-    let Some(node) = nodes.max_by_key(|node| node.is_leader) else {
+    let Some(node) = supervisor.nodes.ready().into_iter().next() else {
         let reason = "no node is online and ready, so the cluster cannot be changed".to_owned();
         return Err(ControlError::Unavailable(reason));
     };
-    supervisor.client.change(Method::POST, node.api_port, path, body).await
+    supervisor.client.change(Method::POST, node.location.api_port, path, body).await
 }
 
 /// Decides on an action by the current state of the cluster.
@@ -340,7 +331,7 @@ pub async fn cluster_state(Actions { supervisor, monitor, .. }: &Actions) -> Clu
     monitor.refresh().await;
     let is_blank =
         |name: &str| name.parse().is_ok_and(|name| !supervisor.data.holds_replica(&name));
-    ClusterState::of(&monitor.state().1, supervisor.manifest.get().formed, is_blank)
+    monitor.cluster_state(supervisor.manifest.get().formed, is_blank)
 }
 
 async fn kill(node: &NodeHandle, run: &Run) -> Result<(), ControlError> {

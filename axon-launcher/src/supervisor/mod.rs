@@ -5,7 +5,7 @@
 //! cluster's own work.
 //!
 //! A [`node`] task runs the state machine of [`lifecycle`] on a [`process`], probes it with the [`client`] and
-//! publishes a [`view`]; [`report`] turns the views into JSON. [`first_start`] creates the cluster, and
+//! publishes a [`view`]. [`first_start`] creates the cluster, and
 //! [`secret`] the files that its nodes share.
 
 pub mod client;
@@ -13,7 +13,6 @@ pub mod first_start;
 pub mod lifecycle;
 pub mod node;
 pub mod process;
-pub mod report;
 pub mod secret;
 pub mod view;
 
@@ -22,14 +21,14 @@ use crate::data_dir::logs::follow::Log;
 use crate::data_dir::manifest::{Decommission, Desired, Manifest, NodeName, NodeSpec};
 use crate::data_dir::manifest_store::ManifestStore;
 use crate::error::ControlError;
-use axon_core::status::Membership;
+use axon_core::status::{Membership, Status};
 use axon_dashboard::events::EventLog;
 use client::NodeClient;
 use futures_util::future::join_all;
 use node::{Location, MakeLaunch, NodeHandle};
 use parking_lot::RwLock;
 use process::Launch;
-use report::{NodeReport, report};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
@@ -113,11 +112,6 @@ impl Supervisor {
         supervisor
     }
 
-    /// Returns the state of all nodes for the control API.
-    pub fn report(&self) -> BTreeMap<String, NodeReport> {
-        report(&self.manifest.get(), &self.nodes.views())
-    }
-
     /// Stops all nodes. Which nodes should run stays as it is.
     pub async fn shutdown(&self) {
         self.nodes.close();
@@ -140,8 +134,9 @@ impl Supervisor {
     /// Waits for a leader and returns its name.
     pub async fn until_leader(&self) -> String {
         loop {
-            if let Some(leader) = self.report().into_values().find(|node| node.is_leader) {
-                return leader.id;
+            let best = self.nodes.best().map(|node| node.view());
+            if let Some(leader) = best.as_ref().and_then(|view| view.status()?.leader.as_ref()) {
+                return leader.name.clone();
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
@@ -149,14 +144,17 @@ impl Supervisor {
 
     /// Waits until every node that should run is a voter and ready, and returns their number.
     pub async fn until_complete(&self) -> usize {
-        let voter = Some(Membership::Voter.as_str());
+        let is_ready_voter = |spec: &NodeSpec| {
+            let Ok(node) = self.nodes.find(spec.name.as_str()) else { return false };
+            let view = node.view();
+            view.is_ready() && view.status().is_some_and(|own| own.membership == Membership::Voter)
+        };
+
         loop {
-            let nodes = self.report().into_values();
-            let (voters, others): (Vec<_>, Vec<_>) = nodes
-                .filter(|node| node.desired == Desired::Running && node.decommission.is_none())
-                .partition(|node| node.ready && node.membership == voter);
-            if others.is_empty() {
-                return voters.len();
+            let mut wanted = self.manifest.get().nodes;
+            wanted.retain(|spec| spec.desired == Desired::Running && spec.decommission.is_none());
+            if wanted.iter().all(is_ready_voter) {
+                return wanted.len();
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
@@ -274,8 +272,22 @@ impl Nodes {
 
     /// Returns the node that responds and is the best to represent the cluster.
     pub fn best(&self) -> Option<NodeHandle> {
-        let online = self.all().into_iter().filter(|node| node.view().online());
-        online.max_by_key(|node| report::rank(&node.view()))
+        self.ranked().into_iter().find(|node| node.view().online())
+    }
+
+    /// Returns the nodes that can serve, the leader first.
+    pub fn ready(&self) -> Vec<NodeHandle> {
+        self.ranked().into_iter().filter(|node| node.view().is_ready()).collect()
+    }
+
+    /// Returns all nodes: first those that are ready, and among them those that know the cluster best.
+    fn ranked(&self) -> Vec<NodeHandle> {
+        let mut nodes = self.all();
+        nodes.sort_by_cached_key(|node| {
+            let view = node.view();
+            Reverse((view.is_ready(), view.status().map(Status::recency)))
+        });
+        nodes
     }
 
     pub fn find(&self, name: &str) -> Result<NodeHandle, ControlError> {

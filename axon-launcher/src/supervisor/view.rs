@@ -2,9 +2,10 @@
 
 use super::client::Observation;
 use super::lifecycle::Phase;
+use crate::data_dir::manifest::NodeSpec;
 use axon_core::NodeId;
+use axon_core::status::Status;
 use axon_dashboard::wire::Exit;
-use axon_server::wire::Status;
 
 /// How a process ended.
 #[derive(Debug, Clone)]
@@ -51,5 +52,40 @@ impl View {
     /// Returns the node's status, if it runs and responds.
     pub fn status(&self) -> Option<&Status> {
         self.observed.status().filter(|_| self.online())
+    }
+
+    /// Returns whether the node runs, and can serve.
+    pub fn is_ready(&self) -> bool {
+        self.online() && self.observed.ready()
+    }
+
+    /// Returns the node's id: the one that it last reported, or else the saved one.
+    pub fn id(&self, spec: &NodeSpec) -> Option<NodeId> {
+        self.node_id.or(spec.node_id)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::supervisor::lifecycle::Failures;
+
+    /// The status of the node `name`.
+    pub(crate) fn status(name: &str) -> Status {
+        let mut status = Status::default();
+        status.node_id = NodeId(1);
+        status.name = name.to_owned();
+        status
+    }
+
+    /// A node with that status that runs and responds.
+    pub(crate) fn view(name: &str) -> View {
+        View {
+            phase: Phase::Running { failures: Failures::default() },
+            pid: Some(1),
+            observed: Observation::Responding { status: Box::new(status(name)), ready: true },
+            node_id: Some(NodeId(1)),
+            ..View::default()
+        }
     }
 }

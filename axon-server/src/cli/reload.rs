@@ -3,12 +3,11 @@
 //!
 //! A file that cannot be used is reported once and changes nothing.
 
-use crate::auth::caller::unix_seconds;
 use crate::auth::credentials::Credentials;
 use crate::cli::args::{ArgsError, Settings, access};
 use axon_core::Cluster;
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -69,11 +68,12 @@ async fn check(
 ) -> Infallible {
     // Credentials that are not stored yet, and whether that was reported.
     let mut pending = None;
-    let mut warned: Option<Instant> = None;
     loop {
-        if warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) && warn_of_expiry(&settings) {
-            warned = Some(Instant::now());
-        }
+        let expires = settings.options.tls.as_ref().and_then(|tls| tls.expires());
+        cluster.set_certificate_expiry(
+            expires.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds)),
+        );
+
         tokio::select! {
             () = sleep(INTERVAL) => {}
             Some(credentials) = renewed.recv() => pending = Some((credentials, false)),
@@ -96,19 +96,6 @@ async fn check(
             Err(_) => return std::future::pending().await,
         }
     }
-}
-
-/// Logs that the certificate of the API has expired, or will within a week. Returns whether it did.
-fn warn_of_expiry(settings: &Settings) -> bool {
-    let Some(expires) = settings.options.tls.as_ref().and_then(|tls| tls.expires()) else {
-        return false;
-    };
-    match expires.checked_sub(unix_seconds()).map(|seconds| seconds / 3600) {
-        None => tracing::error!("this node's certificate has expired; clients will reject it"),
-        Some(hours @ ..168) => tracing::warn!(hours, "this node's certificate expires soon"),
-        Some(_) => return false,
-    }
-    true
 }
 
 /// Returns whether the credentials are stored and in use.

@@ -47,11 +47,10 @@ impl Node {
     fn answer(&self, question: Question) -> Result<Bytes, Error> {
         let cluster = &self.cluster;
         Ok(match question {
-            Question::Status => {
-                let expires = self.options.tls.as_ref().and_then(|tls| tls.expires());
-                let certificate_expires = expires.map(|seconds| seconds.saturating_mul(1_000));
-                wire::encode(&wire::Status { certificate_expires, ..cluster.status()?.into() })
-            }
+            Question::Status => wire::encode(&wire::NodeStatus {
+                status: cluster.status()?,
+                health: cluster.health()?,
+            }),
             Question::Members => {
                 wire::encode(&wire::Members::new(cluster.members()?, cluster.seen()?))
             }

@@ -12,9 +12,10 @@ pub(super) use etcd::GrpcCall;
 
 use super::{Access, Call, Class, Node, Route};
 use crate::net::Budget;
-use crate::wire::counters::{Counters, Latencies, UNBOUNDED};
+use crate::wire::counters::{Counters, Latencies};
 use axon_core::status::{self, MeasuredValue, Measurement};
 use axum::http::{Method, StatusCode};
+use parking_lot::Mutex;
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use prometheus::core::Collector;
@@ -42,7 +43,7 @@ pub(crate) struct Metrics {
     registry: Registry,
     durations: HistogramVec,
     /// The requests for keys, as [`Counters`] has them: reads, writes and errors.
-    of_keys: [prometheus::Histogram; 3],
+    of_keys: [Mutex<status::Histogram>; 3],
     grpc: etcd::Grpc,
     pub(super) running: IntGauge,
     pub(super) connections_refused: IntCounter,
@@ -67,9 +68,7 @@ impl Metrics {
         let latency =
             HistogramOpts::new("axon_http_request_duration_seconds", help).buckets(BOUNDS.into());
         Self {
-            of_keys: [(); 3].map(|()| {
-                prometheus::Histogram::with_opts(latency.clone()).expect("the bounds ascend")
-            }),
+            of_keys: Default::default(),
             durations: register(
                 &registry,
                 HistogramVec::new(latency, &["method", "route", "status"]),
@@ -115,7 +114,7 @@ impl Metrics {
             Class::Write if status.is_success() => writes,
             _ => return,
         };
-        of_keys.observe(elapsed.as_secs_f64());
+        of_keys.lock().record(elapsed.as_micros() as u64);
     }
 
     /// Counts bytes of the body of a request.
@@ -142,16 +141,23 @@ impl Metrics {
     }
 }
 
-/// Returns the requests for keys in a few numbers.
+/// Returns the requests for keys in a few numbers. Those of a process that embeds the server are
+/// among them.
 pub(crate) fn counters(node: &Node) -> Counters {
-    let [reads, writes, errors] = node.metrics.of_keys.each_ref().map(|histogram| {
-        let metric = prometheus::core::Metric::metric(histogram);
-        let histogram = metric.get_histogram();
-        let micros = |bucket: &Bucket| (bucket.upper_bound() * 1e6).round() as u64;
-        let buckets = histogram.get_bucket().iter().map(|it| (micros(it), it.cumulative_count()));
-        Latencies(buckets.chain([(UNBOUNDED, histogram.get_sample_count())]).collect())
-    });
-    Counters { reads, writes, errors, log_bytes: node.cluster.metrics().log.disk_bytes }
+    let replica = node.cluster.metrics();
+    let [reads, writes, errors] = &node.metrics.of_keys;
+
+    let sum = |served: &Mutex<status::Histogram>, own: &status::Histogram| {
+        let mut latencies = Latencies::of_micros(served.lock().counts());
+        latencies.add(&Latencies::of_micros(own.counts()));
+        latencies
+    };
+    Counters {
+        reads: sum(reads, &replica.calls.reads),
+        writes: sum(writes, &replica.calls.writes),
+        errors: sum(errors, &replica.calls.errors),
+        log_bytes: replica.log.disk_bytes,
+    }
 }
 
 /// Renders the page.

@@ -8,6 +8,7 @@ use crate::auth::caller::Authenticator;
 use crate::auth::passwords::Passwords;
 use crate::net::stream_permits::StreamPermits;
 use crate::net::{Budget, Connections, Throttle};
+use axon_core::access::Authorization;
 use axon_core::{
     Cluster, ClusterId, Error, ErrorOutcome, KeyValue, LocalSnapshot, NodeId, ReadConsistency,
     Revision, Store,
@@ -118,7 +119,10 @@ impl Node {
         let (owner, launcher) = (options.token.clone(), options.launcher_token.clone());
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
-            local: cluster.store().with_consistency(ReadConsistency::Local),
+            // Not `Cluster::store`, whose calls count as the host's own.
+            local: cluster
+                .store_authorized_by(|| Authorization::TRUSTED)
+                .with_consistency(ReadConsistency::Local),
             authenticator: Authenticator::new(cluster.clone(), owner, launcher),
             cluster,
             #[cfg(feature = "dashboard")]

@@ -1,11 +1,9 @@
 //! The types of status, members, health and administration.
 
-use super::archive::Archive;
-use super::{VERSION, parse_object};
-use axon_core::status::{self, Member};
-use axon_core::{LogIndex, NodeId, Revision};
+use super::parse_object;
+use axon_core::status;
+use axon_core::{LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 use utoipa::ToSchema;
 
 /// The body of `POST /v1/leader/transfer`. An empty body is equivalent to `{}`.
@@ -33,253 +31,12 @@ impl TransferRequest {
 
 /// The response to `GET /v1/status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Status {
-    /// The id of the cluster.
-    #[serde(with = "cluster_id")]
-    #[schema(value_type = String)]
-    pub cluster_id: axon_core::ClusterId,
-    /// The id of this node.
-    #[schema(value_type = u64)]
-    pub node_id: NodeId,
-    /// The name of this node.
-    pub name: String,
-    /// The Raft state, such as `leader`, `candidate` or `follower`.
-    pub raft_state: String,
-    /// The role in the cluster, such as `voter` or `learner`.
-    pub membership: String,
-    /// The leader; null if unknown.
-    #[schema(required = true)]
-    pub leader: Option<Leader>,
-    /// The Raft term.
-    pub term: u64,
-    /// The revision of the store on this node.
-    #[schema(value_type = u64)]
-    pub revision: Revision,
-    /// History up to this revision is compacted.
-    #[schema(value_type = u64)]
-    pub compacted_revision: Revision,
-    /// The last index in the log.
-    #[schema(value_type = u64)]
-    pub last_log_index: LogIndex,
-    /// The last index known to be committed.
-    #[schema(value_type = u64)]
-    pub committed_index: LogIndex,
-    /// The last applied index.
-    #[schema(value_type = u64)]
-    pub applied_index: LogIndex,
-    /// The last index in the checkpoint.
-    #[schema(value_type = u64)]
-    pub checkpoint_index: LogIndex,
-    /// Log entries up to this index are purged.
-    #[schema(value_type = u64)]
-    pub purged_index: LogIndex,
-    /// The id of the node that it last voted for; null if none.
-    #[schema(value_type = Option<u64>, required = true)]
-    pub vote: Option<NodeId>,
-    /// The time since a quorum last acknowledged this leader; null if it is not the leader.
-    #[schema(required = true)]
-    pub quorum_ack_age_ms: Option<u64>,
-    /// The 99th percentile of the duration of recent log syncs.
-    pub sync_p99_ms: f64,
-    /// Whether a voter is being replaced (joint consensus).
-    pub joint: bool,
-    /// The reachable voters.
-    pub quorum: Quorum,
-    /// The other members, by id.
-    pub peers: Vec<Peer>,
-    /// The ids of the voters.
-    #[schema(value_type = Vec<u64>)]
-    pub voters: Vec<NodeId>,
-    /// The ids of the learners.
-    #[schema(value_type = Vec<u64>)]
-    pub learners: Vec<NodeId>,
-    /// The hash of the applied state. Nodes with the same applied index have the same hash.
-    pub state_hash: StateHash,
-    /// The results of integrity checks.
-    pub integrity: Integrity,
-    /// The free disk space; null if it is not monitored.
-    #[schema(required = true)]
-    pub disk: Option<Disk>,
-    /// When the certificate of the API expires, in Unix milliseconds; omitted if the node has none, or issues its own.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub certificate_expires: Option<u64>,
-    /// The archive; omitted if the node has none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub archive: Option<Archive>,
-    /// What an operator should attend to.
-    pub warnings: Vec<Warning>,
-    /// The version of the server.
-    pub version: String,
-}
-
-/// A condition that lasts until its cause is gone.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Warning {
-    /// `repeated_elections`, `no_fault_tolerance`, `membership_differs`, `other_cluster`, `archive_error`,
-    /// `archive_lag`, `archive_gap`, `archive_unverified`, `archive_missing`,
-    /// `quota_nearly_full` or `disk_too_small`.
-    pub kind: String,
-    /// A description, with the remedy.
-    pub text: String,
-}
-
-/// The disk with a node's data directory.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Disk {
-    /// Free bytes.
-    pub free: u64,
-    /// The size of the disk in bytes.
-    pub total: u64,
-    /// Whether disk space is too low for writes.
-    pub low: bool,
-}
-
-/// The leader, as a node sees it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Leader {
-    /// Its id.
-    #[schema(value_type = u64)]
-    pub id: NodeId,
-    /// Its name.
-    pub name: String,
-    /// The address of its HTTP API.
-    pub address: String,
-}
-
-/// The voters that a node can reach.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Quorum {
-    /// Reachable voters, this node included if it is a voter.
-    pub alive: usize,
-    /// Voters needed for a quorum.
-    pub needed: usize,
-    /// All voters.
-    pub voters: usize,
-    /// Whether the quorum has been unreachable for a while.
-    pub lost: bool,
-}
-
-/// Another member, as a node sees it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Peer {
-    /// Its id.
-    #[schema(value_type = u64)]
-    pub id: NodeId,
-    /// The last index known to match this log; null if this node is not the leader.
-    #[schema(value_type = Option<u64>, required = true)]
-    pub matched: Option<LogIndex>,
-    /// The number of later entries in this log; null if this node is not the leader.
-    #[schema(required = true)]
-    pub lag: Option<u64>,
-    /// Whether it responded recently.
-    pub alive: bool,
-    /// The time since its last response; null if there was none since this node started.
-    #[schema(required = true)]
-    pub last_contact_ms: Option<u64>,
-    /// The round trip to it: the upper quartile of recent pings; null until it is measured.
-    #[schema(required = true)]
-    pub round_trip_ms: Option<f64>,
-    /// How far its wall clock was ahead of this node's at its last response; omitted until it is measured.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub clock_offset_ms: Option<i64>,
-    /// Why it cannot be reached; null if it can. It may still be alive on an earlier connection.
-    #[schema(required = true)]
-    pub error: Option<String>,
-}
-
-fn millis(duration: Duration) -> u64 {
-    duration.as_millis() as u64
-}
-
-/// The hash of a node's state.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct StateHash {
-    /// The last log index that the hash includes.
-    #[schema(value_type = u64)]
-    pub applied_index: LogIndex,
-    /// The hash, in hexadecimal digits.
-    pub hash: String,
-}
-
-/// The results of a node's integrity checks.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Integrity {
-    /// The last log index at which it recorded the hash to compare it with other nodes; null if none since
-    /// its start.
-    #[schema(value_type = Option<u64>, required = true)]
-    pub noted_index: Option<LogIndex>,
-    /// The log index of the last checkpoint that a scrub read completely without an error; null if none since
-    /// its start.
-    #[schema(value_type = Option<u64>, required = true)]
-    pub scrubbed_index: Option<LogIndex>,
-    /// The time since that scrub; null if there was none since its start.
-    #[schema(required = true)]
-    pub scrubbed_age_ms: Option<u64>,
-    /// Why the state is suspected corrupt, so that the node serves nothing; null if it is healthy.
-    #[schema(required = true)]
-    pub corruption: Option<String>,
-}
-
-impl From<status::Status> for Status {
-    fn from(status: status::Status) -> Self {
-        let leader = |(id, member): (NodeId, Member)| {
-            let Member { name, address, .. } = member;
-            Leader { id, name, address }
-        };
-        let peer = |peer: &status::PeerStatus| {
-            let status::PeerStatus { id, matched, lag, alive, last_contact, .. } = *peer;
-            let (last_contact_ms, error) = (last_contact.map(millis), peer.error.clone());
-            let round_trip_ms = peer.round_trip.map(|time| time.as_micros() as f64 / 1e3);
-            let clock_offset_ms = peer.clock_offset_millis;
-            Peer { id, matched, lag, alive, last_contact_ms, round_trip_ms, clock_offset_ms, error }
-        };
-        let warning =
-            |status::Warning { kind, text, .. }| Warning { kind: kind.as_str().into(), text };
-        let status::Quorum { alive, needed, voters, lost, .. } = status.quorum;
-        let disk = |status::DiskStatus { free, total, low, .. }| Disk { free, total, low };
-        Self {
-            cluster_id: status.cluster_id,
-            node_id: status.node_id,
-            name: status.name,
-            raft_state: status.raft_state.as_str().into(),
-            membership: status.membership.as_str().into(),
-            leader: status.leader.map(leader),
-            term: status.term,
-            revision: status.revision,
-            compacted_revision: status.compacted_revision,
-            last_log_index: status.last_log_index,
-            committed_index: status.committed_index,
-            applied_index: status.applied_index,
-            checkpoint_index: status.checkpoint_index,
-            purged_index: status.purged_index,
-            vote: status.vote,
-            quorum_ack_age_ms: status.quorum_ack_age.map(millis),
-            sync_p99_ms: status.sync_p99.as_micros() as f64 / 1e3,
-            joint: status.joint,
-            quorum: Quorum { alive, needed, voters, lost },
-            peers: status.peers.iter().map(peer).collect(),
-            voters: status.voters,
-            learners: status.learners,
-            state_hash: StateHash {
-                applied_index: status.applied_index,
-                hash: format!("{:032x}", status.state_hash),
-            },
-            integrity: Integrity {
-                noted_index: status.integrity.noted_index,
-                scrubbed_index: status.integrity.scrubbed_index,
-                scrubbed_age_ms: status.integrity.scrubbed_age.map(millis),
-                corruption: status.integrity.corruption,
-            },
-            disk: status.disk.map(disk),
-            certificate_expires: None,
-            archive: status.archive.map(Into::into),
-            warnings: status.warnings.into_iter().map(warning).collect(),
-            version: VERSION.into(),
-        }
-    }
+pub struct NodeStatus {
+    /// The node's own state.
+    #[serde(flatten)]
+    pub status: status::Status,
+    /// The health of the cluster, as this node sees it.
+    pub health: status::Health,
 }
 
 /// The response to `/v1/upgrade`.
@@ -380,7 +137,7 @@ impl Members {
             raft_state: seen.raft_state,
             applied_index: seen.applied_index,
             alive: seen.alive,
-            last_heard_ms: seen.last_heard.map(millis),
+            last_heard_ms: seen.last_heard.map(|ago| ago.as_millis() as u64),
         };
         Self {
             members: members.into_iter().map(convert_member).collect(),
@@ -455,8 +212,9 @@ mod tests {
     use crate::wire::encode;
     use crate::wire::tests::assert_json;
     use axon_core::ClusterId;
-    use axon_core::status::{Membership, RaftState};
+    use axon_core::status::{Member, Membership, RaftState};
     use axon_testkit::fill;
+    use std::time::Duration;
 
     fn member() -> Member {
         fill!(Member {
@@ -469,60 +227,14 @@ mod tests {
 
     #[test]
     fn status_is_encoded_as_documented() {
-        let status = fill!(status::Status {
-            cluster_id: ClusterId(0x9f00_0000_0000_0000_0000_0000_0000_0001),
-            node_id: NodeId(1),
-            name: "node1".into(),
-            raft_state: RaftState::Leader,
-            membership: Membership::Voter,
-            leader: Some((NodeId(1), member())),
-            term: 3,
-            revision: Revision(17),
-            compacted_revision: Revision(1),
-            last_log_index: LogIndex(40),
-            committed_index: LogIndex(40),
-            applied_index: LogIndex(40),
-            checkpoint_index: LogIndex(30),
-            purged_index: LogIndex(10),
-            vote: Some(NodeId(1)),
-            quorum_ack_age: Some(Duration::from_millis(9)),
-            joint: false,
-            quorum: fill!(status::Quorum { alive: 2, needed: 2, voters: 3, lost: false }),
-            peers: vec![
-                fill!(status::PeerStatus {
-                    id: NodeId(2),
-                    matched: Some(LogIndex(40)),
-                    lag: Some(0),
-                    alive: true,
-                    last_contact: Some(Duration::from_millis(12)),
-                    round_trip: Some(Duration::from_micros(250)),
-                }),
-                fill!(status::PeerStatus {
-                    id: NodeId(3),
-                    matched: None,
-                    lag: None,
-                    alive: false,
-                    last_contact: None,
-                    error: Some("connection refused".into()),
-                }),
-            ],
-            voters: vec![NodeId(1), NodeId(2), NodeId(3)],
-            learners: Vec::new(),
-            state_hash: 0xabcd,
-            integrity: fill!(status::Integrity {
-                noted_index: Some(LogIndex(35)),
-                scrubbed_index: Some(LogIndex(30)),
-                scrubbed_age: Some(Duration::from_secs(2)),
-                corruption: None,
-            }),
-            sync_p99: Duration::from_micros(1250),
-            disk: Some(fill!(status::DiskStatus { free: 5_000, total: 9_000, low: false })),
-            halted: None,
-        });
         let documented = include_str!("../../tests/fixtures/status.json");
-        let status = Status::from(status);
-        assert_json(&status, documented);
-        assert_eq!(serde_json::from_str::<Status>(documented).unwrap(), status);
+        let node: NodeStatus = serde_json::from_str(documented).unwrap();
+        assert_json(&node, documented);
+
+        assert_eq!(node.status.cluster_id, ClusterId(0x9f00_0000_0000_0000_0000_0000_0000_0001));
+        assert_eq!(node.status.raft_state, RaftState::Leader);
+        assert_eq!(node.status.state_hash, 0xabcd);
+        assert_eq!(node.status.sync_p99, Duration::from_micros(1_250));
     }
 
     #[test]

@@ -8,7 +8,6 @@
 
 pub mod access;
 mod address;
-pub mod archive;
 pub mod cluster;
 pub mod events;
 pub mod join;
@@ -23,8 +22,7 @@ pub use address::{Advertise, HostPort, parse_host};
 pub use axon_core::wire::problem::{NOT_APPLIED, ProblemDocument};
 pub use axon_core::wire::{batch, counters, kv, text, txn, undo, watch};
 pub use cluster::{
-    Check, EtcdHealth, Health, Members, Peer, Quorum, Status, TransferRequest, Upgrade, Version,
-    cluster_id,
+    Check, EtcdHealth, Health, Members, NodeStatus, TransferRequest, Upgrade, Version, cluster_id,
 };
 pub use events::Events;
 pub use join::{

@@ -47,7 +47,10 @@ async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
     drop(third);
     let alert = next().await;
     assert_eq!(alert["cluster"], "production");
-    assert_eq!([&alert["incident"]["kind"], &alert["incident"]["node"]], ["node_down", "n3"]);
+    assert_eq!(
+        [&alert["incident"]["kind"], &alert["incident"]["node"]],
+        ["member_unreachable", "n3"]
+    );
     // The second node knows the same incident, and that its alert was sent.
     let header = format!("authorization: {}\r\n", site.tokens["root"]);
     let is_shared = async || {
@@ -60,7 +63,7 @@ async fn one_node_sends_each_alert_and_so_does_a_node_without_a_quorum() {
     assert_eq!(incidents.as_array().unwrap().len(), 1, "{incidents}");
 
     drop(second);
-    assert_eq!(next().await["incident"]["kind"], "outage");
+    assert_eq!(next().await["incident"]["kind"], "no_quorum");
     assert_eq!(site.get("/api/v1/cluster").await["health"], "no_quorum");
     assert_eq!(site.get("/api/v1/nodes/n2").await["state"], "unreachable");
     assert_eq!(site.call("", "GET", "/ui/nodes", "").await.status, 200);

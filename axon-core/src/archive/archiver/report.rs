@@ -1,18 +1,19 @@
-//! Derives the status and the warnings of the archive. It sends no request, so it continues while the bucket hangs.
+//! Derives the status and the problems of the archive. It sends no request, so it continues while the bucket hangs.
 
 use super::{Archiver, Job, Known};
 use crate::archive::error::ArchiveError;
 use crate::archive::objects::{Base, time};
 use crate::archive::seal::Encryption;
+use crate::raft::replica::archiving::ArchiveProblems;
 use crate::runtime;
-use crate::status::{ArchivePoint, ArchiveStatus, Warning, WarningKind};
+use crate::status::{ArchivePoint, ArchiveStatus};
 use crate::types::LogIndex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// However short the interval is, a shorter lag or failure raises no warning.
+/// However short the interval is, a shorter lag or failure is not reported.
 const TOLERATED_MIN: Duration = Duration::from_secs(10);
 /// A verification is not overdue earlier.
 const OVERDUE_MIN: Duration = Duration::from_hours(1);
@@ -43,16 +44,16 @@ pub(super) async fn run(archiver: Arc<Archiver>) {
             };
             let tolerated = archiver.slow_interval().max(TOLERATED_MIN);
             let interval = archiver.config.archive_base_interval.max(OVERDUE_MIN);
-            let warnings = [
-                (WarningKind::ArchiveError, error(known, tolerated)),
-                (WarningKind::ArchiveLag, lag(known.lag, tolerated)),
-                (WarningKind::ArchiveGap, gap(known, interval)),
-                (WarningKind::ArchiveUnverified, unverified(known, interval, verified.1.elapsed())),
-            ];
-            let warnings =
-                warnings.into_iter().filter_map(|(kind, text)| Some(Warning { kind, text: text? }));
+            let problems = ArchiveProblems {
+                error: error(known, tolerated),
+                lag: lag(known.lag, tolerated),
+                gap: gap(known, interval),
+                unverified: unverified(known, interval, verified.1.elapsed()),
+            };
+
             let state = &mut *replica.archiving().state();
-            (state.status, state.warnings) = (Some(status), warnings.collect());
+            state.status = Some(status);
+            state.problems = problems;
         }
         ticks.next().await;
     }
@@ -97,9 +98,7 @@ fn error(known: &Known, tolerated: Duration) -> Option<String> {
 
 fn lag(lag: Duration, tolerated: Duration) -> Option<String> {
     let seconds = tolerated.as_secs();
-    (lag >= tolerated).then(|| {
-        format!("the archive is more than {seconds} s behind: check the bucket and the network")
-    })
+    (lag >= tolerated).then(|| format!("the archive is more than {seconds} s behind"))
 }
 
 /// A gap cannot be repaired. It is reported until there is a base after it, and for at least `interval`.
@@ -117,7 +116,6 @@ fn unverified(known: &Known, interval: Duration, waited: Duration) -> Option<Str
     if let Some(damage) = failure.or(known.base_damage.as_ref().map(ToString::to_string)) {
         return Some(format!("a part of the archive cannot be restored: {damage}"));
     }
-    (waited > interval.saturating_mul(2)).then(|| {
-        "the verification of the archive is overdue: read the logs of the followers".into()
-    })
+    (waited > interval.saturating_mul(2))
+        .then(|| "the verification of the archive is overdue".into())
 }

@@ -116,6 +116,11 @@ impl Log {
         self.tail().last.as_ref().map_or(0, |last| last.index)
     }
 
+    /// Returns the index of the last entry that is synced.
+    pub(crate) fn durable_index(&self) -> u64 {
+        self.tail().durable
+    }
+
     /// Returns the highest index whose purge leaves about `bytes` of log; 0 when there are no more. A purge
     /// beyond the last checkpoint is rejected.
     pub(crate) fn purgeable(&self, bytes: u64) -> u64 {

@@ -18,6 +18,8 @@ pub(crate) struct LeaderContact {
     leads_alone: AtomicBool,
     /// The candidate that was last granted a pre-vote, and when.
     pre_vote: Mutex<Option<(NodeId, Instant)>>,
+    /// When this replica was last a leader whose entries did not arrive.
+    stall: Mutex<Option<Instant>>,
     /// Their terms, and when they began.
     elections: Mutex<VecDeque<(u64, Instant)>>,
 }
@@ -48,6 +50,14 @@ impl LeaderContact {
 
     pub(super) fn is_within(&self, time: Duration) -> bool {
         self.last().is_some_and(|last| last.elapsed() < time)
+    }
+
+    pub(crate) fn record_stall(&self) {
+        *lock(&self.stall) = Some(runtime::now());
+    }
+
+    pub(crate) fn has_stalled_within(&self, time: Duration) -> bool {
+        lock(&self.stall).is_some_and(|stall| stall.elapsed() < time)
     }
 
     pub(crate) fn record_pre_vote(&self, candidate: NodeId) {

@@ -9,6 +9,7 @@ use crate::raft::engine::entry::log_id;
 use crate::raft::engine::types::{Entry, Proposal, Vote};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
+use crate::status::{DiskState, Finding, MemberReport, Severity};
 use crate::storage::space::{Headroom, SpaceLevel};
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -25,6 +26,29 @@ const ID: NodeId = NodeId(7);
 
 fn member() -> Member {
     Member { name: "n".into(), address: "a".into(), peer_address: "p".into(), cluster_version: 1 }
+}
+
+fn report() -> MemberReport {
+    let finding = Finding {
+        kind: "k".into(),
+        severity: Severity::Warning,
+        member: Some("n".into()),
+        text: "t".into(),
+        remedy: "r".into(),
+        alert_after_seconds: 3,
+    };
+    MemberReport {
+        version: "v".into(),
+        term: 2,
+        leader: Some(ID),
+        reachable: vec![ID],
+        unreachable: vec![NodeId(8)],
+        unready: Some("u".into()),
+        disk: DiskState::Stalled,
+        is_split: true,
+        is_invited: false,
+        findings: vec![finding],
+    }
 }
 
 fn requests() -> Vec<Request> {
@@ -61,9 +85,12 @@ fn replies() -> Vec<Reply> {
         Reply::ReadIndex(4),
         Reply::Pong(Box::new(Pong {
             id: ID,
-            version: text(),
+            boot: 2,
             cluster_version: 1,
             applied_index: 4,
+            last_index: 5,
+            durable_index: 3,
+            snapshot_bytes: 9,
             promotion: Promotion::Never,
             prefers_follower: true,
             disk: Headroom { level: SpaceLevel::Tight, capacity: 9, room: 7 },
@@ -71,7 +98,9 @@ fn replies() -> Vec<Reply> {
             sync_p99_micros: 5,
             clock_millis: 6,
             archive: Some(8),
-            reachable: vec![ID],
+            behind: vec![ID],
+            rolled_back: vec![ID],
+            health: report(),
         })),
         Reply::Joined { cluster_id: ClusterId(6), id: ID },
         Reply::Done,

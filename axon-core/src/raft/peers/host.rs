@@ -1,25 +1,42 @@
-//! Requests between the processes that host replicas. They share the control lane, and mean nothing to Axon.
+//! What the process that hosts a replica contributes: its responses to other hosts, which share the
+//! control lane and mean nothing to Axon, and facts for the replica's findings.
 
 use super::message::Reply;
 use crate::runtime::lock;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 type Respond = dyn Fn(&[u8]) -> Result<Bytes, String> + Send + Sync;
 
-/// The function of the host that responds to other hosts, if it has set one. Clones share it.
+/// What the host has set. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Responder(Arc<Mutex<Option<Arc<Respond>>>>);
+pub(crate) struct Host(Arc<Mutex<HostState>>);
 
-impl Responder {
-    pub(crate) fn set(&self, respond: Arc<Respond>) {
-        *lock(&self.0) = Some(respond);
+#[derive(Default)]
+struct HostState {
+    respond: Option<Arc<Respond>>,
+    /// When the certificate of its API expires, as a time since 1970.
+    certificate_expiry: Option<Duration>,
+}
+
+impl Host {
+    pub(crate) fn set_responder(&self, respond: Arc<Respond>) {
+        lock(&self.0).respond = Some(respond);
     }
 
     pub(crate) fn reply(&self, request: &[u8]) -> Reply {
-        let Some(respond) = lock(&self.0).clone() else {
+        let Some(respond) = lock(&self.0).respond.clone() else {
             return Reply::Unavailable("its process serves no requests of other members".into());
         };
         respond(request).map_or_else(Reply::Unavailable, Reply::Host)
+    }
+
+    pub(crate) fn set_certificate_expiry(&self, since_epoch: Option<Duration>) {
+        lock(&self.0).certificate_expiry = since_epoch;
+    }
+
+    pub(crate) fn certificate_expiry(&self) -> Option<Duration> {
+        lock(&self.0).certificate_expiry
     }
 }

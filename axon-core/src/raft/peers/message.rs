@@ -14,6 +14,7 @@ use crate::raft::engine::entry;
 use crate::raft::engine::types::{Entry, TypeConfig};
 use crate::runtime::codec;
 use crate::runtime::trace::Trace;
+use crate::status::MemberReport;
 use crate::storage::space::Headroom;
 use crate::types::{ClusterId, LeaseId, LogIndex, Member, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -181,10 +182,17 @@ pub(crate) enum Reply {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Pong {
     pub(crate) id: NodeId,
-    pub(crate) version: String,
+    /// Differs with each start.
+    pub(crate) boot: u64,
     /// The newest that it supports.
     pub(crate) cluster_version: u16,
     pub(crate) applied_index: u64,
+    /// The last entry that it has, in its log or its state.
+    pub(crate) last_index: u64,
+    /// The last entry that it has synced, and knows to be committed.
+    pub(crate) durable_index: u64,
+    /// The bytes of snapshots that it has received since its start.
+    pub(crate) snapshot_bytes: u64,
     /// When it asks for promotion to voter.
     pub(crate) promotion: Promotion,
     /// It would rather not be the leader.
@@ -198,8 +206,11 @@ pub(crate) struct Pong {
     pub(crate) clock_millis: u64,
     /// The id of the archive that it can write.
     pub(crate) archive: Option<u128>,
-    /// The peers that answer its own pings.
-    pub(crate) reachable: Vec<NodeId>,
+    /// The followers that do not keep up, if it is the leader.
+    pub(crate) behind: Vec<NodeId>,
+    /// The peers that it has found rolled back.
+    pub(crate) rolled_back: Vec<NodeId>,
+    pub(crate) health: MemberReport,
 }
 
 /// The result of one proposed command.

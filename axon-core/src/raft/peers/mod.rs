@@ -14,8 +14,12 @@ pub(crate) mod host;
 pub(crate) mod join_requests;
 pub(crate) mod message;
 pub(crate) mod network;
+mod peer;
+mod rollbacks;
 pub(crate) mod timing;
 pub(crate) mod votes;
+
+pub(crate) use peer::PeerReport;
 
 use crate::config::Config;
 use crate::error::{RefusalCode, TransportError};
@@ -27,12 +31,15 @@ use crate::transport::rpc::{self, Client, Hello};
 use crate::transport::{Channel, Lane, Transport};
 use crate::types::{ClusterId, Member, NodeId};
 use addresses::PeerAddresses;
+use bytes::Bytes;
 use contact::LeaderContact;
+use peer::Peer;
+use rollbacks::Rollbacks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use timing::{REQUEST_ROUND_TRIPS, RoundTrips, Timing};
+use timing::{REQUEST_ROUND_TRIPS, Timing};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -45,10 +52,6 @@ const QUORUM_GRACE: Duration = Duration::from_millis(750);
 const FIRST_QUORUM_GRACE: Duration = Duration::from_secs(2);
 /// Clients for addresses of no member: joining nodes, and members at unexpected addresses.
 const OTHER_CLIENTS_MAX: usize = 32;
-/// How long the reason why a peer was unreachable stays valid: longer than the next attempt takes.
-const FAILURE_VALID: Duration = Duration::from_secs(10);
-/// The shortest time between two log lines about an unreachable peer.
-const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The identity of this replica.
 #[derive(Debug, Clone)]
@@ -66,17 +69,6 @@ impl Myself {
     }
 }
 
-/// The last reply of a peer to a ping.
-#[derive(Debug, Clone)]
-pub(crate) struct PeerReport {
-    pub(crate) received: Instant,
-    /// Until when it counts as alive; `None` once a later ping was rejected or could not be delivered.
-    pub(crate) alive_until: Option<Instant>,
-    /// How far the peer's wall clock is ahead of this one, at least; negative if it is behind.
-    pub(crate) clock_offset_millis: i64,
-    pub(crate) pong: Pong,
-}
-
 /// The peers of one replica.
 pub(crate) struct Peers {
     myself: Myself,
@@ -88,52 +80,10 @@ pub(crate) struct Peers {
     quorum: watch::Sender<Quorum>,
     timing: Timing,
     contact: LeaderContact,
+    rollbacks: Rollbacks,
     /// The index up to which openraft was told to purge the log. It postpones that while a stream has yet to send one of
     /// these entries, so such a stream ends.
     pub(crate) purge_index: AtomicU64,
-}
-
-struct Peer {
-    address: String,
-    client: Arc<Client>,
-    report: Option<PeerReport>,
-    round_trips: RoundTrips,
-    /// Why it could not be reached on a lane, and when; removed once it is reached there.
-    failures: BTreeMap<Lane, (TransportError, Instant)>,
-    /// The last failure that was logged, and when.
-    logged: Option<(TransportError, Instant)>,
-}
-
-impl Peer {
-    /// Records the result of a ping or a dial.
-    fn record(&mut self, lane: Lane, error: Option<&TransportError>) {
-        match error {
-            Some(error) => self.failures.insert(lane, (error.clone(), runtime::now())),
-            None => self.failures.remove(&lane),
-        };
-    }
-
-    fn failure(&self) -> Option<&TransportError> {
-        let mut failures = self.failures.values();
-        failures.find(|(_, at)| at.elapsed() < FAILURE_VALID).map(|(error, _)| error)
-    }
-
-    /// Logs a failure once, not at every attempt. Dials cannot: they run in openraft's tasks, which do not log.
-    fn log_failure(&mut self, id: NodeId) {
-        let Some(error) = self.failure().cloned() else {
-            self.logged = None;
-            return;
-        };
-        match (&error, &self.logged) {
-            (_, Some((logged, _))) if *logged == error => return,
-            (TransportError::Refused { reason, .. }, _) => {
-                tracing::warn!("id {id} at {} rejects this replica: {reason}", self.address);
-            }
-            (_, Some((_, at))) if at.elapsed() < FAILURE_LOG_INTERVAL => return,
-            _ => tracing::warn!(id = id.0, "a member is unreachable: {error}"),
-        }
-        self.logged = Some((error, runtime::now()));
-    }
 }
 
 impl Peers {
@@ -148,6 +98,7 @@ impl Peers {
             quorum: watch::channel(quorum).0,
             timing: Timing::new(config),
             contact: LeaderContact::default(),
+            rollbacks: Rollbacks::default(),
             purge_index: AtomicU64::new(0),
         }
     }
@@ -162,6 +113,10 @@ impl Peers {
 
     pub(crate) fn contact(&self) -> &LeaderContact {
         &self.contact
+    }
+
+    pub(crate) fn rollbacks(&self) -> &Rollbacks {
+        &self.rollbacks
     }
 
     /// Reports whether a leader with a quorum, which may be this replica, was heard from a moment ago.
@@ -180,7 +135,7 @@ impl Peers {
     }
 
     /// Returns this replica's wall clock, but within a second of the median of all members' clocks. The times of
-    /// revisions never decrease, so a single clock in the future would hold them there.
+    /// revisions rarely decrease, so a single clock in the future could hold them there.
     pub(crate) fn wall_clock_millis(&self) -> u64 {
         let own = runtime::wall_clock_millis();
         let table = lock(&self.table);
@@ -235,9 +190,7 @@ impl Peers {
             return peer.client.clone();
         }
         let client = self.new_client(&address, Some(id));
-        let (report, round_trips, failures, logged) = Default::default();
-        let peer = Peer { address, client: client.clone(), report, round_trips, failures, logged };
-        table.insert(id, peer);
+        table.insert(id, Peer::new(address, client.clone()));
         client
     }
 
@@ -314,6 +267,40 @@ impl Peers {
         lock(&self.table).get(&id)?.round_trips.estimate()
     }
 
+    /// Returns the shortest of the latest round trips to `id`.
+    pub(crate) fn shortest_round_trip(&self, id: NodeId) -> Option<Duration> {
+        lock(&self.table).get(&id)?.round_trips.shortest()
+    }
+
+    /// Counts the restarts of `id` that this replica has seen in the last `time`.
+    pub(crate) fn restarts_within(&self, id: NodeId, time: Duration) -> usize {
+        lock(&self.table).get(&id).map_or(0, |peer| peer.restarts_within(time))
+    }
+
+    /// Returns the size of the oldest append that `id` has not acknowledged.
+    pub(crate) fn append_bytes(&self, id: NodeId) -> usize {
+        lock(&self.table).get(&id).map_or(0, |peer| peer.append_bytes)
+    }
+
+    fn set_append_bytes(&self, id: NodeId, bytes: usize) {
+        if let Some(peer) = lock(&self.table).get_mut(&id) {
+            peer.append_bytes = bytes;
+        }
+    }
+
+    /// Records the result of forwarding writes to the leader `id`.
+    pub(crate) fn record_forward(&self, id: NodeId, result: &Result<Bytes, TransportError>) {
+        let mut table = lock(&self.table);
+        let Some(peer) = table.get_mut(&id) else { return };
+
+        match result {
+            Ok(_) => peer.forward_failed = None,
+            Err(TransportError::Closed { .. }) => peer.forward_failed = Some(runtime::now()),
+            // Pings fail in the same way, or the leader is merely slow.
+            Err(_) => {}
+        }
+    }
+
     /// Returns why `id` cannot be reached, if it cannot. A new connection may fail while an old one works.
     pub(crate) fn failure(&self, id: NodeId) -> Option<String> {
         lock(&self.table).get(&id)?.failure().map(ToString::to_string)
@@ -328,18 +315,21 @@ impl Peers {
         id == self.myself.id || self.report(id).is_some_and(|report| report.is_alive())
     }
 
-    /// Returns the peers that are alive.
+    /// Returns the peers that answer this replica's requests.
     pub(crate) fn reachable(&self) -> Vec<NodeId> {
         let table = lock(&self.table);
-        let reports = table.values().filter_map(|peer| peer.report.as_ref());
-        reports.filter(|report| report.is_alive()).map(|report| report.pong.id).collect()
+        table.iter().filter(|(_, peer)| peer.is_reachable()).map(|(id, _)| *id).collect()
     }
 
-    /// Reports whether `id` is alive for this replica, or for one of the peers that it reaches.
-    pub(crate) fn is_reached_by_any(&self, id: NodeId) -> bool {
-        let reaches =
-            |peer| self.report(peer).is_some_and(|report| report.pong.reachable.contains(&id));
-        self.is_alive(id) || self.reachable().into_iter().any(reaches)
+    /// Returns the peers to which requests are known to fail.
+    pub(crate) fn unreachable(&self) -> Vec<NodeId> {
+        let table = lock(&self.table);
+        table.iter().filter(|(_, peer)| peer.is_unreachable()).map(|(id, _)| *id).collect()
+    }
+
+    /// Reports whether requests to `id` are known to fail.
+    pub(crate) fn is_unreachable(&self, id: NodeId) -> bool {
+        lock(&self.table).get(&id).is_some_and(Peer::is_unreachable)
     }
 
     /// Reports whether another replica is alive and has disk space.
@@ -432,7 +422,12 @@ impl Peers {
     /// Returns the reason if the peer rejects this replica.
     async fn ping(&self, id: NodeId, address: String) -> Option<RefusalCode> {
         let within = ALIVE_WITHIN.max(self.timing.election_timeout().end);
-        let (begun, sent) = (runtime::now(), runtime::wall_clock_millis());
+        let begun = runtime::now();
+        let sent = runtime::wall_clock_millis();
+
+        // Before the ping, because the reply to a later one may be processed first.
+        let durable_index = self.rollbacks.durable_index(id);
+
         // Otherwise the ping waits for a dial, which takes several round trips.
         let is_connected = self.client(id, &address).is_connected();
         let reply = self.ask(id, &address, &Request::Ping, within).await;
@@ -442,13 +437,15 @@ impl Peers {
         peer.log_failure(id);
         match reply {
             Ok(Reply::Pong(pong)) if pong.id == id => {
+                self.check_rollbacks(&pong, durable_index);
+
                 // The peer has read its clock at some moment of the round trip.
                 let nearest = pong.clock_millis.max(sent).min(runtime::wall_clock_millis());
                 let clock_offset_millis = pong.clock_millis.wrapping_sub(nearest).cast_signed();
                 let received = runtime::now();
                 let alive_until = Some(received + within + TICK);
-                peer.report =
-                    Some(PeerReport { received, alive_until, clock_offset_millis, pong: *pong });
+                let pong = Arc::from(pong);
+                peer.set_report(PeerReport { received, alive_until, clock_offset_millis, pong });
                 if is_connected {
                     peer.round_trips.record(received - begun);
                 }
@@ -471,17 +468,26 @@ impl Peers {
         None
     }
 
+    /// Checks the reply of a peer that had synced the entries up to `durable_index` before.
+    fn check_rollbacks(&self, pong: &Pong, durable_index: u64) {
+        if pong.last_index < durable_index {
+            self.rollbacks.record_rollback(pong.id);
+        }
+        self.rollbacks.record_durable(pong.id, pong.durable_index);
+
+        if pong.rolled_back.contains(&self.myself.id) {
+            self.rollbacks.record_own(pong.id);
+        }
+    }
+
     fn set_members(&self, members: &[(NodeId, Member, bool)]) {
         let addresses = members.iter().map(|(id, member, _)| (*id, member.peer_address.clone()));
         let addresses = addresses.filter(|(_, address)| !address.is_empty()).collect();
         lock(&self.addresses).set_members(addresses);
-        lock(&self.table).retain(|id, _| members.iter().any(|(member, _, _)| member == id));
-    }
-}
 
-impl PeerReport {
-    pub(crate) fn is_alive(&self) -> bool {
-        self.alive_until.is_some_and(|until| runtime::now() <= until)
+        let is_member = |id| members.iter().any(|(member, _, _)| *member == id);
+        lock(&self.table).retain(|id, _| is_member(*id));
+        self.rollbacks.retain(is_member);
     }
 }
 

@@ -80,6 +80,8 @@ pub(crate) struct PeerConnection {
     original_address: String,
     lane: Lane,
     snapshot_pause: Duration,
+    /// The last entry that the peer has acknowledged to this leader on this connection.
+    acknowledged: Option<u64>,
     /// Reused by the next stream of appends; dropped after any error. The lock only makes the type `Sync`, as
     /// openraft requires.
     channel: Mutex<Option<Channel>>,
@@ -87,10 +89,16 @@ pub(crate) struct PeerConnection {
 
 impl PeerConnection {
     fn new(factory: &NetworkFactory, target: u64, node: &Member, lane: Lane) -> Self {
-        let (id, original_address) = (NodeId(target), node.peer_address.clone());
-        let (peers, snapshots) = (factory.peers.clone(), factory.snapshots.clone());
-        let (snapshot_pause, channel) = (SNAPSHOT_PAUSE_MIN, Mutex::default());
-        Self { peers, snapshots, id, original_address, lane, snapshot_pause, channel }
+        Self {
+            peers: factory.peers.clone(),
+            snapshots: factory.snapshots.clone(),
+            id: NodeId(target),
+            original_address: node.peer_address.clone(),
+            lane,
+            snapshot_pause: SNAPSHOT_PAUSE_MIN,
+            acknowledged: None,
+            channel: Mutex::default(),
+        }
     }
 
     /// Returns the peer's current address, which gossip may know before the membership does.
@@ -107,18 +115,45 @@ impl PeerConnection {
     }
 
     async fn heartbeat(
-        &self,
+        &mut self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>> {
+        // A heartbeat follows the last entry that the peer has acknowledged.
+        self.acknowledged = request.prev_log_id.map(|id| id.index);
+
         let client = self.peers.client(self.id, &self.address());
         let frame = message::encode_heartbeat(&request, self.peers.is_acknowledged());
         let deadline = self.peers.deadline_for(self.id, self.peers.timing().heartbeat_deadline());
         let reply = client.request(frame, deadline).await.map_err(rpc_error)?;
         match rpc::decode(&reply).map_err(rpc_error)? {
-            Reply::Appended(bytes) => appended(request.vote.leader_id.term, &bytes),
+            Reply::Appended(bytes) => self.appended(request.vote.leader_id.term, &bytes),
             other => Err(unexpected(&other)),
         }
     }
+
+    /// Decodes and checks the result of an append of the leader of `term`.
+    fn appended(&mut self, term: u64, frame: &[u8]) -> Result<AppendResult<TypeConfig>> {
+        let result = message::decode_appended(frame).map_err(malformed)?;
+        match &result {
+            Ok(matched) => self.acknowledged = self.acknowledged.max(matched.map(|id| id.index)),
+            Err(AppendError::HigherVote(vote)) => check_term(term, vote).map_err(malformed)?,
+            Err(AppendError::Conflict { log_id, .. }) => {
+                if Some(log_id.index) <= self.acknowledged {
+                    self.peers.rollbacks().record_rollback(self.id);
+                }
+            }
+        }
+
+        if self.peers.rollbacks().includes(self.id) {
+            return Err(Unreachable::from_string("the follower was rolled back").into());
+        }
+        Ok(result)
+    }
+}
+
+/// Returns how long `bytes` may take on the slowest link.
+pub(crate) fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / LINK_BYTES_PER_SECOND_MIN)
 }
 
 fn rpc_error(error: TransportError) -> RPCError<TypeConfig> {
@@ -136,15 +171,6 @@ fn malformed(reason: String) -> RPCError<TypeConfig> {
 
 fn unexpected(reply: &Reply) -> RPCError<TypeConfig> {
     NetworkError::from_string(format!("unexpected reply: {reply:?}")).into()
-}
-
-/// Decodes the result of an append of the leader of `term`.
-fn appended(term: u64, frame: &[u8]) -> Result<AppendResult<TypeConfig>> {
-    let result = message::decode_appended(frame).map_err(malformed)?;
-    if let Err(AppendError::HigherVote(vote)) = &result {
-        check_term(term, vote).map_err(malformed)?;
-    }
-    Ok(result)
 }
 
 /// A stream of appends on one channel.
@@ -188,7 +214,7 @@ where
             let may_send = !self.ended
                 && self.unacknowledged.len() < PIPELINE_APPENDS_MAX
                 && (self.unacknowledged.is_empty() || self.bytes < PIPELINE_BYTES_MAX);
-            let Self { channel, input, unacknowledged, bytes, term, .. } = self;
+            let Self { connection, channel, input, unacknowledged, bytes, term, .. } = self;
             let answer = async {
                 match (channel, unacknowledged.front()) {
                     (Some(channel), Some(bytes)) => next_answer(channel, *bytes).await,
@@ -199,7 +225,11 @@ where
                 biased;
                 frame = answer => {
                     *bytes -= unacknowledged.pop_front().unwrap_or(0);
-                    return Ok(Some(frame.map_err(rpc_error).and_then(|frame| appended(*term, &frame))));
+                    let frame = frame.map_err(rpc_error)?;
+
+                    let next_bytes = unacknowledged.front().copied().unwrap_or(0);
+                    connection.peers.set_append_bytes(connection.id, next_bytes);
+                    return Ok(Some(connection.appended(*term, &frame)));
                 }
                 request = input.next(), if may_send => match request {
                     Some(request) => self.send(&request).await?,
@@ -227,6 +257,9 @@ where
         let frame = message::encode_append(request);
         self.term = request.vote.leader_id.term;
         self.bytes += frame.len();
+        if self.unacknowledged.is_empty() {
+            self.connection.peers.set_append_bytes(self.connection.id, frame.len());
+        }
         self.unacknowledged.push_back(frame.len());
 
         let sent = within(channel.sink.send(frame)).await.flatten();
@@ -243,8 +276,7 @@ async fn next_answer(
     channel: &mut Channel,
     bytes: usize,
 ) -> std::result::Result<bytes::Bytes, TransportError> {
-    let waited =
-        APPEND_DEADLINE + Duration::from_secs_f64(bytes as f64 / LINK_BYTES_PER_SECOND_MIN);
+    let waited = APPEND_DEADLINE + transfer_time(bytes);
 
     match tokio::time::timeout(waited, channel.stream.next()).await {
         Ok(Some(frame)) => frame,

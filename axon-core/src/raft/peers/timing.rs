@@ -42,6 +42,10 @@ impl RoundTrips {
         sorted.sort_unstable();
         sorted.get(sorted.len() * 3 / 4).copied()
     }
+
+    pub(super) fn shortest(&self) -> Option<Duration> {
+        self.0.iter().copied().min()
+    }
 }
 
 /// The timeouts of one replica.

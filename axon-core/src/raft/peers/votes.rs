@@ -46,7 +46,7 @@ impl From<RequestVote> for VoteRequest<TypeConfig> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VoteReply {
     vote: EncodedVote,
-    pub(crate) granted: bool,
+    granted: bool,
     last_log_id: Option<EncodedLogId>,
 }
 

@@ -4,7 +4,7 @@ use super::Replica;
 use crate::error::{Error, StorageError};
 use crate::mvcc::transfer::SnapshotSource;
 use crate::runtime::{self, lock};
-use crate::status::{ArchiveStatus, Warning};
+use crate::status::ArchiveStatus;
 use crate::storage::LogRecord;
 use crate::types::LogIndex;
 use std::ops::RangeInclusive;
@@ -29,7 +29,16 @@ pub(crate) struct ArchivingState {
     /// The id of the archive, while this replica can continue it.
     pub(crate) writable: Option<u128>,
     pub(crate) status: Option<ArchiveStatus>,
-    pub(crate) warnings: Vec<Warning>,
+    pub(crate) problems: ArchiveProblems,
+}
+
+/// What is wrong with the archive. `tasks/findings.rs` has a kind of finding for each field.
+#[derive(Default)]
+pub(crate) struct ArchiveProblems {
+    pub(crate) error: Option<String>,
+    pub(crate) lag: Option<String>,
+    pub(crate) gap: Option<String>,
+    pub(crate) unverified: Option<String>,
 }
 
 impl Archiving {

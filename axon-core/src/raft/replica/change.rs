@@ -83,6 +83,7 @@ impl Replica {
         why: &str,
     ) -> Result<NodeId, Error> {
         let stopped = |fatal| crate::raft::leader::halted(&fatal);
+        let term = self.leader_client.term();
         self.raft.trigger().transfer_leader(target.0).await.map_err(stopped)?;
         let mut metrics = self.raft.metrics();
         let moving = async {
@@ -91,6 +92,16 @@ impl Replica {
                 if let Some((leader, _)) = leader.filter(|(leader, _)| *leader != self.id().0) {
                     return Ok(NodeId(leader));
                 }
+
+                // The new leader may be unable to connect to this replica.
+                let report = self.peers.report(target);
+                let is_leading = report.is_some_and(|report| {
+                    report.pong.health.leader == Some(target) && report.pong.health.term > term
+                });
+                if is_leading {
+                    return Ok(target);
+                }
+
                 // When the whole cluster stops, the target stops as well and nobody takes over.
                 if !self.peers.is_alive(target) {
                     let reason = "the target stopped before becoming the leader";
@@ -199,7 +210,8 @@ pub(in crate::raft) mod tests {
         storage.create(Path::new(""), 1).unwrap();
         let parts = Parts {
             initial_settings: crate::settings::Settings::default(),
-            responder: crate::raft::peers::host::Responder::default(),
+            host: crate::raft::peers::host::Host::default(),
+            own_entry: member("one"),
             myself: Myself {
                 cluster_id: ClusterId(1),
                 id: NodeId(1),

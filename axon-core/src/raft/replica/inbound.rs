@@ -303,7 +303,7 @@ impl Replica {
                 let answers = self.lease_client.answer(queries).await;
                 answers.map_or_else(|| self.not_leader(), Reply::Leases)
             }
-            Request::Host(request) => self.responder.reply(&request),
+            Request::Host(request) => self.host.reply(&request),
             Request::Ping => Reply::Pong(Box::new(self.pong())),
             Request::NotedHash(index) => Reply::Noted(self.state_hash_at(index).await),
             Request::Join(_) | Request::Replace(_) => self.answer_join_request(request).await,

@@ -4,10 +4,11 @@
 //! Changes of membership from peers and from local callers wait in one queue; `tasks/membership.rs` makes them
 //! one at a time.
 
-mod archiving;
+pub(crate) mod archiving;
 pub(crate) mod change;
 mod duplicate;
 pub(crate) mod event_detector;
+mod health;
 mod inbound;
 mod purge;
 mod receive_snapshot;
@@ -31,7 +32,7 @@ use super::leader::{LeaderClient, SLOW_AFTER, halted};
 use super::lease::client::LeaseClient;
 use super::peers::Peers;
 use super::peers::claims::{self, Claims};
-use super::peers::host::Responder;
+use super::peers::host::Host;
 use super::peers::join_requests::JoinRequests;
 use super::peers::message::{Reply, Request};
 use super::proposer::Proposer;
@@ -48,7 +49,7 @@ use crate::runtime::{self, lock};
 use crate::settings::Settings;
 use crate::sizes::Sizes;
 use crate::status::events::Events;
-use crate::status::{Counters, DiskStatus, RaftState, Warning};
+use crate::status::{Counters, DiskStatus, Finding, RaftState};
 use crate::storage::disk::DiskSpace;
 use crate::storage::{LogMetrics, LogStore, StateStore};
 use crate::transport::Transport;
@@ -104,11 +105,16 @@ pub(crate) struct Replica {
     join_requests: JoinRequests,
     /// Claims of other clusters that this replica is their member.
     claims: Claims,
-    responder: Responder,
+    host: Host,
     events: Arc<Events>,
     state_health: StateHealth,
     archiving: archiving::Archiving,
-    warnings: Mutex<Vec<Warning>>,
+    /// What `tasks/findings.rs` has last found.
+    findings: Mutex<Vec<Finding>>,
+    /// The entry that it should have in the membership.
+    own_entry: Member,
+    /// Differs with each start.
+    boot: u64,
     /// Describes the other clusters at listed addresses, if there are any.
     other_clusters: Mutex<Option<String>>,
     initial_settings: Settings,
@@ -179,9 +185,8 @@ impl Replica {
         self.peers.timing().deadline(base)
     }
 
-    /// Replaces the warnings in the status, and returns the previous ones.
-    pub(crate) fn set_warnings(&self, warnings: Vec<Warning>) -> Vec<Warning> {
-        std::mem::replace(&mut lock(&self.warnings), warnings)
+    pub(crate) fn host(&self) -> &Host {
+        &self.host
     }
 
     /// Returns the reason why no leader has answered a call that began at `begun`.
@@ -328,7 +333,9 @@ impl Replica {
     /// Fails if this replica is the only voter, and another cluster is at a listed address. Both would take writes.
     pub(crate) fn check_split_brain(&self) -> Result<(), Error> {
         match self.other_clusters() {
-            Some(reason) if self.voter_count() < 2 => Err(Error::NotReady { reason }),
+            Some(found) if self.voter_count() < 2 => {
+                Err(Error::NotReady { reason: format!("{found}; `axon doctor` has the remedy") })
+            }
             _ => Ok(()),
         }
     }

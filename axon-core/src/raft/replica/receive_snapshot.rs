@@ -14,6 +14,7 @@ use openraft::alias::SnapshotOf;
 use openraft::raft::SnapshotResponse;
 use openraft::rt::WatchReceiver;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The disk space that a snapshot leaves free, for the log.
 const FREE_BYTES_MIN: u64 = 2 << 20;
@@ -82,6 +83,8 @@ async fn receive_and_install(
         }
         check_disk_space(replica, expected_bytes, bytes)?;
         bytes += chunk.len() as u64;
+        replica.incoming_snapshots.received_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+
         let take = move || sink.take_chunk(&chunk).map(|()| (sink, permit));
         (sink, permit) = runtime::paced(take).await.map_err(failed)?;
     }

@@ -12,13 +12,14 @@ use crate::raft::engine::clock::ClusterClock;
 use crate::raft::engine::log::Log;
 use crate::raft::engine::snapshot::SnapshotCounters;
 use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
+use crate::raft::health::followers::Followers;
 use crate::raft::health::lag::Lag;
 use crate::raft::health::state_health::StateHealth;
 use crate::raft::leader::{LeaderClient, halted};
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
 use crate::raft::lease::lessor;
 use crate::raft::peers::claims::Claims;
-use crate::raft::peers::host::Responder;
+use crate::raft::peers::host::Host;
 use crate::raft::peers::join_requests::JoinRequests;
 use crate::raft::peers::network::NetworkFactory;
 use crate::raft::peers::{Myself, Peers};
@@ -31,8 +32,9 @@ use crate::status::Counters;
 use crate::status::events::Events;
 use crate::storage::Storage;
 use crate::transport::Transport;
-use crate::types::LogIndex;
+use crate::types::{LogIndex, Member};
 use openraft::SnapshotPolicy;
+use rand::RngExt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -46,12 +48,14 @@ const ROUND_TRIPS_MAX: Duration = Duration::from_secs(10);
 /// The inputs of a starting replica.
 pub(crate) struct Parts {
     pub(crate) myself: Myself,
+    /// The entry that it should have in the membership.
+    pub(crate) own_entry: Member,
     pub(crate) storage: Storage,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) config: Arc<Config>,
     /// The settings of a cluster that it creates.
     pub(crate) initial_settings: Settings,
-    pub(crate) responder: Responder,
+    pub(crate) host: Host,
 }
 
 /// Starts a replica from its storage. Also returns the queue of changes of membership, which `tasks/membership.rs`
@@ -73,7 +77,7 @@ async fn start_tasks(
     state: State,
     durable: watch::Sender<LogIndex>,
 ) -> Result<(Arc<Replica>, mpsc::Receiver<MembershipChange>), Error> {
-    let Parts { myself, storage, transport, config, initial_settings, responder } = parts;
+    let Parts { myself, own_entry, storage, transport, config, initial_settings, host } = parts;
     let (reader, checkpointer) = (state.reader(), state.checkpointer());
     let log = Log::open(storage.log.clone(), reader.clone(), durable, config.log_cache_bytes)?;
     check_state_reaches_log(&log, &reader)?;
@@ -99,6 +103,7 @@ async fn start_tasks(
         reader: reader.clone(),
         admission: Arc::default(),
         lag: Lag::default(),
+        followers: Followers::default(),
         counters: Counters::default(),
     });
     let proposer = Proposer::start(leader_client.clone(), config.inflight_bytes_max);
@@ -123,11 +128,13 @@ async fn start_tasks(
         events,
         join_requests: JoinRequests::default(),
         claims: Claims::default(),
-        responder,
+        host,
         state_health: StateHealth::default(),
         archiving: Archiving::default(),
         refused_snapshot: Mutex::default(),
-        warnings: Mutex::default(),
+        findings: Mutex::default(),
+        own_entry,
+        boot: runtime::rng().random(),
         other_clusters: Mutex::default(),
         initial_settings,
         proposer,

@@ -6,10 +6,12 @@ use crate::raft::engine::types::TypeConfig;
 use crate::raft::peers::PeerReport;
 use crate::raft::peers::message::Pong;
 use crate::runtime;
-use crate::status::{Integrity, MemberStatus, Membership, PeerStatus, Quorum, Status};
-use crate::types::{LogIndex, NodeId};
+use crate::status::{Integrity, Leader, MemberStatus, Membership, PeerStatus, Quorum, Status};
+use crate::types::{LogIndex, Member, NodeId};
 use openraft::rt::WatchReceiver;
 use openraft::{Instant, RaftMetrics};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a replica may take to apply the entry whose hash a peer asks for.
@@ -37,8 +39,11 @@ impl Replica {
                 () if learners.contains(&id) => Membership::Learner,
                 () => Membership::None,
             },
-            // Raft remembers the last leader until an election succeeds.
-            leader: self.leader().filter(|_| !lost && !self.peers.is_leader_silent()),
+            leader: self.active_leader().map(|(id, Member { name, address, .. })| Leader {
+                id,
+                name,
+                address,
+            }),
             term: metrics.current_term,
             revision: view.revision(),
             compacted_revision: view.compacted_revision(),
@@ -60,8 +65,8 @@ impl Replica {
             sync_p99: Duration::from_micros(self.log_metrics().sync_p99_micros),
             disk: self.disk_status(),
             archive,
-            warnings: runtime::lock(&self.warnings).clone(),
             halted: self.fault().map(|fault| fault.to_string()),
+            version: env!("CARGO_PKG_VERSION").into(),
         }
     }
 
@@ -95,7 +100,7 @@ impl Replica {
                 membership: if voter { Membership::Voter } else { Membership::Learner },
                 leader: leader == Some(id),
                 alive: self.peers.is_alive(id),
-                version: report.as_ref().map(|report| report.pong.version.clone()),
+                version: report.as_ref().map(|report| report.pong.health.version.clone()),
                 applied_index: report.as_ref().map(|report| LogIndex(report.pong.applied_index)),
                 last_contact: report.map(|report| report.received.elapsed()),
             }
@@ -112,18 +117,23 @@ impl Replica {
             received: runtime::now(),
             alive_until: Some(runtime::now() + self.config.election_timeout_max),
             clock_offset_millis: 0,
-            pong: self.pong(),
+            pong: Arc::new(self.pong()),
         })
     }
 
     /// Returns the reply to a ping.
     pub(super) fn pong(&self) -> Pong {
         let archive = self.archiving.state().writable;
+        let applied_index = self.reader.applied().borrow().0;
+
         Pong {
             id: self.id(),
-            version: env!("CARGO_PKG_VERSION").into(),
+            boot: self.boot,
             cluster_version: CLUSTER_VERSION,
-            applied_index: self.reader.applied().borrow().0,
+            applied_index,
+            last_index: self.log.last_index().max(applied_index),
+            durable_index: self.log.durable_index().min(applied_index),
+            snapshot_bytes: self.incoming_snapshots.received_bytes.load(Ordering::Relaxed),
             promotion: self.config.promotion,
             prefers_follower: self.config.prefers_follower(),
             disk: self.leader_client.admission.policy().own,
@@ -131,7 +141,9 @@ impl Replica {
             sync_p99_micros: self.log_metrics().sync_p99_micros,
             clock_millis: runtime::wall_clock_millis(),
             archive,
-            reachable: self.peers.reachable(),
+            behind: self.followers_behind(),
+            rolled_back: self.peers.rollbacks().all(),
+            health: self.health_report(),
         }
     }
 
@@ -157,28 +169,30 @@ impl Replica {
         }
     }
 
-    pub(crate) fn is_receiving_snapshot(&self) -> bool {
-        self.incoming_snapshots.is_active()
-    }
-
     /// Returns why this replica could not serve a linearizable read immediately; `None` when it could. Must
     /// be called at each tick.
     pub(crate) fn lag(&self) -> Option<String> {
-        let lag = &self.leader_client.lag;
+        let committed = self.leader_commit();
+        let applied = *self.reader.applied().borrow();
+        self.leader_client.lag.reason_behind(committed, applied, self.peers.contact().leads_alone())
+    }
+
+    /// Returns the leader's commit index, once it has committed an entry of its own term.
+    pub(super) fn leader_commit(&self) -> Option<u64> {
         let (term, own) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             (metrics.current_term, metrics.cluster_committed)
         };
-        let committed = if self.is_leader() {
-            let quorum = self.peers.weakest_quorum(&self.configs());
-            let own = own.filter(|id| *id.leader_id == term && quorum.alive >= quorum.needed);
-            own.map(|id| id.index)
-        } else {
-            lag.committed(term, self.peers.timing().election_timeout().end)
-        };
-        let applied = *self.reader.applied().borrow();
-        lag.reason_behind(committed, applied, self.peers.contact().leads_alone())
+
+        if !self.is_leader() {
+            let age_max = self.peers.timing().election_timeout().end;
+            return self.leader_client.lag.committed(term, age_max);
+        }
+
+        let quorum = self.peers.weakest_quorum(&self.configs());
+        let own = own?;
+        (*own.leader_id == term && quorum.alive >= quorum.needed).then_some(own.index)
     }
 }
 

@@ -5,9 +5,10 @@
 
 use super::detached;
 use crate::actions::{Actions, Started};
-use crate::data_dir::manifest::NodeName;
+use crate::data_dir::manifest::{Decommission, Desired, NodeName};
 use crate::error::ControlError;
 use axon_dashboard::plan::Action;
+use axon_dashboard::wire::Exit;
 use axon_server::dashboard::request::{Actor, Id, body};
 use axon_server::wire::problem::Problem;
 use axum::extract::State;
@@ -16,8 +17,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 type Reply = Result<Json<Value>, Problem>;
 
@@ -31,9 +33,80 @@ pub fn routes(actions: Actions) -> Router {
         .with_state(actions)
 }
 
-async fn nodes(State(Actions { supervisor, .. }): State<Actions>) -> Response {
-    let cluster = supervisor.manifest.get().cluster_id.to_string();
-    ([("x-axon-cluster-id", cluster)], Json(supervisor.report())).into_response()
+/// A node in the response to `GET /api/control/nodes`. Unknown values are `null`.
+#[derive(Serialize)]
+struct NodeReport {
+    id: String,
+    api_port: u16,
+    /// `online` if it runs and responds, else `offline`.
+    status: &'static str,
+    /// Whether it is the leader, as far as is known: true for one node at most.
+    is_leader: bool,
+    node_id: Option<u64>,
+    /// `voter`, `learner` or `none`, as the most up-to-date node reports.
+    membership: Option<String>,
+    /// Its Raft state, as it reports: `leader`, `follower`, `candidate` or `learner`.
+    role: Option<String>,
+    /// Whether it is ready to serve requests.
+    ready: bool,
+    term: Option<u64>,
+    applied_index: Option<u64>,
+    version: Option<String>,
+    peer_port: u16,
+    pid: Option<u32>,
+    phase: &'static str,
+    /// When the phase began, in milliseconds since 1970.
+    since: u64,
+    desired: Desired,
+    decommission: Option<Decommission>,
+    /// The current error, if any.
+    error: Option<String>,
+    last_exit: Option<Exit>,
+}
+
+/// Returns the launcher's nodes by name, as the dashboard shows them after asking all of them.
+async fn report(Actions { supervisor, monitor, .. }: &Actions) -> BTreeMap<String, NodeReport> {
+    monitor.refresh().await;
+    let (cluster, nodes) = monitor.state();
+    let manifest = supervisor.manifest.get();
+    let mut views = supervisor.nodes.views();
+
+    let mut reports = BTreeMap::new();
+    for node in nodes {
+        let Some(spec) = manifest.nodes.iter().find(|spec| spec.name.as_str() == node.id) else {
+            continue;
+        };
+        let Some(view) = views.remove(&node.id) else { continue };
+
+        let report = NodeReport {
+            id: node.id.clone(),
+            api_port: spec.api_port,
+            status: if view.online() { "online" } else { "offline" },
+            is_leader: cluster.leader.as_ref() == Some(&node.id),
+            node_id: node.node_id,
+            membership: node.membership,
+            role: node.role,
+            ready: node.ready,
+            term: node.term,
+            applied_index: node.applied,
+            version: node.version,
+            peer_port: spec.peer_port,
+            pid: view.pid,
+            phase: view.phase.as_str(),
+            since: view.since,
+            desired: spec.desired,
+            decommission: spec.decommission,
+            error: view.error,
+            last_exit: view.last_exit.map(|last| last.exit),
+        };
+        reports.insert(node.id, report);
+    }
+    reports
+}
+
+async fn nodes(State(actions): State<Actions>) -> Response {
+    let cluster = actions.supervisor.manifest.get().cluster_id.to_string();
+    ([("x-axon-cluster-id", cluster)], Json(report(&actions).await)).into_response()
 }
 
 #[derive(Deserialize)]
@@ -70,7 +143,7 @@ async fn respond(
     start: impl Future<Output = Result<Started, ControlError>> + Send + 'static,
 ) -> Reply {
     detached(async move { start.await?.done().await }).await?;
-    Ok(Json(match actions.supervisor.report().remove(&id) {
+    Ok(Json(match report(actions).await.remove(&id) {
         Some(node) => json!({ "id": id, "api_port": node.api_port, "status": node.status }),
         None => json!({ "id": id, "deleted": true }),
     }))

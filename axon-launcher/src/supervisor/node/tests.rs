@@ -2,9 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 use super::*;
 use crate::data_dir::manifest::random_cluster_id;
-use crate::supervisor::report::tests::status;
 use crate::supervisor::secret::AccessToken;
-use axon_server::wire::Status;
+use crate::supervisor::view::tests::status;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
@@ -35,7 +34,8 @@ async fn adopting(directory: &Path, name: Option<&'static str>) -> (Process, Nod
     let api_port = listener.local_addr().unwrap().port();
     let cluster = random_cluster_id();
     if let Some(name) = name {
-        let status = Status { cluster_id: cluster, ..status(name, 1, "leader", 1) };
+        let mut status = status(name);
+        status.cluster_id = cluster;
         let status = serde_json::to_string(&status).unwrap();
         let locked = name == "?";
         let code = if locked { StatusCode::UNAUTHORIZED } else { StatusCode::OK };

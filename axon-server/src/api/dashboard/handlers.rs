@@ -4,7 +4,7 @@ use super::request::{Actor, Id, body};
 use crate::api::rest::params::Params;
 use crate::wire::problem::{Code, Problem};
 use axon_dashboard::Monitor;
-use axon_dashboard::plan::{Action, ClusterState, decide};
+use axon_dashboard::plan::{Action, decide};
 use axon_dashboard::wire::{AlertSettings, Cluster, DryRun, Incident, MetricsPage, Node, millis};
 use axum::extract::RawQuery;
 use axum::extract::rejection::BytesRejection;
@@ -40,7 +40,7 @@ pub(super) async fn plan(
     let action = params.choice("action", &actions.map(|action| (action.as_str(), action)))?;
     let action = action.ok_or_else(|| Problem::bad_request("the parameter `action` is missing"))?;
     params.finish()?;
-    let cluster = ClusterState::of(&monitor.state().1, true, |_| false);
+    let cluster = monitor.cluster_state(true, |_| false);
     Ok(Json(decide(&cluster, action, &name).ok_or_else(unknown_node)?.0))
 }
 

@@ -44,7 +44,7 @@ pub(super) async fn ask(call: &Call, request: Request, question: Question) -> An
 #[utoipa::path(
     get, path = "/v1/status", tag = "cluster",
     params(NodeParam),
-    responses((status = 200, description = "The status.", body = wire::Status), AskProblems),
+    responses((status = 200, description = "The status.", body = wire::NodeStatus), AskProblems),
 )]
 pub(crate) async fn status(call: Arc<Call>, request: Request) -> Answer {
     ask(&call, request, Question::Status).await
@@ -62,7 +62,7 @@ pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
     Ok(json(&Endpoints {
         cluster_id: status.cluster_id.to_string(),
         address: address(status.node_id).unwrap_or_default(),
-        leader: status.leader.and_then(|(id, _)| address(id)),
+        leader: status.leader.and_then(|leader| address(leader.id)),
         members: members.iter().map(|it| it.member.address.clone()).collect(),
     }))
 }
@@ -80,7 +80,7 @@ pub(crate) async fn members(call: Arc<Call>, request: Request) -> Answer {
 /// Promotes a learner to voter.
 #[utoipa::path(
     post, path = "/v1/members/{id}/promote", tag = "cluster",
-    params(("id" = String, Path, min_length = 1, description = "The id or the name of a member.")),
+    params(("id" = String, Path, min_length = 1, description = "The id or the name of a member. `id:3` is always an id.")),
     responses((status = 200, description = "The member is a voter.", body = wire::Success), ChangeProblems),
 )]
 pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
@@ -94,7 +94,7 @@ pub(crate) async fn promote(call: Arc<Call>, request: Request) -> Answer {
 /// Rejected if the remaining voters would have no quorum.
 #[utoipa::path(
     delete, path = "/v1/members/{id}", tag = "cluster",
-    params(("id" = String, Path, min_length = 1, description = "The id or the name of a member.")),
+    params(("id" = String, Path, min_length = 1, description = "The id or the name of a member. `id:3` is always an id.")),
     responses((status = 200, description = "The member is removed.", body = wire::Success), ChangeProblems),
 )]
 pub(crate) async fn remove(call: Arc<Call>, request: Request) -> Answer {
@@ -140,6 +140,10 @@ pub(crate) async fn finish_upgrade(call: Arc<Call>, request: Request) -> Answer 
 
 /// Returns the id of the member in the path.
 async fn member_id(call: &Call, member: &str) -> Result<NodeId, Problem> {
+    if let Some(id) = member.strip_prefix("id:").and_then(|id| parse_digits(id.as_bytes())) {
+        return Ok(NodeId(id));
+    }
+
     if let Some(id) = parse_digits(member.as_bytes()).map(NodeId) {
         let members = call.cluster.members()?;
         let named = members.iter().find(|it| it.member.name == member && it.id != id);
@@ -149,8 +153,10 @@ async fn member_id(call: &Call, member: &str) -> Result<NodeId, Problem> {
             (Some(named), Some(numbered)) => Err(Problem::new(
                 Code::Conflict,
                 format!(
-                    "{member} is the name of id {}, and the id of {}: use one of these",
-                    named.id, numbered.member.name
+                    "{member} is the name of id {named}, and the id of {numbered}: use id:{named} \
+                     or id:{id}",
+                    named = named.id,
+                    numbered = numbered.member.name
                 ),
             )),
         };

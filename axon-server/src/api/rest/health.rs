@@ -81,7 +81,7 @@ fn checks(call: &Call) -> Vec<Check> {
         Err(error) => checks.push(check("membership", Err(error.to_string()))),
         Ok(status) => {
             let leader = match &status.leader {
-                Some((id, member)) => Ok(format!("{} (id {id})", member.name)),
+                Some(leader) => Ok(format!("{} (id {})", leader.name, leader.id)),
                 None => Err("unknown".into()),
             };
             checks.push(check("leader", leader));

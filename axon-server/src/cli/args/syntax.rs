@@ -3,7 +3,7 @@
 use super::values::LogFormat;
 use crate::net::tls::TlsVersion;
 use crate::wire::{HostPort, parse_host};
-use axon_core::config::Promotion;
+use axon_core::config::{ExistingArchive, Promotion};
 use bytesize::{ByteSize, GIB, KIB, MIB};
 use clap::{Arg, ArgAction};
 use std::ffi::OsStr;
@@ -135,6 +135,11 @@ impl Choice for bool {
 impl Choice for Promotion {
     const NAMES: &[(&str, Self)] =
         &[("auto", Self::Auto), ("manual", Self::Manual), ("never", Self::Never)];
+}
+
+impl Choice for ExistingArchive {
+    const NAMES: &[(&str, Self)] =
+        &[("refuse", Self::Refuse), ("restore", Self::Restore), ("ignore", Self::Ignore)];
 }
 
 impl Choice for TlsVersion {

@@ -8,6 +8,7 @@
 
 use crate::raft::engine::types::Vote;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
 /// The number of the newest transfer, and the vote of its sender.
@@ -17,6 +18,8 @@ type NewestTransfer = Option<(u64, Vote)>;
 pub(crate) struct IncomingSnapshots {
     lock: Arc<Mutex<()>>,
     newest: watch::Sender<NewestTransfer>,
+    /// The bytes of all chunks so far, by which the leader sees that a transfer makes progress.
+    pub(crate) received_bytes: AtomicU64,
 }
 
 /// The permit to receive a snapshot. Loaded data must be dropped before its permit, so the two travel
@@ -29,7 +32,7 @@ pub(crate) struct ReceivePermit {
 
 impl IncomingSnapshots {
     pub(crate) fn new() -> Self {
-        Self { lock: Arc::default(), newest: watch::Sender::new(None) }
+        Self { lock: Arc::default(), newest: watch::Sender::new(None), received_bytes: 0.into() }
     }
 
     /// Reports whether a snapshot is being received or installed.

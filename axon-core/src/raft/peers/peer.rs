@@ -1,0 +1,137 @@
+//! What a replica knows about one of its peers.
+
+use super::message::Pong;
+use super::timing::RoundTrips;
+use crate::error::TransportError;
+use crate::runtime;
+use crate::transport::Lane;
+use crate::transport::rpc::Client;
+use crate::types::NodeId;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long the reason why a peer was unreachable stays valid: longer than the next attempt takes.
+const FAILURE_VALID: Duration = Duration::from_secs(10);
+/// The shortest time between two log lines about an unreachable peer.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a peer counts as unreachable after it has lost forwarded writes, unless it answers
+/// others. Longer than it takes to lose their retry.
+const FORWARD_FAILURE_VALID: Duration = Duration::from_secs(3);
+/// The restarts of a peer that are remembered.
+const RESTARTS_MAX: usize = 32;
+
+/// The last reply of a peer to a ping.
+#[derive(Debug, Clone)]
+pub(crate) struct PeerReport {
+    pub(crate) received: Instant,
+    /// Until when it counts as alive; `None` once a later ping was rejected or could not be delivered.
+    pub(crate) alive_until: Option<Instant>,
+    /// How far the peer's wall clock is ahead of this one, at least; negative if it is behind.
+    pub(crate) clock_offset_millis: i64,
+    pub(crate) pong: Arc<Pong>,
+}
+
+impl PeerReport {
+    pub(crate) fn is_alive(&self) -> bool {
+        self.alive_until.is_some_and(|until| runtime::now() <= until)
+    }
+}
+
+/// A peer at one address.
+pub(super) struct Peer {
+    pub(super) address: String,
+    pub(super) client: Arc<Client>,
+    pub(super) report: Option<PeerReport>,
+    pub(super) round_trips: RoundTrips,
+    /// The size of the oldest append that it has not acknowledged.
+    pub(super) append_bytes: usize,
+    /// When the connection was lost with the last writes that were forwarded to it.
+    pub(super) forward_failed: Option<Instant>,
+    /// When it first answered after each restart.
+    restarts: VecDeque<Instant>,
+    /// Why it could not be reached on a lane, and when; removed once it is reached there.
+    failures: BTreeMap<Lane, (TransportError, Instant)>,
+    /// The last failure that was logged, and when.
+    logged: Option<(TransportError, Instant)>,
+}
+
+impl Peer {
+    pub(super) fn new(address: String, client: Arc<Client>) -> Self {
+        Self {
+            address,
+            client,
+            report: None,
+            round_trips: RoundTrips::default(),
+            append_bytes: 0,
+            forward_failed: None,
+            restarts: VecDeque::new(),
+            failures: BTreeMap::new(),
+            logged: None,
+        }
+    }
+
+    pub(super) fn set_report(&mut self, report: PeerReport) {
+        let has_restarted =
+            self.report.as_ref().is_some_and(|last| last.pong.boot != report.pong.boot);
+        if has_restarted {
+            if self.restarts.len() == RESTARTS_MAX {
+                self.restarts.pop_front();
+            }
+            self.restarts.push_back(report.received);
+            self.forward_failed = None;
+        }
+        self.report = Some(report);
+    }
+
+    pub(super) fn restarts_within(&self, time: Duration) -> usize {
+        self.restarts.iter().filter(|restart| restart.elapsed() < time).count()
+    }
+
+    /// Reports whether requests reach it. Pings are small, so they may pass where writes do not.
+    pub(super) fn is_reachable(&self) -> bool {
+        self.report.as_ref().is_some_and(PeerReport::is_alive) && !self.loses_writes()
+    }
+
+    /// Reports whether requests are known to fail. Before the first ping has ended, a peer is
+    /// neither reachable nor unreachable.
+    pub(super) fn is_unreachable(&self) -> bool {
+        !self.is_reachable() && (self.failure().is_some() || self.loses_writes())
+    }
+
+    fn loses_writes(&self) -> bool {
+        self.forward_failed.is_some_and(|at| at.elapsed() < FORWARD_FAILURE_VALID)
+    }
+
+    /// Records the result of a ping or a dial.
+    pub(super) fn record(&mut self, lane: Lane, error: Option<&TransportError>) {
+        match error {
+            Some(error) => self.failures.insert(lane, (error.clone(), runtime::now())),
+            None => self.failures.remove(&lane),
+        };
+    }
+
+    pub(super) fn failure(&self) -> Option<&TransportError> {
+        let mut failures = self.failures.values();
+        failures.find(|(_, at)| at.elapsed() < FAILURE_VALID).map(|(error, _)| error)
+    }
+
+    /// Logs a failure once, not at every attempt. Dials cannot: they run in openraft's tasks, which do not log.
+    pub(super) fn log_failure(&mut self, id: NodeId) {
+        let Some(error) = self.failure().cloned() else {
+            self.logged = None;
+            return;
+        };
+
+        match (&error, &self.logged) {
+            (_, Some((logged, _))) if *logged == error => return,
+            (TransportError::Refused { reason, .. }, _) => {
+                tracing::warn!("id {id} at {} rejects this replica: {reason}", self.address);
+            }
+            (_, Some((_, at))) if at.elapsed() < FAILURE_LOG_INTERVAL => return,
+            _ => tracing::warn!(id = id.0, "a member is unreachable: {error}"),
+        }
+        self.logged = Some((error, runtime::now()));
+    }
+}

@@ -1,0 +1,138 @@
+//! Whether this replica can serve, and the reports from which the health of its cluster follows.
+
+use super::Replica;
+use crate::config::Promotion;
+use crate::error::{Error, ErrorOutcome};
+use crate::raft::peers::PeerReport;
+use crate::runtime::{self, lock};
+use crate::status::{ClusterView, DiskState, Finding, MemberReport, MemberView};
+use crate::types::{Member, NodeId};
+
+impl Replica {
+    /// Returns the leader, unless it is silent or has no quorum. Raft itself remembers the last one
+    /// until an election succeeds.
+    pub(crate) fn active_leader(&self) -> Option<(NodeId, Member)> {
+        if self.peers.quorum().lost || self.peers.is_leader_silent() {
+            return None;
+        }
+        self.leader()
+    }
+
+    /// Returns why this replica cannot serve linearizable reads now, if it cannot.
+    pub(crate) fn readiness(&self) -> Result<(), Error> {
+        let not_ready = |reason: &str| Err(Error::NotReady { reason: reason.into() });
+
+        let failure = self.fault().or_else(|| self.state_health.corrupt_error());
+        if let Some(error) = failure.or_else(|| self.paused()) {
+            return Err(error);
+        }
+        self.check_split_brain()?;
+
+        // Its first snapshot brings the membership, without which it knows no leader.
+        let registered = self.member(self.id());
+        if registered.is_none() && self.incoming_snapshots.is_active() {
+            return not_ready("receiving a snapshot from the leader");
+        }
+        if self.active_leader().is_none() {
+            return Err(self.unavailable(runtime::now(), ErrorOutcome::NotApplied));
+        }
+        self.check_leader_reachable()?;
+
+        let Some((registered, is_voter)) = registered else { return not_ready("not a member yet") };
+
+        // Otherwise the first restart could take away the only voter of a new cluster.
+        if !is_voter && self.config.promotion == Promotion::Auto {
+            return not_ready("not promoted to voter yet");
+        }
+
+        // Others would be sent to its old address.
+        if registered != self.own_entry {
+            return not_ready("the membership does not have this replica's current address yet");
+        }
+
+        self.lag().map_or(Ok(()), |reason| not_ready(&reason))
+    }
+
+    /// Fails if requests to the leader fail. Its heartbeats may still arrive, on its own connection.
+    pub(crate) fn check_leader_reachable(&self) -> Result<(), Error> {
+        match self.leader() {
+            Some((id, leader)) if self.peers.is_unreachable(id) => {
+                let reason =
+                    format!("cannot reach the leader {}: use another replica", leader.name);
+                Err(Error::NotReady { reason })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the followers that do not keep up; none unless this replica is the leader.
+    pub(crate) fn followers_behind(&self) -> Vec<NodeId> {
+        self.leader_client.followers.behind(self.leader_client.term())
+    }
+
+    pub(crate) fn set_findings(&self, findings: Vec<Finding>) {
+        *lock(&self.findings) = findings;
+    }
+
+    /// Returns what this replica tells the others about its health.
+    pub(super) fn health_report(&self) -> MemberReport {
+        let admission = &self.leader_client.admission;
+        let disk = if admission.is_stalled() {
+            DiskState::Stalled
+        } else if admission.policy().own.is_low() {
+            DiskState::Full
+        } else {
+            DiskState::Working
+        };
+
+        let unready = self.readiness().err().map(|error| match error {
+            Error::NotReady { reason } => reason,
+            error => error.to_string(),
+        });
+
+        MemberReport {
+            version: env!("CARGO_PKG_VERSION").into(),
+            term: self.leader_client.term(),
+            leader: self.leader_commit().and(self.active_leader()).map(|(id, _)| id),
+            reachable: self.peers.reachable(),
+            unreachable: self.peers.unreachable(),
+            unready,
+            disk,
+            is_split: self.check_split_brain().is_err(),
+            is_invited: self.config.certificate().is_some(),
+            findings: lock(&self.findings).clone(),
+        }
+    }
+
+    /// Returns the members with their latest reports.
+    pub(crate) fn view(&self) -> ClusterView {
+        let listed = self.members();
+        let pong_of = |id| self.report(id).filter(PeerReport::is_alive).map(|report| report.pong);
+        let pongs: Vec<_> = listed.iter().filter_map(|(id, ..)| pong_of(*id)).collect();
+
+        // To a leader that was deposed, everybody seems to be behind.
+        let term = pongs.iter().map(|pong| pong.health.term).max();
+        let is_behind = |id: NodeId| {
+            pongs.iter().any(|pong| {
+                let is_current = Some(pong.health.term) == term;
+                pong.rolled_back.contains(&id) || (is_current && pong.behind.contains(&id))
+            })
+        };
+
+        let mut members = Vec::new();
+        for (id, member, _) in listed {
+            let pong = pongs.iter().find(|pong| pong.id == id);
+            members.push(MemberView {
+                id,
+                name: member.name,
+                report: pong.map(|pong| pong.health.clone()),
+                error: self.peers.failure(id),
+                is_behind: is_behind(id),
+            });
+        }
+
+        let configs = self.configs().into_iter();
+        let configs = configs.map(|voters| voters.into_iter().map(NodeId).collect()).collect();
+        ClusterView { configs, members }
+    }
+}

@@ -1,0 +1,387 @@
+//! The verdict on a cluster, and the findings that follow from the reports of several members.
+
+use super::Severity::{Critical, Info, Warning};
+use super::{
+    ClusterView, DiskState, Finding, FindingKind, Health, HealthState, MemberView, VoterCount,
+};
+use crate::types::NodeId;
+use std::cmp::Reverse;
+
+/// The fewest voters that tolerate a failure.
+const REDUNDANT_VOTERS: usize = 3;
+
+/// What the checks look at.
+struct Facts<'a> {
+    view: &'a ClusterView,
+    voters: VoterCount,
+    leader: Option<NodeId>,
+    failures_tolerated: usize,
+    /// Why there are no writes; `None` if there are.
+    outage: Option<HealthState>,
+}
+
+/// Returns the text of a finding, if there is one.
+enum Check {
+    Cluster(fn(&Facts<'_>) -> Option<String>),
+    EachMember(fn(&Facts<'_>, &MemberView) -> Option<String>),
+}
+
+const RULES: &[(FindingKind, Check)] = &[
+    (
+        FindingKind {
+            name: HealthState::NoQuorum.as_str(),
+            severity: Critical,
+            alert_after_seconds: 3,
+            meaning: "Too few voters are reachable. Writes and linearizable reads fail.",
+            remedy: "start the voters that are down, or repair the network; if they are lost, see \
+                     `axon-server recover --help`",
+        },
+        Check::Cluster(no_quorum),
+    ),
+    (
+        FindingKind {
+            name: HealthState::NoLeader.as_str(),
+            severity: Critical,
+            alert_after_seconds: 3,
+            meaning: "Enough voters are reachable, but none leads them. Writes wait, or fail.",
+            remedy: "an election takes a second; if this lasts, check the network between the \
+                     voters, and read their logs",
+        },
+        Check::Cluster(no_leader),
+    ),
+    (
+        FindingKind {
+            name: HealthState::ReadOnly.as_str(),
+            severity: Critical,
+            alert_after_seconds: 3,
+            meaning: "Enough voters are reachable, but too few of them can take writes.",
+            remedy: "follow the other findings, which name the cause; with full disks, deletes \
+                     still work",
+        },
+        Check::Cluster(read_only),
+    ),
+    (
+        FindingKind {
+            name: "no_fault_tolerance",
+            severity: Warning,
+            alert_after_seconds: 300,
+            meaning: "Writes stop if one more voter fails.",
+            remedy: "stop no voter; repair or replace those that do not work, or add one with \
+                     `axon member invite`",
+        },
+        Check::Cluster(no_fault_tolerance),
+    ),
+    (
+        FindingKind {
+            name: "single_voter",
+            severity: Info,
+            alert_after_seconds: 0,
+            meaning: "The cluster has one voter, and stops with it.",
+            remedy: "grow it to three with `axon member invite`",
+        },
+        Check::Cluster(single_voter),
+    ),
+    (
+        FindingKind {
+            name: "member_unreachable",
+            severity: Warning,
+            alert_after_seconds: 10,
+            meaning: "No other member reaches this one.",
+            remedy: "start NAME, or check its network; if it is lost, run `axon member remove \
+                     NAME`, and join a new node with the same --secret-file and --archive",
+        },
+        Check::EachMember(member_unreachable),
+    ),
+    (
+        FindingKind {
+            name: "partial_partition",
+            severity: Warning,
+            alert_after_seconds: 10,
+            meaning: "A member does not reach another one, although others do.",
+            remedy: "check the routes, the firewall and the MTU between them",
+        },
+        Check::Cluster(partial_partition),
+    ),
+    (
+        FindingKind {
+            name: "member_not_ready",
+            severity: Warning,
+            alert_after_seconds: 30,
+            meaning: "A member cannot serve, although the cluster takes writes.",
+            remedy: "send its clients to other nodes, and restart no other voter until NAME is \
+                     ready",
+        },
+        Check::EachMember(member_not_ready),
+    ),
+    (
+        FindingKind {
+            name: "disk_full",
+            severity: Critical,
+            alert_after_seconds: 3,
+            meaning: "A member has too little disk space for writes.",
+            remedy: "enlarge the disk of NAME, free space on it, or delete keys; `axon du` shows \
+                     what the store holds",
+        },
+        Check::EachMember(disk_full),
+    ),
+    (
+        FindingKind {
+            name: "disk_stalled",
+            severity: Critical,
+            alert_after_seconds: 3,
+            meaning: "A write or a sync on the disk of a member does not return.",
+            remedy: "check the disk of NAME and its kernel log",
+        },
+        Check::EachMember(disk_stalled),
+    ),
+    (
+        FindingKind {
+            name: "secret_missing",
+            severity: Warning,
+            alert_after_seconds: 300,
+            meaning: "All running members were invited. None has the cluster's secret, so none can \
+                      renew certificates or invite a node.",
+            remedy: "restart one member with --secret-file",
+        },
+        Check::Cluster(secret_missing),
+    ),
+    (
+        FindingKind {
+            name: "mixed_versions",
+            severity: Info,
+            alert_after_seconds: 0,
+            meaning: "The members run different versions of Axon.",
+            remedy: "upgrade the others, one at a time; then see `axon upgrade status`",
+        },
+        Check::Cluster(mixed_versions),
+    ),
+];
+
+/// Returns the kinds of findings that [`ClusterView::health`] derives.
+pub(crate) fn kinds() -> impl Iterator<Item = FindingKind> {
+    RULES.iter().map(|(kind, _)| *kind)
+}
+
+impl ClusterView {
+    /// Returns the health of the cluster. It depends on nothing but this view.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let facts = Facts::of(self);
+        let findings = facts.findings();
+
+        let needs_attention = findings.iter().any(|finding| finding.severity > Info);
+        let state = match facts.outage {
+            Some(outage) => outage,
+            None if needs_attention => HealthState::Degraded,
+            None => HealthState::Healthy,
+        };
+
+        Health {
+            state,
+            writable: facts.outage.is_none(),
+            failures_tolerated: facts.failures_tolerated,
+            leader: facts.leader,
+            voters: facts.voters,
+            summary: facts.summary(state),
+            findings,
+        }
+    }
+}
+
+impl<'a> Facts<'a> {
+    fn of(view: &'a ClusterView) -> Self {
+        let voters = view.count_voters();
+        let has_quorum = voters.online >= voters.needed;
+        let leader = if has_quorum { view.leader() } else { None };
+
+        let outage = if !has_quorum {
+            Some(HealthState::NoQuorum)
+        } else if voters.working < voters.needed || is_split(view) {
+            Some(HealthState::ReadOnly)
+        } else if leader.is_none() {
+            Some(HealthState::NoLeader)
+        } else {
+            None
+        };
+
+        Self { view, voters, leader, failures_tolerated: view.failures_tolerated(), outage }
+    }
+
+    /// Returns the findings of the rules and of the members, each once, most severe first.
+    fn findings(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (kind, check) in RULES {
+            match check {
+                Check::Cluster(check) => {
+                    findings.extend(check(self).map(|text| kind.finding(None, text)));
+                }
+                Check::EachMember(check) => {
+                    for member in &self.view.members {
+                        let text = check(self, member);
+                        findings.extend(text.map(|text| kind.finding(Some(&member.name), text)));
+                    }
+                }
+            }
+        }
+
+        for reported in self.view.reports().flat_map(|(_, report)| &report.findings) {
+            if !findings.iter().any(|known| known.is_same(reported)) {
+                findings.push(reported.clone());
+            }
+        }
+
+        findings.sort_by_key(|finding| Reverse(finding.severity));
+        findings
+    }
+
+    fn summary(&self, state: HealthState) -> String {
+        let VoterCount { total, online, working, needed } = self.voters;
+        let mut voters = format!("{online} of {total} voters online");
+        if working < online {
+            voters = format!("{voters}, {working} able to write");
+        }
+
+        let tolerance = match self.failures_tolerated {
+            0 => "another failure stops writes".to_owned(),
+            1 => "the cluster survives 1 more failure".to_owned(),
+            more => format!("the cluster survives {more} more failures"),
+        };
+
+        match state {
+            HealthState::Healthy if total < REDUNDANT_VOTERS => {
+                format!("No redundancy. {voters}; a failure stops writes.")
+            }
+            HealthState::Healthy => format!("Healthy. {voters}; {tolerance}."),
+            HealthState::Degraded if self.failures_tolerated == 0 => {
+                format!("Degraded. {voters}; writes continue, but another failure stops them.")
+            }
+            HealthState::Degraded => {
+                format!("Degraded. {voters}; writes continue, and {tolerance}.")
+            }
+            HealthState::ReadOnly => format!("Read-only. {voters}; writes are rejected."),
+            HealthState::NoLeader => "Electing a leader.".to_owned(),
+            HealthState::NoQuorum if total == 0 => {
+                "This node has not joined a cluster yet.".to_owned()
+            }
+            HealthState::NoQuorum => format!(
+                "No quorum. {voters}, {needed} needed; writes and linearizable reads are rejected."
+            ),
+        }
+    }
+
+    /// Returns the names of the voters that do not work.
+    fn failed_voters(&self) -> String {
+        let failed = self.view.voters().filter(|voter| !self.view.is_working(voter.id));
+        failed.map(|voter| voter.name.as_str()).collect::<Vec<_>>().join(", ")
+    }
+}
+
+fn is_split(view: &ClusterView) -> bool {
+    view.reports().any(|(_, report)| report.is_split)
+}
+
+fn no_quorum(facts: &Facts<'_>) -> Option<String> {
+    let VoterCount { total, online, needed, .. } = facts.voters;
+    (facts.outage == Some(HealthState::NoQuorum))
+        .then(|| format!("no quorum: {online} of {total} voters are reachable, {needed} needed"))
+}
+
+fn no_leader(facts: &Facts<'_>) -> Option<String> {
+    (facts.outage == Some(HealthState::NoLeader)).then(|| "no leader is elected".into())
+}
+
+fn read_only(facts: &Facts<'_>) -> Option<String> {
+    if facts.outage != Some(HealthState::ReadOnly) {
+        return None;
+    }
+    if is_split(facts.view) {
+        return Some("writes are rejected, because a listed member is in another cluster".into());
+    }
+
+    let VoterCount { total, working, needed, .. } = facts.voters;
+    let failed = facts.failed_voters();
+    Some(format!("{working} of {total} voters can write, {needed} needed; {failed} cannot"))
+}
+
+fn no_fault_tolerance(facts: &Facts<'_>) -> Option<String> {
+    let VoterCount { total, working, needed, .. } = facts.voters;
+    if facts.failures_tolerated > 0 || total < 2 || working < needed {
+        return None;
+    }
+
+    let cause = if working < total {
+        format!("{} cannot write", facts.failed_voters())
+    } else if total < REDUNDANT_VOTERS {
+        "both voters are needed".into()
+    } else {
+        "not all voters reach each other".into()
+    };
+    Some(format!("no further voter may fail: {cause}"))
+}
+
+fn single_voter(facts: &Facts<'_>) -> Option<String> {
+    (facts.voters.total == 1).then(|| "the cluster has one voter, and stops with it".into())
+}
+
+fn member_unreachable(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
+    if facts.view.is_online(member.id) {
+        return None;
+    }
+
+    let name = &member.name;
+    Some(match &member.error {
+        Some(error) => format!("{name} is unreachable: {error}"),
+        None => format!("{name} is unreachable"),
+    })
+}
+
+fn partial_partition(facts: &Facts<'_>) -> Option<String> {
+    let view = facts.view;
+    let online: Vec<_> = view.members.iter().filter(|member| view.is_online(member.id)).collect();
+
+    let mut cuts = Vec::new();
+    for from in &online {
+        for to in online.iter().filter(|to| view.is_cut(from.id, to.id)) {
+            cuts.push(format!("{} does not reach {}", from.name, to.name));
+        }
+    }
+    (!cuts.is_empty()).then(|| cuts.join("; "))
+}
+
+fn member_not_ready(facts: &Facts<'_>, member: &MemberView) -> Option<String> {
+    // Otherwise another finding has the cause.
+    if facts.outage.is_some() || !facts.view.is_working(member.id) {
+        return None;
+    }
+
+    let reason = member.report.as_ref()?.unready.as_ref()?;
+    Some(format!("{} is not ready: {reason}", member.name))
+}
+
+fn disk_full(_: &Facts<'_>, member: &MemberView) -> Option<String> {
+    (member.report.as_ref()?.disk == DiskState::Full)
+        .then(|| format!("{} has too little disk space for writes", member.name))
+}
+
+fn disk_stalled(_: &Facts<'_>, member: &MemberView) -> Option<String> {
+    (member.report.as_ref()?.disk == DiskState::Stalled)
+        .then(|| format!("disk I/O is stalled on {}", member.name))
+}
+
+fn secret_missing(facts: &Facts<'_>) -> Option<String> {
+    let all_are_invited = facts.view.reports().all(|(_, report)| report.is_invited);
+    (facts.leader.is_some() && all_are_invited).then(|| {
+        "no running member has the cluster's secret, so certificates are not renewed".into()
+    })
+}
+
+fn mixed_versions(facts: &Facts<'_>) -> Option<String> {
+    let (_, first) = facts.view.reports().next()?;
+    if facts.view.reports().all(|(_, report)| report.version == first.version) {
+        return None;
+    }
+
+    let reports = facts.view.reports();
+    let each = reports.map(|(member, report)| format!("{} runs {}", member.name, report.version));
+    Some(each.collect::<Vec<_>>().join(", "))
+}

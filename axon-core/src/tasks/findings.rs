@@ -1,0 +1,529 @@
+//! The findings that a replica makes by itself. They reach the other members in its report.
+//!
+//! A finding is reported once it has lasted for [`REPORTED_AFTER`], so that a start or a join causes
+//! none. The task also logs when any finding about the cluster begins and ends.
+
+use crate::config::{Config, Origin, Promotion};
+use crate::error::quota_name;
+use crate::raft::peers::PeerReport;
+use crate::raft::replica::Replica;
+use crate::runtime;
+use crate::settings::QuotaStatus;
+use crate::status::Severity::{Critical, Info, Warning};
+use crate::status::{Finding, FindingKind};
+use crate::types::NodeId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The interval between checks.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// See the module documentation.
+const REPORTED_AFTER: Duration = Duration::from_millis(1_500);
+/// Number of elections, or of restarts of one member, within [`REPEATED_WITHIN`] that is a finding.
+const REPEATED_COUNT: usize = 3;
+const REPEATED_WITHIN: Duration = Duration::from_mins(1);
+/// Unused bytes in the state file that are not worth a finding on a full disk.
+const UNUSED_BYTES_MAX: u64 = 128 << 20;
+/// A disk is nearly full with less than a tenth free, unless that is this much.
+const AMPLE_BYTES: u64 = 5 << 30;
+const CLOCK_SKEW_MILLIS: u64 = 2_000;
+const DISTANT: Duration = Duration::from_millis(50);
+const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
+
+/// What the checks look at.
+struct Facts<'a> {
+    replica: &'a Replica,
+    config: &'a Config,
+    /// The longest recent time for which this process did not run.
+    stall: Duration,
+}
+
+/// Returns the text of a finding, if there is one. That about a member follows the member's name.
+enum Check {
+    Cluster(fn(&Facts<'_>) -> Option<String>),
+    Myself(fn(&Facts<'_>) -> Option<String>),
+    EachPeer(fn(&Facts<'_>, NodeId) -> Option<String>),
+}
+
+const RULES: &[(FindingKind, Check)] = &[
+    (
+        FindingKind {
+            name: "other_cluster",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "An address in `--members` belongs to another cluster.",
+            remedy: "keep the cluster with the right data; stop the nodes of the others, empty \
+                     their directories and start them again, or take them out of the list",
+        },
+        Check::Cluster(|facts| facts.replica.other_clusters()),
+    ),
+    (
+        FindingKind {
+            name: "state_corrupt",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "The state of a member is damaged, or differs from the majority's.",
+            remedy: "check the disk and the memory of NAME; it halts, and rejoins at its next start",
+        },
+        Check::Myself(state_corrupt),
+    ),
+    (
+        FindingKind {
+            name: "rolled_back",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "A member has lost entries that it had acknowledged, as after the restore of \
+                      a VM snapshot. The others ignore its votes.",
+            remedy: "restart NAME, which then rejoins as a new member; if it was not restored from \
+                     a snapshot, check that its disk honours fsync",
+        },
+        Check::EachPeer(rolled_back),
+    ),
+    (
+        FindingKind {
+            name: "member_behind",
+            severity: Warning,
+            alert_after_seconds: 30,
+            meaning: "A member answers, but lacks entries that are several seconds old.",
+            remedy: "check the disk and the load of NAME, and the bandwidth and the MTU to it",
+        },
+        Check::EachPeer(member_behind),
+    ),
+    (
+        FindingKind {
+            name: "repeated_restarts",
+            severity: Warning,
+            alert_after_seconds: 0,
+            meaning: "A member has restarted three times within a minute.",
+            remedy: "read the log of NAME, and check whether it runs out of memory",
+        },
+        Check::EachPeer(repeated_restarts),
+    ),
+    (
+        FindingKind {
+            name: "repeated_elections",
+            severity: Warning,
+            alert_after_seconds: 0,
+            meaning: "Three leaders have failed within a minute.",
+            remedy: "check CPU limits, swap, the disks and the network, or raise \
+                     --election-timeout-min and -max",
+        },
+        Check::Cluster(repeated_elections),
+    ),
+    (
+        FindingKind {
+            name: "membership_differs",
+            severity: Warning,
+            alert_after_seconds: 300,
+            meaning: "The membership differs from the settings of a member, such as `--members`.",
+            remedy: "make the settings agree with `axon member ls`, and restart the nodes one by \
+                     one",
+        },
+        Check::Myself(membership_differs),
+    ),
+    (
+        FindingKind {
+            name: "disk_too_small",
+            severity: Critical,
+            alert_after_seconds: 3,
+            meaning: "A member has no space for a checkpoint, or for the second copy of the state \
+                      that it needs to catch up or to shrink its file.",
+            remedy: "free space on the disk of NAME or enlarge it; or stop NAME, empty its data \
+                     directory, and let it join again",
+        },
+        Check::Myself(disk_too_small),
+    ),
+    (
+        FindingKind {
+            name: "disk_nearly_full",
+            severity: Warning,
+            alert_after_seconds: 60,
+            meaning: "Less than a tenth of a member's disk is free, and less than 5 GiB.",
+            remedy: "enlarge the disk of NAME, or free space on it; `axon du` shows what the store \
+                     holds",
+        },
+        Check::Myself(disk_nearly_full),
+    ),
+    (
+        FindingKind {
+            name: "slow_disk",
+            severity: Warning,
+            alert_after_seconds: 30,
+            meaning: "A member's syncs of the log take longer than `--sync-p99-max`.",
+            remedy: "move the data directory of NAME to an SSD that nothing else keeps busy",
+        },
+        Check::Myself(slow_disk),
+    ),
+    (
+        FindingKind {
+            name: "quota_nearly_full",
+            severity: Warning,
+            alert_after_seconds: 10,
+            meaning: "A quota is at least 80 % full.",
+            remedy: "delete keys, or raise it; `axon quota ls` shows the usage, and `axon du \
+                     PREFIX` what takes the space",
+        },
+        Check::Cluster(quota_nearly_full),
+    ),
+    (
+        FindingKind {
+            name: "clock_skew",
+            severity: Warning,
+            alert_after_seconds: 10,
+            meaning: "A member's clock differs from the others by two seconds or more.",
+            remedy: "synchronize NAME with NTP: tokens, certificates and the times in the history \
+                     depend on it",
+        },
+        Check::Myself(clock_skew),
+    ),
+    (
+        FindingKind {
+            name: "certificate_expiring",
+            severity: Warning,
+            alert_after_seconds: 10,
+            meaning: "The certificate of a member's API expires within two weeks.",
+            remedy: "replace the files of --tls-cert and --tls-key on NAME; an invited node needs \
+                     a running member with the secret",
+        },
+        Check::Myself(certificate_expiring),
+    ),
+    (
+        FindingKind {
+            name: "distant_voter",
+            severity: Info,
+            alert_after_seconds: 0,
+            meaning: "A round trip from the leader to a voter takes 50 ms or more.",
+            remedy: "writes wait for the nearest majority: keep the leader there, with \
+                     --prefer-follower on distant voters",
+        },
+        Check::EachPeer(distant_voter),
+    ),
+    (
+        FindingKind {
+            name: "archive_missing",
+            severity: Critical,
+            alert_after_seconds: 10,
+            meaning: "The cluster expects an archive, and a member has none.",
+            remedy: "give NAME the --archive of the others, or run `axon config set \
+                     archive-expected false`",
+        },
+        Check::Myself(archive_missing),
+    ),
+    (
+        FindingKind {
+            name: "archive_error",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "A member cannot use the archive. Another one takes over if it can.",
+            remedy: "check the bucket, its credentials and the key; `axon backup save` takes a \
+                     backup meanwhile",
+        },
+        Check::Myself(|facts| facts.replica.archiving().state().problems.error.clone()),
+    ),
+    (
+        FindingKind {
+            name: "archive_lag",
+            severity: Critical,
+            alert_after_seconds: 0,
+            meaning: "The archive is twelve intervals behind, by default a minute.",
+            remedy: "repair the bucket or the network before the log exceeds \
+                     --archive-backlog-bytes; `axon backup save` takes a backup meanwhile",
+        },
+        Check::Cluster(archive_lag),
+    ),
+    (
+        FindingKind {
+            name: "archive_gap",
+            severity: Warning,
+            alert_after_seconds: 0,
+            meaning: "The log was purged before it was archived, so that span cannot be restored. \
+                      A new base follows, and the finding lasts for a day.",
+            remedy: "raise --archive-backlog-bytes to outlast such an outage of the bucket",
+        },
+        Check::Cluster(|facts| facts.replica.archiving().state().problems.gap.clone()),
+    ),
+    (
+        FindingKind {
+            name: "archive_unverified",
+            severity: Warning,
+            alert_after_seconds: 0,
+            meaning: "An object of the archive is missing or damaged, or nothing was verified for \
+                      two days.",
+            remedy: "take a backup, check what else writes to the bucket, and read the logs of the \
+                     followers",
+        },
+        Check::Cluster(|facts| facts.replica.archiving().state().problems.unverified.clone()),
+    ),
+];
+
+/// Returns the kinds of findings that a replica makes.
+pub(crate) fn kinds() -> impl Iterator<Item = FindingKind> {
+    RULES.iter().map(|(kind, _)| *kind)
+}
+
+/// Runs until the replica stops.
+pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
+    let mut stall = Duration::ZERO;
+    let mut stalled_at = runtime::now();
+    let mut own = Ages::default();
+    let mut all = Ages::default();
+    let mut logged = Vec::new();
+
+    let mut ticks = replica.ticks();
+    loop {
+        let late = ticks.after(INTERVAL).await;
+        if late >= stall || stalled_at.elapsed() > REPEATED_WITHIN {
+            stall = late;
+            stalled_at = runtime::now();
+        }
+
+        let facts = Facts { replica: &replica, config: &config, stall };
+        replica.set_findings(own.update(facts.findings()));
+
+        let lasting = all.update(replica.view().health().findings);
+        log_changes(&logged, &lasting);
+        logged = lasting;
+    }
+}
+
+/// The findings of the last check, each with the time at which it began.
+#[derive(Default)]
+struct Ages(Vec<(Finding, Instant)>);
+
+impl Ages {
+    /// Records the `current` findings, and returns those that have lasted.
+    fn update(&mut self, current: Vec<Finding>) -> Vec<Finding> {
+        let before = std::mem::take(&mut self.0);
+        for finding in current {
+            let known = before.iter().find(|(known, _)| known.is_same(&finding));
+            self.0.push((finding, known.map_or_else(runtime::now, |(_, since)| *since)));
+        }
+
+        let lasting = self.0.iter().filter(|(_, since)| since.elapsed() >= REPORTED_AFTER);
+        lasting.map(|(finding, _)| finding.clone()).collect()
+    }
+}
+
+fn log_changes(before: &[Finding], after: &[Finding]) {
+    let is_new = |finding: &Finding, list: &[Finding]| {
+        finding.severity > Info && !list.iter().any(|known| known.is_same(finding))
+    };
+
+    for finding in after.iter().filter(|finding| is_new(finding, before)) {
+        tracing::warn!(finding = finding.kind, "{}; {}", finding.text, finding.remedy);
+    }
+    for finding in before.iter().filter(|finding| is_new(finding, after)) {
+        tracing::info!(finding = finding.kind, "resolved: {}", finding.text);
+    }
+}
+
+impl Facts<'_> {
+    fn findings(&self) -> Vec<Finding> {
+        let myself = self.replica.peers().myself();
+        let mut peers = self.replica.members();
+        peers.retain(|(id, ..)| *id != myself.id);
+
+        let mut findings = Vec::new();
+        for (kind, check) in RULES {
+            let about = |name: &str, text| kind.finding(Some(name), format!("{name} {text}"));
+            match check {
+                Check::Cluster(check) => {
+                    findings.extend(check(self).map(|text| kind.finding(None, text)));
+                }
+                Check::Myself(check) => {
+                    findings.extend(check(self).map(|text| about(&myself.name, text)));
+                }
+                Check::EachPeer(check) => {
+                    for (id, member, _) in &peers {
+                        findings.extend(check(self, *id).map(|text| about(&member.name, text)));
+                    }
+                }
+            }
+        }
+        findings
+    }
+
+    /// Returns the latest reports of the members that answer, this replica included.
+    fn reports(&self) -> impl Iterator<Item = PeerReport> {
+        let members = self.replica.members().into_iter();
+        members.filter_map(|(id, ..)| self.replica.report(id)).filter(PeerReport::is_alive)
+    }
+}
+
+fn state_corrupt(facts: &Facts<'_>) -> Option<String> {
+    let reason = facts.replica.state_health().corrupt.get()?;
+    Some(format!("serves no requests: {reason}"))
+}
+
+fn rolled_back(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+    let has_lost_entries = facts.replica.peers().rollbacks().includes(id);
+    has_lost_entries.then(|| "has lost entries that it had acknowledged".into())
+}
+
+fn member_behind(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+    let replica = facts.replica;
+    if !replica.peers().is_alive(id) || !replica.followers_behind().contains(&id) {
+        return None;
+    }
+
+    let lag = replica.last_log_index().0.saturating_sub(replica.matched_index(id).unwrap_or(0));
+    Some(format!("does not keep up with the leader: it lacks {lag} entries"))
+}
+
+fn repeated_restarts(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+    let count = facts.replica.peers().restarts_within(id, REPEATED_WITHIN);
+    (count >= REPEATED_COUNT).then(|| format!("has restarted {count} times in the last minute"))
+}
+
+fn repeated_elections(facts: &Facts<'_>) -> Option<String> {
+    let peers = facts.replica.peers();
+    let count = peers.contact().elections_since(runtime::now().checked_sub(REPEATED_WITHIN));
+    if count < REPEATED_COUNT {
+        return None;
+    }
+
+    let syncs = facts.reports().map(|report| report.pong.sync_p99_micros);
+    let sync = Duration::from_micros(syncs.max().unwrap_or(0));
+    let round_trip = peers.timing().round_trip();
+    let long = facts.config.election_timeout_min / 3;
+
+    let cause = if facts.stall >= long {
+        format!("{} did not run for {} ms", peers.myself().name, facts.stall.as_millis())
+    } else if sync >= long {
+        format!("log syncs take up to {} ms", sync.as_millis())
+    } else if round_trip >= long {
+        format!("round trips take {} ms", round_trip.as_millis())
+    } else {
+        "leaders fall silent".into()
+    };
+    Some(format!("{count} elections in the last minute: {cause}"))
+}
+
+fn membership_differs(facts: &Facts<'_>) -> Option<String> {
+    let members = facts.replica.members();
+    let mut differences = Vec::new();
+
+    let votes = members.iter().any(|(id, _, voter)| *voter && *id == facts.replica.id());
+    if votes && facts.config.promotion == Promotion::Never {
+        differences.push("is set to be a read replica, but votes".to_owned());
+    }
+
+    if let Origin::Members(listed) = &facts.config.origin
+        && !members.is_empty()
+    {
+        for (_, member, voter) in &members {
+            let address = &member.peer_address;
+            if *voter && !listed.contains(address) {
+                differences.push(format!("does not list the voter {} at {address}", member.name));
+            }
+        }
+        for address in listed {
+            if members.iter().all(|(_, member, _)| member.peer_address != *address) {
+                differences.push(format!("lists {address}, which is not a member"));
+            }
+        }
+    }
+
+    (!differences.is_empty()).then(|| differences.join("; "))
+}
+
+fn disk_too_small(facts: &Facts<'_>) -> Option<String> {
+    let replica = facts.replica;
+    let unused_bytes = replica.checkpointer().reusable_bytes();
+    let cannot_shrink =
+        replica.admission().policy().own.is_low() && unused_bytes > UNUSED_BYTES_MAX;
+
+    if let Some(bytes) = replica.refused_snapshot_bytes() {
+        Some(format!("is behind, and has no space for a snapshot of {} MiB", bytes >> 20))
+    } else if replica.checkpointer().is_postponed() {
+        Some("has no space for its next checkpoint".into())
+    } else if cannot_shrink {
+        let unused_mib = unused_bytes >> 20;
+        Some(format!(
+            "has no space for a copy of its state file, of which {unused_mib} MiB are unused"
+        ))
+    } else {
+        None
+    }
+}
+
+fn disk_nearly_full(facts: &Facts<'_>) -> Option<String> {
+    let disk = facts.replica.disk_status()?;
+    let is_nearly_full = !disk.low && disk.free < AMPLE_BYTES.min(disk.total / 10);
+    is_nearly_full.then(|| format!("has {} of {} MiB free", disk.free >> 20, disk.total >> 20))
+}
+
+fn slow_disk(facts: &Facts<'_>) -> Option<String> {
+    let p99 = Duration::from_micros(facts.replica.log_metrics().sync_p99_micros);
+    let is_slow = p99 > facts.config.sync_p99_max && !facts.replica.admission().is_stalled();
+    is_slow.then(|| format!("takes up to {} ms to sync its log", p99.as_millis()))
+}
+
+fn quota_nearly_full(facts: &Facts<'_>) -> Option<String> {
+    let quotas = facts.replica.reader().quotas();
+    let nearly_full: Vec<_> = quotas.statuses().filter(QuotaStatus::is_nearly_full).collect();
+    let fullest = nearly_full.iter().max_by(|one, other| one.share().total_cmp(&other.share()))?;
+
+    let name = quota_name(&fullest.prefix);
+    let percent = (100.0 * fullest.share()).floor();
+    let others = match nearly_full.len() - 1 {
+        0 => String::new(),
+        more => format!(", and {more} more are nearly full"),
+    };
+    Some(format!("the quota of {name} is {percent} % full{others}"))
+}
+
+fn clock_skew(facts: &Facts<'_>) -> Option<String> {
+    let mut offsets: Vec<i64> = facts.reports().map(|report| report.clock_offset_millis).collect();
+    offsets.sort_unstable();
+
+    let median = *offsets.get(offsets.len() / 2)?;
+    if median.unsigned_abs() < CLOCK_SKEW_MILLIS {
+        return None;
+    }
+
+    let side = if median < 0 { "ahead of" } else { "behind" };
+    Some(format!("has a clock that is {} s {side} the others", median.unsigned_abs() / 1_000))
+}
+
+fn certificate_expiring(facts: &Facts<'_>) -> Option<String> {
+    let expires = facts.replica.host().certificate_expiry()?;
+    let left = expires.saturating_sub(Duration::from_millis(runtime::wall_clock_millis()));
+
+    if left.is_zero() {
+        return Some("has a certificate that has expired".into());
+    }
+    let hours = left.as_secs() / 3_600;
+    (left < EXPIRES_SOON).then(|| format!("has a certificate that expires in {hours} h"))
+}
+
+fn distant_voter(facts: &Facts<'_>, id: NodeId) -> Option<String> {
+    let replica = facts.replica;
+    let (_, is_voter) = replica.member(id)?;
+    if !replica.is_leader() || !is_voter || !replica.peers().is_alive(id) {
+        return None;
+    }
+
+    // The shortest one does not include the time for which a busy process has not run.
+    let round_trip = replica.peers().shortest_round_trip(id)?;
+    (round_trip >= DISTANT)
+        .then(|| format!("is {} ms away from the leader", round_trip.as_millis()))
+}
+
+fn archive_missing(facts: &Facts<'_>) -> Option<String> {
+    let is_expected = facts.replica.reader().settings()?.current.archive_expected;
+    let has_archive = facts.replica.initial_settings().archive_expected;
+    (is_expected && !has_archive).then(|| "has no archive, but the cluster expects one".into())
+}
+
+fn archive_lag(facts: &Facts<'_>) -> Option<String> {
+    // A replica that cannot read the archive does not see what the others add to it.
+    let others_can_write = facts.reports().any(|report| report.pong.archive.is_some());
+
+    let state = facts.replica.archiving().state();
+    if state.writable.is_none() && others_can_write {
+        return None;
+    }
+    state.problems.lag.clone()
+}

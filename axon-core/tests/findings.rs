@@ -1,0 +1,42 @@
+//! Generates `docs/findings.md` from the kinds of findings.
+
+use axon_core::Cluster;
+use axon_core::status::Severity;
+use axon_testkit::assert_current;
+use std::cmp::Reverse;
+
+const INTRODUCTION: &str = "\
+# Findings
+
+<!-- Generated from axon-core/src/status/health/verdict.rs and axon-core/src/tasks/findings.rs. Do not edit. -->
+
+`axon doctor`, `/v1/status`, the dashboard and the metric `axon_finding` show the same findings, for as long as their causes last.
+With a **critical** one, writes fail or data is at risk. A **warning** needs attention soon. What is only for **info** may be intended,
+and raises no alert.
+
+A finding becomes [an incident](dashboard.md#incidents), with a message to the webhook, when it has lasted for the time below.
+`NAME` stands for the member that it is about.
+
+| kind | severity | incident | meaning | remedy |
+|---|---|---|---|---|
+";
+
+#[test]
+fn the_reference_of_findings_is_current() {
+    let mut kinds = Cluster::finding_kinds();
+    kinds.sort_by_key(|kind| (Reverse(kind.severity), kind.name));
+
+    let mut lines = Vec::new();
+    for kind in kinds {
+        let incident = match kind.alert_after_seconds {
+            _ if kind.severity == Severity::Info => "never".to_owned(),
+            0 => "at once".to_owned(),
+            seconds => format!("after {seconds} s"),
+        };
+
+        let name = format!("`{}`", kind.name);
+        let cells = [&name, kind.severity.as_str(), &incident, kind.meaning, kind.remedy];
+        lines.push(format!("| {} |\n", cells.join(" | ")));
+    }
+    assert_current("docs/findings.md", &(INTRODUCTION.to_owned() + &lines.concat()));
+}

@@ -1,0 +1,60 @@
+//! The periods in which the cluster is known to have taken writes. Pure.
+//!
+//! Each monitor records what it sees, and merges what the others have seen. That answers two
+//! questions which no single monitor can:
+//!
+//! * Was there an outage, or was only this node cut off?
+//! * Was there an outage while no monitor ran?
+
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// A shorter gap is an election, or the time between two polls. Times are in milliseconds.
+pub(crate) const GAP_MIN: u64 = 3_000;
+/// The periods that are kept.
+const PERIODS_MAX: usize = 16;
+
+/// The latest periods, oldest first, in milliseconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Availability(Vec<Range<u64>>);
+
+impl Availability {
+    /// Records that the cluster takes writes `now`.
+    pub(crate) fn record(&mut self, now: u64) {
+        self.merge(Self(std::iter::once(now..now).collect()));
+    }
+
+    /// Adds what another monitor knows.
+    pub(crate) fn merge(&mut self, other: Self) {
+        let mut all = std::mem::take(&mut self.0);
+        all.extend(other.0.into_iter().take(PERIODS_MAX));
+        all.sort_by_key(|period| period.start);
+
+        for period in all {
+            match self.0.last_mut() {
+                Some(last) if period.start.saturating_sub(last.end) < GAP_MIN => {
+                    last.end = last.end.max(period.end);
+                }
+                _ => self.0.push(period),
+            }
+        }
+        self.0.drain(..self.0.len().saturating_sub(PERIODS_MAX));
+    }
+
+    /// Returns the times between the periods, oldest first.
+    pub(crate) fn gaps(&self) -> impl Iterator<Item = Range<u64>> {
+        self.0.windows(2).map(|two| two[0].end..two[1].start)
+    }
+
+    /// Returns the part of `time` from the first to the last moment at which no writes are known;
+    /// `None` if there were writes throughout.
+    pub(crate) fn uncovered(&self, time: Range<u64>) -> Option<Range<u64>> {
+        let around = |moment: u64| {
+            self.0.iter().find(|period| (period.start..=period.end).contains(&moment))
+        };
+
+        let start = around(time.start).map_or(time.start, |period| period.end);
+        let end = around(time.end).map_or(time.end, |period| period.start);
+        (start < end).then_some(start..end)
+    }
+}

@@ -1,0 +1,127 @@
+//! The files in which a monitor keeps its incidents, its metrics and the availability that it knows.
+
+use crate::availability::Availability;
+use crate::files::{private_directory, replace_file};
+use crate::incidents::Incidents;
+use crate::metrics::history::{self, MetricsHistory, Saved};
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const INCIDENTS_FILE: &str = "incidents.json";
+const METRICS_FILE: &str = "metrics.json";
+const AVAILABILITY_FILE: &str = "availability.json";
+
+const METRICS_INTERVAL: Duration = Duration::from_mins(5);
+/// After a crash of all nodes, the outage seems to have begun up to this much earlier.
+const AVAILABILITY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The files of a monitor, and how up to date they are.
+pub(crate) struct History {
+    /// `None`: nothing is written.
+    directory: Option<PathBuf>,
+    incidents_revision: u64,
+    metrics_saved: Instant,
+    availability_saved: Instant,
+    is_closed: bool,
+}
+
+/// The contents of the files that are out of date.
+pub(crate) struct Due {
+    incidents: Option<Vec<u8>>,
+    metrics: Option<Saved>,
+    availability: Vec<u8>,
+}
+
+impl History {
+    /// Reads the files in `directory`. One that is missing or damaged counts as empty. Blocks.
+    pub(crate) fn load(directory: Option<PathBuf>, now: u64) -> (Self, Incidents, MetricsHistory) {
+        let path = |name| directory.as_ref().map(|directory| directory.join(name));
+        let incidents =
+            Incidents::new(read(path(INCIDENTS_FILE)), read(path(AVAILABILITY_FILE)), now);
+        let metrics = MetricsHistory::load(path(METRICS_FILE).as_deref());
+
+        let history = Self {
+            directory,
+            incidents_revision: incidents.revision(),
+            metrics_saved: Instant::now(),
+            availability_saved: Instant::now(),
+            is_closed: false,
+        };
+        (history, incidents, metrics)
+    }
+
+    /// Returns what the caller must [`write`](Self::write) now, if anything.
+    pub(crate) fn due(
+        &mut self,
+        incidents: &Incidents,
+        metrics: &Mutex<MetricsHistory>,
+    ) -> Option<Due> {
+        let has_changed = self.incidents_revision != incidents.revision();
+        let is_due = has_changed || self.availability_saved.elapsed() >= AVAILABILITY_INTERVAL;
+        if !is_due || self.is_closed || self.directory.is_none() {
+            return None;
+        }
+        self.incidents_revision = incidents.revision();
+        self.availability_saved = Instant::now();
+
+        let has_metrics = self.metrics_saved.elapsed() >= METRICS_INTERVAL;
+        if has_metrics {
+            self.metrics_saved = Instant::now();
+        }
+
+        Some(Due {
+            incidents: has_changed.then(|| encode(incidents.shared())),
+            metrics: has_metrics.then(|| metrics.lock().saved()),
+            availability: encode(&incidents.availability),
+        })
+    }
+
+    /// Returns the last contents of the files. A planned stop is no outage, so the availability is
+    /// forgotten.
+    pub(crate) fn close(&mut self, incidents: &Incidents, metrics: &Mutex<MetricsHistory>) -> Due {
+        self.is_closed = true;
+        Due {
+            incidents: Some(encode(incidents.shared())),
+            metrics: Some(metrics.lock().saved()),
+            availability: encode(&Availability::default()),
+        }
+    }
+
+    /// Writes the files, and logs if that fails. Blocks.
+    pub(crate) fn write(&self, due: &Due) {
+        let Some(directory) = &self.directory else { return };
+        let Err(error) = write_files(directory, due) else { return };
+
+        // The availability alone would repeat the warning every few seconds.
+        if due.incidents.is_some() || due.metrics.is_some() {
+            tracing::warn!(%error, "cannot save the dashboard's history in {}", directory.display());
+        }
+    }
+}
+
+fn write_files(directory: &Path, due: &Due) -> io::Result<()> {
+    private_directory(directory)?;
+    if let Some(incidents) = &due.incidents {
+        replace_file(&directory.join(INCIDENTS_FILE), incidents)?;
+    }
+    if let Some(metrics) = &due.metrics {
+        history::save(&directory.join(METRICS_FILE), metrics)?;
+    }
+
+    // It is written too often for a sync, and its loss only hides an outage that is over.
+    std::fs::write(directory.join(AVAILABILITY_FILE), &due.availability)
+}
+
+fn read<T: DeserializeOwned + Default>(path: Option<PathBuf>) -> T {
+    let bytes = path.and_then(|path| std::fs::read(path).ok());
+    bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("API types serialize to JSON")
+}
