@@ -3,7 +3,6 @@
 use crate::world::{Instance, World};
 use axon_core::archive::{ArchiveError, RestorePoint, Selection};
 use axon_core::internals::Rng;
-use axon_core::status::WarningKind;
 use axon_core::{Error, KeyRange, KeyValue, ReadConsistency, Revision, Store};
 use axon_testkit::bucket::{Behaviour, FaultyBucket};
 use axon_testkit::try_until;
@@ -52,12 +51,14 @@ fn is_archived(instance: &Instance, revision: Revision) -> Result<Option<()>, St
     let status = instance.cluster.status().map_err(|error| error.to_string())?;
     let archive = status.archive.unwrap_or_default();
     let is_complete = archive.windows.last().is_some_and(|it| it.to.revision >= revision);
-    let kinds = [WarningKind::ArchiveError, WarningKind::ArchiveUnverified];
-    let has_failed = status.warnings.iter().any(|it| kinds.contains(&it.kind));
+
+    let health = instance.cluster.health().map_err(|error| error.to_string())?;
+    let has_failed =
+        health.finding("archive_error").or(health.finding("archive_unverified")).is_some();
     if is_complete && archive.verified.is_some() && !has_failed {
         return Ok(Some(()));
     }
-    Err(format!("n{}: {archive:?}, {:?}", instance.number, status.warnings))
+    Err(format!("n{}: {archive:?}, {:?}", instance.number, health.findings))
 }
 
 /// Restores the last revision, and samples within the windows. Returns how many.

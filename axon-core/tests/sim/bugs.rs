@@ -3,6 +3,7 @@
 //! Each one breaks a line that upholds a guarantee. All are planted in one copy of the source, which is built
 //! once; a bug is active only on a thread that has its name.
 
+use crate::liveness;
 use crate::run::{Report, run, run_with_bankers, run_with_lessees};
 
 /// A bug to plant.
@@ -24,7 +25,7 @@ pub struct Edit {
 }
 
 /// Every bug.
-pub const BUGS: [Bug; 19] = [
+pub const BUGS: [Bug; 24] = [
     // A vote is not synced before it is sent.
     Bug {
         name: "SkipVoteSync",
@@ -275,6 +276,56 @@ pub const BUGS: [Bug; 19] = [
             file: "machine/commands/commit.rs",
             code: "!read.is_unchanged(context, revision)?",
             with: "$CODE && !$BUG",
+        }],
+    },
+    // A leader stays although a majority cannot send requests to it.
+    Bug {
+        name: "UnreachableStays",
+        run: liveness::run,
+        edits: &[Edit {
+            file: "tasks/leadership.rs",
+            code: "} else if is_unreachable {",
+            with: "} else if $BUG { None $CODE",
+        }],
+    },
+    // Followers that answer heartbeats are a quorum, even if no entry reaches them.
+    Bug {
+        name: "StalledIsQuorum",
+        run: liveness::run,
+        edits: &[Edit {
+            file: "raft/election.rs",
+            code: "!leader_client.followers.is_stalled(id)",
+            with: "$BUG || $CODE",
+        }],
+    },
+    // Time passes for leases while the leader has no quorum.
+    Bug {
+        name: "ExpireInOutage",
+        run: liveness::run,
+        edits: &[Edit {
+            file: "raft/lease/lessor.rs",
+            code: "self.leader_client.peers.is_acknowledged()",
+            with: "($BUG || $CODE)",
+        }],
+    },
+    // A replica does not learn that it was rolled back.
+    Bug {
+        name: "IgnoreRollback",
+        run: liveness::run,
+        edits: &[Edit {
+            file: "raft/peers/mod.rs",
+            code: "pong.rolled_back.contains(&self.myself.id)",
+            with: "!$BUG && $CODE",
+        }],
+    },
+    // The verdict says that a cluster takes no writes although it does.
+    Bug {
+        name: "NeverWritable",
+        run: liveness::run,
+        edits: &[Edit {
+            file: "status/health/verdict.rs",
+            code: "facts.outage.is_none(),",
+            with: "!$BUG && $CODE",
         }],
     },
 ];

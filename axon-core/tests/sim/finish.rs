@@ -11,7 +11,7 @@ use crate::world::{Instance, World, address};
 use axon_core::config::{Origin, Promotion};
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::transport::memory::Faults;
-use axon_core::status::{Status, WarningKind};
+use axon_core::status::Status;
 use axon_core::testing::Fault;
 use axon_core::{Error, Revision};
 use axon_testkit::history::Action;
@@ -91,8 +91,11 @@ pub async fn wait_until_serving(world: &World) {
 /// Follows the advice of the replicas that have no space for a snapshot or a checkpoint.
 fn enlarge_small_disks(world: &World) {
     for Instance { number, cluster, .. } in world.running() {
-        let warnings = cluster.status().map(|status| status.warnings).unwrap_or_default();
-        if warnings.iter().any(|warning| warning.kind == WarningKind::DiskTooSmall) {
+        let name = &cluster.config().name;
+        let findings = cluster.health().map(|health| health.findings).unwrap_or_default();
+
+        let mut own = findings.iter().filter(|finding| finding.member.as_ref() == Some(name));
+        if own.any(|finding| finding.kind == "disk_too_small") {
             world.with(number, |replica| replica.disk.set_size(4 * DISK_BYTES));
         }
     }

@@ -12,6 +12,7 @@
 //! * `tenants`: users who share the cluster; `filler`: fills the disks, and empties them;
 //! * `banker`: transfers money in transactions, and checks the books;
 //! * `archive`: restores revisions from a bucket that fails;
+//! * `liveness`: faults that stay, and what the cluster must still do and say;
 //! * `lost_disks`: three replicas that are killed, emptied and started in any order;
 //! * `observer`: invariants that must always hold; `finish`: what must hold after all faults have ended;
 //! * `trace`: what happened, and the proof that a replay did the same;
@@ -31,6 +32,7 @@ mod engine;
 mod filler;
 mod finish;
 mod lessee;
+mod liveness;
 mod lost_disks;
 mod mutants;
 mod nemesis;
@@ -190,6 +192,11 @@ fn bank_transfers_keep_the_sum_and_are_applied_once() {
 #[ignore = "slow"]
 fn full_disks_always_end_writable_after_a_delete() {
     check_all("with small disks", 1, run::run_with_small_disks);
+}
+
+#[test]
+fn a_connected_majority_makes_progress_and_says_so() {
+    check_all("with frozen faults", SEEDS, liveness::run);
 }
 
 #[test]

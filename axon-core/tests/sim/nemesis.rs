@@ -11,8 +11,9 @@ use axon_core::config::{Origin, Promotion};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
 use axon_core::internals::storage::redb::{FILE_NAME, VALUES_NAME};
-use axon_core::internals::transport::memory::{Cut, Faults};
+use axon_core::internals::transport::memory::{Cut, Faults, Scope};
 use axon_core::testing::Fault;
+use axon_core::transport::Lane;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -25,6 +26,8 @@ use tokio::time::Instant;
 const REPLICAS_MAX: usize = 8;
 /// One in this many faults is preceded by a quiet period.
 const QUIET_ONCE_IN: u64 = 6;
+/// The largest frame that passes a link with a wrong MTU.
+pub const FRAME_BYTES_MAX: usize = 1_400;
 /// The time limit for a membership change.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(6);
 
@@ -236,6 +239,18 @@ impl Nemesis {
     }
 }
 
+/// Returns a part of a link that can fail.
+pub fn any_scope(rng: &mut Rng) -> Scope {
+    match rng.below(8) {
+        0 => Scope::All,
+        1 | 2 => Scope::Dialled,
+        3 | 4 => Scope::FramesAbove(FRAME_BYTES_MAX),
+        5 => Scope::Lane(Lane::Control),
+        6 => Scope::Lane(Lane::Replication),
+        _ => Scope::Lane(Lane::Snapshot),
+    }
+}
+
 /// The network.
 impl Nemesis {
     fn numbers(&self) -> Vec<u64> {
@@ -276,8 +291,11 @@ impl Nemesis {
             1 => numbers.iter().map(|other| ((from, *other), Cut::Stall)).collect(),
             _ => numbers.iter().map(|other| ((*other, from), Cut::Stall)).collect(),
         };
-        self.note(&format!("cut in one direction: {:?}", cuts.keys().collect::<Vec<_>>()));
-        self.world.cut(cuts);
+        let scope = if self.rng.once_in(2) { Scope::All } else { any_scope(&mut self.rng) };
+
+        let links: Vec<_> = cuts.keys().collect();
+        self.note(&format!("cut in one direction ({scope:?}): {links:?}"));
+        self.world.cut_partly(cuts.into_iter().map(|(link, cut)| (link, (cut, scope))).collect());
         true
     }
 

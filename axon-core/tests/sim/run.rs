@@ -309,7 +309,7 @@ async fn check_undisturbed(world: &World) {
 }
 
 /// Creates a cluster of all replicas, without faults.
-async fn create_cluster(world: &World) {
+pub async fn create_cluster(world: &World) {
     let members: Vec<String> = (1..=world.plan.replicas).map(address).collect();
     for number in 1..=world.plan.replicas {
         world.add(number, Origin::Members(members.clone()), Promotion::Auto);

@@ -15,7 +15,7 @@ use crate::wire::Traced;
 use axon_core::config::{Origin, Promotion, Secret};
 use axon_core::internals::Rng;
 use axon_core::internals::runtime::{self, simulation};
-use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork};
+use axon_core::internals::transport::memory::{Cut, Faults, MemNetwork, Scope};
 use axon_core::status::{Metrics, Status};
 use axon_core::storage::StorageError;
 use axon_core::testing::FaultyDisk;
@@ -115,7 +115,7 @@ impl Instance {
 #[derive(Default)]
 struct Links {
     base: Faults,
-    cuts: BTreeMap<(u64, u64), Cut>,
+    cuts: BTreeMap<(u64, u64), (Cut, Scope)>,
 }
 
 pub fn address(number: u64) -> String {
@@ -409,6 +409,11 @@ impl World {
 
     /// Cuts links, each in one direction. Replaces the previous cuts.
     pub fn cut(&self, cuts: BTreeMap<(u64, u64), Cut>) {
+        self.cut_partly(cuts.into_iter().map(|(link, cut)| (link, (cut, Scope::All))).collect());
+    }
+
+    /// Like [`cut`](Self::cut), for some channels or frames of each link.
+    pub fn cut_partly(&self, cuts: BTreeMap<(u64, u64), (Cut, Scope)>) {
         lock(&self.links).cuts = cuts;
         self.connect();
     }
@@ -420,8 +425,8 @@ impl World {
     fn connect(&self) {
         let links = lock(&self.links);
         self.network.set_all_faults(links.base);
-        for ((from, to), cut) in &links.cuts {
-            let faults = Faults { cut: Some(*cut), ..links.base };
+        for ((from, to), (cut, scope)) in &links.cuts {
+            let faults = Faults { cut: Some(*cut), scope: *scope, ..links.base };
             self.network.set_faults(&address(*from), &address(*to), faults);
         }
     }
