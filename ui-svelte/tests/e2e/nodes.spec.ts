@@ -220,8 +220,9 @@ test('a node is decommissioned after its name was typed', async ({ page, cluster
 	// Two of two voters survive no failure: amber, with the next step.
 	await page.goto('/');
 	const health = page.getByTestId('health');
-	await expect(health.getByText('No redundancy')).toHaveClass(/text-warn/);
-	await expect(health).toContainText('2 of 2 voters online; a failure stops writes. Add a node');
+	await expect(health.getByText('Degraded')).toHaveClass(/text-warn/);
+	await expect(health).toContainText('2 of 2 voters online; writes continue, but another failure');
+	await expect(page.getByRole('list', { name: 'Findings' })).toContainText('no_fault_tolerance');
 
 	await page.goto(`/nodes/${name}`);
 	await expect(page.getByRole('heading', { level: 1 })).toHaveText(`${name} was removed`);
@@ -470,23 +471,5 @@ test.describe('with five nodes', () => {
 		expect(load.acknowledged.length).toBeGreaterThan(50);
 		expect(await load.lost()).toEqual([]);
 		await dialog(page).getByRole('button', { name: 'Close' }).last().click();
-	});
-
-	test('selected nodes are restarted one at a time', async ({ page, cluster }) => {
-		await open(page);
-		const before = new Map((await cluster.nodes()).map(({ id, pid }) => [id, pid]));
-		for (const name of ['node2', 'node4']) {
-			await row(page, name)
-				.getByRole('checkbox', { name: `Select ${name}` })
-				.check();
-		}
-		await page.getByRole('button', { name: 'Restart one at a time' }).click();
-		await dialog(page).getByRole('button', { name: 'Restart', exact: true }).click();
-		await dialog(page).getByRole('button', { name: 'Close' }).nth(1).click({ timeout: 60_000 });
-		for (const { id, pid } of await cluster.nodes()) {
-			const chosen = ['node2', 'node4'].includes(id);
-			expect(pid !== before.get(id), id).toBe(chosen);
-		}
-		await cluster.ready(5);
 	});
 });

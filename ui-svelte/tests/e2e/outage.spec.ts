@@ -5,7 +5,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import type { Page } from '@playwright/test';
-import type { AlertSettings, Event } from '../../src/lib/api/types';
+import type { Event } from '../../src/lib/api/types';
 import { expect, test, until, type Cluster } from './fixtures';
 
 test.use({ clusterOptions: { own: true } });
@@ -51,20 +51,18 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 	await context.grantPermissions(['notifications']);
 	await page.clock.install();
 	await page.goto('/alerts');
-	await expect(page.getByLabel('Slow disk')).toHaveValue('500');
-	await page.getByLabel('Slow disk').fill('9000');
+	await expect(page.locator('form')).not.toHaveAttribute('inert');
 	await page.getByLabel('URL').fill(`http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`);
 	await page.getByRole('button', { name: 'Save and test' }).click();
 	await delivered('test alert');
-	expect((await cluster.json<AlertSettings>('GET', '/api/v1/alerts')).sync_p99_ms).toBe(9000);
 	await page.getByRole('link', { name: 'Incidents' }).click();
 	await page.getByLabel('Notify me in this browser').check();
 
 	const notifications = await hide(page);
 	const stopped = await followers(cluster);
 	for (const name of stopped) await cluster.act(name, 'stop');
-	await delivered('Next: Start node');
-	expect(received.at(-1)).toContain('Quorum lost: 1 of 3');
+	await delivered('Next: start the voters');
+	expect(received.at(-1)).toContain('no quorum: 1 of 3');
 	await expect.poll(() => page.title()).toMatch(/^No quorum/);
 	await expect
 		.poll(() => notifications.jsonValue())
@@ -80,7 +78,7 @@ test('a lost quorum alerts a webhook and a background tab, and is one incident',
 
 	const overview = await (await openContext({ viewport: { width: 1280, height: 720 } })).newPage();
 	await overview.goto('/');
-	const incident = overview.getByRole('article').filter({ hasText: 'Quorum lost' });
+	const incident = overview.getByRole('article').filter({ hasText: 'no quorum' });
 	await expect(incident).toContainText(
 		/Outage at .*\d\d:\d\d:\d\d, resolved after .*, \d+ requests? failed/
 	);

@@ -209,7 +209,7 @@ test.describe('on three servers', () => {
 			await colleague.getByLabel('Token').fill(TOKEN);
 			await colleague.keyboard.press('Enter');
 			await expect(colleague.getByRole('article').filter({ hasText: 'Outage' })).toContainText(
-				'Next: Start n'
+				'Next: start the voters'
 			);
 			await colleague.context().close();
 
@@ -222,7 +222,7 @@ test.describe('on three servers', () => {
 		// A node that was down knows the incident as well.
 		await expect
 			.poll(() => servers.json(other, 'GET', '/api/v1/incidents').catch(() => []))
-			.toContainEqual(expect.objectContaining({ kind: 'outage', ended: expect.any(Number) }));
+			.toContainEqual(expect.objectContaining({ outage: true, ended: expect.any(Number) }));
 		await open(page, 'Incidents');
 		const incident = page.getByRole('article').filter({ hasText: 'Outage' });
 		await expect(incident).toContainText(/resolved after .*, \d+ requests? failed/);

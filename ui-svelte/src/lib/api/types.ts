@@ -129,7 +129,7 @@ export interface Peer {
 	error: string | null;
 }
 
-/** The status of a node. */
+/** The status of a node, as far as the pages use it. */
 export interface Status {
 	cluster_id: string;
 	node_id: number;
@@ -151,10 +151,9 @@ export interface Status {
 	joint: boolean;
 	quorum: { alive: number; needed: number; voters: number; lost: boolean };
 	peers: Peer[];
-	warnings: { kind: string; text: string }[];
 	voters: number[];
 	learners: number[];
-	state_hash: { applied_index: number; hash: string };
+	state_hash: string;
 	integrity: {
 		noted_index: number | null;
 		scrubbed_index: number | null;

@@ -161,11 +161,6 @@ export type Exit = {
 };
 
 /**
- * The health of the cluster.
- */
-export type Health = 'healthy' | 'degraded' | 'no_leader' | 'no_quorum';
-
-/**
  * The archive, as the node that has seen most of it reports it.
  */
 export type Archive = {
@@ -183,22 +178,6 @@ export type Archive = {
 	 * When a test restore last succeeded.
 	 */
 	verified: number | null;
-	problems: Array<ArchiveProblem>;
-};
-
-/**
- * A warning about the archive.
- */
-export type ArchiveProblem = {
-	/**
-	 * The kind of the warning, and of its incident.
-	 */
-	kind: string;
-	/**
-	 * The node that cannot use the archive; null for a problem of the archive itself.
-	 */
-	node: string | null;
-	text: string;
 };
 
 /**
@@ -206,7 +185,7 @@ export type ArchiveProblem = {
  */
 export type Cluster = {
 	id: string;
-	health: Health;
+	health: 'healthy' | 'degraded' | 'read_only' | 'no_leader' | 'no_quorum';
 	/**
 	 * A summary: whether it accepts writes, and how many more failures it tolerates.
 	 */
@@ -237,9 +216,19 @@ export type Cluster = {
 	 */
 	online: number;
 	/**
-	 * How many more voters may fail without losing the quorum; null if unknown.
+	 * How many more voters may fail before writes stop.
 	 */
-	failures_tolerated: number | null;
+	failures_tolerated: number;
+	/**
+	 * What an operator should know, most severe first.
+	 */
+	findings: Array<{
+		kind: string;
+		severity: 'info' | 'warning' | 'critical';
+		member: string | null;
+		text: string;
+		remedy: string;
+	}>;
 	/**
 	 * The highest known commit index.
 	 */
@@ -370,7 +359,8 @@ export type DryRun = {
 };
 
 /**
- * The quorum before and after an action.
+ * The quorum before and after an action. If it takes away a voter that works, voters that are full or
+ * behind do not count as online.
  */
 export type Effect = {
 	voters_before: number;
@@ -490,9 +480,18 @@ export type Incident = {
 	 */
 	id: number;
 	/**
-	 * `outage`, `node_down`, `no_redundancy`, `lag`, `slow_disk` or `low_space`.
+	 * The kind of its finding, such as `no_quorum` or `member_unreachable`.
 	 */
 	kind: string;
+	/**
+	 * Whether the cluster took no writes.
+	 */
+	outage: boolean;
+	/**
+	 * Whether the node that took it for an outage was only cut off from the others. It is removed
+	 * once its end was announced.
+	 */
+	refuted: boolean;
 	/**
 	 * The highest severity that it reached.
 	 */
@@ -531,25 +530,13 @@ export type Incident = {
 export type Alert = 'firing' | 'resolved';
 
 /**
- * The thresholds of incidents, and the webhook: `/api/v1/alerts`.
+ * The settings of alerts: `/api/v1/alerts`.
  */
 export type AlertSettings = {
 	/**
 	 * Receives a message when an incident begins or ends; null disables it.
 	 */
 	webhook: Webhook | null;
-	/**
-	 * The lag of a node, in entries, that is an incident after a minute.
-	 */
-	lag_entries: number;
-	/**
-	 * The 99th percentile of the fsync latency that is an incident after 30 s.
-	 */
-	sync_p99_ms: number;
-	/**
-	 * The minutes without redundancy after which that is an incident.
-	 */
-	redundancy_minutes: number;
 };
 
 /**

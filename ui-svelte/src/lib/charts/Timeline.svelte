@@ -1,14 +1,14 @@
 <script lang="ts">
-	import type { Event, Node } from '$lib/api/types';
+	import type { Node } from '$lib/api/types';
 	import { plural } from '$lib/format/count';
 	import { duration } from '$lib/format/duration';
 	import { clockTime } from '$lib/format/time';
 	import type { ChartRange } from '$lib/state/prefs.svelte';
 	import { rangeMs, rangeText } from './scale';
-	import { gapText, leadership, type Gap } from './timeline';
+	import { gapText, leadership, type Gap, type Mark } from './timeline';
 
 	interface Props {
-		events: readonly Event[];
+		events: readonly Mark[];
 		nodes: readonly Node[];
 		range: ChartRange;
 		/** The server's time. */

@@ -1,6 +1,6 @@
-import type { Event } from '$lib/api/types';
+import type { Event, Incident } from '$lib/api/types';
 import { describe, expect, it } from 'vitest';
-import { gapText, leadership, leadingSince, onlyWithLeader } from './timeline';
+import { gapText, leadership, leadingSince, onlyWithLeader, outageMarks } from './timeline';
 
 type Row = [t: number, kind: string, node?: string | null, term?: number];
 
@@ -158,6 +158,21 @@ describe('leadership', () => {
 		const got = lines(lost, 30_000, 40_000, 'node1');
 		expect(got.gaps).toEqual(['5000-33000 no election started']);
 		expect(got.leaderlessMs).toBe(28_000);
+	});
+
+	it('counts an outage in which no node ran, and counts no outage twice', () => {
+		const outage = { kind: 'no_quorum', refuted: false, started: 5_000, ended: 51_000 } as Incident;
+		const leaderlessMs = (rows: Row[]) => {
+			const marks = [...events([...START, ...rows]), ...outageMarks([outage])];
+			return leadership(marks, { from: 1_000, to: 60_000, leader: 'node1' }).leaderlessMs;
+		};
+		expect(leaderlessMs([[50_000, 'leader_elected', 'node1', 2]])).toBe(45_000);
+		expect(
+			leaderlessMs([
+				[6_000, 'quorum_lost'],
+				[50_000, 'quorum_back']
+			])
+		).toBe(45_000);
 	});
 
 	it('reports since when the leader is known', () => {

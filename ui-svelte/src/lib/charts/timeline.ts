@@ -1,6 +1,6 @@
 // Derives from the events who was the leader at which time. Each event is there once, but the clocks of
 // the nodes may disagree about the order.
-import type { Event } from '$lib/api/types';
+import type { Event, Incident } from '$lib/api/types';
 import { plural } from '$lib/format/count';
 
 /** A period with one leader. */
@@ -68,6 +68,19 @@ export const LEADERSHIP_KINDS: readonly string[] = [
 	...RECOVERS
 ];
 
+/** What the timeline reads of an event. */
+export type Mark = Pick<Event, 'id' | 't' | 'kind' | 'node' | 'term'>;
+
+/** Returns the marks of past outages. One in which no node ran has left no events. */
+export function outageMarks(incidents: readonly Incident[]): Mark[] {
+	const mark = (kind: string, t: number) => ({ id: 0, t, kind, node: null, term: null });
+	return incidents.flatMap(({ kind, refuted, started, ended }) =>
+		kind !== 'no_quorum' || refuted || ended === null
+			? []
+			: [mark('quorum_lost', started), mark('quorum_back', ended)]
+	);
+}
+
 class Replay {
 	readonly periods: LeaderPeriod[] = [];
 	readonly gaps: Gap[] = [];
@@ -79,7 +92,7 @@ class Replay {
 	#gap: Gap | null = null;
 	#elected = 0;
 
-	apply(event: Event) {
+	apply(event: Mark) {
 		const about = this.#current !== null && event.node === this.#current.node;
 		if (event.kind === 'leader_elected') this.#elect(event);
 		else if (event.kind === 'election_started') this.#startElection(event);
@@ -101,7 +114,7 @@ class Replay {
 		}
 	}
 
-	#elect({ node, term, t }: Event) {
+	#elect({ node, term, t }: Mark) {
 		const known = this.#current;
 		// Reported late, by a node that was partitioned.
 		if (node === null || (term !== null && term < this.#elected)) return;
@@ -146,7 +159,7 @@ class Replay {
 		return this.#gap;
 	}
 
-	#startElection({ term, t }: Event) {
+	#startElection({ term, t }: Mark) {
 		if (term === null || term <= this.#elected) return;
 		// An election precedes every leader, so the first election opens the first gap.
 		if (this.#current !== null) this.#end(this.#suspectedAt ?? t);
@@ -158,7 +171,7 @@ class Replay {
 	}
 
 	#loseQuorum(t: number) {
-		const period = this.#current;
+		const period = this.#current ?? this.#suspended;
 		const since = this.#suspectedAt ?? t;
 		this.#end(since);
 		this.#suspended = period;
@@ -171,7 +184,7 @@ class Replay {
 }
 
 /** Returns the leaders within `span`. `events` may be in any order and start before it. */
-export function leadership(events: readonly Event[], span: Span): Leadership {
+export function leadership(events: readonly Mark[], span: Span): Leadership {
 	const { from, to } = span;
 	const replay = new Replay();
 	const ordered = [...events].sort((a, b) => a.t - b.t || a.id - b.id);

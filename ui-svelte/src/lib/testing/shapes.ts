@@ -59,6 +59,7 @@ export function aCluster(but: Partial<Cluster> = {}): Cluster {
 		quorum: 2,
 		online: 3,
 		failures_tolerated: 1,
+		findings: [],
 		committed: 40,
 		joint: false,
 		archive: null,

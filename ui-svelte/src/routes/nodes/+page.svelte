@@ -6,11 +6,7 @@
 	import NodeCard from '$lib/features/nodes/NodeCard.svelte';
 	import NodesTable from '$lib/features/nodes/NodesTable.svelte';
 	import RemovedNodes from '$lib/features/nodes/RemovedNodes.svelte';
-	import {
-		openAddNode,
-		openRestartEach,
-		openRollingRestart
-	} from '$lib/features/nodes/actions.svelte';
+	import { openAddNode, openRollingRestart } from '$lib/features/nodes/actions.svelte';
 	import { rowKeys } from '$lib/features/nodes/rows.svelte';
 	import { filtered, sorted, STATE_LABEL } from '$lib/features/nodes/table';
 	import { NodesView } from '$lib/features/nodes/view.svelte';
@@ -31,13 +27,10 @@
 	import Skeleton from '$lib/ui/Skeleton.svelte';
 	import Plus from '@lucide/svelte/icons/plus';
 	import RefreshCw from '@lucide/svelte/icons/refresh-cw';
-	import RotateCw from '@lucide/svelte/icons/rotate-cw';
 	import Search from '@lucide/svelte/icons/search';
 	import Server from '@lucide/svelte/icons/server';
-	import { SvelteSet } from 'svelte/reactivity';
 
 	const view = new NodesView(page.url.searchParams);
-	const selected = new SvelteSet<string>();
 
 	const restarts = $derived(live.hasLauncher && session.may('operator'));
 	const loaded = $derived(live.cluster !== null);
@@ -56,26 +49,14 @@
 			.filter(({ value, count }) => count > 0 || value === view.state)
 			.map(({ value, count }) => ({ value, label: `${STATE_LABEL[value]} (${count})` }))
 	]);
-	/** The selected nodes that are shown: actions never apply to hidden ones. */
-	const chosen = $derived(
-		nodes.filter((node) => restarts && node.managed && selected.has(node.id)).map((node) => node.id)
-	);
 	const onAll = $derived(
 		live.operations.find((operation) => operation.state === 'running' && operation.node === null)
 	);
 
 	$effect(() => view.updateUrl());
 
-	function restartChosen() {
-		const all = live.nodes
-			.filter((node) => node.managed && node.desired_running)
-			.every(({ id }) => selected.has(id));
-		if (all) openRollingRestart();
-		else openRestartEach(chosen);
-	}
-
 	shortcut('n', 'Add a node', openAddNode, { scope: 'Nodes' });
-	rowKeys(selected);
+	rowKeys();
 </script>
 
 <PageHeader title="Nodes">
@@ -114,13 +95,6 @@
 		/>
 		<Select bind:value={view.state} options={states} label="State" class="w-auto" />
 		<span class="max-md:hidden"><Columns {view} /></span>
-		{#if chosen.length > 0}
-			<div class="ml-auto flex items-center gap-2 text-sm text-ink-2" role="status">
-				<span><span class="num">{chosen.length}</span> selected</span>
-				<Button size="sm" icon={RotateCw} onclick={restartChosen}>Restart one at a time</Button>
-				<Button size="sm" variant="ghost" onclick={() => selected.clear()}>Clear</Button>
-			</div>
-		{/if}
 	</div>
 
 	{#if !loaded}
@@ -148,14 +122,7 @@
 		</Card>
 	{:else}
 		<Card flush class="max-md:hidden">
-			<NodesTable
-				{nodes}
-				{view}
-				selected={restarts ? selected : null}
-				{head}
-				{committed}
-				{window}
-			/>
+			<NodesTable {nodes} {view} {head} {committed} {window} />
 		</Card>
 		<ul class="space-y-2.5 md:hidden" aria-label="Nodes">
 			{#each nodes as node (node.id)}<NodeCard {node} {head} {committed} {window} />{/each}

@@ -31,6 +31,8 @@
 <!-- What a server saw last, as it stopped or was removed, says nothing about the cluster now. -->
 {#if gone}<ServerGone />{:else if live.cluster?.health === 'no_quorum'}
 	<Lazy load={() => import('./QuorumLost.svelte')} />
+{:else if live.cluster?.health === 'read_only'}
+	<Banner tone="crit" title="Writes are rejected">{live.cluster.findings[0]?.text}.</Banner>
 {:else if leaderlessMs >= ELECTION_MS}
 	<Banner tone="warn" role="status" title="Electing a leader">
 		No leader for <span class="num">{age(leaderlessMs)}</span>. Writes wait until one is elected.

@@ -1,5 +1,5 @@
 <script lang="ts">
-	// The thresholds of incidents, and the webhook that is told of them.
+	// The webhook that is told of incidents.
 	import { getAlerts, putAlerts, testAlerts } from '$lib/api/incidents';
 	import type { WebhookFormat } from '$lib/api/types';
 	import Button from '$lib/ui/Button.svelte';
@@ -11,11 +11,6 @@
 	import Select from '$lib/ui/Select.svelte';
 	import { toasts } from '$lib/ui/toasts.svelte';
 
-	const LIMITS = [
-		{ name: 'lag_entries', label: 'Replication lag', hint: 'Log entries, for 60 s' },
-		{ name: 'sync_p99_ms', label: 'Slow disk', hint: 'fsync p99 in ms, for 30 s' },
-		{ name: 'redundancy_minutes', label: 'No redundancy', hint: 'Minutes' }
-	] as const;
 	const FORMATS: { value: WebhookFormat; label: string; example: string }[] = [
 		{ value: 'json', label: 'JSON', example: 'https://example.com/hook' },
 		{ value: 'slack', label: 'Slack', example: 'https://hooks.slack.com/services/…' },
@@ -24,15 +19,13 @@
 	const HEADER = /^\s*([^\s:]+):\s*(.*?)\s*$/;
 	const id = $props.id();
 
-	let limits = $state({ lag_entries: '', sync_p99_ms: '', redundancy_minutes: '' });
 	let hook = $state({ url: '', format: 'json' as WebhookFormat, name: '', headers: '' });
 	let loaded = $state(false);
 	let busy = $state(false);
 	let failure = $state.raw<{ error: unknown; what: string } | null>(null);
 
 	getAlerts().then(
-		({ webhook, ...found }) => {
-			for (const { name } of LIMITS) limits[name] = String(found[name]);
+		({ webhook }) => {
 			if (webhook !== null) {
 				const lines = Object.entries(webhook.headers).map((header) => header.join(': '));
 				hook = { ...webhook, name: webhook.cluster_name ?? '', headers: lines.join('\n') };
@@ -46,9 +39,7 @@
 	const lines = $derived(hook.headers.split('\n').filter((line) => line.trim() !== ''));
 	const reason = $derived.by(() => {
 		if (!loaded) return 'The settings are not loaded yet';
-		if (!lines.every((line) => HEADER.test(line))) return 'Write each header as Name: value';
-		const invalid = LIMITS.find(({ name }) => !/^[1-9]\d{0,8}$/.test(limits[name]));
-		return invalid ? `${invalid.label} must be a positive integer` : null;
+		return lines.every((line) => HEADER.test(line)) ? null : 'Write each header as Name: value';
 	});
 
 	async function save(test: boolean) {
@@ -57,12 +48,7 @@
 		const webhook = { url, format: hook.format, headers, cluster_name: hook.name.trim() || null };
 		let what = 'The settings were not saved';
 		try {
-			await putAlerts({
-				webhook: url === '' ? null : webhook,
-				lag_entries: Number(limits.lag_entries),
-				sync_p99_ms: Number(limits.sync_p99_ms),
-				redundancy_minutes: Number(limits.redundancy_minutes)
-			});
+			await putAlerts({ webhook: url === '' ? null : webhook });
 			what = 'Saved, but the test message was not delivered';
 			if (test) await testAlerts();
 			toasts.add({ tone: 'ok', title: test ? 'Test message delivered' : 'Alert settings saved' });
@@ -85,13 +71,6 @@
 		if (reason === null) void save(false);
 	}}
 >
-	<Card title="Thresholds" sub="An outage, a node that is down and low disk space always count">
-		<div class="grid gap-3 sm:grid-cols-3">
-			{#each LIMITS as { name, label, hint } (name)}
-				<Field {label} {hint}><Input bind:value={limits[name]} mono inputmode="numeric" /></Field>
-			{/each}
-		</div>
-	</Card>
 	<Card title="Webhook" sub="Without a URL, no alerts are sent">
 		<div class="grid gap-3 sm:grid-cols-3">
 			<div class="sm:col-span-3">

@@ -4,7 +4,9 @@ import { eventsAround, incidentEffect, needingAttention } from './incidents';
 
 const outage: Incident = {
 	id: 1,
-	kind: 'outage',
+	kind: 'no_quorum',
+	outage: true,
+	refuted: false,
 	severity: 'error',
 	node: null,
 	started: 100_000,
@@ -21,7 +23,7 @@ it('describes the length and the effect', () => {
 	expect(incidentEffect({ ...outage, ended: null, failed_requests: 0 }, 112_400)).toBe(
 		'for 12 s, no request failed'
 	);
-	expect(incidentEffect({ ...outage, kind: 'lag' }, 0)).toBe('resolved after 28 s');
+	expect(incidentEffect({ ...outage, outage: false }, 0)).toBe('resolved after 28 s');
 });
 
 it('needs attention until it has ended and is acknowledged', () => {

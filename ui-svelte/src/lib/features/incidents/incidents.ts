@@ -2,22 +2,12 @@
 import type { Incident } from '$lib/api/types';
 import { plural } from '$lib/format/count';
 import { age, duration } from '$lib/format/duration';
+import { sentence } from '$lib/format/sentence';
 
-const TITLES: Record<string, string> = {
-	outage: 'Outage',
-	node_down: 'Node down',
-	no_redundancy: 'No redundancy',
-	lag: 'Replication lag',
-	slow_disk: 'Slow disk',
-	low_space: 'Low disk space',
-	archive_error: 'Archiving fails',
-	archive_lag: 'Archive lag',
-	archive_gap: 'Gap in the archive',
-	archive_unverified: 'Archive not verified'
-};
-
-export const incidentTitle = ({ kind }: Pick<Incident, 'kind'>): string =>
-	TITLES[kind] ?? kind.replaceAll('_', ' ');
+/** Returns `Outage`, or the kind of its finding in words: `Member unreachable`. */
+export function incidentTitle({ kind, outage }: Pick<Incident, 'kind' | 'outage'>): string {
+	return outage ? 'Outage' : sentence(kind.replaceAll('_', ' '));
+}
 
 /** Returns those that have not ended or are not acknowledged. */
 export function needingAttention(incidents: readonly Incident[]): Incident[] {
@@ -31,7 +21,7 @@ export function incidentEffect(incident: Incident, now: number): string {
 		ended === null
 			? `for ${age(Math.max(0, now - started))}`
 			: `resolved after ${duration(ended - started)}`;
-	if (incident.kind !== 'outage') return length;
+	if (!incident.outage) return length;
 	return `${length}, ${failed === 0 ? 'no request failed' : `${plural(failed, 'request')} failed`}`;
 }
 

@@ -1,4 +1,4 @@
-<!-- The table of nodes: sortable columns, selectable rows, and a menu per row. -->
+<!-- The table of nodes: sortable columns, and a menu per row. -->
 <script lang="ts">
 	import { resolve } from '$app/paths';
 	import type { Node } from '$lib/api/types';
@@ -6,12 +6,10 @@
 	import { clock } from '$lib/live/clock.svelte';
 	import { live } from '$lib/live/cluster.svelte';
 	import { hasFailed, isAlone } from './diagnosis';
-	import Checkbox from '$lib/ui/Checkbox.svelte';
 	import NodeState from '$lib/ui/NodeState.svelte';
 	import RolePill from '$lib/ui/RolePill.svelte';
 	import ArrowDown from '@lucide/svelte/icons/arrow-down';
 	import ArrowUp from '@lucide/svelte/icons/arrow-up';
-	import type { SvelteSet } from 'svelte/reactivity';
 	import Figure from './Figure.svelte';
 	import NodeMenu from './NodeMenu.svelte';
 	import NodeNotes from './NodeNotes.svelte';
@@ -24,26 +22,13 @@
 	type Props = {
 		nodes: readonly Node[];
 		view: NodesView;
-		/** Null: there is no action for several nodes. */
-		selected: SvelteSet<string> | null;
 		/** The last index of the longest log. */
 		head: number | null;
 		committed: number | null;
 		window: number;
 	};
 
-	let { nodes, view, selected, head, committed, window }: Props = $props();
-
-	const chosen = $derived(nodes.filter((node) => selected?.has(node.id)).length);
-
-	function select(id: string, on: boolean) {
-		if (on) selected?.add(id);
-		else selected?.delete(id);
-	}
-
-	function selectAll(on: boolean) {
-		for (const node of nodes) select(node.id, on);
-	}
+	let { nodes, view, head, committed, window }: Props = $props();
 
 	function rowLook(node: Node): string {
 		if (hasFailed(node)) return 'bg-crit-soft/35';
@@ -57,19 +42,7 @@
 	<table class="w-full text-sm">
 		<thead class="text-xs text-ink-3">
 			<tr class="bg-inset/50">
-				<svelte:element
-					this={selected ? 'th' : 'td'}
-					scope={selected ? 'col' : undefined}
-					class="text-left {selected ? 'w-9 pl-3' : 'w-1'}"
-				>
-					{#if selected}<Checkbox
-							quiet
-							label="Select all shown nodes"
-							checked={chosen > 0 && chosen === nodes.length}
-							indeterminate={chosen > 0 && chosen < nodes.length}
-							onchange={(event) => selectAll(event.currentTarget.checked)}
-						/>{/if}
-				</svelte:element>
+				<td class="w-1"></td>
 				{#each view.columns as column (column.id)}
 					{@const sorts = view.sort.column === column.id}
 					<th
@@ -111,14 +84,7 @@
 				{@attach tintOn(() => `${node.state} ${node.role} ${node.membership}`)}
 			>
 				<tr class="h-11">
-					<td class={selected ? 'pl-3' : ''}>
-						{#if selected}<Checkbox
-								quiet
-								label="Select {node.id}"
-								checked={selected.has(node.id)}
-								onchange={(event) => select(node.id, event.currentTarget.checked)}
-							/>{/if}
-					</td>
+					<td></td>
 					{#each view.columns as column (column.id)}
 						{#if column.id === 'node'}
 							<th scope="row" class="px-2 text-left font-normal whitespace-nowrap xl:px-3">

@@ -3,7 +3,6 @@
 	import ActionDialog from './ActionDialog.svelte';
 	import AddNode from './AddNode.svelte';
 	import CommandDialog from './CommandDialog.svelte';
-	import RestartEach from './RestartEach.svelte';
 	import RollingRestart from './RollingRestart.svelte';
 	import { dialogs } from './actions.svelte';
 
@@ -26,6 +25,4 @@
 	<CommandDialog node={null} {onclose} />
 {:else if open?.kind === 'rolling_restart'}
 	<RollingRestart {onclose} />
-{:else if open?.kind === 'restart_each'}
-	<RestartEach names={open.names} {onclose} />
 {/if}

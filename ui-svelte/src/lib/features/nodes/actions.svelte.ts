@@ -29,8 +29,7 @@ type Open =
 	| { kind: 'action'; action: Action; node: Node }
 	| { kind: 'command'; node: Node }
 	| { kind: 'add' }
-	| { kind: 'rolling_restart' }
-	| { kind: 'restart_each'; names: string[] };
+	| { kind: 'rolling_restart' };
 
 class Dialogs {
 	open = $state.raw<Open | null>(null);
@@ -61,11 +60,6 @@ export function openAddNode(): void {
 /** Opens the dialog for restarting all nodes, one at a time. */
 export function openRollingRestart(): void {
 	dialogs.open = { kind: 'rolling_restart' };
-}
-
-/** Opens the dialog for restarting some nodes, one at a time. */
-export function openRestartEach(names: string[]): void {
-	dialogs.open = { kind: 'restart_each', names };
 }
 
 /** Carries an action out immediately if it is harmless, or else opens a dialog that shows its effect. */

@@ -1,7 +1,6 @@
 <script lang="ts">
 	import type { Archive } from '$lib/api/types';
 	import { ago, duration } from '$lib/format/duration';
-	import { sentence } from '$lib/format/sentence';
 	import { dateTime } from '$lib/format/time';
 	import { clock } from '$lib/live/clock.svelte';
 	import Card from '$lib/ui/Card.svelte';
@@ -33,9 +32,4 @@
 			<dd class="mt-0.5 num text-sm">{archive.lag_ms === 0 ? 'none' : duration(archive.lag_ms)}</dd>
 		</div>
 	</dl>
-	{#each archive.problems as { node, text }, index (index)}
-		<p class="mt-3 text-xs font-medium wrap-anywhere text-warn">
-			{node === null ? sentence(text) : `${node} ${text}`}
-		</p>
-	{/each}
 </Card>

@@ -2,7 +2,7 @@
 	import { MediaQuery } from 'svelte/reactivity';
 	import RangeSwitch from '$lib/charts/RangeSwitch.svelte';
 	import { sync } from '$lib/charts/sync.svelte';
-	import { leadership, leadingSince } from '$lib/charts/timeline';
+	import { leadership, leadingSince, outageMarks } from '$lib/charts/timeline';
 	import Timeline from '$lib/charts/Timeline.svelte';
 	import { openAddNode } from '$lib/features/nodes/actions.svelte';
 	import { clock } from '$lib/live/clock.svelte';
@@ -34,9 +34,10 @@
 	// The time of the last tick, so that it stops while the page is paused or disconnected.
 	const now = $derived(seconds.t[seconds.t.length - 1] ?? clock.now);
 	const events = $derived(history.events);
+	const marks = $derived([...events, ...outageMarks(live.incidents)]);
 	const leader = $derived(cluster?.leader ?? null);
 	const past = $derived(
-		leadership(events, {
+		leadership(marks, {
 			from: 0,
 			to: now,
 			leader,
@@ -97,6 +98,11 @@
 			<Charts {cluster} {seconds} {events} {gaps} />
 		</div>
 		{#if !nodesFirst}<Nodes {cluster} nodes={live.nodes} />{/if}
+		{#if cluster.findings.length > 0}
+			{#await import('./Findings.svelte') then { default: Findings }}
+				<Findings findings={cluster.findings} />
+			{/await}
+		{/if}
 		{#if cluster.archive}
 			{#await import('./ArchiveCard.svelte') then { default: ArchiveCard }}
 				<ArchiveCard archive={cluster.archive} />
@@ -104,7 +110,7 @@
 		{/if}
 		<div class="grid gap-4 xl:grid-cols-[7fr_5fr]">
 			<Timeline
-				{events}
+				events={marks}
 				nodes={live.nodes}
 				range={sync.range.endsWith('h') ? sync.range : '15m'}
 				{now}

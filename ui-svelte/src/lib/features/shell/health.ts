@@ -25,6 +25,8 @@ export function healthMark(cluster: Cluster | null): HealthMark {
 				: mark('ok', 'Healthy');
 		case 'degraded':
 			return mark('warn', 'Degraded');
+		case 'read_only':
+			return mark('crit', 'Read-only');
 		case 'no_leader':
 			return mark('warn', 'Electing a leader');
 		case 'no_quorum':
