@@ -74,7 +74,7 @@ test-deep: test test-e2e ## Also run the tests that take long
 	+@$(SUBMAKE) slow-tests browser-tests downstream torture fuzz sim mutants
 	+@$(SUBMAKE) faults ARGS="hostile paused removed processes network leases clocks flips slow-disk"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 leaders restarts failed-sync blocked-sync overload distance slow-join"
-	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client doctor alerts cli"
+	+@$(SUBMAKE) faults ARGS="--seconds 30 names proxies client findings cli"
 	+@$(SUBMAKE) faults ARGS="--seconds 30 limits large-values costly full-store tenants"
 	+@$(SUBMAKE) etcd-suite kubernetes s3
 

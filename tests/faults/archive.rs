@@ -94,18 +94,20 @@ impl S3 {
     }
 }
 
-/// Waits until every node sees all writes in one verified window, and has no warning.
+/// Waits until every node sees all writes in one verified window, and has no finding about it.
 pub async fn until_archived(cluster: &Cluster) -> Check {
     let revision = cluster.status_number(cluster.until_leader().await?, "revision").await?;
     try_until("everything is archived", WAIT_MAX, async || {
         for node in 0..NODES {
             let status = cluster.status(node).await?;
-            let (archive, warnings) = (&status["archive"], status["warnings"].to_string());
+            let archive = &status["archive"];
+            let findings = status["health"]["findings"].to_string();
+
             let window = &archive["windows"][0];
-            let is_complete =
-                window["from_revision"] == 1 && window["to_revision"].as_u64() >= Some(revision);
-            let is_sound = archive["verified"].is_u64() && !warnings.contains("archive");
-            ensure!(is_complete && is_sound, "{archive} {warnings}");
+            let is_complete = window["from"]["revision"] == 1
+                && window["to"]["revision"].as_u64() >= Some(revision);
+            let is_sound = archive["verified"].is_u64() && !findings.contains("archive_");
+            ensure!(is_complete && is_sound, "{archive} {findings}");
         }
         Ok(Some(()))
     })

@@ -5,7 +5,6 @@
 //! the cluster's directory. What lacks a privilege or a program is reported with `SKIPPED`, and fails where `CI`
 //! is set. The seed fixes the order of faults and requests, not their timing.
 
-mod alerts;
 mod archive;
 mod cli;
 mod clients;
@@ -14,6 +13,7 @@ mod consistency;
 mod disks;
 mod distance;
 mod faults;
+mod findings;
 mod flips;
 mod full_store;
 mod hostile;
@@ -61,7 +61,7 @@ struct Args {
     /// `slow-join` and `kubernetes`; the one round trip of `distance`, in milliseconds
     #[arg(long)]
     count: Option<usize>,
-    /// Run only the requests of `hostile` whose names contain this
+    /// Run only the requests of `hostile`, or the faults of `findings`, whose names contain this
     #[arg(long)]
     only: Option<String>,
     /// The seed of faults and requests; printed with every run
@@ -145,10 +145,9 @@ enum Test {
     Proxies,
     /// The Rust client is linearizable, and adds once, while responses are lost and leaders are killed
     Client,
-    /// `axon doctor` finds each fault that it knows
-    Doctor,
-    /// A real Prometheus raises the alert of each fault, and none without one
-    Alerts,
+    /// Status, `axon doctor`, the dashboard, the webhook and Prometheus agree on the finding of each
+    /// fault, and have none under full load
+    Findings,
     /// `axon ls` of a million keys takes little memory, and `axon get` little time
     Cli,
     /// Kubernetes with many and large objects survives a restart of its API server, a killed leader, and an outage
@@ -242,8 +241,7 @@ impl Run {
             Test::Names => names::run(self).await,
             Test::Proxies => proxies::run(self).await,
             Test::Client => remote::run(self).await,
-            Test::Doctor => cli::doctor(self).await,
-            Test::Alerts => alerts::run(self).await,
+            Test::Findings => Box::pin(findings::run(self)).await,
             Test::Cli => cli::scale(self).await,
             Test::Kubernetes => kubernetes::run(self).await,
             Test::Archive => archive::leaders(self).await,

@@ -59,7 +59,7 @@ pub struct Cluster {
     pub http: Http,
     pub nodes: Vec<Node>,
     pub small_disk: Option<Mount>,
-    disks: Vec<Mount>,
+    pub disks: Vec<Mount>,
     pub network: Option<Network>,
     relays: Vec<Relay>,
     binary: PathBuf,
@@ -288,8 +288,7 @@ impl Cluster {
             let mut last = BTreeSet::new();
             for (at, node) in self.nodes.iter().enumerate() {
                 let status = self.status(at).await?;
-                let hash = &status["state_hash"];
-                let found = hash["applied_index"].as_u64().zip(hash["hash"].as_str());
+                let found = status["applied_index"].as_u64().zip(status["state_hash"].as_str());
                 let (index, hash) = found.ok_or("no state hash in a status")?;
                 let known = hashes.entry(index);
                 let (other, expected) =

@@ -71,6 +71,33 @@ impl Network {
         })
     }
 
+    /// Drops the packets that others send to `port` of `node`. Its own connections still work.
+    pub fn block_port(&self, node: usize, port: u16) -> Check {
+        let port = port.to_string();
+        self.filter(node, &["-A", "INPUT", "-p", "tcp", "--dport", &port, "-j", "DROP"])
+    }
+
+    /// Drops the packets above 1,400 bytes on `links`, as a wrong MTU does.
+    pub fn drop_large_packets(&self, links: &[Link]) -> Check {
+        for link in links {
+            let from = self.address(link.from).to_string();
+            let rule = [
+                "-A",
+                "INPUT",
+                "-s",
+                &from,
+                "-m",
+                "length",
+                "--length",
+                "1401:65535",
+                "-j",
+                "DROP",
+            ];
+            self.filter(link.to, &rule)?;
+        }
+        Ok(())
+    }
+
     /// Loses one packet of twenty on every link.
     pub fn lose(&self) -> Check {
         for link in self.links(|_, _| true) {
