@@ -14,8 +14,8 @@ const INTRODUCTION: &str = "\
 With a **critical** one, writes fail or data is at risk. A **warning** needs attention soon. What is only for **info** may be intended,
 and raises no alert.
 
-A finding becomes [an incident](dashboard.md#incidents), with a message to the webhook, when it has lasted for the time below.
-`NAME` stands for the member that it is about.
+A finding becomes [an incident](dashboard.md#incidents), with a message to the webhook and an alert in Prometheus, when it has
+lasted for the time below. `NAME` stands for the member that it is about.
 
 | kind | severity | incident | meaning | remedy |
 |---|---|---|---|---|

@@ -1,8 +1,9 @@
 //! Replicas that lose their disks, on a real file system and over TCP: there is never a second cluster.
 
-use axon_core::config::Promotion;
+use axon_core::config::{ExistingArchive, Promotion};
 use axon_core::storage::StorageError;
 use axon_core::{Builder, Cluster, ClusterId, Error};
+use axon_testkit::bucket::FaultyBucket;
 use axon_testkit::replicas::{self, until_all_vote};
 use axon_testkit::until;
 use std::fs;
@@ -78,6 +79,31 @@ async fn a_cluster_that_is_created_again_does_not_start_next_to_the_running_one(
         };
         assert!(cause.contains("n1 is a member of cluster"), "{cause}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_does_not_restore_the_archive_next_to_its_running_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let addresses: [String; 3] = addresses();
+    let bucket = FaultyBucket::default();
+    let describe = |number: u64| {
+        let builder = replica(dir.path(), &format!("n{number}"), &addresses[number as usize - 1]);
+        let builder = builder.settings(|config| {
+            config.archive_interval = Duration::from_millis(100);
+            config.existing_archive = ExistingArchive::Restore;
+        });
+        builder.archive(bucket.archive())
+    };
+
+    let replicas = replicas::start(3, describe).await;
+    let has_window = async || replicas[0].status().ok()?.archive?.windows.pop();
+    until("the archive can be restored", has_window).await;
+    lose_disk(dir.path(), "n1", &replicas[0]).await;
+
+    // Its list is still that of the time when it was the only member.
+    let alone = describe(1).members([&addresses[0]]).start().await.unwrap();
+    let cause = tokio::time::timeout(DEADLINE, alone.stopped()).await.unwrap().to_string();
+    assert!(cause.contains("n1 is a member of cluster"), "{cause}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,8 +2,8 @@
 groups:
   - name: axon
     rules:
-      # The nodes judge their cluster themselves. One that is cut off sees no quorum, so its findings
-      # count only if no other node sees a cluster that takes writes.
+      # The nodes judge their cluster themselves, and know how long each finding must last. One that is cut
+      # off sees no quorum, so its findings count only if no other node sees a cluster that takes writes.
       - record: job:axon_finding:max
         expr: >
           max by (job, kind, severity, member) (
@@ -11,15 +11,13 @@ groups:
             (axon_cluster_writable == on (job) group_left max by (job) (axon_cluster_writable))
           )
       - alert: AxonCritical
-        expr: job:axon_finding:max{severity="critical"}
-        for: 30s
+        expr: job:axon_finding:max{severity="critical"} == 1
         labels: { severity: critical }
         annotations:
           summary: "Writes fail, or data is at risk: {{ $labels.kind }} {{ $labels.member }}"
           runbook: docs/runbook.md#axoncritical
       - alert: AxonWarning
-        expr: job:axon_finding:max{severity="warning"}
-        for: 5m
+        expr: job:axon_finding:max{severity="warning"} == 1
         labels: { severity: warning }
         annotations:
           summary: "The cluster needs attention: {{ $labels.kind }} {{ $labels.member }}"
@@ -33,6 +31,13 @@ groups:
         annotations:
           summary: "No node can be scraped."
           runbook: docs/runbook.md#axonclusterdown
+      - alert: AxonNoMember
+        expr: group by (job) (axon_ready) unless on (job) axon_cluster_writable
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Nodes run, but none is a member of a cluster."
+          runbook: docs/runbook.md#axonnomember
       - alert: AxonNodeDown
         expr: up{job=~"axon.*"} == 0
         for: 5m

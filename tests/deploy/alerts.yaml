@@ -6,7 +6,7 @@ tests:
     input_series:
       - { series: 'up{job="axon"}', values: 1x20 }
       - { series: 'axon_cluster_writable{job="axon", instance="a"}', values: 1x20 }
-      - { series: 'axon_finding{job="axon", instance="a", kind="distant_voter", severity="info"}', values: 1x20 }
+      - { series: 'axon_finding{job="axon", instance="a", kind="distant_voter", severity="info"}', values: 0x20 }
       - { series: 'axon_http_requests_total{job="axon", status="200"}', values: 0+100x20 }
       - { series: 'axon_http_requests_total{job="axon", status="503"}', values: 0+1x20 }
       - { series: 'axon_http_requests_total{job="axon", route="/livez"}', values: 0+500x20 }
@@ -20,7 +20,7 @@ tests:
       - { series: 'up{job="axon"}', values: 1x19 0 }
       - { series: 'up{job="axon", instance="a"}', values: 1x20 }
       - { series: 'axon_cluster_writable{job="axon", instance="a"}', values: 1x20 }
-      - { series: 'axon_finding{job="axon", instance="a", kind="member_unreachable", severity="warning"}', values: _x19 1 1 }
+      - { series: 'axon_finding{job="axon", instance="a", kind="member_unreachable", severity="warning"}', values: _x19 0 0 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [] }
   - name: a node that is cut off raises no critical alert
@@ -59,6 +59,12 @@ tests:
       - { series: 'up{job="axon"}', values: 0x20 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="AxonClusterDown", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
+  - name: AxonNoMember
+    interval: 1m
+    input_series:
+      - { series: 'axon_ready{job="axon"}', values: 0x20 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="AxonNoMember", alertstate="firing"})', eval_time: 20m, exp_samples: [{ value: 1 }] }
   - name: AxonNodeDown
     interval: 1m
     input_series:

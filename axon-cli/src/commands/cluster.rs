@@ -297,12 +297,27 @@ async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
             (id, format!("id {id}"), "not joined yet".to_owned())
         }
     };
+
+    if consent.dry_run {
+        check_removal(axon, &name).await?;
+    }
     if !consent.allows(axon, format_args!("remove {name} ({state})"))? {
         return Ok(());
     }
 
     let answer = axon.send("DELETE", &format!("/v1/members/id:{id}"), None).await?;
     axon.done(&answer, format_args!("removed {name}; `axon member invite` adds another member"))
+}
+
+/// Fails if the cluster would reject the removal of `name`. A node without the dashboard cannot tell.
+async fn check_removal(axon: &Axon, name: &str) -> Result {
+    let path = format!("/api/v1/nodes/{name}/plan?action=decommission");
+    let Ok(plan) = axon.get::<Value>(&path).await else { return Ok(()) };
+
+    match plan["reason"].as_str() {
+        Some(reason) => Err(Exit::Failed.because(escaped(reason).to_string())),
+        None => Ok(()),
+    }
 }
 
 /// Returns the id in `text` if its node has yet to join, and the user may know that.
@@ -346,10 +361,7 @@ async fn list(axon: &Axon) -> Result {
 
 async fn invite(axon: &Axon, host: Option<String>) -> Result {
     let survey = Survey::take(axon).await?;
-    let start = format!(
-        "axon-server run --name NAME --data-dir EMPTY_DIR --listen {}:PORT",
-        host.as_deref().unwrap_or("HOST")
-    );
+    let start = start_command(&survey, host.as_deref().unwrap_or("HOST"));
     let running =
         || survey.members.iter().filter(|(_, status)| status.is_ok()).map(|(member, _)| member);
     // Only a node with the secret can invite.
@@ -379,6 +391,17 @@ async fn invite(axon: &Axon, host: Option<String>) -> Result {
         "no running member has a secret, so there is no invitation; start the new node with:",
     );
     terminal::line(format_args!("{start} --join {peers}"))
+}
+
+/// Returns the command that starts a new member on `host`, without the flag by which it joins.
+fn start_command(survey: &Survey, host: &str) -> String {
+    let run = format!("axon-server run --name NAME --data-dir EMPTY_DIR --listen {host}:PORT");
+    let Some(archive) = survey.statuses().find_map(|status| status.archive.as_ref()) else {
+        return run;
+    };
+
+    let key = if archive.encrypted { "--archive-key-file FILE" } else { "--archive-plaintext" };
+    format!("{run} --archive {} {key}", escaped(&archive.url))
 }
 
 async fn invitations(axon: &Axon) -> Result {

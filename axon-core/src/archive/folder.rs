@@ -12,11 +12,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const REQUEST_DEADLINE: Duration = Duration::from_mins(1);
+/// The slowest upload that succeeds, in bytes a second. An upload shows no progress.
+const UPLOAD_RATE_MIN: u64 = 32 << 10;
 /// A listing takes a request for every thousand objects.
 const LIST_DEADLINE: Duration = Duration::from_mins(5);
 
 async fn within<T>(deadline: Duration, request: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(deadline, request).await.map_err(|_| late(deadline))?
+}
+
+fn upload_deadline(object: &[u8]) -> Duration {
+    REQUEST_DEADLINE + Duration::from_secs(object.len() as u64 / UPLOAD_RATE_MIN)
 }
 
 fn late(deadline: Duration) -> ArchiveError {
@@ -94,7 +100,7 @@ impl Folder {
         value: impl Serialize + Send + 'static,
     ) -> Result<()> {
         let object = self.seal(name, value).await;
-        within(REQUEST_DEADLINE, self.archive.bucket.put(&self.path(name), object)).await
+        within(upload_deadline(&object), self.archive.bucket.put(&self.path(name), object)).await
     }
 
     /// Creates an object unless it exists. Returns whether it did.
@@ -104,7 +110,8 @@ impl Folder {
         value: impl Serialize + Send + 'static,
     ) -> Result<bool> {
         let object = self.seal(name, value).await;
-        within(REQUEST_DEADLINE, self.archive.bucket.put_new(&self.path(name), object)).await
+        within(upload_deadline(&object), self.archive.bucket.put_new(&self.path(name), object))
+            .await
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<()> {

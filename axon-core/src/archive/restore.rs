@@ -69,16 +69,23 @@ impl Archive {
         Ok(Folder::all(self).await?.into_iter().map(|folder| folder.cluster_id).collect())
     }
 
-    /// Returns the cluster with the latest moment that can be restored, if there is one.
+    /// Returns the cluster that has succeeded all others, if there is one. Of two that ran at the
+    /// same time, one may be a rehearsal.
     pub(crate) async fn latest_cluster(&self) -> Result<Option<ClusterId>> {
-        let mut latest = None;
+        let mut lifetimes = Vec::new();
         for folder in Folder::all(self).await? {
             let cluster_id = folder.cluster_id;
-            let source = Source::open(folder, &drop).await?;
-            latest =
-                latest.max(source.catalog.windows().last().map(|last| (last.to.time, cluster_id)));
+            let windows = Source::open(folder, &drop).await?.catalog.windows();
+
+            if let (Some(first), Some(last)) = (windows.first(), windows.last()) {
+                lifetimes.push((first.from.time..=last.to.time, cluster_id));
+            }
         }
-        Ok(latest.map(|(_, cluster_id)| cluster_id))
+
+        lifetimes.sort_by_key(|(lifetime, _)| *lifetime.end());
+        let Some((latest, cluster_id)) = lifetimes.pop() else { return Ok(None) };
+        let follows_all = lifetimes.iter().all(|(other, _)| other.end() <= latest.start());
+        Ok(follows_all.then_some(cluster_id))
     }
 
     /// Restores a moment of the archive for reading, into a new directory below `parent`, which other users should not be able to

@@ -47,6 +47,7 @@ impl Cluster {
         if let Ok(running) = self.inner.running() {
             metrics.status = Some(running.replica.status());
             metrics.health = Some(running.replica.view().health());
+            metrics.alerts = running.replica.alerts();
             running.replica.add_metrics(&mut metrics);
             let watches = running.hub.metrics();
             metrics.watchers = watches.watchers;

@@ -299,23 +299,23 @@ impl Life {
             let engine = |config: &Config| startup::storage_engine(config, plugins.storage);
             crate::archive::archiver::start(&replica, archive, config.clone(), engine);
         }
-        let created_cluster = identity.created_cluster();
-        let initializes = created_cluster && replica.is_pristine();
+        let initializes = identity.created_cluster() && replica.is_pristine();
+        let heeds_claims = identity.heeds_claims(&config);
         let directory = directory.map(Arc::new);
         if let Origin::Members(listed) = &config.origin {
             let is_alone = initializes || replica.voter_count() == 1;
             other_clusters::start(&replica, listed, directory.clone(), is_alone).await;
         }
+
+        // A replica that has lost its disk may have made a second cluster beside its old one.
+        let is_new = initializes || (!identity.created_cluster() && replica.members().len() == 1);
+        if heeds_claims && is_new && directory.is_some() && config.listen.is_some() {
+            wait_for_claims(&replica).await?;
+        }
         if initializes {
-            if directory.is_some() && config.listen.is_some() {
-                let claimed = replica.claimed_elsewhere();
-                if let Ok(cause) = tokio::time::timeout(claims::CLAIMED_WITHIN, claimed).await {
-                    let _ = replica.stop(false).await;
-                    return Err(cause);
-                }
-            }
             replica.initialize(member.clone()).await?;
         }
+
         replica.spawn(membership::serve(replica.clone(), changes, member.clone()));
         replica.spawn(compaction::run(replica.clone()));
         replica.spawn(settings::run(replica.clone()));
@@ -334,7 +334,7 @@ impl Life {
         replica.spawn(hub.clone().run());
         replica.spawn(stale_watches::run(replica.clone(), hub.clone()));
         let ended =
-            Box::pin(ended(replica.clone(), config, directory.clone(), created_cluster, announced));
+            Box::pin(ended(replica.clone(), config, directory.clone(), heeds_claims, announced));
         let running = Arc::new(RunningReplica { replica, hub, gossip });
         Ok(StartedReplica { running, directory, ended })
     }
@@ -345,7 +345,7 @@ async fn ended(
     replica: Arc<Replica>,
     config: Arc<Config>,
     directory: Option<Arc<DataDir>>,
-    created_cluster: bool,
+    heeds_claims: bool,
     departure: impl Future<Output = Departure>,
 ) -> Error {
     tokio::select! {
@@ -361,12 +361,21 @@ async fn ended(
             replica.stop_core().await;
             cause
         }
-        cause = replica.claimed_elsewhere(), if created_cluster => {
+        cause = replica.claimed_elsewhere(), if heeds_claims => {
             // No other node may join this cluster any more.
             replica.stop_core().await;
             cause
         }
     }
+}
+
+/// Gives the members of another cluster the time to claim `replica`, and stops it if they do.
+async fn wait_for_claims(replica: &Arc<Replica>) -> Result<(), Error> {
+    let claimed = tokio::time::timeout(claims::CLAIMED_WITHIN, replica.claimed_elsewhere());
+    let Ok(cause) = claimed.await else { return Ok(()) };
+
+    let _ = replica.stop(false).await;
+    Err(cause)
 }
 
 /// Waits until the replica is asked to stop.

@@ -61,11 +61,17 @@ impl Plugins {
         let clusters = archive.clusters().await.map_err(unreadable)?;
         let Some(archived) = clusters.first() else { return Ok(Creation::Empty) };
 
-        if config.existing_archive == ExistingArchive::Restore
-            && let Some(latest) = archive.latest_cluster().await.map_err(unreadable)?
-        {
-            return Ok(Creation::Restore(latest));
+        if config.existing_archive == ExistingArchive::Restore {
+            let latest = archive.latest_cluster().await.map_err(unreadable)?;
+            return latest.map(Creation::Restore).ok_or_else(|| {
+                format!(
+                    "no cluster is created, because the archive has none that can be restored, or \
+                     several that ran at the same time: restore one with `axon-server restore \
+                     --from-cluster`; {ignore}"
+                )
+            });
         }
+
         Err(format!(
             "no cluster is created, because the archive already has the cluster {archived}: restore \
              it on one node with `axon-server restore`, or start with --existing-archive restore; \

@@ -9,7 +9,7 @@
 
 use super::bootstrap::{self, BootstrapPoll, JoiningNode, RoundResult};
 use super::plugins::{Creation, Plugins};
-use crate::config::{Config, Origin};
+use crate::config::{Config, ExistingArchive, Origin};
 use crate::error::{Error, StorageError};
 use crate::raft::peers;
 use crate::raft::peers::message::{JoinRequest, Reply, Request};
@@ -60,6 +60,13 @@ impl Identity {
     /// of a recovered or restored cluster has an id that was never used.
     pub(crate) fn created_cluster(&self) -> bool {
         self.origin == identity::IdentityOrigin::Init && self.node_id == FIRST_NODE_ID
+    }
+
+    /// Reports whether this replica may have begun its cluster without an operator. Then it yields
+    /// to an older cluster that still counts it as a member.
+    pub(crate) fn heeds_claims(&self, config: &Config) -> bool {
+        let is_first = self.origin == identity::IdentityOrigin::Init;
+        self.created_cluster() || (is_first && config.existing_archive == ExistingArchive::Restore)
     }
 
     pub(crate) fn nonce(&self) -> u128 {
@@ -313,7 +320,7 @@ pub(super) async fn join(
 
     let joining = obtain_identity(joiner, nonce, &joining_node, &mut targets, on_wait);
     let identity = tokio::select! {
-        joined = joining => match joined {
+        outcome = joining => match outcome {
             Joined::Member(identity) => identity,
             Joined::MustRestore(archived) => return Ok(Joined::MustRestore(archived)),
         },
@@ -393,10 +400,16 @@ async fn create_cluster(
     joiner: &Joiner<'_>,
     joining_node: &JoiningNode,
 ) -> Result<Joined<Identity>, String> {
+    const NOT_FOUND: &str = "the cluster to rejoin was not found";
+    if joining_node.rejoins {
+        return Err(NOT_FOUND.into());
+    }
+
+    // Until the archive allows a cluster, the others must still hear that this node has none.
     let creation = joiner.plugins.creation(joiner.config).await;
     let creation = creation.inspect_err(|reason| tracing::error!("{reason}"))?;
     if !joining_node.may_create_cluster() {
-        return Err("the cluster to rejoin was not found".into());
+        return Err(NOT_FOUND.into());
     }
 
     if let Creation::Restore(archived) = creation {

@@ -4,8 +4,8 @@
 //! A clock that is behind therefore has no effect. But if all clocks jump into the future and
 //! return, that would keep every later revision there. So:
 //!
-//! * A jump is an advance of the wall clock that cluster time does not share.
-//! * The clock may go back, but only to undo the last jump.
+//! * A jump is an advance of the wall clock that cluster time does not share. A downtime is one, too.
+//! * The clock may go back, but only to undo a jump of about that size.
 //! * The revisions in between keep their rows. A correction limits the time that is read from them.
 
 use super::corrupt;
@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 /// Smaller differences come from the clocks of different leaders, and from elections.
 const JUMP_MILLIS_MIN: u64 = 5_000;
+/// The most jumps that are stored. Beyond that, the smallest is dropped.
+const JUMPS_MAX: usize = 8;
 /// The most corrections that are stored. Beyond that, the oldest two become one.
 const CORRECTIONS_MAX: usize = 16;
 
@@ -25,8 +27,8 @@ const CORRECTIONS_MAX: usize = 16;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WallClock {
     millis: u64,
-    /// The time before the last jump; 0 if there was none.
-    before_jump: u64,
+    /// The sizes of the jumps that were not undone, largest first.
+    jumps: Arc<Vec<u64>>,
     /// Sorted by revision and by time.
     corrections: Arc<Vec<Correction>>,
 }
@@ -54,20 +56,38 @@ impl WallClock {
     /// the previous one. The store is at `revision`.
     pub(super) fn follow(&mut self, stamp: u64, elapsed: u64, revision: Revision) {
         let expected = self.millis.saturating_add(elapsed);
-        if stamp.saturating_sub(expected) >= JUMP_MILLIS_MIN {
-            self.before_jump = self.millis;
+
+        let ahead = stamp.saturating_sub(expected);
+        if ahead >= JUMP_MILLIS_MIN && self.millis > 0 {
+            self.add_jump(ahead);
         }
 
         let is_back = self.millis.saturating_sub(stamp) >= JUMP_MILLIS_MIN;
-        let undoes_jump = self.before_jump > 0 && stamp >= self.before_jump;
-        if is_back && undoes_jump {
+        if is_back && self.take_jump(expected - stamp) {
             // The clock may have returned long before this entry.
-            let millis = stamp.saturating_sub(elapsed).max(self.before_jump);
-            self.correct(Correction { revision, millis });
+            self.correct(Correction { revision, millis: stamp.saturating_sub(elapsed) });
             self.millis = stamp;
         }
 
         self.millis = self.millis.max(stamp);
+    }
+
+    fn add_jump(&mut self, size: u64) {
+        let jumps = Arc::make_mut(&mut self.jumps);
+        let at = jumps.partition_point(|other| *other >= size);
+        jumps.insert(at, size);
+        jumps.truncate(JUMPS_MAX);
+    }
+
+    /// Removes the jump that a step of `back` milliseconds undoes. Reports whether there is one.
+    fn take_jump(&mut self, back: u64) -> bool {
+        // A restart makes the jump look larger, and the step back smaller.
+        let is_undone =
+            |size: &u64| size / 2 <= back && back <= size.saturating_add(JUMP_MILLIS_MIN);
+        let Some(at) = self.jumps.iter().position(is_undone) else { return false };
+
+        Arc::make_mut(&mut self.jumps).remove(at);
+        true
     }
 
     fn correct(&mut self, correction: Correction) {
@@ -89,7 +109,11 @@ impl WallClock {
 
     /// Encodes all but [`millis`](Self::millis), which older backups have as well.
     pub(super) fn encode_jumps(&self, out: &mut BytesMut) {
-        put_varint(out, self.before_jump);
+        put_varint(out, self.jumps.len() as u64);
+        for size in self.jumps.iter() {
+            put_varint(out, *size);
+        }
+
         put_varint(out, self.corrections.len() as u64);
         for correction in self.corrections.iter() {
             put_varint(out, correction.revision.0);
@@ -98,21 +122,28 @@ impl WallClock {
     }
 
     pub(super) fn decode_jumps(&mut self, reader: &mut Reader) -> Result<()> {
-        self.before_jump = reader.varint()?;
-
-        let count = reader.varint()?;
-        if count > CORRECTIONS_MAX as u64 {
-            return Err(corrupt("wall clock", "too many corrections"));
+        let mut jumps = Vec::new();
+        for _ in 0..read_count(reader, JUMPS_MAX)? {
+            jumps.push(reader.varint()?);
         }
+        self.jumps = Arc::new(jumps);
 
         let mut corrections = Vec::new();
-        for _ in 0..count {
+        for _ in 0..read_count(reader, CORRECTIONS_MAX)? {
             let revision = Revision(reader.varint()?);
             corrections.push(Correction { revision, millis: reader.varint()? });
         }
         self.corrections = Arc::new(corrections);
         Ok(())
     }
+}
+
+fn read_count(reader: &mut Reader, max: usize) -> Result<u64> {
+    let count = reader.varint()?;
+    if count > max as u64 {
+        return Err(corrupt("wall clock", "too many jumps"));
+    }
+    Ok(count)
 }
 
 #[cfg(test)]
@@ -140,6 +171,10 @@ mod tests {
         assert_eq!(times(&[100, 101, 1, 2, 104]), [100, 101, 101, 101, 104]);
         assert_eq!(times(&[100, 9_000, 1, 9_002]), [100, 9_000, 9_000, 9_002]);
         assert_eq!(times(&[100, 101, 99, 103]), [100, 101, 101, 103]);
+
+        // A downtime neither hides an earlier jump, nor lets the clock go back by much more.
+        assert_eq!(times(&[100, 9_000, 9_060, 162]), [100, 161, 161, 162]);
+        assert_eq!(times(&[100, 160, 1_000_000, 900_000]), [100, 160, 1_000_000, 1_000_000]);
     }
 
     #[test]

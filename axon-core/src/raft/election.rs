@@ -11,7 +11,7 @@
 //! * **Check quorum** (section 6.2): a leader that no quorum acknowledges appends nothing, and its heartbeats no longer
 //!   keep followers from electing another one. It continues to send them, so it resumes as soon as a quorum answers.
 //!   A follower that answers but gets no entries is no part of a quorum (`health/followers.rs`).
-//! * A peer that was rolled back gets no pre-vote, and its own does not count (`peers/rollbacks.rs`).
+//! * A peer that was rolled back gets no vote, and its own does not count (`peers/rollbacks.rs`).
 
 use super::engine::apply::Raft;
 use super::engine::role::RoleWatch;
@@ -229,7 +229,8 @@ async fn wins_pre_vote(
 /// Reports whether the log of `id`, which ends at `last`, has all that this replica has seen in it.
 fn has_kept_its_log(peers: &Peers, id: NodeId, last: Option<LogId>) -> bool {
     let rollbacks = peers.rollbacks();
-    !rollbacks.includes(id) && last.map_or(0, |last| last.index) >= rollbacks.durable_index(id)
+    !rollbacks.is_rolled_back(id)
+        && last.map_or(0, |last| last.index) >= rollbacks.durable_index(id)
 }
 
 /// Answers whether this replica would vote for a candidate. Its term and its vote stay.
@@ -255,6 +256,11 @@ pub(crate) async fn vote(
     leader_client: &LeaderClient,
     mut request: VoteRequest<TypeConfig>,
 ) -> Result<VoteResponse<TypeConfig>, Error> {
+    let candidate = NodeId(request.vote.leader_id.voted_for);
+    if leader_client.peers.rollbacks().is_rolled_back(candidate) {
+        return Err(Error::NotReady { reason: "the candidate was rolled back".into() });
+    }
+
     if !leader_client.peers.has_leader() {
         if request.leadership_transfer_from.is_none() {
             leader_client.peers.contact().record_election(request.vote.leader_id.term);

@@ -63,6 +63,24 @@ pub(crate) enum Leader {
 }
 
 impl LeaderClient {
+    pub(crate) fn new(
+        raft: Raft,
+        peers: Arc<Peers>,
+        clock: Arc<ClusterClock>,
+        reader: StateReader,
+    ) -> Self {
+        Self {
+            raft,
+            peers,
+            clock,
+            reader,
+            admission: Arc::default(),
+            lag: Lag::default(),
+            followers: Followers::default(),
+            counters: Counters::default(),
+        }
+    }
+
     /// Returns the leader, if known.
     pub(crate) fn leader(&self) -> Option<Leader> {
         let metrics = self.raft.metrics();

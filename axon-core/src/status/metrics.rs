@@ -1,6 +1,6 @@
 //! The metrics of a replica as data, for any monitoring system. `axon-server` writes them to `/metrics`.
 
-use super::{ArchiveStatus, Calls, Health, Histogram, PeerStatus, Status, Transfers};
+use super::{ArchiveStatus, Calls, Finding, Health, Histogram, PeerStatus, Status, Transfers};
 use crate::settings::QuotaStatus;
 use crate::types::Revision;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,6 +46,8 @@ pub struct Metrics {
     /// `None` while the replica is joining, and after it has stopped.
     pub(crate) status: Option<Status>,
     pub(crate) health: Option<Health>,
+    /// The findings that have lasted long enough for an alert.
+    pub(crate) alerts: Vec<Finding>,
     pub(crate) counters: Vec<Measurement>,
     pub(crate) quotas: Vec<QuotaStatus>,
     /// The calls of the process that hosts the replica.
@@ -158,7 +160,7 @@ impl Metrics {
             status.archive.iter().for_each(|archive| list.archive(archive));
         }
         if let Some(health) = &self.health {
-            list.health(health);
+            list.health(health, &self.alerts);
         }
         list.log_and_state(self);
         list.quotas(&self.quotas);
@@ -281,20 +283,21 @@ impl List {
         }
     }
 
-    fn health(&mut self, health: &Health) {
+    fn health(&mut self, health: &Health, alerts: &[Finding]) {
         measure! { self:
             gauge "axon_cluster_writable", health.writable, "1 if the cluster takes writes, as seen from here.";
             gauge "axon_failures_tolerated", health.failures_tolerated, "Voters that may fail before writes stop.";
         }
 
         for finding in &health.findings {
-            let help = "1 for each finding about the cluster or a member.";
+            let help = "Present for each finding: 1 once it is worth an alert, 0 before.";
             let labels = vec![
                 ("kind", finding.kind.clone()),
                 ("severity", finding.severity.as_str().to_owned()),
                 ("member", finding.member.clone().unwrap_or_default()),
             ];
-            self.add("axon_finding", help, labels, MeasuredValue::Gauge(1.0));
+            let is_due = alerts.iter().any(|alert| alert.is_same(finding));
+            self.add("axon_finding", help, labels, MeasuredValue::Gauge(is_due.number()));
         }
     }
 

@@ -75,8 +75,9 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 0,
             meaning: "A member has lost entries that it had acknowledged, as after the restore of \
                       a VM snapshot. The others ignore its votes.",
-            remedy: "restart NAME, which then rejoins as a new member; if it was not restored from \
-                     a snapshot, check that its disk honours fsync",
+            remedy: "restart NAME, with a new invitation if it was invited, and it rejoins as a new \
+                     member; if it was not restored from a snapshot, check that its disk honours \
+                     fsync",
         },
         Check::EachPeer(rolled_back),
     ),
@@ -279,9 +280,13 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
         }
 
         let facts = Facts { replica: &replica, config: &config, stall };
-        replica.set_findings(own.update(facts.findings()));
+        own.update(facts.findings());
+        replica.set_findings(own.lasting());
 
-        let lasting = all.update(replica.view().health().findings);
+        all.update(replica.view().health().findings);
+        replica.set_alerts(all.alerts());
+
+        let lasting = all.lasting();
         log_changes(&logged, &lasting);
         logged = lasting;
     }
@@ -292,16 +297,25 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 struct Ages(Vec<(Finding, Instant)>);
 
 impl Ages {
-    /// Records the `current` findings, and returns those that have lasted.
-    fn update(&mut self, current: Vec<Finding>) -> Vec<Finding> {
+    fn update(&mut self, current: Vec<Finding>) {
         let before = std::mem::take(&mut self.0);
         for finding in current {
             let known = before.iter().find(|(known, _)| known.is_same(&finding));
             self.0.push((finding, known.map_or_else(runtime::now, |(_, since)| *since)));
         }
+    }
 
+    fn lasting(&self) -> Vec<Finding> {
         let lasting = self.0.iter().filter(|(_, since)| since.elapsed() >= REPORTED_AFTER);
         lasting.map(|(finding, _)| finding.clone()).collect()
+    }
+
+    /// Returns the findings that have lasted long enough for an alert.
+    fn alerts(&self) -> Vec<Finding> {
+        let is_due = |(finding, since): &&(Finding, Instant)| {
+            finding.severity > Info && since.elapsed().as_secs() >= finding.alert_after_seconds
+        };
+        self.0.iter().filter(is_due).map(|(finding, _)| finding.clone()).collect()
     }
 }
 
@@ -357,7 +371,7 @@ fn state_corrupt(facts: &Facts<'_>) -> Option<String> {
 }
 
 fn rolled_back(facts: &Facts<'_>, id: NodeId) -> Option<String> {
-    let has_lost_entries = facts.replica.peers().rollbacks().includes(id);
+    let has_lost_entries = facts.replica.peers().rollbacks().is_rolled_back(id);
     has_lost_entries.then(|| "has lost entries that it had acknowledged".into())
 }
 
@@ -512,9 +526,8 @@ fn distant_voter(facts: &Facts<'_>, id: NodeId) -> Option<String> {
 }
 
 fn archive_missing(facts: &Facts<'_>) -> Option<String> {
-    let is_expected = facts.replica.reader().settings()?.current.archive_expected;
-    let has_archive = facts.replica.initial_settings().archive_expected;
-    (is_expected && !has_archive).then(|| "has no archive, but the cluster expects one".into())
+    let is_missing = facts.replica.expects_archive() && !facts.replica.has_archive();
+    is_missing.then(|| "has no archive, but the cluster expects one".into())
 }
 
 fn archive_lag(facts: &Facts<'_>) -> Option<String> {

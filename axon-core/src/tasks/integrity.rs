@@ -235,7 +235,7 @@ pub(crate) async fn must_halt(replica: &Replica) -> HaltOrder {
     tokio::select! {
         biased;
         halt_order = lost_comparison(replica) => halt_order,
-        witness = replica.peers().rollbacks().own() => rolled_back(replica, witness),
+        witness = replica.peers().rollbacks().wait_for_witness() => rolled_back(replica, witness),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::raft::ticker::TICK;
 use crate::runtime;
 use crate::status::ClusterView;
 use crate::status::events::EventKind;
-use crate::types::NodeId;
+use crate::types::{LogIndex, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,6 +24,9 @@ const SLOW_AFTER: Duration = Duration::from_secs(5);
 /// How long a write or sync of the log may take before the disk counts as stalled; or `sync_p99_max`, if it is
 /// longer.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// For how many ticks no committed entry may be applied before the disk counts as stalled: ten
+/// seconds, which is longer than the costliest command takes.
+const APPLY_STALLED_TICKS: u32 = 40;
 /// The pause between two transfers because of slow syncs: leadership must not flap.
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 /// How long a majority must be unable to reach the leader, on a fast network. Reports of members are
@@ -35,7 +38,9 @@ const WORSE_CONNECTED_AFTER: Duration = Duration::from_secs(30);
 /// Transfers leadership whenever another voter would be the better leader, until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
     let mut fitness = Fitness {
-        slow: SlowSyncs::default(),
+        slow: Lasting::default(),
+        was_slow: false,
+        apply: ApplyProgress::default(),
         unreachable: Lasting::default(),
         worse_connected: Lasting::default(),
         retry_at: runtime::now(),
@@ -56,7 +61,9 @@ pub(crate) async fn run(replica: Arc<Replica>, config: Arc<Config>) {
 
 /// Since when this replica is unfit to lead, for each reason.
 struct Fitness {
-    slow: SlowSyncs,
+    slow: Lasting,
+    was_slow: bool,
+    apply: ApplyProgress,
     unreachable: Lasting,
     worse_connected: Lasting,
     retry_at: Instant,
@@ -73,22 +80,32 @@ impl Fitness {
     async fn check(&mut self, replica: &Replica, config: &Config) -> Option<Transfer> {
         let log = replica.log_metrics();
         let pending = Duration::from_micros(log.pending_micros);
-        let is_stalled = check_stall(replica, pending, config.sync_p99_max);
+        let stall = if pending > STALLED_AFTER.max(config.sync_p99_max) {
+            Some(format!("a log write has been pending for {} ms", pending.as_millis()))
+        } else {
+            self.apply.is_stalled(replica).then(|| "no entry can be applied to the state".into())
+        };
+        let is_stalled = stall.is_some();
+        record_stall(replica, stall);
 
         let p99 = Duration::from_micros(log.sync_p99_micros);
-        let (is_slow, became_slow) = self.slow.update(p99 > config.sync_p99_max);
-        if became_slow && !is_stalled {
+        let is_slow = self.slow.has_lasted(p99 > config.sync_p99_max, SLOW_AFTER);
+        let was_slow = std::mem::replace(&mut self.was_slow, is_slow);
+        if is_slow && !was_slow && !is_stalled {
             let limit = config.sync_p99_max.as_millis();
             let text = format!("slow disk: fsync p99 {} ms, limit {limit} ms", p99.as_millis());
             replica.events().record(EventKind::DiskSlow, text);
         }
 
-        if !replica.is_leader() {
+        // A leader that nobody can connect to learns of its successor only from the reports.
+        let view = replica.view();
+        let has_successor = view.leader().is_some_and(|leader| leader != replica.id());
+        if !replica.is_leader() || has_successor {
             self.unreachable = Lasting::default();
             self.worse_connected = Lasting::default();
             return None;
         }
-        let voters = Voters { replica, view: replica.view() };
+        let voters = Voters { replica, view };
 
         if let Some(reason) = self.cannot_serve(&voters, is_stalled) {
             if runtime::now() < self.retry_at {
@@ -146,20 +163,40 @@ impl Fitness {
     }
 }
 
-/// Reports whether the disk is stalled, and records when that starts and ends.
-fn check_stall(replica: &Replica, pending: Duration, sync_p99_max: Duration) -> bool {
-    let is_stalled = pending > STALLED_AFTER.max(sync_p99_max);
-    let was_stalled = replica.admission().set_stalled(is_stalled);
-    if is_stalled && !was_stalled {
-        let text = format!(
-            "disk I/O is stalled: a log write has been pending for {} ms",
-            pending.as_millis()
-        );
-        replica.events().record(EventKind::DiskSlow, text);
-    } else if was_stalled && !is_stalled {
-        replica.events().record(EventKind::DiskBack, "disk I/O has resumed");
+/// Records whether the disk is stalled and why, with an event when that starts and ends.
+fn record_stall(replica: &Replica, cause: Option<String>) {
+    let was_stalled = replica.admission().set_stalled(cause.is_some());
+    match cause {
+        Some(cause) if !was_stalled => {
+            replica.events().record(EventKind::DiskSlow, format!("disk I/O is stalled: {cause}"));
+        }
+        None if was_stalled => replica.events().record(EventKind::DiskBack, "disk I/O has resumed"),
+        _ => {}
     }
-    is_stalled
+}
+
+/// Notices that apply waits for a checkpoint or a read that does not end.
+#[derive(Default)]
+struct ApplyProgress {
+    applied: LogIndex,
+    /// Ticks do not pass while the process is paused.
+    ticks_without_progress: u32,
+}
+
+impl ApplyProgress {
+    fn is_stalled(&mut self, replica: &Replica) -> bool {
+        let applied = *replica.reader().applied().borrow();
+        let is_waiting = applied == self.applied && applied < replica.committed_index();
+        self.applied = applied;
+
+        // A full disk has its own remedy.
+        if is_waiting && !replica.checkpointer().is_postponed() {
+            self.ticks_without_progress = self.ticks_without_progress.saturating_add(1);
+        } else {
+            self.ticks_without_progress = 0;
+        }
+        self.ticks_without_progress >= APPLY_STALLED_TICKS
+    }
 }
 
 /// The voters, as the leader sees them.
@@ -227,42 +264,4 @@ impl Voters<'_> {
 pub(super) fn wants_to_lead(replica: &Replica, id: NodeId) -> bool {
     let report = replica.peers().report(id);
     report.is_some_and(|report| report.is_alive() && !report.pong.prefers_follower)
-}
-
-/// How long syncs have been slow.
-#[derive(Debug, Default)]
-struct SlowSyncs {
-    since: Option<Instant>,
-    reported: bool,
-}
-
-impl SlowSyncs {
-    /// Returns whether syncs have been slow for long, and whether this is the first time that it is reported.
-    fn update(&mut self, slow: bool) -> (bool, bool) {
-        if !slow {
-            *self = Self::default();
-            return (false, false);
-        }
-        let since = *self.since.get_or_insert_with(runtime::now);
-        let lasts = since.elapsed() >= SLOW_AFTER;
-        (lasts, lasts && !std::mem::replace(&mut self.reported, lasts))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_disk_is_slow_once_it_stays_slow() {
-        let mut slow = SlowSyncs::default();
-        assert_eq!(slow.update(true), (false, false));
-        tokio::time::advance(Duration::from_secs(4)).await;
-        assert_eq!(slow.update(true), (false, false));
-        assert_eq!(slow.update(false), (false, false), "a short delay is ignored");
-        assert_eq!(slow.update(true), (false, false));
-        tokio::time::advance(SLOW_AFTER).await;
-        assert_eq!(slow.update(true), (true, true));
-        assert_eq!(slow.update(true), (true, false), "it is reported once");
-    }
 }

@@ -488,9 +488,12 @@ async fn transfer(replica: &Replica, to: Option<NodeId>, why: &str) -> Decided {
     // During a membership change, the new voters.
     let voters = replica.configs().pop().unwrap_or_default();
     let others = voters.iter().copied().map(NodeId).filter(|id| *id != replica.id());
+
+    let view = replica.view();
     let (willing, reluctant): (Vec<NodeId>, Vec<NodeId>) = others
         .filter(|id| to.is_none_or(|to| to == *id))
-        .partition(|id| wants_to_lead(replica, *id));
+        .partition(|id| wants_to_lead(replica, *id) && view.is_working(*id));
+
     let mut candidates = alive_of(replica, &willing, 1).await;
     if candidates.is_empty() {
         candidates = alive_of(replica, &reluctant, 1).await;

@@ -1,12 +1,12 @@
 //! The background work for the settings and the quotas of the cluster.
 
-use crate::machine::commands::CountUsage;
+use crate::machine::commands::{ChangeSettings, CountUsage};
 use crate::raft::replica::Replica;
-use crate::settings::Settings;
+use crate::settings::{Change, Settings};
 use std::sync::Arc;
 
-/// Says once which of this replica's own settings the cluster overrides. Then counts the usage of
-/// new quotas, whenever this replica is the leader. Runs until the replica stops.
+/// Says once which of this replica's own settings the cluster overrides. Then, whenever this replica
+/// is the leader, counts the usage of new quotas, and notes an archive that was turned on. Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut ticks = replica.ticks();
     let stored = loop {
@@ -17,7 +17,17 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     };
     log_overridden(replica.initial_settings(), &stored.current);
 
+    // Once it was expected, only an operator can have changed that.
+    let mut was_expected = false;
     loop {
+        was_expected |= replica.expects_archive();
+        if !was_expected && replica.is_leader() && all_archive(&replica) {
+            let changes = vec![Change::ArchiveExpected(true)];
+            if let Err(error) = replica.write_step(ChangeSettings { changes }).await {
+                tracing::debug!("expecting the archive postponed: {error}");
+            }
+        }
+
         while replica.is_leader() && replica.reader().quotas().next_uncounted().is_some() {
             if let Err(error) = replica.write_step(CountUsage).await {
                 tracing::debug!("counting for a quota postponed: {error}");
@@ -26,6 +36,12 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         }
         ticks.next().await;
     }
+}
+
+/// Reports whether each member can write an archive.
+fn all_archive(replica: &Replica) -> bool {
+    let can_write = |id| replica.report(id).is_some_and(|report| report.pong.archive.is_some());
+    replica.has_archive() && replica.members().into_iter().all(|(id, ..)| can_write(id))
 }
 
 /// Warns of each setting that this replica was given, and that has another value in the cluster.

@@ -193,6 +193,20 @@ fn a_time_that_the_clock_has_jumped_over_is_refused() {
     }
 }
 
+#[tokio::test]
+async fn an_archive_that_is_turned_on_later_is_expected_from_then_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let without = Cluster::builder().data_dir(dir.path());
+    without.clone().init().start().await.unwrap().shutdown().await.unwrap();
+
+    let with = without.clone().archive(FaultyBucket::default().archive()).start().await.unwrap();
+    let is_expected = async || with.settings().ok()?.archive_expected.then_some(());
+    axon_testkit::until("the archive is expected", is_expected).await;
+    with.shutdown().await.unwrap();
+
+    until_found(&without.start().await.unwrap(), "archive_missing").await;
+}
+
 #[test]
 fn a_bucket_that_ignores_conditional_writes_is_refused() {
     simulate(1, async {

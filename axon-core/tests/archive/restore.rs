@@ -162,6 +162,31 @@ async fn an_empty_cluster_is_created_beside_an_archive_only_on_request() {
     assert!(empty.store().get("kept").await.unwrap().is_none());
 }
 
+#[tokio::test]
+async fn no_cluster_is_restored_automatically_if_two_ran_at_the_same_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = FaultyBucket::default();
+    let start_empty = async |name: &str| {
+        let builder = Cluster::builder().data_dir(dir.path().join(name)).init();
+        let builder = builder.settings(|config| {
+            config.archive_interval = Duration::from_millis(100);
+            config.existing_archive = ExistingArchive::Restore;
+        });
+        builder.archive(bucket.archive()).start().await
+    };
+
+    let production = start_empty("production").await.unwrap();
+    archived(&production).await;
+    let rehearsal = start_empty("rehearsal").await.unwrap();
+    for replica in [&rehearsal, &production, &rehearsal] {
+        put(replica).await;
+        archived(replica).await;
+    }
+
+    let refusal = start_empty("third").await.unwrap_err();
+    assert!(refusal.to_string().contains("--from-cluster"), "{refusal}");
+}
+
 async fn open(path: &Path, bucket: &FaultyBucket) -> Cluster {
     let builder = Cluster::builder().data_dir(path).init().archive(bucket.archive());
     let builder = builder.settings(|config| config.archive_interval = Duration::from_millis(100));

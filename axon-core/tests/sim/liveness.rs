@@ -1,4 +1,4 @@
-//! Faults that are frozen instead of healed, as in TigerBeetle's liveness mode.
+//! Faults that are frozen instead of healed, as in `TigerBeetle`'s liveness mode.
 //!
 //! A run has a few rounds. Each begins with a healthy cluster, and injects one of these faults:
 //!
@@ -17,6 +17,8 @@ use crate::run::{Report, create_cluster, simulate};
 use crate::world::{Instance, World};
 use axon_core::internals::transport::memory::{Cut, Scope};
 use axon_core::internals::{Rng, runtime};
+use axon_core::status::HealthState;
+use axon_core::transport::Lane;
 use axon_core::{Error, LeaseId};
 use futures_util::future::{join_all, select_ok};
 use std::collections::BTreeMap;
@@ -138,6 +140,7 @@ impl Run {
             }
         }
         self.world.trace.note(format!("the cuts: {cuts:?}"));
+        let hides_members = cuts.values().any(|(_, scope)| *scope == Scope::Lane(Lane::Control));
         self.world.cut_partly(cuts);
 
         // Writes of any size, at any replica, must not keep the core from making progress.
@@ -148,7 +151,7 @@ impl Run {
         load.abort();
 
         sleep(SETTLE_TIME).await;
-        self.check_verdicts().await;
+        self.check_verdicts(hides_members).await;
     }
 
     /// Returns faults for the links of one replica: of one kind to or from all others, or any.
@@ -167,8 +170,13 @@ impl Run {
             0 => outbound.map(|link| (link, fault)).collect(),
             1 => inbound.map(|link| (link, fault)).collect(),
             _ => {
-                let links = outbound.chain(inbound);
-                links.filter_map(|link| rng.once_in(2).then(|| (link, any_fault(rng)))).collect()
+                let mut cuts = BTreeMap::new();
+                for link in outbound.chain(inbound) {
+                    if rng.once_in(2) {
+                        cuts.insert(link, any_fault(rng));
+                    }
+                }
+                cuts
             }
         }
     }
@@ -201,7 +209,7 @@ impl Run {
         }
 
         sleep(SETTLE_TIME + Duration::from_secs(seconds)).await;
-        self.check_verdicts().await;
+        self.check_verdicts(false).await;
 
         finish::end_faults(&self.world);
         finish::keep_running_until(&self.world, self.check_lease_exists(lease)).await;
@@ -274,7 +282,10 @@ impl Run {
     }
 
     /// Checks that each replica that runs says what a put does there.
-    async fn check_verdicts(&self) {
+    ///
+    /// If the faults `hide_members`, one may take entries although it answers no ping. The verdict
+    /// does not count on it, and so may be `read_only` while puts succeed.
+    async fn check_verdicts(&self, hide_members: bool) {
         let awake = self.world.numbers(|replica| replica.cluster.is_some() && !replica.paused);
         for instance in awake.into_iter().filter_map(|number| self.world.instance(number)) {
             let says = || {
@@ -285,6 +296,11 @@ impl Run {
             let before = says();
             let is_done = self.writes.put(&instance, 0).await;
             let (is_writable, is_ready) = says();
+
+            let state = instance.cluster.health().map(|health| health.state);
+            if is_done && hide_members && state == Ok(HealthState::ReadOnly) {
+                continue;
+            }
 
             // A replica that is not ready may still forward a write.
             let is_wrong = if is_done { !is_writable } else { is_writable && is_ready };

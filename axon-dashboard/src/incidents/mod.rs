@@ -21,6 +21,7 @@ use crate::wire::{Alert, AlertSettings, Incident, Severity};
 use axon_core::status::HealthState;
 use conditions::{Condition, SECOND};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 const INCIDENTS_MAX: usize = 100;
 const CAUSES_MAX: usize = 10;
@@ -135,8 +136,8 @@ pub(crate) struct Incidents {
     /// The conditions that hold, by kind and node.
     holding: BTreeMap<(String, Option<String>), Holding>,
     pub(crate) availability: Availability,
-    /// The gaps in it up to this time were compared with the incidents.
-    gaps_checked: u64,
+    /// When this monitor started, until the time before that was checked for an outage.
+    unchecked_start: Option<u64>,
     /// When the condition of each ongoing incident last held.
     held: BTreeMap<u64, u64>,
     /// Since when each alert is due.
@@ -159,7 +160,7 @@ impl Incidents {
             revision: now * 1_000,
             holding: BTreeMap::new(),
             availability,
-            gaps_checked: now,
+            unchecked_start: Some(now),
             held: BTreeMap::new(),
             due: BTreeMap::new(),
         }
@@ -243,12 +244,16 @@ impl Incidents {
         incidents.retain(|incident| !incident.refuted || incident.alerted == Some(Alert::Firing));
     }
 
-    /// Adds an outage for a time in which nobody saw the cluster take writes, unless there is one.
+    /// Adds an outage if nobody saw the cluster take writes around this monitor's start. While it
+    /// runs, it sees outages itself, and a gap is a jump of the clock.
     fn add_unobserved_outage(&mut self, now: u64) {
+        let Some(start) = self.unchecked_start else { return };
+
         // By then the other monitors have said what they saw.
-        let is_settled = |end: u64| end > self.gaps_checked && end + QUIET <= now;
-        let Some(gap) = self.availability.gaps().find(|gap| is_settled(gap.end)) else { return };
-        self.gaps_checked = gap.end;
+        let is_settled = |gap: &Range<u64>| gap.end + QUIET <= now;
+        let around = self.availability.gaps().find(|gap| gap.start <= start && start <= gap.end);
+        let Some(gap) = around.filter(is_settled) else { return };
+        self.unchecked_start = None;
 
         let overlaps = |incident: &Incident| {
             incident.started < gap.end && incident.ended.is_none_or(|ended| ended > gap.start)

@@ -128,6 +128,14 @@ fn an_outage_in_which_no_monitor_ran_is_added_afterwards() {
 }
 
 #[test]
+fn a_jump_of_the_clock_is_no_outage() {
+    let mut monitor = monitor();
+    show(&mut monitor, 1..10, &up(3));
+    show(&mut monitor, 3_600..3_620, &up(3));
+    assert_eq!(periods(&monitor), []);
+}
+
+#[test]
 fn monitors_agree_on_an_incident_whether_they_saw_all_of_it_a_part_or_nothing() {
     let [mut all, mut part, mut nothing] = [(); 3].map(|()| monitor());
     show(&mut all, 1..40, &up(2));

@@ -2,18 +2,18 @@
 
 use crate::cli::axon;
 use crate::{SKIPPED, disks};
-use axon_testkit::ensure;
 use axon_testkit::harness::cluster::{Cluster, NODES, SMALL_DISK_MIB, Setup, write_private};
 use axon_testkit::harness::network::Network;
 use axon_testkit::harness::process::Process;
-use axon_testkit::harness::{Check, clocks, command, v1};
+use axon_testkit::harness::{Check, WAIT_MAX, clocks, command, v1};
+use axon_testkit::{ensure, try_until};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use rand::RngExt;
 use rustix::process::Signal;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 pub struct Fault {
@@ -81,14 +81,7 @@ pub const FAULTS: &[Fault] = &[
         needs: Needs::Nothing,
         cause: |scene| scene.split().boxed_local(),
         finding: "other_cluster",
-        is_writable: true,
-    },
-    Fault {
-        name: "a follower runs another version",
-        needs: Needs::Nothing,
-        cause: |scene| scene.change_version().boxed_local(),
-        finding: "mixed_versions",
-        is_writable: true,
+        is_writable: false,
     },
     Fault {
         name: "a certificate is about to expire",
@@ -129,6 +122,13 @@ pub const FAULTS: &[Fault] = &[
         name: "a disk hangs",
         needs: Needs::Nothing,
         cause: |scene| scene.delay_syncs(Duration::from_mins(5)).boxed_local(),
+        finding: "disk_stalled",
+        is_writable: true,
+    },
+    Fault {
+        name: "the leader's state file hangs",
+        needs: Needs::Nothing,
+        cause: |scene| scene.stall_state().boxed_local(),
         finding: "disk_stalled",
         is_writable: true,
     },
@@ -302,36 +302,26 @@ impl Scene<'_> {
         self.cluster.start_node(1)
     }
 
-    /// Makes the last node a cluster of its own, and gives all nodes the same list of members.
+    /// Makes each follower a cluster of its own, and gives all nodes the same list of members.
     async fn split(&mut self) -> Check {
-        self.cluster.kill(2).await?;
-        self.cluster.wipe(2)?;
-        self.cluster.nodes[2].init().await?;
-
-        let nodes = &mut self.cluster.nodes;
-        let members: Vec<_> = nodes.iter().map(|node| node.peer_address().to_string()).collect();
-        for node in nodes {
-            if node.pid().is_some() {
-                node.end(Signal::TERM).await?;
-            }
+        let nodes = self.cluster.nodes.iter();
+        let members: Vec<_> = nodes.map(|node| node.peer_address().to_string()).collect();
+        for node in &mut self.cluster.nodes {
+            node.end(Signal::TERM).await?;
             node.args.push(format!("--members={}", members.join(",")).into());
-            node.start(&[])?;
         }
-        Ok(())
-    }
 
-    /// Restarts a node as the same program with other digits in its version.
-    async fn change_version(&mut self) -> Check {
-        let version = env!("CARGO_PKG_VERSION");
-        let other = version.replace(|digit: char| digit.is_ascii_digit(), "9");
+        // The first one would stop the others before they have begun.
+        for at in 1..NODES {
+            self.cluster.wipe(at)?;
+            let node = &mut self.cluster.nodes[at];
+            node.init().await?;
+            node.start(&[])?;
 
-        let path = self.cluster.root().join("other-server");
-        let program = replaced(&self.cluster.nodes[1].binary, version, &other)?;
-        fs::write(&path, program).map_err(text)?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).map_err(text)?;
-
-        self.cluster.nodes[1].binary = path;
-        self.restart_follower(&[]).await
+            let has_begun = async || self.cluster.status(at).await.map(Some);
+            try_until("the new cluster runs", WAIT_MAX, has_begun).await?;
+        }
+        self.cluster.nodes[0].start(&[])
     }
 
     async fn use_expiring_certificate(&mut self) -> Check {
@@ -372,6 +362,27 @@ impl Scene<'_> {
         let action = format!("delay_exit={}", delay.as_micros());
         self.strace = Some(disks::tamper(self.cluster, 1, &action, Path::new("/dev/null")).await?);
         Ok(())
+    }
+
+    /// Delays only the syncs of the leader's state, and writes until apply waits for them.
+    async fn stall_state(&mut self) -> Check {
+        let leader = &self.cluster.nodes[0];
+        let pid = leader.pid().ok_or("the leader does not run")?.to_string();
+
+        let mut strace = Command::new("strace");
+        strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fdatasync,fsync", "-p", &pid]);
+        strace.args(["-e", "inject=fdatasync,fsync:delay_exit=300s", "-P"]);
+        strace.arg(leader.directory.join("state.redb"));
+        let output = self.cluster.root().join("strace.log");
+        self.strace = Some(Process::spawn("strace", &mut strace, &output)?);
+
+        for key in 0..1_000 {
+            let put = v1::put(&key.to_string(), vec![b'x'; 1 << 20]);
+            if self.cluster.http.write(leader.address(), &put).await.is_err() {
+                return Ok(());
+            }
+        }
+        Err("a gigabyte was written without a checkpoint".into())
     }
 
     async fn skew_clock(&self) -> Check {

@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -44,6 +45,8 @@ const ALARMS: [Observer; 2] = [Observer::Alerts, Observer::Webhook];
 pub struct Observers {
     http: Http,
     node: SocketAddr,
+    /// The file with the CA, if the nodes serve only HTTPS.
+    ca: Option<PathBuf>,
     prometheus: SocketAddr,
     _prometheus_process: Process,
     /// The incidents that the webhook has received.
@@ -56,8 +59,9 @@ impl Observers {
         let http = cluster.http.clone();
         let node = cluster.nodes[0].address();
 
+        let ca = cluster.network.is_some().then(|| write_ca(cluster)).transpose()?;
         let prometheus = SocketAddr::from((Ipv4Addr::LOCALHOST, ports::find(1)?));
-        let process = start_prometheus(cluster, prometheus)?;
+        let process = start_prometheus(cluster, prometheus, ca.as_deref())?;
 
         let (webhook, incidents) = start_webhook(node).await.map_err(|error| error.to_string())?;
         let settings = json!({"webhook": {"url": format!("http://{webhook}/")}});
@@ -65,7 +69,7 @@ impl Observers {
         let answer = http.send(node, call.header("content-type", "application/json")).await?;
         ensure!(answer.status.is_success(), "the webhook is rejected: {}", answer.brief());
 
-        Ok(Self { http, node, prometheus, _prometheus_process: process, incidents })
+        Ok(Self { http, node, ca, prometheus, _prometheus_process: process, incidents })
     }
 
     /// Returns the verdict in the status.
@@ -139,10 +143,10 @@ impl Observers {
                 self.http.get_json(self.node, "/api/v1/cluster").await?["findings"].take()
             }
             Observer::Metrics => self.labels("axon_finding").await?.into(),
-            // An alert counts while it is pending: `tests/deploy/alerts.yaml` checks when it fires.
-            Observer::Alerts => {
-                self.labels("ALERTS{alertname=~'AxonCritical|AxonWarning'}").await?.into()
-            }
+            Observer::Alerts => self
+                .labels("ALERTS{alertname=~'AxonCritical|AxonWarning', alertstate='firing'}")
+                .await?
+                .into(),
             Observer::Webhook => self.incidents.borrow().clone().into(),
         };
 
@@ -153,8 +157,11 @@ impl Observers {
     }
 
     async fn doctor(&self) -> Check<Vec<Value>> {
-        let output = axon(self.node, &["doctor", "--json", "--timeout=2s"])?.output().await;
-        let output = output.map_err(|error| error.to_string())?;
+        let mut doctor = axon(self.node, &["doctor", "--json", "--timeout=2s"])?;
+        if let Some(ca) = &self.ca {
+            doctor.arg("--ca").arg(ca);
+        }
+        let output = doctor.output().await.map_err(|error| error.to_string())?;
 
         let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
         let findings: Vec<Value> = lines.flatten().collect();
@@ -178,12 +185,28 @@ impl Observers {
     }
 }
 
-fn start_prometheus(cluster: &Cluster, address: SocketAddr) -> Check<Process> {
+fn write_ca(cluster: &Cluster) -> Check<PathBuf> {
+    let mut command = Command::new(&cluster.nodes[0].binary);
+    command.args(["ca", "--secret-file"]).arg(cluster.root().join("secret"));
+    let output = command.output().map_err(|error| error.to_string())?;
+
+    let path = cluster.root().join("ca.pem");
+    fs::write(&path, output.stdout).map_err(|error| error.to_string())?;
+    Ok(path)
+}
+
+fn start_prometheus(cluster: &Cluster, address: SocketAddr, ca: Option<&Path>) -> Check<Process> {
+    let mut job = json!({"job_name": "axon", "static_configs": [{"targets": cluster.addresses()}]});
+    if let Some(ca) = ca {
+        job["scheme"] = "https".into();
+        job["tls_config"] = json!({ "ca_file": ca });
+    }
+
     let root = cluster.root();
     let config = json!({
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": ["alerts.yaml"],
-        "scrape_configs": [{"job_name": "axon", "static_configs": [{"targets": cluster.addresses()}]}],
+        "scrape_configs": [job],
     });
     for (name, text) in [("alerts.yaml", RULES), ("prometheus.yml", &config.to_string())] {
         fs::write(root.join(name), text).map_err(|error| error.to_string())?;
@@ -216,7 +239,7 @@ async fn start_webhook(
         let serve = async {
             while let Ok((stream, _)) = listener.accept().await {
                 let mut http = http1::Builder::new();
-                let service = service_fn(|request| receive(request));
+                let service = service_fn(&receive);
                 let _ =
                     http.keep_alive(false).serve_connection(TokioIo::new(stream), service).await;
             }

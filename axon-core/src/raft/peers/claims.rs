@@ -9,7 +9,7 @@
 //! * the old cluster has a majority without it: its data is in use.
 //!
 //! Otherwise it continues: the remains of an abandoned cluster must not stop its successor. For the same
-//! reason, a cluster made from a backup or by a recovery ignores claims.
+//! reason, a cluster that an operator has restored or recovered ignores claims.
 
 use super::Peers;
 use super::message::{Claim, Request};

@@ -476,7 +476,7 @@ impl Peers {
         self.rollbacks.record_durable(pong.id, pong.durable_index);
 
         if pong.rolled_back.contains(&self.myself.id) {
-            self.rollbacks.record_own(pong.id);
+            self.rollbacks.record_witness(pong.id);
         }
     }
 

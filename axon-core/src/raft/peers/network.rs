@@ -144,10 +144,16 @@ impl PeerConnection {
             }
         }
 
-        if self.peers.rollbacks().includes(self.id) {
-            return Err(Unreachable::from_string("the follower was rolled back").into());
-        }
+        self.check_not_rolled_back()?;
         Ok(result)
+    }
+
+    /// Fails if the peer was rolled back, so that its answer does not count.
+    fn check_not_rolled_back(&self) -> Result<()> {
+        if self.peers.rollbacks().is_rolled_back(self.id) {
+            return Err(Unreachable::from_string("the peer was rolled back").into());
+        }
+        Ok(())
     }
 }
 
@@ -330,6 +336,7 @@ impl NetVote<TypeConfig> for PeerConnection {
             Reply::Vote(reply) => {
                 let response = VoteResponse::from(reply);
                 check_term(vote.leader_id.term, &response.vote).map_err(malformed)?;
+                self.check_not_rolled_back()?;
                 Ok(response)
             }
             other => Err(unexpected(&other)),
@@ -384,6 +391,7 @@ impl NetSnapshot<TypeConfig> for PeerConnection {
                     sent.map_err(|error| StreamingError::from(rpc_error(error)))?;
                 check_term(vote.leader_id.term, &sent.vote)
                     .map_err(|reason| StreamingError::from(malformed(reason)))?;
+                self.check_not_rolled_back().map_err(StreamingError::from)?;
                 self.snapshots.sent(self.id, bytes, begun.elapsed());
                 Ok(sent)
             }

@@ -51,12 +51,12 @@ impl Rollbacks {
         lock(&self.peers).entry(id).or_default().is_rolled_back = true;
     }
 
-    pub(crate) fn includes(&self, id: NodeId) -> bool {
+    pub(crate) fn is_rolled_back(&self, id: NodeId) -> bool {
         self.log_of(id).is_rolled_back
     }
 
     /// Returns the peers that were rolled back.
-    pub(crate) fn all(&self) -> Vec<NodeId> {
+    pub(crate) fn rolled_back_peers(&self) -> Vec<NodeId> {
         lock(&self.peers).iter().filter(|(_, log)| log.is_rolled_back).map(|(id, _)| *id).collect()
     }
 
@@ -66,12 +66,12 @@ impl Rollbacks {
     }
 
     /// Records that `witness` has found this replica rolled back.
-    pub(super) fn record_own(&self, witness: NodeId) {
+    pub(super) fn record_witness(&self, witness: NodeId) {
         let _ = self.witness.set(witness);
     }
 
     /// Waits until a peer has found this replica rolled back, and returns that peer. Cancel safe.
-    pub(crate) async fn own(&self) -> NodeId {
+    pub(crate) async fn wait_for_witness(&self) -> NodeId {
         *self.witness.wait().await
     }
 

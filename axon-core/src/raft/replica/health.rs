@@ -74,6 +74,14 @@ impl Replica {
         *lock(&self.findings) = findings;
     }
 
+    pub(crate) fn set_alerts(&self, findings: Vec<Finding>) {
+        *lock(&self.alerts) = findings;
+    }
+
+    pub(crate) fn alerts(&self) -> Vec<Finding> {
+        lock(&self.alerts).clone()
+    }
+
     /// Returns what this replica tells the others about its health.
     pub(super) fn health_report(&self) -> MemberReport {
         let admission = &self.leader_client.admission;

@@ -111,6 +111,8 @@ pub(crate) struct Replica {
     archiving: archiving::Archiving,
     /// What `tasks/findings.rs` has last found.
     findings: Mutex<Vec<Finding>>,
+    /// The findings about the cluster that have lasted long enough for an alert.
+    alerts: Mutex<Vec<Finding>>,
     /// The entry that it should have in the membership.
     own_entry: Member,
     /// Differs with each start.
@@ -320,6 +322,16 @@ impl Replica {
             () => return None,
         };
         Some(Error::NotReady { reason: reason.into() })
+    }
+
+    /// Reports whether this replica was given an archive.
+    pub(crate) fn has_archive(&self) -> bool {
+        self.initial_settings.archive_expected
+    }
+
+    /// Reports whether the cluster's settings say that each member should have one.
+    pub(crate) fn expects_archive(&self) -> bool {
+        self.reader.settings().is_some_and(|stored| stored.current.archive_expected)
     }
 
     pub(crate) fn other_clusters(&self) -> Option<String> {

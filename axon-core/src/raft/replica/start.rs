@@ -12,8 +12,6 @@ use crate::raft::engine::clock::ClusterClock;
 use crate::raft::engine::log::Log;
 use crate::raft::engine::snapshot::SnapshotCounters;
 use crate::raft::engine::snapshot::incoming::IncomingSnapshots;
-use crate::raft::health::followers::Followers;
-use crate::raft::health::lag::Lag;
 use crate::raft::health::state_health::StateHealth;
 use crate::raft::leader::{LeaderClient, halted};
 use crate::raft::lease::client::{LeaseCall, LeaseClient};
@@ -28,7 +26,6 @@ use crate::raft::read_index::ReadIndex;
 use crate::raft::ticker::ticker;
 use crate::runtime;
 use crate::settings::Settings;
-use crate::status::Counters;
 use crate::status::events::Events;
 use crate::storage::Storage;
 use crate::transport::Transport;
@@ -96,16 +93,9 @@ async fn start_tasks(
         .await
         .map_err(|error| halted(error.fatal().expect("tokio accepts the sizes of the channels")))?;
     let is_alone = election::is_only_voter(&raft, myself.id).await?;
-    let leader_client = Arc::new(LeaderClient {
-        raft: raft.clone(),
-        peers: peers.clone(),
-        clock,
-        reader: reader.clone(),
-        admission: Arc::default(),
-        lag: Lag::default(),
-        followers: Followers::default(),
-        counters: Counters::default(),
-    });
+
+    let leader_client =
+        Arc::new(LeaderClient::new(raft.clone(), peers.clone(), clock, reader.clone()));
     let proposer = Proposer::start(leader_client.clone(), config.inflight_bytes_max);
     let read_index = ReadIndex::start(leader_client.clone(), reader.applied());
     let (lease_calls, waiting_lease_calls) = mpsc::channel(lessor::CALLS_MAX);
@@ -133,6 +123,7 @@ async fn start_tasks(
         archiving: Archiving::default(),
         refused_snapshot: Mutex::default(),
         findings: Mutex::default(),
+        alerts: Mutex::default(),
         own_entry,
         boot: runtime::rng().random(),
         other_clusters: Mutex::default(),

@@ -142,7 +142,7 @@ impl Replica {
             clock_millis: runtime::wall_clock_millis(),
             archive,
             behind: self.followers_behind(),
-            rolled_back: self.peers.rollbacks().all(),
+            rolled_back: self.peers.rollbacks().rolled_back_peers(),
             health: self.health_report(),
         }
     }
@@ -175,6 +175,11 @@ impl Replica {
         let committed = self.leader_commit();
         let applied = *self.reader.applied().borrow();
         self.leader_client.lag.reason_behind(committed, applied, self.peers.contact().leads_alone())
+    }
+
+    /// Returns the last entry of this replica's log that it knows to be committed.
+    pub(crate) fn committed_index(&self) -> LogIndex {
+        LogIndex(self.raft.metrics().borrow_watched().local_committed.map_or(0, |id| id.index))
     }
 
     /// Returns the leader's commit index, once it has committed an entry of its own term.

@@ -73,6 +73,9 @@ fn the_verdict_follows_from_the_reports() {
         ("Lxx", "no_quorum 0 no_quorum member_unreachable member_unreachable"),
         ("x", "no_quorum 0 no_quorum member_unreachable single_voter"),
         ("Lvv 2>3", "degraded 0 no_fault_tolerance partial_partition"),
+        // A learner has no say about the only voter.
+        ("Ll 2?1", "healthy 0 single_voter"),
+        ("Ll 2>1", "degraded 0 partial_partition single_voter"),
         // It reaches the others, so it sees the same as they do.
         ("Lvv 1>3 2>3", "degraded 0 no_fault_tolerance member_unreachable"),
     ] {

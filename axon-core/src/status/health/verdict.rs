@@ -141,7 +141,7 @@ const RULES: &[(FindingKind, Check)] = &[
             alert_after_seconds: 300,
             meaning: "All running members were invited. None has the cluster's secret, so none can \
                       renew certificates or invite a node.",
-            remedy: "restart one member with --secret-file",
+            remedy: "restart one member with --secret-file in place of --join-token",
         },
         Check::Cluster(secret_missing),
     ),

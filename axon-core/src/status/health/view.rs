@@ -26,7 +26,7 @@ pub struct MemberView {
     pub report: Option<MemberReport>,
     /// Why it does not answer, if that is known.
     pub error: Option<String>,
-    /// Whether it does not keep up with the leader.
+    /// Whether it lacks entries: it does not keep up with the leader, or was rolled back.
     pub is_behind: bool,
 }
 
@@ -198,15 +198,13 @@ impl ClusterView {
         self.configs.iter().any(|voters| voters.contains(&id))
     }
 
-    /// Reports whether another member reaches `id`. A member that reaches no other one counts
-    /// itself.
+    /// Reports whether another member reaches `id`. Its own report is enough while no voter has
+    /// failed to.
     #[must_use]
     pub fn is_online(&self, id: NodeId) -> bool {
-        let mut others = self.reports().filter(|(member, _)| member.id != id).peekable();
-        if others.peek().is_none() {
-            return self.report(id).is_some();
-        }
-        others.any(|(_, report)| report.reachable.contains(&id))
+        let is_reached = self.reports().any(|(_, report)| report.reachable.contains(&id));
+        let is_missed = self.voters().any(|voter| self.is_cut(voter.id, id));
+        is_reached || (self.report(id).is_some() && !is_missed)
     }
 
     /// Reports whether `id` helps to commit writes: it is online, its disk works, and it keeps up.
@@ -231,7 +229,7 @@ impl ClusterView {
     }
 
     /// Returns the leader that a quorum acknowledges.
-    pub(super) fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         // A leader of an older term does not know yet that it was deposed.
         let claims = self.reports().filter_map(|(_, report)| Some((report.term, report.leader?)));
         let (_, leader) = claims.max()?;
