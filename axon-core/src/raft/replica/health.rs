@@ -34,7 +34,10 @@ impl Replica {
             return not_ready("receiving a snapshot from the leader");
         }
         if self.active_leader().is_none() {
-            return Err(self.unavailable(runtime::now(), ErrorOutcome::NotApplied));
+            return match self.unavailable(runtime::now(), ErrorOutcome::NotApplied) {
+                Error::Timeout { outcome, .. } => Err(Error::NoLeader { outcome }),
+                error => Err(error),
+            };
         }
         self.check_leader_reachable()?;
 
