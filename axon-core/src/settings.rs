@@ -40,8 +40,8 @@ pub struct Settings {
     pub idempotency_bytes: u64,
     /// The most leases of one user. Default 100,000.
     pub leases_per_user: u64,
-    /// Whether a replica without an archive raises a warning. By default, whether the replica that
-    /// created the cluster had one.
+    /// Whether a replica without an archive reports `archive_missing`. It becomes true once all
+    /// members have one.
     pub archive_expected: bool,
 }
 
@@ -172,7 +172,7 @@ impl QuotaStatus {
         share(self.bytes, self.quota.bytes).max(share(self.keys, self.quota.keys))
     }
 
-    /// Reports whether it is at least 80 % full. Replicas then raise a warning.
+    /// Reports whether it is at least 80 % full. That is the finding `quota_nearly_full`.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
         self.share() >= QUOTA_WARNING_SHARE

@@ -1,4 +1,5 @@
-//! The files in which a monitor keeps its incidents, its metrics and the availability that it knows.
+//! The files in which a monitor keeps its incidents, its metrics and the availability that it
+//! knows.
 
 use crate::availability::Availability;
 use crate::files::{private_directory, replace_file};

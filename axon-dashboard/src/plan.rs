@@ -5,7 +5,8 @@
 //! * A rolling restart, a replacement, a decommission and a promotion are rejected when too few voters would be online.
 //! * When no node responds, the voters are unknown, and so is the effect.
 //!
-//! The effect comes from the view of `axon-core`, as in the leader's own guard. The cluster decides last: its leader may reject a removal or a promotion.
+//! The effect comes from the view of `axon-core`, as in the leader's own guard. The cluster decides
+//! last: its leader may reject a removal or a promotion.
 
 use crate::wire::{DryRun, Effect, Node, State};
 use axon_core::NodeId;

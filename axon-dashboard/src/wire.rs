@@ -275,8 +275,8 @@ pub struct DryRun {
     pub steps: Vec<String>,
 }
 
-/// The quorum before and after an action. If it takes away a voter that works, voters that are full or
-/// behind do not count as online.
+/// The quorum before and after an action. If it takes away a voter that works, voters that are full
+/// or behind do not count as online.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Effect {

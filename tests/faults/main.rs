@@ -145,8 +145,8 @@ enum Test {
     Proxies,
     /// The Rust client is linearizable, and adds once, while responses are lost and leaders are killed
     Client,
-    /// Status, `axon doctor`, the dashboard, the webhook and Prometheus agree on the finding of each
-    /// fault, and have none under full load
+    /// Status, `axon doctor`, the dashboard, the webhook and Prometheus agree on the finding of
+    /// each fault, and have none under full load
     Findings,
     /// `axon ls` of a million keys takes little memory, and `axon get` little time
     Cli,

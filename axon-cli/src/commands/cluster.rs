@@ -309,7 +309,8 @@ async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
     axon.done(&answer, format_args!("removed {name}; `axon member invite` adds another member"))
 }
 
-/// Fails if the cluster would reject the removal of `name`. A node without the dashboard cannot tell.
+/// Fails if the cluster would reject the removal of `name`. A node without the dashboard cannot
+/// tell.
 async fn check_removal(axon: &Axon, name: &str) -> Result {
     let path = format!("/api/v1/nodes/{name}/plan?action=decommission");
     let Ok(plan) = axon.get::<Value>(&path).await else { return Ok(()) };

@@ -71,8 +71,8 @@ enum Command {
     Status,
     /// Find what is wrong with the cluster, and say what to do
     ///
-    /// Checks readiness, redundancy, dead members, clocks, disk latency and space, distance, versions, certificates, the archive,
-    /// and the members' own warnings. Exits with 1 if it finds something.
+    /// Prints whether the cluster takes writes, how many failures it tolerates, and each finding
+    /// with its remedy. Exits with 1 if a finding is a warning or critical.
     Doctor,
     Top(top::Top),
     Events(cluster::Events),

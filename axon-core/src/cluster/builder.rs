@@ -202,7 +202,8 @@ impl Builder {
 
     /// Backs the cluster up to `archive`, continuously. Give every replica the same one.
     ///
-    /// A replica also starts if the archive cannot be used. Its [warnings](crate::status::Status::warnings) then say why.
+    /// A member of a cluster also starts if the archive cannot be used. Its
+    /// [health](Cluster::health) then says why.
     #[cfg(feature = "archive")]
     pub fn archive(mut self, archive: crate::archive::Archive) -> Self {
         self.plugins.archive = Some(archive);

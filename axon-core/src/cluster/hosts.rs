@@ -26,8 +26,8 @@ impl Cluster {
         self.inner.host.set_responder(Arc::new(respond));
     }
 
-    /// Tells the replica when the certificate of its host's API expires; `None` if there is none, or
-    /// it renews itself. Two weeks before, that becomes a finding of [`health`](Self::health).
+    /// Tells the replica when the certificate of its host's API expires; `None` if there is none,
+    /// or it renews itself. Two weeks before, that becomes a finding of [`health`](Self::health).
     pub fn set_certificate_expiry(&self, expires: Option<SystemTime>) {
         let since_epoch = expires.map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default());
         self.inner.host.set_certificate_expiry(since_epoch);

@@ -131,9 +131,9 @@ impl Cluster {
     ///
     /// It is ready once it has applied what its leader has committed, and votes, unless it shall stay a learner
     /// ([`Config::promotion`](crate::Config::promotion)). It is no longer ready when that takes
-    /// longer than 2 s, when it has not heard from the leader for an election timeout or cannot reach it, while its
-    /// disk does not answer, or while it is the only voter and a [listed](crate::Builder::members) address is in
-    /// another cluster.
+    /// longer than 2 s, when it has not heard from the leader for an election timeout or cannot
+    /// reach it, while its disk does not answer, or while it is the only voter and a
+    /// [listed](crate::Builder::members) address is in another cluster.
     ///
     /// # Errors
     /// The reason.
@@ -175,8 +175,8 @@ impl Cluster {
         Ok(self.view()?.health())
     }
 
-    /// Returns the reports from which [`health`](Self::health) follows, to ask what it would be after
-    /// a change.
+    /// Returns the reports from which [`health`](Self::health) follows, to ask what it would be
+    /// after a change.
     ///
     /// # Errors
     /// As [`status`](Self::status).

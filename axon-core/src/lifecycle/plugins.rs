@@ -1,5 +1,5 @@
-//! The plug-ins of a replica, and whether a new cluster starts empty. After the loss of all disks, the
-//! replicas cannot tell that there was a cluster, but its archive can.
+//! The plug-ins of a replica, and whether a new cluster starts empty. After the loss of all disks,
+//! the replicas cannot tell that there was a cluster, but its archive can.
 
 use crate::config::Config;
 use crate::error::Error;

@@ -4,7 +4,8 @@
 //! A clock that is behind therefore has no effect. But if all clocks jump into the future and
 //! return, that would keep every later revision there. So:
 //!
-//! * A jump is an advance of the wall clock that cluster time does not share. A downtime is one, too.
+//! * A jump is an advance of the wall clock that cluster time does not share. A downtime is one,
+//!   too.
 //! * The clock may go back, but only to undo a jump of about that size.
 //! * The revisions in between keep their rows. A correction limits the time that is read from them.
 
@@ -150,8 +151,8 @@ fn read_count(reader: &mut Reader, max: usize) -> Result<u64> {
 mod tests {
     use super::*;
 
-    /// Makes a revision at each of the `stamps`, one second of cluster time apart, and returns their
-    /// times in the end. All are in seconds.
+    /// Makes a revision at each of the `stamps`, one second of cluster time apart, and returns
+    /// their times in the end. All are in seconds.
     fn times(stamps: &[u64]) -> Vec<u64> {
         let mut clock = WallClock::default();
         let mut stored = Vec::new();

@@ -110,7 +110,8 @@ async fn send_heartbeats(leader_client: &LeaderClient, interval: Duration) {
         let can_commit = is_majority(configs, |id| !leader_client.followers.is_stalled(id));
         let Some(sent) = metrics.last_quorum_acked else { continue };
 
-        // It rejects writes, even if its entries are acknowledged. So it must not hold its followers.
+        // It rejects writes, even if its entries are acknowledged. So it must not hold its
+        // followers.
         if leader_client.peers.quorum().lost {
             continue;
         }

@@ -1,5 +1,5 @@
-//! How the fields of a [`Status`](super::Status) are written in JSON, where that differs from serde's
-//! defaults.
+//! How the fields of a [`Status`](super::Status) are written in JSON, where that differs from
+//! serde's defaults.
 
 use crate::types::ClusterId;
 use serde::de::Error;

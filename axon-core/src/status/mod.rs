@@ -156,8 +156,8 @@ pub struct Status {
 }
 
 impl Status {
-    /// Returns a key that is greatest for the replica that knows its cluster best: the leader of the
-    /// latest term, or else the replica that reaches most voters.
+    /// Returns a key that is greatest for the replica that knows its cluster best: the leader of
+    /// the latest term, or else the replica that reaches most voters.
     #[must_use]
     pub fn recency(&self) -> impl Ord + use<> {
         let has_leader = self.leader.is_some();

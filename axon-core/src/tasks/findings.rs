@@ -1,7 +1,7 @@
 //! The findings that a replica makes by itself. They reach the other members in its report.
 //!
-//! A finding is reported once it has lasted for [`REPORTED_AFTER`], so that a start or a join causes
-//! none. The task also logs when any finding about the cluster begins and ends.
+//! A finding is reported once it has lasted for [`REPORTED_AFTER`], so that a start or a join
+//! causes none. The task also logs when any finding about the cluster begins and ends.
 
 use crate::config::{Config, Origin, Promotion};
 use crate::error::quota_name;

@@ -29,8 +29,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 const APPLY_STALLED_TICKS: u32 = 40;
 /// The pause between two transfers because of slow syncs: leadership must not flap.
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_mins(1);
-/// How long a majority must be unable to reach the leader, on a fast network. Reports of members are
-/// up to two ticks old.
+/// How long a majority must be unable to reach the leader, on a fast network. Reports of members
+/// are up to two ticks old.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(750);
 /// How long another voter must be connected to more voters than a leader that has a majority.
 const WORSE_CONNECTED_AFTER: Duration = Duration::from_secs(30);

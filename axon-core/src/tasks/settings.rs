@@ -5,8 +5,9 @@ use crate::raft::replica::Replica;
 use crate::settings::{Change, Settings};
 use std::sync::Arc;
 
-/// Says once which of this replica's own settings the cluster overrides. Then, whenever this replica
-/// is the leader, counts the usage of new quotas, and notes an archive that was turned on. Runs until the replica stops.
+/// Says once which of this replica's own settings the cluster overrides. Then, whenever this
+/// replica is the leader, counts the usage of new quotas, and notes an archive that was turned on.
+/// Runs until the replica stops.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let mut ticks = replica.ticks();
     let stored = loop {

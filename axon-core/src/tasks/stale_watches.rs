@@ -1,5 +1,5 @@
-//! Ends the watches of a replica that cannot serve. If it no longer learns of changes, they would look
-//! like those of a quiet store. An election is shorter than the time that this takes.
+//! Ends the watches of a replica that cannot serve. If it no longer learns of changes, they would
+//! look like those of a quiet store. An election is shorter than the time that this takes.
 
 use crate::error::{Error, ErrorOutcome};
 use crate::mvcc::watch::Hub;

@@ -2,8 +2,8 @@
 //!
 //! A run has a few rounds. Each begins with a healthy cluster, and injects one of these faults:
 //!
-//! * **A core**: a majority stays connected, while all other links and replicas may fail in any way.
-//!   Writes must resume in the core within ten election timeouts.
+//! * **A core**: a majority stays connected, while all other links and replicas may fail in any
+//!   way. Writes must resume in the core within ten election timeouts.
 //! * **An outage**: a majority stops, with or without the leader, for up to minutes. No lease ends.
 //! * **A rollback**: a follower restarts from an old copy of its disk. It must quarantine itself.
 //!

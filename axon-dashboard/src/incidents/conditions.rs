@@ -36,7 +36,8 @@ pub(crate) fn conditions(observer: Option<&str>, cluster: &Cluster) -> Vec<Condi
             vec![finding.text.clone()]
         };
 
-        // The outage names the members that are missing. An incident that has begun before continues.
+        // The outage names the members that are missing. An incident that has begun before
+        // continues.
         let is_explained = cluster.health == HealthState::NoQuorum && is_missing_member(finding);
         let lasts = if is_explained { u64::MAX } else { finding.alert_after_seconds };
 

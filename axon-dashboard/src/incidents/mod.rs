@@ -7,8 +7,8 @@
 //!   what happened while it was down, who has acknowledged an incident, and which alerts were sent.
 //! * Each monitor would send each alert, but waits [`TURN`] for every monitor before it that it can reach. So one sends it,
 //!   the next one if that fails, and one on each side of a partition.
-//! * An outage is compared with the [`Availability`] that all monitors have seen. It is refuted if the
-//!   others took writes meanwhile, and added afterwards if no monitor ran.
+//! * An outage is compared with the [`Availability`] that all monitors have seen. It is refuted if
+//!   the others took writes meanwhile, and added afterwards if no monitor ran.
 //! * The latest [`INCIDENTS_MAX`] are kept.
 
 mod conditions;

@@ -16,8 +16,9 @@ const ACTIONS: [Action; 8] = [
     Action::Decommission,
 ];
 
-/// A cluster in letters, node1 first: `L` is the leader, `v` a voter that responds, `x` one that does not, `f` one
-/// with a full disk, `l` a learner that responds, `y` one that does not, `n` runs and is no member, `b` has no data.
+/// A cluster in letters, node1 first: `L` is the leader, `v` a voter that responds, `x` one that
+/// does not, `f` one with a full disk, `l` a learner that responds, `y` one that does not, `n` runs
+/// and is no member, `b` has no data.
 fn cluster(letters: &str) -> ClusterState {
     let node = |(number, letter): (usize, char)| NodeState {
         name: format!("node{}", number + 1),

@@ -280,7 +280,8 @@ impl Nodes {
         self.ranked().into_iter().filter(|node| node.view().is_ready()).collect()
     }
 
-    /// Returns all nodes: first those that are ready, and among them those that know the cluster best.
+    /// Returns all nodes: first those that are ready, and among them those that know the cluster
+    /// best.
     fn ranked(&self) -> Vec<NodeHandle> {
         let mut nodes = self.all();
         nodes.sort_by_cached_key(|node| {

@@ -26,7 +26,7 @@ pub struct Settings {
     pub idempotency_bytes: u64,
     /// The most leases of one user.
     pub leases_per_user: u64,
-    /// Whether a node without an archive raises a warning.
+    /// Whether a node without an archive reports `archive_missing`.
     pub archive_expected: bool,
 }
 
@@ -63,7 +63,7 @@ pub struct SettingsChange {
     pub idempotency_bytes: Option<u64>,
     /// At least 1.
     pub leases_per_user: Option<u64>,
-    /// Whether a node without an archive raises a warning.
+    /// Whether a node without an archive reports `archive_missing`.
     pub archive_expected: Option<bool>,
 }
 
@@ -113,7 +113,7 @@ pub struct Quota<'a> {
     pub keys: u64,
     /// How full it is by the limit that is nearer: 0 if it is empty, 1 at the limit.
     pub share: f64,
-    /// Whether it is full enough for a warning.
+    /// Whether it is full enough for `quota_nearly_full`.
     pub nearly_full: bool,
     /// Whether the keys that are older than the quota are still being counted, so that the usage is
     /// too low.

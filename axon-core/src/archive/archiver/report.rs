@@ -1,4 +1,5 @@
-//! Derives the status and the problems of the archive. It sends no request, so it continues while the bucket hangs.
+//! Derives the status and the problems of the archive. It sends no request, so it continues while
+//! the bucket hangs.
 
 use super::{Archiver, Job, Known};
 use crate::archive::error::ArchiveError;

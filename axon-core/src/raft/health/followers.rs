@@ -5,8 +5,8 @@
 //!
 //! * A follower is **stalled** if it lacks entries, and has got no further for longer than the next
 //!   step can take. A leader whose majority is stalled has no quorum (`election.rs`).
-//! * It is **behind** if it lacks entries that are older than [`BEHIND_AFTER`], whether or not it is
-//!   catching up. Then it cannot stand in for another voter.
+//! * It is **behind** if it lacks entries that are older than [`BEHIND_AFTER`], whether or not it
+//!   is catching up. Then it cannot stand in for another voter.
 
 use crate::runtime::{self, lock};
 use crate::types::NodeId;
@@ -51,7 +51,8 @@ struct Progress {
 }
 
 impl Followers {
-    /// Records how far the followers are, while the log of the leader of `term` ends at `last_index`.
+    /// Records how far the followers are, while the log of the leader of `term` ends at
+    /// `last_index`.
     pub(crate) fn update(&self, term: u64, last_index: u64, samples: &[Sample]) {
         let mut known = lock(&self.0);
         if known.number != term {

@@ -1,5 +1,5 @@
-//! Whether this replica can serve: the space on its disk, its lag behind the leader, the progress of
-//! its followers, and the integrity of its state.
+//! Whether this replica can serve: the space on its disk, its lag behind the leader, the progress
+//! of its followers, and the integrity of its state.
 
 pub(crate) mod admission;
 pub(crate) mod followers;

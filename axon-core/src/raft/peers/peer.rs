@@ -26,7 +26,8 @@ const RESTARTS_MAX: usize = 32;
 #[derive(Debug, Clone)]
 pub(crate) struct PeerReport {
     pub(crate) received: Instant,
-    /// Until when it counts as alive; `None` once a later ping was rejected or could not be delivered.
+    /// Until when it counts as alive; `None` once a later ping was rejected or could not be
+    /// delivered.
     pub(crate) alive_until: Option<Instant>,
     /// How far the peer's wall clock is ahead of this one, at least; negative if it is behind.
     pub(crate) clock_offset_millis: i64,
@@ -117,7 +118,8 @@ impl Peer {
         failures.find(|(_, at)| at.elapsed() < FAILURE_VALID).map(|(error, _)| error)
     }
 
-    /// Logs a failure once, not at every attempt. Dials cannot: they run in openraft's tasks, which do not log.
+    /// Logs a failure once, not at every attempt. Dials cannot: they run in openraft's tasks, which
+    /// do not log.
     pub(super) fn log_failure(&mut self, id: NodeId) {
         let Some(error) = self.failure().cloned() else {
             self.logged = None;

@@ -56,7 +56,8 @@ impl Replica {
         self.lag().map_or(Ok(()), |reason| not_ready(&reason))
     }
 
-    /// Fails if requests to the leader fail. Its heartbeats may still arrive, on its own connection.
+    /// Fails if requests to the leader fail. Its heartbeats may still arrive, on its own
+    /// connection.
     pub(crate) fn check_leader_reachable(&self) -> Result<(), Error> {
         match self.leader() {
             Some((id, leader)) if self.peers.is_unreachable(id) => {

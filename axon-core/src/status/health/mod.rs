@@ -2,7 +2,8 @@
 //! attention.
 //!
 //! Each member describes itself in a [`MemberReport`], which its peers receive with every ping.
-//! [`ClusterView::health`] is a pure function of these reports, and the only place that judges them.
+//! [`ClusterView::health`] is a pure function of these reports, and the only place that judges
+//! them.
 //!
 //! * `view.rs` derives which members are online, and which of them can commit a write.
 //! * `verdict.rs` has the findings that follow from several reports.

@@ -106,8 +106,8 @@ impl ClusterView {
     /// Returns how many voters are available before and after `change`. With fewer than are needed,
     /// writes stop.
     ///
-    /// If it takes away a voter that works, only those that work count. Otherwise all that are online
-    /// do: removing or replacing a full voter may be the only way to a majority that works.
+    /// If it takes away a voter that works, only those that work count. Otherwise all that are
+    /// online do: removing or replacing a full voter may be the only way to a majority that works.
     #[must_use]
     pub fn majority_change(&self, change: Change) -> MajorityChange {
         let takes_working_voter = matches!(
