@@ -33,7 +33,11 @@ pub async fn run(run: &Run) -> Check<String> {
 
     let mut figures = format!("{count} faults had their finding everywhere");
     if is_chosen("full load") {
-        let puts = run.on(Setup::default(), async |cluster| full_load(run, cluster).await).await?;
+        let archive = tempfile::tempdir_in(run.directory()).map_err(|error| error.to_string())?;
+        let archive_flag = format!("--archive={}", archive.path().display());
+        let setup = Setup::with_args(&[&archive_flag, "--archive-plaintext"]);
+
+        let puts = run.on(setup, async |cluster| full_load(run, cluster).await).await?;
         figures = format!("{figures}; {puts} puts of {WRITERS} writers had none");
     }
     Ok(figures)
@@ -73,18 +77,18 @@ async fn check(run: &Run, fault: &Fault) -> Check<Duration> {
     .await
 }
 
-/// Sends a few puts a second to the first node, until the result is dropped.
+/// Sends a few puts a second to each node, until the result is dropped.
 fn keep_writing(cluster: &Cluster) -> JoinSet<()> {
-    let http = cluster.http.clone();
-    let node = cluster.nodes[0].address();
-
     let mut tasks = JoinSet::new();
-    tasks.spawn(async move {
-        loop {
-            let _ = http.send(node, large_put()).await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    });
+    for node in cluster.addresses() {
+        let http = cluster.http.clone();
+        tasks.spawn(async move {
+            loop {
+                let _ = http.send(node, large_put()).await;
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        });
+    }
     tasks
 }
 
