@@ -16,8 +16,8 @@ async fn complete(launcher: &Launcher<'_>) {
         let votes = |node: &Value| node["status"] == "online" && node["membership"] == "voter";
         launcher.until_node(name, |node| votes(node) && node["ready"] == true).await;
     }
-    // Without readers, the monitor polls only once a second.
-    let is_complete = |cluster: &Value| cluster["online"] == 3 && cluster["joint"] == false;
+    // Without readers, the monitor polls only once a second. Reports are a tick old, too.
+    let is_complete = |cluster: &Value| cluster["online"] == 3 && cluster["health"] == "healthy";
     let shows_it = |m: &Message| is_complete(&m.data) || is_complete(&m.data["cluster"]);
     Feed::open(launcher.port, STREAM, None).await.until("three voters", shows_it).await;
 }

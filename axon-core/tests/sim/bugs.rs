@@ -180,8 +180,8 @@ pub const BUGS: [Bug; 24] = [
         run,
         edits: &[Edit {
             file: "raft/election.rs",
-            code: "matches!(reply, Ok(Reply::Vote(response)) if response.granted)",
-            with: "(reply.is_err() && $BUG || $CODE)",
+            code: "peers.ask(id, &address, request, VOTE_DEADLINE).await",
+            with: "(match $CODE { Err(_) if $BUG => return Some(id), reply => reply })",
         }, Edit {
             file: "raft/peers/network.rs",
             code: "self.ask(request, VOTE_DEADLINE).await",

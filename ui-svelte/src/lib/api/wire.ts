@@ -359,8 +359,8 @@ export type DryRun = {
 };
 
 /**
- * The quorum before and after an action. If it takes away a voter that works, voters that are full or
- * behind do not count as online.
+ * The quorum before and after an action. If it takes away a voter that works, voters that are full
+ * or behind do not count as online.
  */
 export type Effect = {
 	voters_before: number;
