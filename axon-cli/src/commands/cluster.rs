@@ -316,7 +316,7 @@ async fn check_removal(axon: &Axon, name: &str) -> Result {
     let Ok(plan) = axon.get::<Value>(&path).await else { return Ok(()) };
 
     match plan["reason"].as_str() {
-        Some(reason) => Err(Exit::Failed.because(escaped(reason).to_string())),
+        Some(reason) => Err(Exit::Failed.because(escaped(reason))),
         None => Ok(()),
     }
 }
