@@ -16,7 +16,7 @@ use crate::supervisor::lifecycle::Phase;
 use crate::supervisor::node::NodeHandle;
 use crate::supervisor::view::View;
 use axon_core::NodeId;
-use axon_core::status::{Membership, RaftState};
+use axon_core::status::{ClusterView, Membership};
 use axon_dashboard::plan::{Action, ClusterState, Decision, decide};
 use axon_dashboard::wire::{DryRun, Node, State};
 use hyper::Method;
@@ -40,6 +40,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval between checks of a condition.
 pub const POLL_EVERY: Duration = Duration::from_millis(50);
+/// How long the members may take to agree on which of them are reachable.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Interval between attempts to finish interrupted work.
 const RESUME_EVERY: Duration = Duration::from_secs(1);
@@ -200,10 +202,20 @@ async fn promote(
 
 async fn transfer(actions: &Actions, node: &NodeHandle, run: &Run) -> Result<(), ControlError> {
     run.next(Cancel::No)?;
-    let body = json!({ "to": id_of(&actions.supervisor, node)? }).to_string();
-    change(&actions.supervisor, "/v1/leader/transfer", body).await?;
-    let leads = |shown: &Node| shown.role.as_deref() == Some(RaftState::Leader.as_str());
-    until_shown(actions, node, run, TRANSFER_TIMEOUT, leads).await
+    let id = id_of(&actions.supervisor, node)?;
+    change(&actions.supervisor, "/v1/leader/transfer", json!({ "to": id }).to_string()).await?;
+
+    // The verdict names a leader only once that has committed an entry.
+    let leader = async || cluster_state(actions).await.view?.health().leader;
+    let deadline = Instant::now() + TRANSFER_TIMEOUT;
+    while leader().await != Some(id) {
+        if Instant::now() > deadline {
+            let name = node.name();
+            return Err(ControlError::Unavailable(format!("{name} has not become the leader")));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+    Ok(())
 }
 
 /// Starts a new node and waits until it has joined.
@@ -328,10 +340,22 @@ pub async fn decide_now(
 
 /// Returns the state of the cluster, after asking all nodes.
 pub async fn cluster_state(Actions { supervisor, monitor, .. }: &Actions) -> ClusterState {
-    monitor.refresh().await;
     let is_blank =
         |name: &str| name.parse().is_ok_and(|name| !supervisor.data.holds_replica(&name));
-    monitor.cluster_state(supervisor.manifest.get().formed, is_blank)
+    let deadline = Instant::now() + AGREEMENT_TIMEOUT;
+
+    loop {
+        monitor.refresh().await;
+        let cluster = monitor.cluster_state(supervisor.manifest.get().formed, is_blank);
+
+        // The members notice one after the other that a node has started or stopped.
+        let health = cluster.view.as_ref().map(ClusterView::health);
+        let disagree = health.is_some_and(|health| health.finding("partial_partition").is_some());
+        if !disagree || Instant::now() >= deadline {
+            return cluster;
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
 }
 
 async fn kill(node: &NodeHandle, run: &Run) -> Result<(), ControlError> {

@@ -253,6 +253,9 @@ impl Scene<'_> {
             self.cluster.kill(1).await?;
             self.cluster.start_node(1)?;
             self.cluster.until_ready().await?;
+
+            // The others count only the runs that a ping has reached.
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
         Ok(())
     }
