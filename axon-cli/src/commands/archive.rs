@@ -197,7 +197,11 @@ impl RestorePrefix {
             for problem in survey.iter().flat_map(problems) {
                 terminal::say(format_args!("warning: {}", escaped(problem)));
             }
-            let url = survey.and_then(|it| Ok(best_view(&it).ok_or_else(no_archive)?.url.clone()));
+
+            let url = survey.and_then(|survey| {
+                let archive = best_view(&survey).ok_or_else(no_archive)?;
+                Ok(archive.url.clone())
+            });
             url.map_err(|failure| failure.hint("name the archive with --archive URL"))?
         };
         let archive = open(&url, self.archive_key_file.as_deref(), self.archive_plaintext);

@@ -45,11 +45,10 @@ impl Plugins {
     pub(super) async fn creation(&self, config: &Config) -> Result<Creation, String> {
         use crate::config::ExistingArchive;
 
+        let Some(archive) = &self.archive else { return Ok(Creation::Empty) };
+
         // A replica in memory never has a past.
-        let (Some(archive), Some(_)) = (&self.archive, &config.data_dir) else {
-            return Ok(Creation::Empty);
-        };
-        if config.existing_archive == ExistingArchive::Ignore {
+        if config.data_dir.is_none() || config.existing_archive == ExistingArchive::Ignore {
             return Ok(Creation::Empty);
         }
 
@@ -84,9 +83,9 @@ impl Plugins {
         use crate::archive::{RestorePoint, Selection};
         use crate::backup::RestoreOptions;
 
-        let (Some(archive), Some(data_dir)) = (&self.archive, config.data_dir.clone()) else {
-            return Ok(());
-        };
+        let Some(archive) = &self.archive else { return Ok(()) };
+        let Some(data_dir) = config.data_dir.clone() else { return Ok(()) };
+
         tracing::warn!("no replica has any data: restoring cluster {archived} from the archive");
 
         let selection = Selection { cluster_id: Some(archived), at: RestorePoint::Latest };

@@ -19,7 +19,8 @@ pub async fn wait(world: &World, words: &Words<'_>) -> String {
             String::new()
         }
         "members" => {
-            let (replica, wanted) = (words.via(world), words.number(2) as usize);
+            let replica = words.via(world);
+            let wanted = words.number(2) as usize;
             until(words.place, || {
                 let count = replica.cluster.members().map_or(0, |members| members.len());
                 if count == wanted { Ok(String::new()) } else { Err(format!("{count} members")) }
@@ -55,7 +56,8 @@ pub async fn wait(world: &World, words: &Words<'_>) -> String {
         }
         "scrubbed" => wait_scrubbed(world.replica(words.number(2)), words.place).await,
         "dead" | "alive" => {
-            let (replica, id) = (words.via(world), NodeId(words.number(2)));
+            let replica = words.via(world);
+            let id = NodeId(words.number(2));
             let wanted = words.word(1) == "alive";
             until(words.place, || {
                 let members = replica.cluster.members().map_err(|error| error.to_string())?;
