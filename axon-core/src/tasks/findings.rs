@@ -25,8 +25,8 @@ const REPEATED_COUNT: usize = 3;
 const REPEATED_WITHIN: Duration = Duration::from_mins(1);
 /// Unused bytes in the state file that are not worth a finding on a full disk.
 const UNUSED_BYTES_MAX: u64 = 128 << 20;
-/// A disk is nearly full with less than a tenth free, unless that is this much.
-const AMPLE_BYTES: u64 = 5 << 30;
+/// The free space that is ample on a disk of any size, beside that for a copy of the state.
+const AMPLE_BYTES: u64 = 1 << 30;
 const CLOCK_SKEW_MILLIS: u64 = 2_000;
 const DISTANT: Duration = Duration::from_millis(50);
 const EXPIRES_SOON: Duration = Duration::from_hours(14 * 24);
@@ -140,7 +140,8 @@ const RULES: &[(FindingKind, Check)] = &[
             name: "disk_nearly_full",
             severity: Warning,
             alert_after_seconds: 60,
-            meaning: "Less than a tenth of a member's disk is free, and less than 5 GiB.",
+            meaning: "Less than a tenth of a member's disk is free, and less than the size of its \
+                      state plus 1 GiB.",
             remedy: "enlarge the disk of NAME, or free space on it; `axon du` shows what the store \
                      holds",
         },
@@ -464,7 +465,12 @@ fn disk_too_small(facts: &Facts<'_>) -> Option<String> {
 
 fn disk_nearly_full(facts: &Facts<'_>) -> Option<String> {
     let disk = facts.replica.disk_status()?;
-    let is_nearly_full = !disk.low && disk.free < AMPLE_BYTES.min(disk.total / 10);
+
+    // A small store may share a large disk, of which a tenth is far more than it needs.
+    let state_bytes = facts.replica.reader().view().totals().all_bytes();
+    let wanted = (state_bytes + AMPLE_BYTES).min(disk.total / 10);
+
+    let is_nearly_full = !disk.low && disk.free < wanted;
     is_nearly_full.then(|| format!("has {} of {} MiB free", disk.free >> 20, disk.total >> 20))
 }
 
