@@ -7,6 +7,12 @@ set -euo pipefail
 # The tests of one program share its file descriptors, and some open hundreds of connections.
 ulimit -Sn hard 2>/dev/null || true
 
+# A test that is killed, or whose server outlives it, leaves files behind. Some run as another user.
+TMPDIR=$(mktemp -d)
+trap 'rm -rf "$TMPDIR"' EXIT
+chmod 1777 "$TMPDIR"
+export TMPDIR
+
 # Leaves out the programs in which no test is selected.
 report() {
     local line has_run=false

@@ -41,6 +41,12 @@ pub(crate) struct Due {
 impl History {
     /// Reads the files in `directory`. One that is missing or damaged counts as empty. Blocks.
     pub(crate) fn load(directory: Option<PathBuf>, now: u64) -> (Self, Incidents, MetricsHistory) {
+        // Only here: a later write must not bring back a data directory that was deleted. If this
+        // fails, each write says so.
+        if let Some(directory) = &directory {
+            private_directory(directory).ok();
+        }
+
         let path = |name| directory.as_ref().map(|directory| directory.join(name));
         let incidents =
             Incidents::new(read(path(INCIDENTS_FILE)), read(path(AVAILABILITY_FILE)), now);
@@ -106,7 +112,6 @@ impl History {
 }
 
 fn write_files(directory: &Path, due: &Due) -> io::Result<()> {
-    private_directory(directory)?;
     if let Some(incidents) = &due.incidents {
         replace_file(&directory.join(INCIDENTS_FILE), incidents)?;
     }
