@@ -54,7 +54,7 @@ impl Health {
     }
 }
 
-/// What a cluster can do. Each state without writes has a finding of the same name.
+/// What a cluster can do. Without writes, the first finding says why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "client", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]

@@ -71,6 +71,7 @@ fn the_verdict_follows_from_the_reports() {
         ("Lbx", "read_only 0 read_only member_unreachable"),
         ("vvv", "no_leader 1 no_leader"),
         ("Lxx", "no_quorum 0 no_quorum member_unreachable member_unreachable"),
+        ("", "no_quorum 0 not_joined"),
         ("x", "no_quorum 0 no_quorum member_unreachable single_voter"),
         ("Lvv 2>3", "degraded 0 no_fault_tolerance partial_partition"),
         // A learner has no say about the only voter.
@@ -101,6 +102,13 @@ fn the_same_function_judges_a_change() {
         let state = cluster(description).after(change).health().state;
         assert_eq!(state, expected, "{description} {change:?}");
     }
+}
+
+#[test]
+fn a_voter_is_needed_if_only_it_connects_a_majority() {
+    let view = cluster("Lvvvv 2>4 2>5 3>4 3>5");
+    let available = |id| view.majority_change(Change::Remove(NodeId(id))).after.available;
+    assert_eq!([available(1), available(2)], [2, 4]);
 }
 
 #[test]

@@ -40,6 +40,17 @@ const RULES: &[(FindingKind, Check)] = &[
     ),
     (
         FindingKind {
+            name: "not_joined",
+            severity: Critical,
+            alert_after_seconds: 30,
+            meaning: "The node has not joined a cluster yet, so it knows no members.",
+            remedy: "`/ready` and the log of each node say what it waits for; if all data \
+                     directories were lost, run `axon-server restore` on one node",
+        },
+        Check::Cluster(not_joined),
+    ),
+    (
+        FindingKind {
             name: HealthState::NoLeader.as_str(),
             severity: Critical,
             alert_after_seconds: 3,
@@ -282,8 +293,12 @@ fn is_split(view: &ClusterView) -> bool {
 
 fn no_quorum(facts: &Facts<'_>) -> Option<String> {
     let VoterCount { total, online, needed, .. } = facts.voters;
-    (facts.outage == Some(HealthState::NoQuorum))
+    (facts.outage == Some(HealthState::NoQuorum) && total > 0)
         .then(|| format!("no quorum: {online} of {total} voters are reachable, {needed} needed"))
+}
+
+fn not_joined(facts: &Facts<'_>) -> Option<String> {
+    (facts.voters.total == 0).then(|| "this node has not joined a cluster yet".into())
 }
 
 fn no_leader(facts: &Facts<'_>) -> Option<String> {

@@ -106,8 +106,9 @@ impl ClusterView {
     /// Returns how many voters are available before and after `change`. With fewer than are needed,
     /// writes stop.
     ///
-    /// If it takes away a voter that works, only those that work count. Otherwise all that are
-    /// online do: removing or replacing a full voter may be the only way to a majority that works.
+    /// If it takes away a voter that works, only those count that work and that one leader could
+    /// reach. Otherwise all that are online do: removing or replacing a full voter may be the only
+    /// way to a majority that works.
     #[must_use]
     pub fn majority_change(&self, change: Change) -> MajorityChange {
         let takes_working_voter = matches!(
@@ -116,7 +117,7 @@ impl ClusterView {
         );
 
         let majority = |view: &Self| {
-            let working = view.count_voters().working;
+            let working = view.count_voters().working.min(view.largest_following());
             let online = view.majority();
             if takes_working_voter { Majority { available: working, ..online } } else { online }
         };
@@ -248,6 +249,13 @@ impl ClusterView {
     pub(crate) fn are_connected(&self, one: NodeId, other: NodeId) -> bool {
         let are_online = self.is_online(one) && self.is_online(other);
         are_online && !self.is_cut(one, other) && !self.is_cut(other, one)
+    }
+
+    /// Returns the most working voters that any of them is connected to, itself included.
+    fn largest_following(&self) -> usize {
+        let working = || self.voters().map(|voter| voter.id).filter(|id| self.is_working(*id));
+        let following = |leader| working().filter(|id| self.are_connected(leader, *id)).count();
+        working().map(following).max().unwrap_or(0)
     }
 
     /// Counts the voters of the configuration that is closest to losing its majority.

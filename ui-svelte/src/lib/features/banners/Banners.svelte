@@ -29,7 +29,9 @@
 	</Banner>
 {/if}
 <!-- What a server saw last, as it stopped or was removed, says nothing about the cluster now. -->
-{#if gone}<ServerGone />{:else if live.cluster?.health === 'no_quorum'}
+{#if gone}<ServerGone />{:else if live.cluster?.findings[0]?.kind === 'not_joined'}
+	<Banner tone="crit" title="No cluster yet">{live.cluster.findings[0].remedy}.</Banner>
+{:else if live.cluster?.health === 'no_quorum'}
 	<Lazy load={() => import('./QuorumLost.svelte')} />
 {:else if live.cluster?.health === 'read_only'}
 	<Banner tone="crit" title="Writes are rejected">{live.cluster.findings[0]?.text}.</Banner>
