@@ -10,7 +10,7 @@
 
 use crate::wire::{DryRun, Effect, Node, State};
 use axon_core::NodeId;
-use axon_core::status::{Change, ClusterView, MajorityChange, Membership, RaftState};
+use axon_core::status::{Change, ClusterView, MajorityChange, Membership};
 use serde::Deserialize;
 
 /// Why an action is rejected.
@@ -130,6 +130,8 @@ impl ClusterState {
         formed: bool,
         blank: impl Fn(&str) -> bool,
     ) -> Self {
+        let leader = view.as_ref().and_then(|view| view.health().leader);
+
         let state = |node: &Node| NodeState {
             name: node.id.clone(),
             id: if node.is(Membership::None) { None } else { node.node_id.map(NodeId) },
@@ -140,8 +142,7 @@ impl ClusterState {
                 .unwrap_or(Membership::None),
             online: node.role.is_some(),
             ready: node.ready,
-            is_leader: node.role.as_deref() == Some(RaftState::Leader.as_str())
-                && nodes.iter().all(|other| other.role != node.role || other.term <= node.term),
+            is_leader: leader.is_some() && node.node_id.map(NodeId) == leader,
             wanted: node.managed && node.desired_running,
             leaving: node.state == State::Decommissioning,
             blank: node.managed && node.pid.is_none() && blank(&node.id),

@@ -18,3 +18,20 @@ impl Lasting {
         self.0.get_or_insert_with(runtime::now).elapsed() >= time
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_interruption_restarts_the_time() {
+        let mut lasting = Lasting::default();
+        let mut results = Vec::new();
+
+        for holds in [true, true, false, true, true, true] {
+            results.push(lasting.has_lasted(holds, Duration::from_secs(2)));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(results, [false, false, false, false, false, true]);
+    }
+}

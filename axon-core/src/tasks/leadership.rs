@@ -97,15 +97,11 @@ impl Fitness {
             replica.events().record(EventKind::DiskSlow, text);
         }
 
-        // A leader that nobody can connect to learns of its successor only from the reports.
-        let view = replica.view();
-        let has_successor = view.leader().is_some_and(|leader| leader != replica.id());
-        if !replica.is_leader() || has_successor {
+        let Some(voters) = Voters::of_leader(replica) else {
             self.unreachable = Lasting::default();
             self.worse_connected = Lasting::default();
             return None;
-        }
-        let voters = Voters { replica, view };
+        };
 
         if let Some(reason) = self.cannot_serve(&voters, is_stalled) {
             if runtime::now() < self.retry_at {
@@ -205,7 +201,19 @@ struct Voters<'a> {
     view: ClusterView,
 }
 
-impl Voters<'_> {
+impl<'a> Voters<'a> {
+    /// Returns the voters if `replica` is the leader.
+    fn of_leader(replica: &'a Replica) -> Option<Self> {
+        if !replica.is_leader() {
+            return None;
+        }
+
+        // A leader that nobody can connect to learns of its successor only from the reports.
+        let view = replica.view();
+        let has_successor = view.leader().is_some_and(|leader| leader != replica.id());
+        (!has_successor).then_some(Self { replica, view })
+    }
+
     /// Counts the voters that are connected to `id`, itself included.
     fn connections(&self, id: NodeId) -> usize {
         let voters = self.view.members.iter().filter(|member| self.view.is_voter(member.id));
@@ -226,9 +234,11 @@ impl Voters<'_> {
         let others = self.view.members.iter().map(|member| member.id);
         others.filter(|id| {
             let is_other_voter = *id != self.replica.id() && self.view.is_voter(*id);
-            let has_disk =
-                self.replica.peers().has_space(*id) && self.sync_p99(*id) < STALLED_AFTER;
-            is_other_voter && has_disk && self.view.is_working(*id) && self.has_majority(*id)
+            let can_write = self.view.is_working(*id) && self.sync_p99(*id) < STALLED_AFTER;
+            is_other_voter
+                && self.replica.peers().is_alive(*id)
+                && can_write
+                && self.has_majority(*id)
         })
     }
 

@@ -48,7 +48,7 @@ impl Replica {
             revision: view.revision(),
             compacted_revision: view.compacted_revision(),
             last_log_index: self.last_log_index(),
-            committed_index: LogIndex(metrics.local_committed.map_or(0, |id| id.index)),
+            committed_index: committed_index(&metrics),
             applied_index: view.position().index,
             checkpoint_index: self.reader.checkpoint_position().index,
             purged_index: LogIndex(metrics.purged.map_or(0, |purged| purged.index)),
@@ -179,7 +179,7 @@ impl Replica {
 
     /// Returns the last entry of this replica's log that it knows to be committed.
     pub(crate) fn committed_index(&self) -> LogIndex {
-        LogIndex(self.raft.metrics().borrow_watched().local_committed.map_or(0, |id| id.index))
+        committed_index(&self.raft.metrics().borrow_watched())
     }
 
     /// Returns the leader's commit index, once it has committed an entry of its own term.
@@ -203,4 +203,8 @@ impl Replica {
 
 fn is_leader(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.current_leader == Some(metrics.id)
+}
+
+fn committed_index(metrics: &RaftMetrics<TypeConfig>) -> LogIndex {
+    LogIndex(metrics.local_committed.map_or(0, |id| id.index))
 }
