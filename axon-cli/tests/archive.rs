@@ -70,6 +70,7 @@ async fn a_prefix_comes_back_without_touching_leases_or_newer_changes() {
         (&format!("{restore} --yes --to copy/"), "restored 3 keys"),
         ("axon ls -r | xargs", "app/a app/b app/c app/new copy/a copy/b copy/c\n"),
         ("axon doctor || true", "restorable  "),
+        ("axon member invite", "--archive-key-file FILE --join-token "),
     ];
     for (line, part) in steps {
         shell.expect(line, 0, part).await;

@@ -10,6 +10,7 @@ use rustix::process::Signal;
 /// A command, its exit code, and a part of what it prints. Each builds on those before.
 const SCRIPT: &[(&str, i32, &str)] = &[
     ("axon get k", 3, "no key k"),
+    ("axon member remove 1 --dry-run", 1, "is the last node"),
     (
         "axon import-etcd --from 0.0.0.0:1 --etcd-user root --etcd-password-file <(echo x) --once",
         2,

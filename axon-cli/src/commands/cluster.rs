@@ -309,11 +309,15 @@ async fn remove(axon: &Axon, member: &str, consent: Consent) -> Result {
     axon.done(&answer, format_args!("removed {name}; `axon member invite` adds another member"))
 }
 
-/// Fails if the cluster would reject the removal of `name`. A node without the dashboard cannot
-/// tell.
+/// Fails if the cluster would reject the removal of `name`.
 async fn check_removal(axon: &Axon, name: &str) -> Result {
     let path = format!("/api/v1/nodes/{name}/plan?action=decommission");
-    let Ok(plan) = axon.get::<Value>(&path).await else { return Ok(()) };
+
+    // A node without the dashboard has no plans, and neither has one that is not a member yet.
+    let Ok(plan) = axon.get::<Value>(&path).await else {
+        terminal::say("this node cannot tell whether the cluster would allow the removal");
+        return Ok(());
+    };
 
     match plan["reason"].as_str() {
         Some(reason) => Err(Exit::Failed.because(escaped(reason))),

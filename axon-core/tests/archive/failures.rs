@@ -115,6 +115,20 @@ fn a_bucket_that_hangs_slows_no_put_and_gets_the_backlog_later() {
 }
 
 #[test]
+fn an_upload_has_the_time_that_a_slow_link_needs() {
+    simulate(1, async {
+        let bucket = FaultyBucket::default();
+        let replica = &start(&[&bucket], |_| {}).await[0];
+        archived(replica).await;
+
+        bucket.set(Behaviour::SlowUploads);
+        let revision = fill(replica, 4).await;
+        sleep(Duration::from_mins(3)).await;
+        assert_restores(&bucket, replica, revision).await;
+    });
+}
+
+#[test]
 fn an_outage_beyond_the_backlog_leaves_a_gap_that_is_reported_and_refused() {
     simulate(1, async {
         let bucket = FaultyBucket::default();

@@ -25,6 +25,8 @@ pub enum Behaviour {
     Hangs,
     /// Each get takes ten minutes, in which bytes keep arriving.
     Trickles,
+    /// Uploads run at 40 kB a second.
+    SlowUploads,
     Denies,
     /// Conditional writes overwrite.
     Overwrites,
@@ -71,6 +73,13 @@ impl FaultyBucket {
 
     pub fn archive(&self) -> Archive {
         Archive::new(Arc::new(self.clone()), Key::new(ARCHIVE_KEY).unwrap())
+    }
+
+    /// Waits for as long as the upload of `object` takes.
+    async fn upload(&self, object: &[u8]) {
+        if self.behaviour() == Behaviour::SlowUploads {
+            sleep(Duration::from_secs(object.len() as u64 / 40_000)).await;
+        }
     }
 
     async fn send<T>(
@@ -128,11 +137,14 @@ impl Bucket for FaultyBucket {
     }
 
     async fn put(&self, path: &str, object: Bytes) -> Result<()> {
+        self.upload(&object).await;
         self.send(path, move |objects, path| drop(objects.insert(path.into(), object.clone())))
             .await
     }
 
     async fn put_new(&self, path: &str, object: Bytes) -> Result<bool> {
+        self.upload(&object).await;
+
         let overwrites = self.behaviour() == Behaviour::Overwrites;
         self.send(path, move |objects, path| {
             let writes = overwrites || !objects.contains_key(path);
