@@ -5,6 +5,7 @@
 
 use crate::config::{Config, Origin, Promotion};
 use crate::error::quota_name;
+use crate::raft::health::followers::BEHIND_AFTER;
 use crate::raft::peers::PeerReport;
 use crate::raft::replica::Replica;
 use crate::runtime;
@@ -378,7 +379,10 @@ fn rolled_back(facts: &Facts<'_>, id: NodeId) -> Option<String> {
 
 fn member_behind(facts: &Facts<'_>, id: NodeId) -> Option<String> {
     let replica = facts.replica;
-    if !replica.peers().is_alive(id) || !replica.followers_behind().contains(&id) {
+
+    // Where large packets are lost, its connection breaks again and again. The finding must last.
+    let has_answered = replica.peers().report(id)?.received.elapsed() < BEHIND_AFTER;
+    if !has_answered || !replica.followers_behind().contains(&id) {
         return None;
     }
 

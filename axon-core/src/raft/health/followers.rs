@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const BEHIND_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const BEHIND_AFTER: Duration = Duration::from_secs(5);
 
 /// The followers of this replica in the last term in which it was the leader.
 #[derive(Default)]
