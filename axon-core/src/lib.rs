@@ -55,7 +55,7 @@
 //!
 //! # Modules
 //!
-//! What a service names is here at the root. [`config`] has the settings of a replica, [`settings`]
+//! What a service names is here at the root, and [`key`] has the types of keys. [`config`] has the settings of a replica, [`settings`]
 //! those of the cluster and its quotas, [`status`] what a replica reports, and [`limits`] the
 //! bounds of calls. [`access`] has the users and roles, which servers of a replica enforce.
 //! [`backup`] and [`recovery`] work on data directories offline. `client` connects to servers,
@@ -98,6 +98,7 @@ pub mod wire;
 #[cfg(feature = "discovery")]
 mod discovery;
 mod error;
+pub mod key;
 #[allow(clippy::disallowed_methods, reason = "the one place that calls them")]
 mod runtime;
 mod session;
@@ -155,11 +156,12 @@ pub use error::{Error, ErrorKind, ErrorOutcome, Stage};
 pub use runtime::block_on;
 pub use runtime::trace::Trace;
 pub use store::{
-    Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Expect, Json, KeyValueStream,
-    KeyVersion, Leadership, Lease, LeaseStatus, Leases, Listing, Live, LockGuard, LockRequest,
-    OpResult, Page, PendingPut, PutRequest, Query, ReadConsistency, ReadOnly, Restore, SkipReason,
-    Skipped, Snapshot, Store, Swap, Transaction, TxnRequest, TxnResult, Typed, TypedTransaction,
-    Undo, UndoPlan, Watch, Watcher, WholeRange, Written,
+    Child, Codec, Counted, Cursor, Deleted, DeletedRange, Election, Expect, Index, Json,
+    KeyValueStream, KeyVersion, Leadership, Lease, LeaseStatus, Leases, Listing, Live, LockGuard,
+    LockRequest, OpResult, Page, PendingPut, PutRequest, Query, ReadConsistency, ReadOnly, Restore,
+    SkipReason, Skipped, Snapshot, Store, Swap, Transacted, Transaction, TxnRequest, TxnResult,
+    Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch, Undo, UndoPlan, Watch, Watcher,
+    WholeRange, Written,
 };
 pub use txn::{Compare, KeyLease, Op, Relation, Target, Txn};
 pub use types::{ClusterId, KeyRange, KeyValue, LeaseId, LogIndex, NodeId, Revision};
@@ -178,7 +180,7 @@ pub mod limits {
 /// Writes as data, for a server that applies those of its clients with [`Cluster::write`].
 pub mod serve {
     pub use crate::store::{Write, WriteRequest, WriteResult};
-    pub use crate::txn::{Commit, Read};
+    pub use crate::txn::{Commit, KeyTurn, Read};
     pub use crate::types::{RequestId, SessionId};
 }
 

@@ -93,6 +93,26 @@ impl Revision {
 #[serde(transparent)]
 pub struct LeaseId(pub u64);
 
+impl LeaseId {
+    /// Returns the key of this lease's place in the queue of the lock or the election `name`:
+    /// `NAME/LEASE`, as etcd's clients write it. A `suffix` tells apart several places of one lease.
+    pub(crate) fn place_in(self, name: &[u8], suffix: Option<u64>) -> Bytes {
+        let last = suffix.map_or(self.to_string(), |suffix| format!("{self}-{suffix:016x}"));
+        [name, b"/", last.as_bytes()].concat().into()
+    }
+
+    /// Returns the name of the lock or the election in whose queue `key` is a place while it is
+    /// attached to this lease; `None` if it is data.
+    pub(crate) fn queue_of(self, key: &[u8]) -> Option<&[u8]> {
+        let slash = key.iter().rposition(|byte| *byte == b'/')?;
+        let digits = key[slash + 1..].split(|byte| *byte == b'-').next()?;
+
+        // Only as an id is written: `jobs/007` is data, even with the lease 7.
+        let is_own = !digits.starts_with(b"0") && str::from_utf8(digits).ok()?.parse() == Ok(self);
+        (is_own && slash > 0).then_some(&key[..slash])
+    }
+}
+
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::LowerHex::fmt(&self.0, f)
@@ -154,11 +174,11 @@ pub struct Member {
     pub cluster_version: u16,
 }
 
-/// A key with its value and its versions. [`Typed`](crate::Typed) returns it with a decoded value.
+/// A key with its value and its versions. [`Typed`](crate::Typed) returns both decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyValue<V = Bytes> {
+pub struct KeyValue<V = Bytes, K = Bytes> {
     /// The key.
-    pub key: Bytes,
+    pub key: K,
     /// The value.
     pub value: V,
     /// The revision at which the key was created.
@@ -169,6 +189,20 @@ pub struct KeyValue<V = Bytes> {
     pub version: u64,
     /// The lease that removes the key when it ends.
     pub lease: Option<LeaseId>,
+}
+
+impl KeyValue {
+    /// Reports whether it is a place in the queue of a lock or an election, rather than data.
+    #[must_use]
+    pub fn is_place(&self) -> bool {
+        self.queue().is_some()
+    }
+
+    /// Returns the name of the lock or the election in whose queue it is a place.
+    #[must_use]
+    pub fn queue(&self) -> Option<&[u8]> {
+        self.lease?.queue_of(&self.key)
+    }
 }
 
 /// Identifies a request, so that its write is applied once however often it is sent.
@@ -182,7 +216,7 @@ pub struct RequestId {
     pub lowest_unacknowledged: u64,
 }
 
-/// A range of keys.
+/// A range of keys. Calls that take one also take `"a".."b"` and the other ranges of Rust.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
     /// The start.
@@ -225,6 +259,50 @@ impl KeyRange {
     pub fn contains(&self, key: &[u8]) -> bool {
         let bounds = (self.start.as_ref(), self.end.as_ref());
         RangeBounds::<Bytes>::contains(&bounds, key)
+    }
+
+    /// Reports whether some key lies in both ranges.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        let starts = [&self.start, &other.start];
+        let ends = [&self.end, &other.end];
+        starts.iter().all(|start| ends.iter().all(|end| has_key_between(start, end)))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        !has_key_between(&self.start, &self.end)
+    }
+}
+
+fn has_key_between(start: &Bound<Bytes>, end: &Bound<Bytes>) -> bool {
+    match (start, end) {
+        (Bound::Unbounded, _) | (_, Bound::Unbounded) => true,
+        (Bound::Included(start), Bound::Included(end)) => start <= end,
+        // The successor of a key is that key with a zero byte.
+        (Bound::Excluded(start), Bound::Excluded(end)) => {
+            start < end && end.strip_suffix(&[0]) != Some(start)
+        }
+        (
+            Bound::Included(start) | Bound::Excluded(start),
+            Bound::Included(end) | Bound::Excluded(end),
+        ) => start < end,
+    }
+}
+
+macro_rules! key_range_from {
+    ($($range:ident)*) => {$(
+        impl<K: AsRef<[u8]>> From<std::ops::$range<K>> for KeyRange {
+            fn from(range: std::ops::$range<K>) -> Self {
+                Self { start: range.start_bound().map(key_bytes), end: range.end_bound().map(key_bytes) }
+            }
+        }
+    )*};
+}
+
+key_range_from!(Range RangeInclusive RangeFrom RangeTo RangeToInclusive);
+
+impl From<std::ops::RangeFull> for KeyRange {
+    fn from(_: std::ops::RangeFull) -> Self {
+        Self::all()
     }
 }
 

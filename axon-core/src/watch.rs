@@ -12,13 +12,13 @@ use std::time::{Duration, SystemTime};
 
 /// An event of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WatchEvent {
+pub enum WatchEvent<C = WatchChange> {
     /// All that one revision changed in the range. For the initial state: a part of the existing keys.
     Batch {
         /// The revision.
         revision: Revision,
         /// The changes, in the order of the operations that made them. Those of one range are in key order.
-        changes: Vec<WatchChange>,
+        changes: Vec<C>,
         /// The user who made them, if known. `None` for the initial state.
         user: Option<Arc<str>>,
         /// [When](crate::Store::revision_at) they were made. `None` for the initial state.
@@ -41,22 +41,22 @@ pub enum WatchEvent {
 
 /// One key's change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WatchChange {
+pub enum WatchChange<V = Bytes, K = Bytes> {
     /// A value was stored.
     Put {
         /// The key after the change.
-        key_value: KeyValue,
+        key_value: KeyValue<V, K>,
         /// The key before the change; `None` when it is new, was not requested, or is compacted.
-        previous: Option<KeyValue>,
+        previous: Option<KeyValue<V, K>>,
     },
     /// The key was removed.
     Delete {
         /// The key.
-        key: Bytes,
+        key: K,
         /// The revision that removed it.
         revision: Revision,
         /// The key before the change; `None` when it was not requested, or is compacted.
-        previous: Option<KeyValue>,
+        previous: Option<KeyValue<V, K>>,
     },
 }
 
@@ -64,6 +64,25 @@ impl WatchEvent {
     pub(crate) fn size(&self) -> usize {
         let Self::Batch { changes, .. } = self else { return 0 };
         changes.iter().map(WatchChange::size).sum()
+    }
+}
+
+impl<V, K> WatchChange<V, K> {
+    /// Returns the key that changed.
+    #[must_use]
+    pub fn key(&self) -> &K {
+        match self {
+            Self::Put { key_value, .. } => &key_value.key,
+            Self::Delete { key, .. } => key,
+        }
+    }
+
+    /// Returns the key before the change; `None` when it is new, was not requested, or is compacted.
+    #[must_use]
+    pub fn previous(&self) -> Option<&KeyValue<V, K>> {
+        match self {
+            Self::Put { previous, .. } | Self::Delete { previous, .. } => previous.as_ref(),
+        }
     }
 }
 
@@ -77,23 +96,6 @@ impl WatchChange {
             Self::Delete { key, .. } => key.len(),
         };
         size_of::<Self>() + 64 + own + self.previous().map_or(0, of)
-    }
-
-    /// Returns the key that changed.
-    #[must_use]
-    pub fn key(&self) -> &Bytes {
-        match self {
-            Self::Put { key_value, .. } => &key_value.key,
-            Self::Delete { key, .. } => key,
-        }
-    }
-
-    /// Returns the key before the change; `None` when it is new, was not requested, or is compacted.
-    #[must_use]
-    pub fn previous(&self) -> Option<&KeyValue> {
-        match self {
-            Self::Put { previous, .. } | Self::Delete { previous, .. } => previous.as_ref(),
-        }
     }
 
     /// Returns a copy without the previous version.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &str); 5] = [
     (
         "axon-core",
-        "types error runtime sizes txn watch session store limiter wire client access transport storage settings config status \
+        "types key error runtime sizes txn watch session store limiter wire client access transport storage settings config status \
          machine mvcc raft backup archive discovery tasks lifecycle local cluster testing",
     ),
     (

@@ -39,11 +39,11 @@ impl Expect {
 
 /// The result of a conditional write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Swap<T = Written, V = Bytes> {
+pub enum Swap<T = Written, V = Bytes, K = Bytes> {
     /// The condition was true, and the write is applied.
     Done(T),
     /// The condition was false, and nothing changed: this is the current key-value.
-    Conflict(Option<KeyValue<V>>),
+    Conflict(Option<KeyValue<V, K>>),
 }
 
 impl Store {

@@ -129,6 +129,16 @@ impl Cursor {
         }
         Ok(())
     }
+
+    /// Returns the part of `range` that follows it, whatever its revision; `None` if that is empty.
+    pub(super) fn rest_of(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+    ) -> Result<Option<KeyRange>, Error> {
+        self.check(self.cluster, fingerprint(range, reverse, false, &[]), range)?;
+        Ok(self.place.rest(range, reverse))
+    }
 }
 
 pub(crate) fn bad_cursor(reason: &str) -> Error {

@@ -6,13 +6,11 @@
 //! pages.
 
 use super::stream::ReadLimits;
-use super::typed::decode;
-use super::{Cursor, DeletedRange, Json, KeyValueStream, Live, RangeRead, Store, Watch};
+use super::{Cursor, DeletedRange, KeyValueStream, RangeRead, Store, Watch};
 use crate::error::{ConfigError, Error};
 use crate::types::{KeyRange, KeyValue, Revision, key_bytes};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 
 /// The default number of items in a page.
@@ -24,8 +22,8 @@ pub const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// A range of keys, and how to read it. Created by [`Store::prefix`] and [`Store::range`].
 ///
-/// Every read obeys every setting. [`delete`](Query::delete), [`watch`](Query::watch) and
-/// [`live`](Query::live) act on the whole range as it is now, so a query has them only until its
+/// Every read obeys every setting. [`delete`](Query::delete) and [`watch`](Query::watch)
+/// act on the whole range as it is now, so a query has them only until its
 /// first setting, and the query of a [`Snapshot`](super::Snapshot) never has them. These do not
 /// compile:
 ///
@@ -63,9 +61,9 @@ pub enum ReadOnly {}
 /// A page of the key-values of a range, at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Page {
+pub struct Page<V = Bytes, K = Bytes> {
     /// The key-values, in the requested order.
-    pub items: Vec<KeyValue>,
+    pub items: Vec<KeyValue<V, K>>,
     /// The cursor of the next page; `None` on the last one.
     pub next: Option<Cursor>,
     /// The revision, the same for all pages of this listing.
@@ -392,35 +390,6 @@ impl Query<WholeRange> {
     /// ```
     pub async fn delete(self) -> Result<DeletedRange, Error> {
         self.store.delete_range(self.read.range).await
-    }
-
-    /// Reads all key-values of the range into a map in memory that follows the store; see [`Live`]. Values are JSON
-    /// ([`Typed::live`](super::Typed::live) uses another codec), and keys are without the query's prefix.
-    ///
-    /// Cancel safe.
-    ///
-    /// # Errors
-    /// As [`page`](Self::page). An invalid value is no error: see [`Live::invalid`].
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
-    /// # let dir = tempfile::tempdir().expect("a directory");
-    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// store.put("limit/login", "5").await?;
-    /// let limits = store.prefix("limit/").live::<u32>().await?;
-    /// assert_eq!(*limits.get("login").expect("it is set"), 5);
-    ///
-    /// let written = store.put("limit/login", "7").await?;
-    /// limits.barrier(written.revision).await?;
-    /// assert_eq!(*limits.get("login").expect("it is set"), 7);
-    /// # Ok(()) }
-    /// ```
-    pub async fn live<T>(self) -> Result<Live<T>, Error>
-    where
-        T: DeserializeOwned + Send + Sync + 'static,
-    {
-        let prefix = self.read.range.as_prefix().map_or(0, |prefix| prefix.len());
-        Live::start(self.store, self.read.range, prefix, decode::<T, Json>).await
     }
 
     /// Creates a watch of the range.

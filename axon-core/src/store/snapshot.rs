@@ -65,7 +65,7 @@ impl Snapshot {
     }
 
     /// Creates a query that reads the keys of the snapshot in `range`.
-    pub fn range(&self, range: KeyRange) -> Query {
+    pub fn range(&self, range: impl Into<KeyRange>) -> Query {
         self.store.range(range).at(self.revision)
     }
 

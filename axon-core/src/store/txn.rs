@@ -170,7 +170,7 @@ impl Store {
     /// assert_eq!((done.deleted, done.revision.0), (2, 4));
     /// # Ok(()) }
     /// ```
-    pub async fn delete_range(&self, range: KeyRange) -> Result<DeletedRange, Error> {
+    pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<DeletedRange, Error> {
         let done = self.txn().then([Op::delete_range(range)]).commit().await?;
         match done.results[..] {
             [OpResult::DeleteRange { deleted }] => {
@@ -190,8 +190,11 @@ impl Store {
     ///
     /// # Errors
     /// As [`put`](Self::put) in the first step, and [`Error::PartlyApplied`] after it.
-    pub async fn delete_range_in_steps(&self, range: KeyRange) -> Result<DeletedRange, Error> {
-        self.runtime().run(self.delete_in_steps(Write::DeleteStep(range))).await
+    pub async fn delete_range_in_steps(
+        &self,
+        range: impl Into<KeyRange>,
+    ) -> Result<DeletedRange, Error> {
+        self.runtime().run(self.delete_in_steps(Write::DeleteStep(range.into()))).await
     }
 
     /// Repeats `write` until it has removed all keys of its range or its lease.

@@ -1,0 +1,373 @@
+//! Typed values: a prefix of the store whose keys and values are encoded and decoded.
+
+mod codec;
+mod null_check;
+mod query;
+mod transaction;
+mod watch;
+
+pub use codec::{Codec, Json};
+pub use query::TypedQuery;
+pub use transaction::TypedTransaction;
+pub use watch::{TypedEvent, TypedWatch};
+
+use super::transact::Committed;
+use super::{
+    Deleted, Expect, Live, PutRequest, RESULT_BYTES_MAX, Store, Swap, Transaction, Written,
+};
+use crate::error::Error;
+use crate::key::{self, AsKey, Key};
+use crate::runtime::lock;
+use crate::txn::KeyLease;
+use crate::types::{KeyValue, Revision, key_bytes};
+use bytes::Bytes;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Mutex;
+
+/// The first byte of the stored result of an update: the value follows.
+const INLINE: u8 = 0;
+/// The stored result of an update whose value is too large for that.
+const IN_HISTORY: u8 = 1;
+
+/// The values of the type `T` under a prefix, with [keys](crate::key) of the type `K`, stored with
+/// the codec `C`. Created by [`Store::typed`]; keys are without the prefix.
+pub struct Typed<T, K = String, C = Json> {
+    pub(super) store: Store,
+    pub(super) prefix: Bytes,
+    types: PhantomData<fn(K, C) -> T>,
+}
+
+impl<T, K, C> Clone for Typed<T, K, C> {
+    fn clone(&self) -> Self {
+        Self { store: self.store.clone(), prefix: self.prefix.clone(), types: PhantomData }
+    }
+}
+
+impl<T, K, C> fmt::Debug for Typed<T, K, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Typed").field("prefix", &self.prefix).finish_non_exhaustive()
+    }
+}
+
+impl Store {
+    /// Returns a handle on the values under `prefix`, which all have the type `T`. By default
+    /// their keys are strings, and they are stored as JSON.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Flag {
+    ///     percent: u8,
+    /// }
+    ///
+    /// let flags = store.typed::<Flag>("flags/");
+    /// flags.put("dark", &Flag { percent: 5 }).await?;
+    /// flags.update("dark", |flag| flag.percent += 1).await?;
+    /// assert_eq!(flags.get("dark").await?.expect("just stored").percent, 6);
+    /// assert_eq!(store.get("flags/dark").await?.expect("the same").value, r#"{"percent":6}"#);
+    /// # Ok(()) }
+    /// ```
+    pub fn typed<T>(&self, prefix: impl AsRef<[u8]>) -> Typed<T> {
+        Typed { store: self.clone(), prefix: key_bytes(prefix), types: PhantomData }
+    }
+}
+
+impl<T, K, C> Typed<T, K, C> {
+    /// Returns a handle whose keys have another [type](crate::key), such as `(String, u64)`.
+    pub fn keys<L: Key>(self) -> Typed<T, L, C> {
+        Typed { store: self.store, prefix: self.prefix, types: PhantomData }
+    }
+
+    /// Returns a handle that uses another codec.
+    pub fn codec<D: Codec<T>>(self) -> Typed<T, K, D> {
+        Typed { store: self.store, prefix: self.prefix, types: PhantomData }
+    }
+}
+
+impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
+    /// Reads the value of `key`.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Store::get`]; [`Error::Value`] with the key if the value is invalid.
+    pub async fn get(&self, key: impl AsKey<K>) -> Result<Option<T>, Error> {
+        let found = self.store.get(self.stored_key(key)).await?;
+        found.map(|stored| Self::value_of(&stored)).transpose()
+    }
+
+    /// Reads the value of `key` with its revisions and its lease.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn entry(&self, key: impl AsKey<K>) -> Result<Option<KeyValue<T, K>>, Error> {
+        let found = self.store.get(self.stored_key(key)).await?;
+        found.map(|stored| self.entry_of(&stored)).transpose()
+    }
+
+    /// Stores `value` under `key`, like [`Store::put`]. Await the returned request.
+    ///
+    /// # Errors
+    /// As [`Store::put`]; [`Error::Value`] if the value cannot be encoded.
+    pub fn put(&self, key: impl AsKey<K>, value: &T) -> PutRequest {
+        let store = self.store.clone();
+        let key = self.stored_key(key);
+        let value = Self::encode(&key, value);
+
+        PutRequest::new(KeyLease::None, move |lease| async move {
+            store.put(key, value?).key_lease(lease).await
+        })
+    }
+
+    /// Stores `value` under `key` if `expected` holds, like [`Store::put_if`]. Await the returned request.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put) and [`get`](Self::get).
+    pub fn put_if(
+        &self,
+        key: impl AsKey<K>,
+        expected: Expect,
+        value: &T,
+    ) -> PutRequest<Swap<Written, T, K>> {
+        let typed = self.clone();
+        let key = self.stored_key(key);
+        let value = Self::encode(&key, value);
+
+        PutRequest::new(KeyLease::Keep, move |lease| async move {
+            let swap = typed.store.put_if(key, expected, value?).key_lease(lease).await?;
+            typed.swap_of(swap)
+        })
+    }
+
+    /// Removes `key`, if it exists.
+    ///
+    /// Not cancel safe: if the future is dropped, the delete may still be applied.
+    ///
+    /// # Errors
+    /// As [`Store::delete`].
+    pub async fn delete(&self, key: impl AsKey<K>) -> Result<Deleted, Error> {
+        self.store.delete(self.stored_key(key)).await
+    }
+
+    /// Removes `key` if `expected` holds.
+    ///
+    /// Not cancel safe: if the future is dropped, the delete may still be applied.
+    ///
+    /// # Errors
+    /// As [`Store::delete_if`] and [`get`](Self::get).
+    pub async fn delete_if(
+        &self,
+        key: impl AsKey<K>,
+        expected: Expect,
+    ) -> Result<Swap<Deleted, T, K>, Error> {
+        let swap = self.store.delete_if(self.stored_key(key), expected).await?;
+        self.swap_of(swap)
+    }
+
+    /// Changes the value of `key` in a [transaction](Store::transact): after a conflict, `change` is called again with
+    /// the new value. The key keeps its lease. Returns the changed value; `None` if the key does not exist.
+    ///
+    /// Under an idempotency key, a repeated call returns the first result. A value over [`RESULT_BYTES_MAX`] is read
+    /// from the history then.
+    ///
+    /// Not cancel safe: if the future is dropped, the change may still be applied.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get) and [`Store::transact`]. [`Error::ResultLost`]: the first call was applied, and its
+    /// result has left the history.
+    pub async fn update(
+        &self,
+        key: impl AsKey<K>,
+        change: impl FnMut(&mut T),
+    ) -> Result<Option<T>, Error> {
+        self.modify(self.stored_key(key), || None, infallible(change)).await
+    }
+
+    /// Like [`update`](Self::update), but `change` can refuse: then nothing is written.
+    ///
+    /// Not cancel safe: if the future is dropped, the change may still be applied.
+    ///
+    /// # Errors
+    /// The error of `change`; and as [`update`](Self::update).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let stock = store.typed::<u32>("stock/");
+    /// stock.put("pears", &0).await?;
+    /// let sold: Result<_, Box<dyn std::error::Error>> = stock
+    ///     .try_update("pears", |count| {
+    ///         *count = count.checked_sub(1).ok_or("sold out")?;
+    ///         Ok(())
+    ///     })
+    ///     .await;
+    /// assert_eq!(sold.expect_err("there is none").to_string(), "sold out");
+    /// # Ok(()) }
+    /// ```
+    pub async fn try_update<E: From<Error>>(
+        &self,
+        key: impl AsKey<K>,
+        change: impl FnMut(&mut T) -> Result<(), E>,
+    ) -> Result<Option<T>, E> {
+        self.modify(self.stored_key(key), || None, change).await
+    }
+
+    /// Like [`update`](Self::update), but begins with the default value if the key does not exist.
+    ///
+    /// Not cancel safe: if the future is dropped, the update may still be applied.
+    ///
+    /// # Errors
+    /// As [`update`](Self::update).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let visits = store.typed::<u64>("visits/");
+    /// assert_eq!(visits.update_or_default("home", |count| *count += 1).await?, 1);
+    /// assert_eq!(visits.update_or_default("home", |count| *count += 1).await?, 2);
+    /// # Ok(()) }
+    /// ```
+    pub async fn update_or_default(
+        &self,
+        key: impl AsKey<K>,
+        change: impl FnMut(&mut T),
+    ) -> Result<T, Error>
+    where
+        T: Default,
+    {
+        let changed =
+            self.modify(self.stored_key(key), || Some(T::default()), infallible(change)).await?;
+        Ok(changed.unwrap_or_default())
+    }
+
+    /// Reads all values into a map in memory that follows the store; see [`Live`].
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`TypedQuery::live`].
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let stored = store.typed::<u32>("limit/");
+    /// let limits = stored.live().await?;
+    ///
+    /// let written = stored.put("login", &7).await?;
+    /// limits.barrier(written.revision).await?;
+    /// assert_eq!(*limits.get("login").expect("it is set"), 7);
+    /// # Ok(()) }
+    /// ```
+    pub async fn live(&self) -> Result<Live<T, K>, Error>
+    where
+        T: Send + Sync,
+    {
+        self.range(..).live().await
+    }
+
+    async fn modify<E: From<Error>>(
+        &self,
+        key: Bytes,
+        absent: fn() -> Option<T>,
+        change: impl FnMut(&mut T) -> Result<(), E>,
+    ) -> Result<Option<T>, E> {
+        let change = Mutex::new(change);
+        let body = async |tx: &Transaction| {
+            let found = tx.get(&key).await?.as_ref().map(Self::value_of).transpose()?;
+            let Some(mut value) = found.or_else(absent) else { return Ok::<_, E>(None) };
+
+            lock(&change)(&mut value)?;
+            tx.put(&key, Self::encode(&key, &value)?);
+            Ok(Some(value))
+        };
+
+        let remember = |value: &Option<T>| {
+            Ok(match value.as_ref().map(|value| Self::encode(&key, value)).transpose()? {
+                None => Vec::new(),
+                Some(value) if value.len() > RESULT_BYTES_MAX => vec![IN_HISTORY],
+                Some(value) => [&[INLINE], &value[..]].concat(),
+            })
+        };
+
+        let (revision, result) = match self.store.run_transaction(&key, body, remember).await? {
+            Committed::Now(_, value) => return Ok(value),
+            Committed::Earlier(revision, result) => (revision, result),
+        };
+
+        let earlier = match result.split_first() {
+            None => Ok(None),
+            Some((&INLINE, value)) => C::decode(value).map(Some).map_err(|why| invalid(&key, why)),
+            Some(_) => self.written_by(revision, &key).await,
+        };
+        Ok(earlier.map_err(|error| error.after_write(revision))?)
+    }
+
+    async fn written_by(&self, revision: Revision, key: &Bytes) -> Result<Option<T>, Error> {
+        let snapshot = self.store.plain().snapshot().await?;
+
+        // The version that was current at the compacted revision stays in the history.
+        let version = snapshot.history(key, Some(revision.next()), 1).await?.pop();
+        let written = match version.and_then(|version| version.key_value) {
+            Some(written) => Some(written),
+            // Returns the error that says how far the history reaches.
+            None => self.store.snapshot_at(revision).await?.get(key).await?,
+        };
+        written.as_ref().map(Self::value_of).transpose()
+    }
+
+    fn stored_key(&self, key: impl AsKey<K>) -> Bytes {
+        key::encode(&self.prefix, &key)
+    }
+
+    fn encode(stored_key: &Bytes, value: &T) -> Result<Vec<u8>, Error> {
+        C::encode(value).map_err(|reason| invalid(stored_key, reason))
+    }
+
+    pub(super) fn key_of(&self, stored_key: &Bytes) -> Result<K, Error> {
+        let key = stored_key.strip_prefix(&*self.prefix).and_then(key::decode);
+        key.ok_or_else(|| invalid(stored_key, "the key does not have the type of this prefix"))
+    }
+
+    pub(super) fn value_of(stored: &KeyValue) -> Result<T, Error> {
+        C::decode(&stored.value).map_err(|reason| invalid(&stored.key, reason))
+    }
+
+    fn entry_of(&self, stored: &KeyValue) -> Result<KeyValue<T, K>, Error> {
+        let key = self.key_of(&stored.key)?;
+        let value = Self::value_of(stored)?;
+
+        let KeyValue { create_revision, mod_revision, version, lease, .. } = *stored;
+        Ok(KeyValue { key, value, create_revision, mod_revision, version, lease })
+    }
+
+    fn entries(&self, stored: &[KeyValue]) -> Result<Vec<KeyValue<T, K>>, Error> {
+        stored.iter().map(|stored| self.entry_of(stored)).collect()
+    }
+
+    fn swap_of<D>(&self, swap: Swap<D>) -> Result<Swap<D, T, K>, Error> {
+        Ok(match swap {
+            Swap::Done(done) => Swap::Done(done),
+            Swap::Conflict(None) => Swap::Conflict(None),
+            Swap::Conflict(Some(stored)) => Swap::Conflict(Some(self.entry_of(&stored)?)),
+        })
+    }
+}
+
+fn infallible<T>(mut change: impl FnMut(&mut T)) -> impl FnMut(&mut T) -> Result<(), Error> {
+    move |value| {
+        change(value);
+        Ok(())
+    }
+}
+
+fn invalid(key: &Bytes, reason: impl fmt::Display) -> Error {
+    Error::Value { key: key.clone(), reason: reason.to_string() }
+}

@@ -1,0 +1,137 @@
+//! Finds the values that JSON writes as `null`, although `null` is read as something else.
+
+use serde::ser::{self, Error as _, Serialize};
+use serde_json::Error;
+
+type Result<T = ()> = std::result::Result<T, Error>;
+
+/// A serializer that writes nothing, and fails at a float that is not finite, and at a `Some` of
+/// what is `null` itself.
+#[derive(Clone, Copy, Default)]
+pub(super) struct NullCheck {
+    /// Whether the value is the content of a `Some`.
+    is_in_some: bool,
+}
+
+impl NullCheck {
+    fn check_null(self) -> Result {
+        if self.is_in_some {
+            return Err(Error::custom("JSON cannot tell `Some` of an empty value from `None`"));
+        }
+        Ok(())
+    }
+}
+
+macro_rules! accept {
+    ($($method:ident($($argument:ty),*) -> $output:ty;)*) => {$(
+        fn $method(self, $(_: $argument),*) -> Result<$output> {
+            Ok(<$output>::default())
+        }
+    )*};
+}
+
+impl ser::Serializer for NullCheck {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    accept! {
+        serialize_bool(bool) -> ();
+        serialize_i8(i8) -> ();
+        serialize_i16(i16) -> ();
+        serialize_i32(i32) -> ();
+        serialize_i64(i64) -> ();
+        serialize_i128(i128) -> ();
+        serialize_u8(u8) -> ();
+        serialize_u16(u16) -> ();
+        serialize_u32(u32) -> ();
+        serialize_u64(u64) -> ();
+        serialize_u128(u128) -> ();
+        serialize_char(char) -> ();
+        serialize_str(&str) -> ();
+        serialize_bytes(&[u8]) -> ();
+        serialize_unit_variant(&'static str, u32, &'static str) -> ();
+        serialize_seq(Option<usize>) -> Self;
+        serialize_tuple(usize) -> Self;
+        serialize_tuple_struct(&'static str, usize) -> Self;
+        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> Self;
+        serialize_map(Option<usize>) -> Self;
+        serialize_struct(&'static str, usize) -> Self;
+        serialize_struct_variant(&'static str, u32, &'static str, usize) -> Self;
+    }
+
+    fn serialize_f32(self, number: f32) -> Result {
+        self.serialize_f64(number.into())
+    }
+
+    fn serialize_f64(self, number: f64) -> Result {
+        if !number.is_finite() {
+            return Err(Error::custom(format_args!("JSON cannot represent {number}")));
+        }
+        Ok(())
+    }
+
+    fn serialize_none(self) -> Result {
+        self.check_null()
+    }
+
+    fn serialize_unit(self) -> Result {
+        self.check_null()
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result {
+        self.check_null()
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
+        value.serialize(Self { is_in_some: true })
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        _: &'static str,
+        value: &T,
+    ) -> Result {
+        value.serialize(Self::default())
+    }
+}
+
+/// Checks each value of a sequence, a map or a struct.
+macro_rules! check_each {
+    ($($compound:ident: $($method:ident($($name:ty)?)),+;)*) => {$(
+        impl ser::$compound for NullCheck {
+            type Ok = ();
+            type Error = Error;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result {
+                value.serialize(Self::default())
+            })+
+
+            fn end(self) -> Result {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+check_each! {
+    SerializeSeq: serialize_element();
+    SerializeTuple: serialize_element();
+    SerializeTupleStruct: serialize_field();
+    SerializeTupleVariant: serialize_field();
+    SerializeMap: serialize_key(), serialize_value();
+    SerializeStruct: serialize_field(&'static str);
+    SerializeStructVariant: serialize_field(&'static str);
+}

@@ -1,0 +1,202 @@
+//! Ranges of typed keys.
+
+use super::{Codec, Json, Typed, TypedWatch};
+use crate::error::Error;
+use crate::key::{self, AsKey, Key, KeyBounds, StartsWith};
+use crate::store::{Cursor, LIMIT_DEFAULT, Live, Page, Query, ReadOnly, WholeRange};
+use crate::types::{KeyRange, KeyValue};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt, future};
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::Bound;
+
+/// A range of a [`Typed`], and how to read it. Created by [`Typed::range`] and [`Typed::prefix`].
+///
+/// It leaves out the keys of locks and elections. [`Transaction::read`](crate::Transaction::read)
+/// reads it in a transaction. As a [`Query`], it can be watched only until its first setting.
+#[must_use = "a query does nothing until it is read"]
+pub struct TypedQuery<T, K = String, C = Json, S = ReadOnly> {
+    pub(super) typed: Typed<T, K, C>,
+    pub(super) range: KeyRange,
+    pub(super) reverse: bool,
+    pub(super) limit: Option<usize>,
+    pub(super) cursor: Option<Cursor>,
+    state: PhantomData<fn() -> S>,
+}
+
+impl<T, K, C, S> fmt::Debug for TypedQuery<T, K, C, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TypedQuery").field("range", &self.range).finish_non_exhaustive()
+    }
+}
+
+impl<T, K, C, S> Clone for TypedQuery<T, K, C, S> {
+    fn clone(&self) -> Self {
+        Self {
+            typed: self.typed.clone(),
+            range: self.range.clone(),
+            cursor: self.cursor.clone(),
+            ..*self
+        }
+    }
+}
+
+impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
+    /// Creates a query of the keys in `range`; `..` selects all.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let squares = store.typed::<u32>("squares/").keys::<u32>();
+    /// for number in [3, 9, 10, 27] {
+    ///     squares.put(number, &(number * number)).await?;
+    /// }
+    ///
+    /// let page = squares.range(5..20).page().await?;
+    /// assert!(page.items.iter().map(|entry| entry.key).eq([9, 10]));
+    /// # Ok(()) }
+    /// ```
+    pub fn range(&self, range: impl KeyBounds<K>) -> TypedQuery<T, K, C, WholeRange> {
+        let all = KeyRange::prefix(&self.prefix);
+        let encode = |bound: Bound<&dyn AsKey<K>>, otherwise| match bound {
+            Bound::Unbounded => otherwise,
+            bound => bound.map(|key| key::encode(&self.prefix, key)),
+        };
+
+        let (start, end) = range.bounds();
+        self.query(KeyRange { start: encode(start, all.start), end: encode(end, all.end) })
+    }
+
+    /// Creates a query of the keys whose first parts are `parts`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
+    /// # let dir = tempfile::tempdir().expect("a directory");
+    /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
+    /// let charges = store.typed::<u32>("charges/").keys::<(String, u64)>();
+    /// charges.put(("ann", 1), &250).await?;
+    /// charges.put(("ann", 2), &990).await?;
+    /// charges.put(("annie", 3), &100).await?;
+    ///
+    /// let last_five = charges.prefix("ann").reverse().limit(5).page().await?;
+    /// assert!(last_five.items.iter().map(|charge| charge.value).eq([990, 250]));
+    /// # Ok(()) }
+    /// ```
+    pub fn prefix<P>(&self, parts: impl AsKey<P>) -> TypedQuery<T, K, C, WholeRange>
+    where
+        K: StartsWith<P>,
+    {
+        self.query(KeyRange::prefix(key::encode_prefix(&self.prefix, &parts)))
+    }
+
+    fn query(&self, range: KeyRange) -> TypedQuery<T, K, C, WholeRange> {
+        let typed = self.clone();
+        TypedQuery { typed, range, reverse: false, limit: None, cursor: None, state: PhantomData }
+    }
+}
+
+impl<T: 'static, K: Key, C: Codec<T>, S> TypedQuery<T, K, C, S> {
+    /// Reads in descending order of keys.
+    pub fn reverse(self) -> TypedQuery<T, K, C> {
+        TypedQuery { reverse: true, ..self.read_only() }
+    }
+
+    /// Reads at most `items` entries. See [`Query::limit`].
+    pub fn limit(self, items: usize) -> TypedQuery<T, K, C> {
+        TypedQuery { limit: Some(items), ..self.read_only() }
+    }
+
+    /// Continues after the page that returned `cursor`. See [`Query::cursor`].
+    pub fn cursor(self, cursor: Cursor) -> TypedQuery<T, K, C> {
+        TypedQuery { cursor: Some(cursor), ..self.read_only() }
+    }
+
+    /// Reads a page.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Query::page`]; [`Error::Value`] with the key if a key or a value is invalid.
+    pub async fn page(self) -> Result<Page<T, K>, Error> {
+        let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
+        let mut query = self.untyped();
+        let mut stored = Vec::new();
+
+        loop {
+            let Page { items, next, revision } =
+                query.clone().limit(limit - stored.len()).page().await?;
+            let has_places = items.iter().any(KeyValue::is_place);
+            stored.extend(items.into_iter().filter(|item| !item.is_place()));
+
+            match next {
+                // What was left out must not make the page shorter.
+                Some(next) if has_places => query = query.cursor(next),
+                next => return Ok(Page { items: self.typed.entries(&stored)?, next, revision }),
+            }
+        }
+    }
+
+    /// Streams the entries at one revision, like [`Query::stream`]. An invalid key or value yields
+    /// an [`Error::Value`], and the stream continues after it.
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Query::stream`].
+    pub async fn stream(self) -> Result<BoxStream<'static, Result<KeyValue<T, K>, Error>>, Error> {
+        let stored = self.untyped().stream().await?;
+        let data = stored.try_filter(|item| future::ready(!item.is_place()));
+
+        let typed = self.typed;
+        let entries = data.map(move |item| typed.entry_of(&item?));
+        Ok(entries.take(self.limit.unwrap_or(usize::MAX)).boxed())
+    }
+
+    /// Returns the same query with the type that it has after any setting.
+    pub fn read_only(self) -> TypedQuery<T, K, C> {
+        let Self { typed, range, reverse, limit, cursor, .. } = self;
+        TypedQuery { typed, range, reverse, limit, cursor, state: PhantomData }
+    }
+
+    /// Returns the query of the stored keys, without the limit.
+    fn untyped(&self) -> Query {
+        let mut query = self.typed.store.range(self.range.clone()).read_only();
+        if self.reverse {
+            query = query.reverse();
+        }
+        if let Some(cursor) = &self.cursor {
+            query = query.cursor(cursor.clone());
+        }
+        query
+    }
+}
+
+impl<T: 'static, K: Key, C: Codec<T>> TypedQuery<T, K, C, WholeRange> {
+    /// Creates a watch of the range.
+    pub fn watch(self) -> TypedWatch<T, K, C> {
+        TypedWatch::new(self.typed, self.range)
+    }
+
+    /// Reads the range into a map in memory that follows the store; see [`Live`].
+    ///
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Query::page`]. An invalid value is no error: see [`Live::invalid`].
+    pub async fn live(self) -> Result<Live<T, K>, Error>
+    where
+        T: Send + Sync,
+    {
+        Live::start(self.typed, self.range).await
+    }
+}
+
+/// For [`Store::delete_range`](crate::Store::delete_range) and the like. The range also has the
+/// keys of any lock within it.
+impl<T, K, C> From<TypedQuery<T, K, C, WholeRange>> for KeyRange {
+    fn from(query: TypedQuery<T, K, C, WholeRange>) -> Self {
+        query.range
+    }
+}
