@@ -97,6 +97,14 @@ pub enum Error {
         /// Whether the write may have been applied.
         outcome: ErrorOutcome,
     },
+    /// A transaction has conflicted with other writes until its deadline. It was not applied.
+    #[error("timed out after {}: other writes kept changing {key:?}", humanized(*waited))]
+    Contended {
+        /// The key of the last conflict, or the start of its range.
+        key: Bytes,
+        /// How long the call waited.
+        waited: Duration,
+    },
     /// A key, value or command exceeds its size limit.
     #[error("{what} has {got} bytes, the limit is {limit}")]
     TooLarge {
@@ -125,7 +133,8 @@ pub enum Error {
     },
     /// The write was applied, but what it has read cannot be returned. Do not repeat it.
     ///
-    /// The values were too large for one message, or this is a repeated call. So they had to be read from the history.
+    /// The values had to be read from the history, which no longer has them; or a repeated call
+    /// expects another type of result than the first one.
     #[error("the write was applied at revision {revision}, but its result is lost: {cause}")]
     ResultLost {
         /// The store's revision after the write.
@@ -397,6 +406,7 @@ impl Error {
             Self::NoLeader { .. }
             | Self::NoQuorum { .. }
             | Self::Timeout { .. }
+            | Self::Contended { .. }
             | Self::Overloaded { .. }
             | Self::DiskFull
             | Self::NotReady { .. }

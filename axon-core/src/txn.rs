@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::num::IntErrorKind;
 use std::ops::Bound;
+use std::time::Duration;
 
 /// The most operations of a transaction, in all its branches.
 pub const OPERATIONS_MAX: usize = 512;
@@ -221,8 +222,8 @@ impl Op {
     }
 
     /// Removes every key of `range`.
-    pub fn delete_range(range: KeyRange) -> Self {
-        Self::DeleteRange { range }
+    pub fn delete_range(range: impl Into<KeyRange>) -> Self {
+        Self::DeleteRange { range: range.into() }
     }
 
     /// Nests a transaction.
@@ -312,7 +313,7 @@ pub struct Commit {
     pub revision: Revision,
     /// What was read.
     pub reads: Vec<Read>,
-    /// The writes, each of another key.
+    /// The writes. No key is stored twice, or stored and removed.
     pub writes: Vec<Op>,
     /// Stored with the idempotency key: the result that a repeated call returns.
     pub memo: Bytes,
@@ -335,6 +336,39 @@ pub enum Read {
         /// How many keys it had.
         keys: u64,
     },
+}
+
+impl Read {
+    /// Returns the keys that it covers.
+    #[must_use]
+    pub fn range(&self) -> KeyRange {
+        match self {
+            Self::Key { key, .. } => KeyRange::key(key),
+            Self::Range { range, .. } => range.clone(),
+        }
+    }
+}
+
+/// A short time in which other writes of some keys wait, so that a transaction can read them and
+/// commit.
+///
+/// Turns on the same key follow each other in the order of the log. A write waits only for those
+/// that are running when it arrives. A turn guarantees nothing: the commit is validated as always.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyTurn {
+    /// A random number. A turn replaces an earlier one with its id, unless they have the same keys.
+    pub id: u64,
+    /// The keys; none to end the turn.
+    pub ranges: Vec<KeyRange>,
+    /// How long it lasts once it has begun.
+    pub millis: u64,
+}
+
+impl KeyTurn {
+    /// The most ranges of a turn.
+    pub const RANGES_MAX: usize = 4;
+    /// The longest turn.
+    pub const TIME_MAX: Duration = Duration::from_secs(2);
 }
 
 /// Checks a number of items.

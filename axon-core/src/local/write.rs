@@ -53,8 +53,12 @@ impl Local {
         request: WriteRequest,
         mut authorization: Authorization,
     ) -> Result<WriteResult, Error> {
-        let WriteRequest { write, user, address, idempotency_key, id, timeout } = request;
+        let WriteRequest { write, user, address, idempotency_key, id, turn, timeout } = request;
+        let timeout = self.yield_to_turns(&write, turn, timeout).await;
+        let deadline = Deadline::after(timeout);
+
         let txn = if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None };
+        let announced = if let Write::Turn(turn) = &write { Some(turn.clone()) } else { None };
         let mut command = command(write);
 
         let mut once = None;
@@ -83,6 +87,11 @@ impl Local {
             }
             (outcome, _) => outcome?,
         };
+
+        if let (Outcome::Done, Some(turn)) = (&outcome, announced) {
+            Box::pin(self.wait_for_turn(&turn, deadline)).await?;
+            return Ok(WriteResult::Turn);
+        }
 
         match (outcome, txn) {
             (Outcome::Txn(outcome), Some(txn)) => {
@@ -212,7 +221,9 @@ impl Local {
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         let session = self.handle.session();
-        let _in_flight = session.admit()?;
+        let deadline = Deadline::after(timeout);
+        let _in_flight = session.admit(timeout).await?;
+        let timeout = deadline.left();
 
         for _ in 0..2 {
             let ticket = session.ticket(1, timeout, || open_session(replica, timeout)).await?;
@@ -303,6 +314,7 @@ fn command(write: Write) -> Command {
         Write::DeleteStep(range) => DeleteRange { range, limit: DELETE_STEP_KEYS }.into(),
         Write::GrantLease { id, ttl_millis } => GrantLease { lease: id, ttl_millis }.into(),
         Write::RevokeLease(lease) => RevokeLease { lease }.into(),
+        Write::Turn(turn) => turn.into(),
     }
 }
 

@@ -20,6 +20,7 @@ mod count_cache;
 mod footprint;
 mod held;
 mod history_reads;
+mod key_turns;
 mod merge;
 mod overlay;
 mod renumber;
@@ -39,6 +40,7 @@ pub use checkpoint::Checkpointer;
 pub use count::KeyCounter;
 pub(crate) use footprint::COMMIT_BYTES;
 pub(crate) use held::HeldView;
+pub use key_turns::KeyTurns;
 #[cfg(feature = "testing")]
 pub use row_checksums::Totals;
 #[cfg(any(test, feature = "testing"))]
@@ -52,7 +54,7 @@ use crate::access::Access;
 use crate::config::Config;
 use crate::error::StorageError;
 use crate::machine::clock::Stamp;
-use crate::machine::commands::{Comparison, Outcome, packed};
+use crate::machine::commands::{AnnouncedTurn, Comparison, Outcome, packed};
 use crate::machine::values::ValueChange;
 use crate::machine::{Batch, Change, HashRequest, StateMachine, corrupt, decode, leases, rows};
 use crate::runtime::histogram::Histogram;
@@ -119,6 +121,8 @@ struct Core {
     moment: Moment,
     /// The comparison of hashes in this batch.
     comparison: Option<Comparison>,
+    /// The turns of the entries that are applied, but not published yet.
+    turns: Vec<AnnouncedTurn>,
     /// The changes of leases in this batch.
     lease_changes: Vec<LeaseChange>,
     /// When the first entry after the last freeze was applied.
@@ -153,6 +157,7 @@ impl Core {
             hasher: RowHasher::default(),
             scan_cache: ScanCache::default(),
             comparison: None,
+            turns: Vec::new(),
             lease_changes: Vec::new(),
             dirty_since: None,
             running: None,
@@ -202,6 +207,7 @@ impl Core {
                 Some(HashRequest::Compare(comparison)) => self.comparison = Some(comparison),
                 None => {}
             }
+            self.turns.extend(self.batch.turn.take());
         }
         if notes_hash { self.note_hash(*index) } else { Ok(()) }
     }
@@ -297,6 +303,7 @@ pub(crate) struct SharedState {
     applied: Sender<LogIndex>,
     access: Sender<Arc<Access>>,
     compared: Sender<Option<Comparison>>,
+    turns: KeyTurns,
     /// Changes when a checkpoint ends, is postponed or is cancelled, or a snapshot is installed.
     ticks: Sender<()>,
     durable: Receiver<LogIndex>,
@@ -432,6 +439,7 @@ impl State {
             applied: Sender::new(core.moment.position.index),
             access: Sender::new(core.machine.access.clone()),
             compared: Sender::default(),
+            turns: KeyTurns::default(),
             ticks: Sender::default(),
             durable,
             queue: runtime::background_worker(
@@ -474,6 +482,9 @@ impl State {
         inner.publish(&mut core);
         if let Some(comparison) = core.comparison.take() {
             inner.compared.send_replace(Some(comparison));
+        }
+        for turn in core.turns.drain(..) {
+            inner.turns.record(turn);
         }
         inner.applied_entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
         inner.applied.send_replace(core.moment.position.index);

@@ -337,6 +337,11 @@ impl StateReader {
         self.inner.compared.subscribe()
     }
 
+    /// Returns the turns of transactions.
+    pub(crate) fn turns(&self) -> &super::KeyTurns {
+        &self.inner.turns
+    }
+
     /// Reports whether every row of the base was verified when it was opened.
     pub fn was_scrubbed_at_open(&self) -> bool {
         self.inner.scrubbed_at_open

@@ -7,6 +7,7 @@
 //!
 //! All of it is built on the few calls of a [`Backend`]: a replica in this process (`local`), or a connection (`client`).
 
+mod attempts;
 mod backend;
 mod compact;
 mod conditional;
@@ -28,14 +29,16 @@ mod typed;
 pub(crate) mod undo;
 mod watch;
 mod write;
+mod write_buffer;
 
+pub(crate) use attempts::Contention;
 pub(crate) use backend::{Backend, Deadline, RangeRead, Reading};
 pub use conditional::{Expect, Swap};
 pub use cursor::Cursor;
 pub use election::{Election, Leadership};
 pub use lease::Lease;
 pub use leases::{LEASE_LIMIT_MAX, LeaseStatus, Leases};
-pub use live::Live;
+pub use live::{Index, Live};
 pub use lock::{LockGuard, LockRequest};
 pub use put::PutRequest;
 pub use query::{
@@ -44,11 +47,10 @@ pub use query::{
 };
 pub use snapshot::{KeyVersion, Snapshot};
 pub use stream::KeyValueStream;
-pub(crate) use transact::Contention;
-pub use transact::RESULT_BYTES_MAX;
+pub use transact::{RESULT_BYTES_MAX, Transacted};
 pub use transaction::{PendingPut, Transaction};
 pub use txn::{OpResult, TxnRequest, TxnResult};
-pub use typed::{Codec, Json, Typed, TypedTransaction};
+pub use typed::{Codec, Json, Typed, TypedEvent, TypedQuery, TypedTransaction, TypedWatch};
 pub use undo::{Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo, UndoPlan};
 pub(crate) use watch::WatchStart;
 pub use watch::{Watch, Watcher};
@@ -295,20 +297,19 @@ impl Store {
         self.range(KeyRange::prefix(prefix))
     }
 
-    /// Creates a query of the keys in `range`; [`KeyRange::all`] selects every key.
+    /// Creates a query of the keys in `range`; `..` selects every key.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// # let dir = tempfile::tempdir().expect("a directory");
     /// # let store = axon_core::Cluster::open(dir.path()).await?.store();
-    /// use axon_core::KeyRange;
-    ///
     /// store.put("a", "1").await?;
-    /// assert_eq!(store.range(KeyRange::all()).count().await?.count, 1);
+    /// store.put("b", "2").await?;
+    /// assert_eq!(store.range("a".."b").count().await?.count, 1);
     /// # Ok(()) }
     /// ```
-    pub fn range(&self, range: KeyRange) -> Query<WholeRange> {
-        Query::new(self.clone(), range)
+    pub fn range(&self, range: impl Into<KeyRange>) -> Query<WholeRange> {
+        Query::new(self.clone(), range.into())
     }
 
     /// Creates a watch of one key. [`Query::watch`] watches prefixes and ranges.
@@ -453,15 +454,22 @@ impl Store {
 
     /// Applies one step of a write that has several; the first is step 0.
     async fn write_step(&self, write: Write, step: u32) -> Result<WriteResult, Error> {
-        let request = WriteRequest {
+        self.send(self.request(write, step)).await
+    }
+
+    fn request(&self, write: Write, step: u32) -> WriteRequest {
+        WriteRequest {
             write,
             user: self.user.clone(),
             address: self.address,
             idempotency_key: self.idempotency_key.clone().map(|key| (key, step)),
             id: None,
+            turn: None,
             timeout: self.timeout,
-        };
+        }
+    }
 
+    async fn send(&self, request: WriteRequest) -> Result<WriteResult, Error> {
         match self.backend.write(request).await? {
             WriteResult::Rejected(error) => Err(error),
             result => Ok(result),

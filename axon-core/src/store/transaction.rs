@@ -1,15 +1,16 @@
 //! One attempt of a transaction: a snapshot, what was read from it, and the buffered writes.
 
 use super::put::millis;
+use super::write_buffer::WriteBuffer;
 use super::{LIMIT_MAX, Snapshot};
 use crate::error::{Error, check_len};
 use crate::runtime::lock;
-use crate::txn::{Commit, KeyLease, Op, Read, sum};
+use crate::txn::{Commit, KeyLease, Read};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The most memory for the key-values that one call returns.
@@ -21,9 +22,16 @@ const RANGE_BYTES_MAX: usize = 64 << 20;
 /// `mod_revision` is 0, and so is the `create_revision` of a new key.
 #[derive(Debug)]
 pub struct Transaction {
+    attempt: Arc<Attempt>,
+    /// What [`untracked`](Self::untracked) returns; `None` in that handle itself.
+    untracked: Option<Box<Self>>,
+}
+
+#[derive(Debug)]
+struct Attempt {
     snapshot: Snapshot,
     reads: Mutex<Reads>,
-    writes: Mutex<BTreeMap<Bytes, Write>>,
+    writes: Mutex<WriteBuffer>,
 }
 
 #[derive(Debug, Default)]
@@ -35,21 +43,50 @@ struct Reads {
     is_compacted: bool,
 }
 
-/// The combined effect of all writes of a key.
-#[derive(Debug, Clone)]
-enum Write {
-    Put { value: Bytes, lease: KeyLease },
-    Add(i64),
-    Delete,
+/// The keys that a read of a range returns.
+pub(super) struct Selection {
+    pub(super) range: KeyRange,
+    pub(super) reverse: bool,
+    pub(super) limit: usize,
+    /// Whether they include the keys of locks and elections.
+    pub(super) with_places: bool,
+}
+
+/// The part of a [`Selection`] that was read from the snapshot.
+struct Scanned {
+    range: KeyRange,
+    /// How many keys the snapshot has in `range`.
+    stored_keys: u64,
+    /// Those that are selected, as they are after the transaction's writes.
+    found: BTreeMap<Bytes, KeyValue>,
 }
 
 impl Transaction {
     pub(super) fn new(snapshot: Snapshot) -> Self {
-        Self { snapshot, reads: Mutex::default(), writes: Mutex::default() }
+        let attempt =
+            Arc::new(Attempt { snapshot, reads: Mutex::default(), writes: Mutex::default() });
+        let untracked = Self { attempt: attempt.clone(), untracked: None };
+        Self { attempt, untracked: Some(Box::new(untracked)) }
     }
 
     pub(super) fn snapshot(&self) -> &Snapshot {
-        &self.snapshot
+        &self.attempt.snapshot
+    }
+
+    /// Returns the revision that it reads. To wait until what it has read changes, watch from the
+    /// next one.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.snapshot().revision()
+    }
+
+    /// Returns the same transaction, with reads that cause no conflict: it commits even if what
+    /// they have returned has changed. These are FoundationDB's snapshot reads.
+    ///
+    /// Use them to choose among many keys, and read the chosen one again as usual.
+    #[must_use]
+    pub fn untracked(&self) -> &Self {
+        self.untracked.as_deref().unwrap_or(self)
     }
 
     /// Reads `key`. The transaction commits only if the key is still the same, or still absent.
@@ -60,12 +97,10 @@ impl Transaction {
     /// [`Error::EmptyKey`], [`Error::TooLarge`]; as [`Store::add`](super::Store::add) after an [`add`](Self::add).
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         let key = key_bytes(key);
-        let stored = self.snapshot.get(&key).await.inspect_err(|error| self.failed(error))?;
+        let stored = self.snapshot().get(&key).await.inspect_err(|error| self.failed(error))?;
         self.record(Read::Key { key: key.clone(), existed: stored.is_some() });
-        match lock(&self.writes).get(&key) {
-            Some(write) => write.apply(key, stored.as_ref()),
-            None => Ok(stored),
-        }
+
+        lock(&self.attempt.writes).apply(key, stored)
     }
 
     /// Reads all keys that start with `prefix`, like [`range`](Self::range).
@@ -85,35 +120,19 @@ impl Transaction {
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the keys and values take more than 64 MiB in memory.
-    pub async fn range(&self, mut range: KeyRange, limit: usize) -> Result<Vec<KeyValue>, Error> {
-        if limit == 0 {
-            return Ok(Vec::new());
-        }
-        let mut writes = lock(&self.writes).clone();
-        writes.retain(|key, _| range.contains(key));
-        let deletes = writes.values().filter(|write| matches!(write, Write::Delete)).count();
-        let items = limit.saturating_add(deletes);
-        let stored = self.read_range(range.clone(), items).await;
-        let stored = stored.inspect_err(|error| self.failed(error))?;
-        if let Some(last) = stored.last().filter(|_| stored.len() == items) {
-            range.end = Bound::Included(last.key.clone());
-            writes.retain(|key, _| key <= &last.key);
-        }
-        self.record(Read::Range { range, keys: stored.len() as u64 });
-        let mut found: BTreeMap<_, _> = stored.into_iter().map(|it| (it.key.clone(), it)).collect();
-        for (key, write) in writes {
-            let stored = found.remove(&key);
-            found.extend(write.apply(key.clone(), stored.as_ref())?.map(|it| (key, it)));
-        }
-        Ok(found.into_values().take(limit).collect())
+    pub async fn range(
+        &self,
+        range: impl Into<KeyRange>,
+        limit: usize,
+    ) -> Result<Vec<KeyValue>, Error> {
+        self.select(Selection { range: range.into(), reverse: false, limit, with_places: true })
+            .await
     }
 
     /// Stores `value` under `key`. The key keeps its lease, unless the returned put sets another one.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> PendingPut<'_> {
-        let (key, value) = (key_bytes(key), value.into());
-        let mut writes = lock(&self.writes);
-        let lease = writes.get(&key).map_or(KeyLease::Keep, Write::lease);
-        writes.insert(key.clone(), Write::Put { value, lease });
+        let key = key_bytes(key);
+        lock(&self.attempt.writes).put(key.clone(), value.into());
         PendingPut { transaction: self, key }
     }
 
@@ -123,72 +142,111 @@ impl Transaction {
     /// # Errors
     /// As [`Store::add`](super::Store::add) if the transaction has written the key. Otherwise its commit fails with these errors.
     pub fn add(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<(), Error> {
-        let key = key_bytes(key);
-        let mut writes = lock(&self.writes);
-        let put = |value, lease| {
-            Ok::<_, Error>(Write::Put { value: sum(value, amount)?.to_string().into(), lease })
-        };
-        let write = match writes.get(&key) {
-            None => Write::Add(amount),
-            Some(Write::Add(earlier)) => {
-                Write::Add(earlier.checked_add(amount).ok_or(Error::Overflow)?)
-            }
-            Some(Write::Put { value, lease }) => put(Some(value), *lease)?,
-            Some(Write::Delete) => put(None, KeyLease::None)?,
-        };
-        writes.insert(key, write);
-        Ok(())
+        lock(&self.attempt.writes).add(key_bytes(key), amount)
     }
 
     /// Removes `key`, if it exists.
     pub fn delete(&self, key: impl AsRef<[u8]>) {
-        lock(&self.writes).insert(key_bytes(key), Write::Delete);
+        lock(&self.attempt.writes).delete(key_bytes(key));
+    }
+
+    /// Removes the keys that `range` has at the commit, except for those that the transaction
+    /// stores later. It does not read them, so it causes no conflict. They count towards the
+    /// [cost](crate::limits::COST_MAX) of the commit.
+    pub fn delete_range(&self, range: impl Into<KeyRange>) {
+        lock(&self.attempt.writes).delete_range(range.into());
     }
 
     pub(super) fn is_compacted(&self) -> bool {
-        lock(&self.reads).is_compacted
+        lock(&self.attempt.reads).is_compacted
     }
 
     fn failed(&self, error: &Error) {
-        lock(&self.reads).is_compacted |= matches!(error, Error::Compacted { .. });
+        lock(&self.attempt.reads).is_compacted |= matches!(error, Error::Compacted { .. });
     }
 
     pub(super) fn into_commit(self) -> Commit {
-        let writes = std::mem::take(&mut *lock(&self.writes)).into_iter();
-        let writes = writes.map(|(key, write)| match write {
-            Write::Put { value, lease } => Op::PutLeased { key, value: Some(value), lease },
-            Write::Add(amount) => Op::Add { key, amount },
-            Write::Delete => Op::Delete { key },
-        });
-        let reads = std::mem::take(&mut lock(&self.reads).all);
-        let revision = self.snapshot.revision();
-        Commit { revision, reads, writes: writes.collect(), memo: Bytes::new() }
+        let writes = std::mem::take(&mut *lock(&self.attempt.writes)).into_ops();
+        let reads = std::mem::take(&mut lock(&self.attempt.reads).all);
+        Commit { revision: self.revision(), reads, writes, memo: Bytes::new() }
     }
 
-    /// Reads `items` key-values of the snapshot; fewer only at the end of `range`.
-    async fn read_range(&self, range: KeyRange, items: usize) -> Result<Vec<KeyValue>, Error> {
-        let mut query = self.snapshot.range(range);
-        let mut found = Vec::new();
+    pub(super) async fn select(&self, selection: Selection) -> Result<Vec<KeyValue>, Error> {
+        if selection.limit == 0 || selection.range.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let writes = lock(&self.attempt.writes).clone();
+        let scanned = self.scan(&selection, &writes).await;
+        let Scanned { range, stored_keys, mut found } =
+            scanned.inspect_err(|error| self.failed(error))?;
+
+        // The keys that the snapshot lacks.
+        for key in writes.keys().filter(|key| range.contains(key)) {
+            if !found.contains_key(key)
+                && let Some(created) = writes.apply(key.clone(), None)?
+                && selection.includes(&created)
+            {
+                found.insert(key.clone(), created);
+            }
+        }
+        self.record(Read::Range { range, keys: stored_keys });
+
+        let mut found: Vec<_> = found.into_values().collect();
+        if selection.reverse {
+            found.reverse();
+        }
+        found.truncate(selection.limit);
+        Ok(found)
+    }
+
+    /// Reads the snapshot until it has enough keys for `selection`, or the range ends.
+    async fn scan(&self, selection: &Selection, writes: &WriteBuffer) -> Result<Scanned, Error> {
+        let mut range = selection.range.clone();
+        let mut query = self.snapshot().range(range.clone());
+        if selection.reverse {
+            query = query.reverse();
+        }
+
+        let mut found = BTreeMap::new();
+        let mut stored_keys = 0;
         let mut bytes = 0;
 
         loop {
-            let page = query.clone().limit((items - found.len()).min(LIMIT_MAX)).page().await?;
+            // The pages grow while keys are skipped, as in a range that the transaction deletes.
+            let skipped = stored_keys as usize - found.len();
+            let items = (selection.limit - found.len()).saturating_add(skipped).min(LIMIT_MAX);
+            let page = query.clone().limit(items).page().await?;
 
-            for item in &page.items {
+            for stored in page.items {
+                stored_keys += 1;
+                let key = stored.key.clone();
+                let current = writes.apply(key.clone(), Some(stored))?;
+                let Some(item) = current.filter(|item| selection.includes(item)) else { continue };
+
                 bytes += size_of::<KeyValue>() + item.key.len() + item.value.len();
-            }
-            check_len("range", bytes, RANGE_BYTES_MAX)?;
+                check_len("range", bytes, RANGE_BYTES_MAX)?;
+                found.insert(key.clone(), item);
 
-            found.extend(page.items);
-            match page.next {
-                Some(next) if found.len() < items => query = query.cursor(next),
-                _ => return Ok(found),
+                if found.len() == selection.limit {
+                    let unread = if selection.reverse { &mut range.start } else { &mut range.end };
+                    *unread = Bound::Included(key);
+                    return Ok(Scanned { range, stored_keys, found });
+                }
             }
+
+            let Some(next) = page.next else { return Ok(Scanned { range, stored_keys, found }) };
+            query = query.cursor(next);
         }
     }
 
     fn record(&self, read: Read) {
-        let mut reads = lock(&self.reads);
+        let is_tracked = self.untracked.is_some();
+        if !is_tracked {
+            return;
+        }
+
+        let mut reads = lock(&self.attempt.reads);
         let is_new = match &read {
             Read::Key { key, .. } => reads.keys.insert(key.clone()),
             Read::Range { .. } => true,
@@ -199,37 +257,9 @@ impl Transaction {
     }
 }
 
-impl Write {
-    fn lease(&self) -> KeyLease {
-        match self {
-            Self::Put { lease, .. } => *lease,
-            Self::Add(_) => KeyLease::Keep,
-            Self::Delete => KeyLease::None,
-        }
-    }
-
-    /// Returns `key` as it will be after this write.
-    fn apply(&self, key: Bytes, stored: Option<&KeyValue>) -> Result<Option<KeyValue>, Error> {
-        let value = match self {
-            Self::Put { value, .. } => value.clone(),
-            Self::Add(amount) => sum(stored.map(|it| &it.value), *amount)?.to_string().into(),
-            Self::Delete => return Ok(None),
-        };
-        let lease = match self.lease() {
-            KeyLease::Keep | KeyLease::KeepExisting => stored.and_then(|it| it.lease),
-            KeyLease::Attached(lease) => Some(lease),
-            KeyLease::None | KeyLease::New { .. } => None,
-        };
-        let (create_revision, version) =
-            stored.map_or((Revision(0), 1), |it| (it.create_revision, it.version + 1));
-        Ok(Some(KeyValue {
-            key,
-            value,
-            create_revision,
-            mod_revision: Revision(0),
-            version,
-            lease,
-        }))
+impl Selection {
+    fn includes(&self, item: &KeyValue) -> bool {
+        self.with_places || !item.is_place()
     }
 }
 
@@ -252,9 +282,7 @@ impl PendingPut<'_> {
     }
 
     /// Sets the lease that the key has after the put. [`KeyLease::None`] makes it permanent.
-    pub fn key_lease(self, new: KeyLease) {
-        if let Some(Write::Put { lease, .. }) = lock(&self.transaction.writes).get_mut(&self.key) {
-            *lease = new;
-        }
+    pub fn key_lease(self, lease: KeyLease) {
+        lock(&self.transaction.attempt.writes).set_lease(&self.key, lease);
     }
 }

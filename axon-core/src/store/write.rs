@@ -2,7 +2,7 @@
 
 use super::TxnResult;
 use crate::error::Error;
-use crate::txn::{Commit, KeyLease, Txn};
+use crate::txn::{Commit, KeyLease, KeyTurn, Txn};
 use crate::types::{KeyRange, LeaseId, RequestId, Revision};
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -70,6 +70,8 @@ pub enum Write {
     },
     /// Removes a lease and its keys, or one step of them: see [`Leases`](super::Leases).
     RevokeLease(LeaseId),
+    /// Waits for a turn, or ends one.
+    Turn(KeyTurn),
 }
 
 /// A write, with its author and what makes it apply once.
@@ -85,6 +87,8 @@ pub struct WriteRequest {
     pub idempotency_key: Option<(Bytes, u32)>,
     /// Its number in the session of a client; `None`: the replica numbers it.
     pub id: Option<RequestId>,
+    /// The id of its own [turn](KeyTurn), for which it does not wait.
+    pub turn: Option<u64>,
     /// How long it may take.
     pub timeout: Duration,
 }
@@ -111,6 +115,8 @@ pub enum WriteResult {
     },
     /// The lease is created.
     LeaseGranted(LeaseId),
+    /// The turn has begun or ended, or the time to wait for it is over.
+    Turn,
     /// The write is rejected; nothing changed.
     Rejected(Error),
     /// The client's session has expired. This attempt changed nothing; whether an earlier one did is not known.

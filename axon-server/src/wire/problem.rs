@@ -334,6 +334,7 @@ impl From<Error> for Problem {
             NoLeader => NoLeader;
             NoQuorum => NoQuorum alive needed voters;
             Timeout => Timeout;
+            Contended => Timeout;
             TooLarge => TooLarge what limit got;
             TooMany => TooLarge what limit;
             Compacted => Compacted requested oldest;
@@ -375,7 +376,9 @@ impl From<Error> for Problem {
         problem.0.details = details;
         problem.0.cause = Some(error.clone());
         match &error {
-            Error::Timeout { waited, .. } => problem.detail("waited_ms", waited.as_millis() as u64),
+            Error::Timeout { waited, .. } | Error::Contended { waited, .. } => {
+                problem.detail("waited_ms", waited.as_millis() as u64)
+            }
             Error::Unauthenticated { .. } => {
                 problem.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))
             }

@@ -75,11 +75,18 @@ impl ReplicatedCommand for Commit {
 
     fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
         let Self { revision, reads, writes, memo } = self;
+
+        // A restore brings older versions back, which would pass for unchanged ones.
+        if revision < context.metadata.requested_compaction && !reads.is_empty() {
+            return Ok(Outcome::Conflict(0).into());
+        }
+
         for (position, read) in (0..).zip(&reads) {
             if !read.is_unchanged(context, revision)? {
                 return Ok(Outcome::Conflict(position).into());
             }
         }
+
         Ok(match (Txn { then: writes, ..Txn::default() }).apply(context)?.stored {
             Outcome::Txn(done) => {
                 CommandResult { memo, ..Outcome::Committed(done.revision).into() }

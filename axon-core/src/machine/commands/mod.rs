@@ -28,6 +28,7 @@ mod grant_lease;
 mod hashes;
 pub mod idempotency;
 mod idempotent;
+mod key_turn;
 mod open_client_session;
 mod open_session;
 mod outcome;
@@ -54,6 +55,7 @@ pub use expire_leases::ExpireLeases;
 pub use grant_lease::GrantLease;
 pub use hashes::{CompareHashes, Comparison, HashReport, NoteHash, Noted};
 pub use idempotent::Idempotent;
+pub use key_turn::AnnouncedTurn;
 pub use open_client_session::OpenClientSession;
 pub use open_session::OpenSession;
 pub use outcome::{CommandResult, OverBudget, QuotaExceeded, TooLarge};
@@ -69,7 +71,7 @@ use crate::error::{Error, check_len};
 use crate::runtime::codec;
 use crate::sizes::{COST_MAX, KEY_BYTES_MAX, Sizes};
 use crate::storage;
-use crate::txn::{Commit, Txn};
+use crate::txn::{Commit, KeyTurn, Txn};
 use crate::types::{KeyRange, LeaseId, Limits, NodeId, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -103,6 +105,7 @@ commands! {
     Authorized,
     ChangeSettings,
     CountUsage,
+    KeyTurn,
 }
 
 outcomes! {

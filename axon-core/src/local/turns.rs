@@ -1,0 +1,78 @@
+//! Lets writes wait for the [turns](KeyTurn) of transactions.
+
+use super::Local;
+use crate::error::Error;
+use crate::store::{Deadline, Write};
+use crate::txn::{KeyTurn, Op};
+use crate::types::KeyRange;
+use std::time::Duration;
+
+impl Local {
+    /// Waits for the running turns of others on the keys of `write`. Returns what is left of
+    /// `timeout`: at least half of it, because no write must fail for a turn.
+    pub(super) async fn yield_to_turns(
+        &self,
+        write: &Write,
+        own: Option<u64>,
+        timeout: Duration,
+    ) -> Duration {
+        let Ok(replica) = self.handle.replica() else { return timeout };
+        let turns = replica.reader().turns();
+        if turns.is_empty() {
+            return timeout;
+        }
+
+        let deadline = Deadline::after(timeout);
+        let ranges = written_ranges(write);
+        let _ =
+            Box::pin(tokio::time::timeout(timeout / 2, turns.wait_for_others(&ranges, own))).await;
+        deadline.left()
+    }
+
+    /// Waits until `turn`, which is in the log, has begun, or for half of the time that is left.
+    pub(super) async fn wait_for_turn(
+        &self,
+        turn: &KeyTurn,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        if turn.ranges.is_empty() {
+            return Ok(());
+        }
+
+        // A follower may get the outcome before it has applied the entry.
+        let replica = self.handle.replica()?;
+        replica.linearize(deadline.left()).await?;
+
+        let waiting = replica.reader().turns().wait_for_own(turn.id);
+        let _ = tokio::time::timeout(deadline.left() / 2, waiting).await;
+        Ok(())
+    }
+}
+
+/// Returns the keys that `write` may change, as far as it names them.
+fn written_ranges(write: &Write) -> Vec<KeyRange> {
+    let mut ranges = Vec::new();
+    match write {
+        Write::Put { key, .. } | Write::Delete { key } => ranges.push(KeyRange::key(key)),
+        Write::DeleteStep(range) => ranges.push(range.clone()),
+        Write::Txn(txn) => add_ranges(txn.then.iter().chain(&txn.or_else), &mut ranges),
+        Write::Commit(commit) => add_ranges(&commit.writes, &mut ranges),
+        Write::GrantLease { .. } | Write::RevokeLease(_) | Write::Turn(_) => {}
+    }
+    ranges
+}
+
+fn add_ranges<'a>(ops: impl IntoIterator<Item = &'a Op>, ranges: &mut Vec<KeyRange>) {
+    let mut ops: Vec<&Op> = ops.into_iter().collect();
+    while let Some(op) = ops.pop() {
+        match op {
+            Op::Get { .. } => {}
+            Op::Put { key, .. }
+            | Op::PutLeased { key, .. }
+            | Op::Add { key, .. }
+            | Op::Delete { key } => ranges.push(KeyRange::key(key)),
+            Op::DeleteRange { range } => ranges.push(range.clone()),
+            Op::Txn(inner) => ops.extend(inner.then.iter().chain(&inner.or_else)),
+        }
+    }
+}

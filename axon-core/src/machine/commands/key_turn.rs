@@ -1,0 +1,38 @@
+//! Announces the turn of a transaction to all replicas.
+//!
+//! It changes no state. The log only gives all replicas the same order of turns
+//! ([`KeyTurns`](crate::mvcc::KeyTurns)).
+
+use super::{Checked, CommandResult, Outcome, ReplicatedCommand, SpaceUse, check_range};
+use crate::machine::Context;
+use crate::machine::abort::Result;
+use crate::txn::{KeyTurn, at_most};
+use crate::types::Limits;
+use bytes::Bytes;
+
+/// A turn, as it was applied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AnnouncedTurn {
+    /// The turn.
+    pub turn: KeyTurn,
+    /// The user who takes it, if known.
+    pub author: Option<Bytes>,
+}
+
+impl ReplicatedCommand for KeyTurn {
+    fn space_use(&self) -> SpaceUse {
+        // A transaction that deletes may need it.
+        SpaceUse::Frees
+    }
+
+    fn check(&self, limits: &Limits) -> Checked {
+        at_most("ranges in a turn", self.ranges.len(), Self::RANGES_MAX)?;
+        self.ranges.iter().try_for_each(|range| check_range(range, limits))
+    }
+
+    fn apply(self, context: &mut Context<'_>) -> Result<CommandResult> {
+        let author = context.batch.author.clone();
+        context.batch.turn = Some(AnnouncedTurn { turn: self, author });
+        Ok(Outcome::Done.into())
+    }
+}

@@ -1,0 +1,176 @@
+//! The [turns](KeyTurn) of transactions, as this replica has applied them.
+//!
+//! A replica holds back the writes that it is asked for while a turn on their keys is running.
+//! Turns are no part of the state: each replica times them by its own clock, and one that has
+//! missed a turn only makes a transaction conflict.
+
+use crate::machine::commands::AnnouncedTurn;
+use crate::runtime::{self, lock};
+use crate::txn::KeyTurn;
+use crate::types::KeyRange;
+use bytes::Bytes;
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// The most turns, and the most of one user. Further ones are ignored.
+const TURNS_MAX: usize = 256;
+const USER_TURNS_MAX: usize = 64;
+
+/// The turns that run or wait.
+#[derive(Default)]
+pub struct KeyTurns {
+    queue: Mutex<TurnQueue>,
+    ended: Notify,
+}
+
+/// In the order of the log. A turn runs once no earlier one shares a key with it.
+#[derive(Default)]
+struct TurnQueue(Vec<QueuedTurn>);
+
+struct QueuedTurn {
+    turn: KeyTurn,
+    author: Option<Bytes>,
+    /// `None` while it waits.
+    ends: Option<Instant>,
+}
+
+impl KeyTurns {
+    pub(super) fn record(&self, AnnouncedTurn { turn, author }: AnnouncedTurn) {
+        let mut queue = lock(&self.queue);
+        queue.expire();
+
+        let is_same = |known: &QueuedTurn| known.turn.id == turn.id && known.author == author;
+        if let Some(at) = queue.0.iter().position(is_same) {
+            // A repetition neither extends the turn nor loses its place.
+            if queue.0[at].turn.ranges == turn.ranges {
+                return;
+            }
+            queue.remove(at);
+            self.ended.notify_waiters();
+        }
+
+        let of_author = queue.0.iter().filter(|known| known.author == author).count();
+        if !turn.ranges.is_empty() && queue.0.len() < TURNS_MAX && of_author < USER_TURNS_MAX {
+            queue.0.push(QueuedTurn { turn, author, ends: None });
+            let last = queue.0.len() - 1;
+            queue.begin_if_first(last);
+        }
+    }
+
+    /// Reports whether there are no turns, as nearly always.
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.queue).0.is_empty()
+    }
+
+    /// Waits until the turn `id` no longer waits. Cancel safe.
+    pub(crate) async fn wait_for_own(&self, id: u64) {
+        self.wait_while(|queued| queued.turn.id == id && queued.ends.is_none()).await;
+    }
+
+    /// Waits for the turns on any of `ranges` that are running now, except for the caller's `own`.
+    /// Cancel safe.
+    pub(crate) async fn wait_for_others(&self, ranges: &[KeyRange], own: Option<u64>) {
+        let mut running = Vec::new();
+        for queued in &lock(&self.queue).0 {
+            if queued.ends.is_some() && Some(queued.turn.id) != own && queued.covers(ranges) {
+                running.push((queued.turn.id, queued.ends));
+            }
+        }
+
+        self.wait_while(|queued| running.contains(&(queued.turn.id, queued.ends))).await;
+    }
+
+    /// Waits while any turn `blocks`.
+    async fn wait_while(&self, blocks: impl Fn(&QueuedTurn) -> bool) {
+        loop {
+            // Before the check, so that no notification is missed.
+            let ended = self.ended.notified();
+
+            let next_expiry = {
+                let mut queue = lock(&self.queue);
+                queue.expire();
+                if !queue.0.iter().any(&blocks) {
+                    return;
+                }
+                queue.0.iter().filter_map(|queued| queued.ends).min()
+            };
+
+            let next_expiry = next_expiry.expect("the first turn of the queue is running");
+            let _ = tokio::time::timeout_at(next_expiry, ended).await;
+        }
+    }
+}
+
+impl TurnQueue {
+    fn expire(&mut self) {
+        let now = runtime::now();
+        let is_over = |queued: &QueuedTurn| queued.ends.is_some_and(|ends| ends <= now);
+        while let Some(at) = self.0.iter().position(is_over) {
+            self.remove(at);
+        }
+    }
+
+    /// Removes a turn, and begins those that have waited only for it.
+    fn remove(&mut self, at: usize) {
+        let removed = self.0.remove(at);
+        for later in at..self.0.len() {
+            if removed.covers(&self.0[later].turn.ranges) {
+                self.begin_if_first(later);
+            }
+        }
+    }
+
+    fn begin_if_first(&mut self, at: usize) {
+        let (earlier, [queued, ..]) = self.0.split_at_mut(at) else { return };
+
+        if !earlier.iter().any(|other| other.covers(&queued.turn.ranges)) {
+            let time = Duration::from_millis(queued.turn.millis).min(KeyTurn::TIME_MAX);
+            queued.ends.get_or_insert(runtime::now() + time);
+        }
+    }
+}
+
+impl QueuedTurn {
+    fn covers(&self, ranges: &[KeyRange]) -> bool {
+        self.turn.ranges.iter().any(|own| ranges.iter().any(|other| own.overlaps(other)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn announce(turns: &KeyTurns, id: u64, keys: &str, millis: u64) {
+        let ranges = keys.bytes().map(|key| KeyRange::key([key])).collect();
+        turns.record(AnnouncedTurn { turn: KeyTurn { id, ranges, millis }, author: None });
+    }
+
+    async fn millis_of(waiting: impl Future<Output = ()>) -> u128 {
+        let begun = runtime::now();
+        waiting.await;
+        begun.elapsed().as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn turns_on_a_key_follow_each_other_and_a_write_waits_for_one() {
+        let turns = KeyTurns::default();
+        let write = |key: &'static str, own| {
+            let turns = &turns;
+            millis_of(async move { turns.wait_for_others(&[KeyRange::key(key)], own).await })
+        };
+        announce(&turns, 1, "a", 100);
+        announce(&turns, 2, "ab", u64::MAX);
+        announce(&turns, 3, "b", 100);
+        announce(&turns, 4, "c", 100);
+
+        assert_eq!(millis_of(turns.wait_for_own(4)).await, 0);
+        assert_eq!([write("a", Some(1)).await, write("b", None).await], [0, 0]);
+        assert_eq!(write("a", None).await, 100);
+        assert_eq!(millis_of(turns.wait_for_own(3)).await, 2_000);
+
+        announce(&turns, 3, "", 0);
+        assert!(turns.is_empty());
+    }
+}

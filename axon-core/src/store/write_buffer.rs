@@ -1,0 +1,141 @@
+//! The writes of a transaction until its commit, combined into one for each key.
+
+use crate::error::Error;
+use crate::txn::{KeyLease, Op, sum};
+use crate::types::{KeyRange, KeyValue, Revision};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct WriteBuffer {
+    /// Those within a deleted range are later than its delete.
+    keys: BTreeMap<Bytes, BufferedWrite>,
+    deleted: Vec<KeyRange>,
+}
+
+/// The combined effect of all writes of a key.
+#[derive(Debug, Clone)]
+enum BufferedWrite {
+    Put { value: Bytes, lease: KeyLease },
+    Add(i64),
+    Delete,
+}
+
+impl WriteBuffer {
+    pub(super) fn put(&mut self, key: Bytes, value: Bytes) {
+        let lease = self.get(&key).map_or(KeyLease::Keep, BufferedWrite::lease);
+        self.keys.insert(key, BufferedWrite::Put { value, lease });
+    }
+
+    /// Sets the lease of the put of `key`, unless the key was deleted since.
+    pub(super) fn set_lease(&mut self, key: &[u8], new: KeyLease) {
+        if let Some(BufferedWrite::Put { lease, .. }) = self.keys.get_mut(key) {
+            *lease = new;
+        }
+    }
+
+    pub(super) fn add(&mut self, key: Bytes, amount: i64) -> Result<(), Error> {
+        let put = |value, lease| {
+            let value = sum(value, amount)?.to_string().into();
+            Ok::<_, Error>(BufferedWrite::Put { value, lease })
+        };
+
+        let write = match self.get(&key) {
+            None => BufferedWrite::Add(amount),
+            Some(BufferedWrite::Add(earlier)) => {
+                BufferedWrite::Add(earlier.checked_add(amount).ok_or(Error::Overflow)?)
+            }
+            Some(BufferedWrite::Put { value, lease }) => put(Some(value), *lease)?,
+            Some(BufferedWrite::Delete) => put(None, KeyLease::None)?,
+        };
+        self.keys.insert(key, write);
+        Ok(())
+    }
+
+    pub(super) fn delete(&mut self, key: Bytes) {
+        self.keys.insert(key, BufferedWrite::Delete);
+    }
+
+    pub(super) fn delete_range(&mut self, range: KeyRange) {
+        self.keys.retain(|key, _| !range.contains(key));
+        self.deleted.push(range);
+    }
+
+    /// Returns the keys that were written one by one.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.keys.keys()
+    }
+
+    /// Returns `key` as it will be after these writes, if it is `stored` before.
+    pub(super) fn apply(
+        &self,
+        key: Bytes,
+        stored: Option<KeyValue>,
+    ) -> Result<Option<KeyValue>, Error> {
+        let Some(write) = self.get(&key) else { return Ok(stored) };
+        let stored = stored.as_ref();
+
+        let value = match write {
+            BufferedWrite::Put { value, .. } => value.clone(),
+            BufferedWrite::Add(amount) => {
+                sum(stored.map(|stored| &stored.value), *amount)?.to_string().into()
+            }
+            BufferedWrite::Delete => return Ok(None),
+        };
+        let lease = match write.lease() {
+            KeyLease::Keep | KeyLease::KeepExisting => stored.and_then(|stored| stored.lease),
+            KeyLease::Attached(lease) => Some(lease),
+            KeyLease::None | KeyLease::New { .. } => None,
+        };
+
+        let create_revision = stored.map_or(Revision(0), |stored| stored.create_revision);
+        let version = stored.map_or(1, |stored| stored.version + 1);
+        Ok(Some(KeyValue {
+            key,
+            value,
+            create_revision,
+            mod_revision: Revision(0),
+            version,
+            lease,
+        }))
+    }
+
+    pub(super) fn into_ops(self) -> Vec<Op> {
+        // A commit must not both store and remove a key, so the ranges go around the written ones.
+        let mut ranges = Vec::new();
+        for range in self.deleted {
+            let mut start = range.start.clone();
+            for key in self.keys.keys().filter(|key| range.contains(key)) {
+                ranges.push(KeyRange { start, end: Bound::Excluded(key.clone()) });
+                start = Bound::Excluded(key.clone());
+            }
+            ranges.push(KeyRange { start, end: range.end });
+        }
+        ranges.retain(|range| !range.is_empty());
+
+        let writes = self.keys.into_iter().map(|(key, write)| match write {
+            BufferedWrite::Put { value, lease } => Op::PutLeased { key, value: Some(value), lease },
+            BufferedWrite::Add(amount) => Op::Add { key, amount },
+            BufferedWrite::Delete => Op::Delete { key },
+        });
+        ranges.into_iter().map(Op::delete_range).chain(writes).collect()
+    }
+
+    fn get(&self, key: &[u8]) -> Option<&BufferedWrite> {
+        static DELETE: BufferedWrite = BufferedWrite::Delete;
+
+        let is_deleted = || self.deleted.iter().any(|range| range.contains(key));
+        self.keys.get(key).or_else(|| is_deleted().then_some(&DELETE))
+    }
+}
+
+impl BufferedWrite {
+    fn lease(&self) -> KeyLease {
+        match self {
+            Self::Put { lease, .. } => *lease,
+            Self::Add(_) => KeyLease::Keep,
+            Self::Delete => KeyLease::None,
+        }
+    }
+}
