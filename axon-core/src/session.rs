@@ -22,7 +22,7 @@ const OVERLOAD_RETRY: Duration = Duration::from_millis(50);
 pub(crate) struct Session {
     shared: Arc<SharedNumbers>,
     /// One permit for each request in flight or waiting for a number.
-    permits: Semaphore,
+    permits: InFlight,
     /// Held while a session is opened, so that only one is.
     opening: tokio::sync::Mutex<()>,
 }
@@ -73,15 +73,38 @@ impl Drop for Ticket {
 
 impl Default for Session {
     fn default() -> Self {
-        let permits = Semaphore::new(IN_FLIGHT_MAX);
+        let permits = InFlight::new(IN_FLIGHT_MAX);
         Self { shared: Arc::default(), permits, opening: tokio::sync::Mutex::default() }
     }
 }
 
+/// A limit on the number of writes in flight. Further ones wait in line.
+pub(crate) struct InFlight(Semaphore);
+
+impl InFlight {
+    pub(crate) fn new(writes_max: usize) -> Self {
+        Self(Semaphore::new(writes_max))
+    }
+
+    /// Admits a write, unless too many are in flight for most of its `timeout`. Cancel safe.
+    pub(crate) async fn admit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>, Error> {
+        // Nearly all writes need not wait, and so need no timer.
+        if let Ok(permit) = self.0.try_acquire() {
+            return Ok(permit);
+        }
+
+        // A write that begins at its deadline would have an unknown outcome.
+        match Box::pin(tokio::time::timeout(timeout - timeout / 8, self.0.acquire())).await {
+            Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
+            Err(_) => Err(Error::Overloaded { retry_after: OVERLOAD_RETRY }),
+        }
+    }
+}
+
 impl Session {
-    /// Admits a write, unless too many are in flight.
-    pub(crate) fn admit(&self) -> Result<SemaphorePermit<'_>, Error> {
-        self.permits.try_acquire().map_err(|_| Error::Overloaded { retry_after: OVERLOAD_RETRY })
+    /// See [`InFlight::admit`].
+    pub(crate) async fn admit(&self, timeout: Duration) -> Result<SemaphorePermit<'_>, Error> {
+        self.permits.admit(timeout).await
     }
 
     /// Takes the next `count` numbers for a request. Calls `open` if there is no session.

@@ -123,6 +123,24 @@ async fn a_backup_of_format_1_gets_settings_and_its_idempotency_keys_make_room_f
     cluster.shutdown().await.unwrap();
 }
 
+/// The backup has the key of a held lock, but no index of such keys.
+#[tokio::test]
+async fn a_lock_in_a_backup_of_format_1_is_still_held() {
+    let dir = tempfile::tempdir().unwrap();
+    restore(&include_bytes!("fixtures/backup-1-lock.axon")[..], dir.path()).unwrap();
+
+    let cluster = Cluster::open(dir.path()).await.unwrap();
+    let store = cluster.store();
+    assert!(matches!(store.try_lock("jobs/nightly").await, Err(Error::Held { .. })));
+
+    store.unlock("jobs/nightly", Revision(2)).await.unwrap();
+    store.try_lock("jobs/nightly").await.unwrap().release().await.unwrap();
+    cluster.shutdown().await.unwrap();
+
+    // Opening it compares the counts of all rows.
+    Cluster::open(dir.path()).await.unwrap();
+}
+
 /// In the fixture, revision N stored N a thousand times under `key`. The base has the revisions up to 5, and the log
 /// 5 more.
 #[tokio::test]

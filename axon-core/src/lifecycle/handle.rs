@@ -11,10 +11,11 @@ use crate::mvcc::watch::Hub;
 use crate::raft::peers::host::Host;
 use crate::raft::replica::Replica;
 use crate::runtime::{self, ScanPool, TaskRuntime, simulation};
-use crate::session::Session;
+use crate::session::{InFlight, Session};
 use crate::status::calls::CallCounters;
 use crate::store::Contention;
 use crate::transport::Transport;
+use crate::types::SessionId;
 use futures_util::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -26,6 +27,10 @@ const RUNTIME_THREADS: usize = 2;
 const SCAN_THREADS: usize = 8;
 /// Threads that read single rows for callers, who must not wait behind scans.
 const LOOKUP_THREADS: usize = 8;
+/// Threads that read the short steps of pages, counts and streams.
+const STEP_THREADS: usize = 8;
+/// The host's own writes in flight: no more than the limiter takes from one tenant.
+const OWN_WRITES_MAX: usize = SessionId::WINDOW as usize - 1;
 
 /// A handle on a replica in any phase of its lifecycle.
 pub(crate) struct Handle {
@@ -34,6 +39,8 @@ pub(crate) struct Handle {
     pub(crate) limiter: Limiter,
     scans: ScanPool,
     pub(crate) lookups: ScanPool,
+    pub(crate) steps: ScanPool,
+    pub(crate) own_writes: InFlight,
     pub(crate) contention: Contention,
     pub(crate) host: Host,
     pub(crate) calls: CallCounters,
@@ -79,6 +86,8 @@ impl Handle {
                 limiter: Limiter::new(),
                 scans: ScanPool::new(SCAN_THREADS),
                 lookups: ScanPool::new(LOOKUP_THREADS),
+                steps: ScanPool::new(STEP_THREADS),
+                own_writes: InFlight::new(OWN_WRITES_MAX),
                 contention: Contention::default(),
                 host: Host::default(),
                 calls: CallCounters::default(),

@@ -5,6 +5,7 @@
 mod query;
 mod scan;
 mod snapshot;
+mod turns;
 mod undo;
 mod write;
 
@@ -24,7 +25,7 @@ use crate::runtime::{self, TaskRuntime};
 use crate::status::calls::CallKind;
 use crate::storage::Space;
 use crate::store::{
-    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing,
+    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
     RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart, Watcher, WriteRequest,
     WriteResult, unexpected,
 };
@@ -38,6 +39,7 @@ use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::sync::SemaphorePermit;
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -86,6 +88,19 @@ impl Local {
             self.handle.calls.record(kind, result.as_ref().err(), begun.elapsed());
         }
         result
+    }
+
+    /// Lets the host's own writes wait where those of a server's clients are rejected: the host
+    /// bounds them itself. Reduces `timeout` by the wait.
+    async fn admit_own(&self, timeout: &mut Duration) -> Result<Option<SemaphorePermit<'_>>> {
+        if self.authorize.is_some() {
+            return Ok(None);
+        }
+
+        let deadline = Deadline::after(*timeout);
+        let permit = self.handle.own_writes.admit(*timeout).await?;
+        *timeout = deadline.left();
+        Ok(Some(permit))
     }
 
     /// Returns the state that `reading` sees.
@@ -246,7 +261,12 @@ impl Backend for Local {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        self.counted(CallKind::Write, || self.apply(request, self.authorization())).await
+        let write = || async {
+            let mut request = request;
+            let _permit = self.admit_own(&mut request.timeout).await?;
+            self.apply(request, self.authorization()).await
+        };
+        self.counted(CallKind::Write, write).await
     }
 
     fn trusted(&self) -> Option<Arc<dyn Backend>> {
@@ -289,6 +309,11 @@ impl Backend for Local {
 
     async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
         self.counted(CallKind::Read, || self.read_listing(reading, read, delimiter)).await
+    }
+
+    async fn places(&self, reading: Reading, name: Bytes) -> Result<Page> {
+        let snapshot = self.snapshot(reading).await?;
+        self.handle.steps.run(move || snapshot.places(&name)).await
     }
 
     async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted> {

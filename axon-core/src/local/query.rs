@@ -3,7 +3,7 @@
 use super::scan::{Capacity, Collector, Folder, KeyValues, Scan, StepEnd};
 use super::{Local, LocalSnapshot};
 use crate::error::Error;
-use crate::runtime;
+use crate::runtime::{self, ScanPool};
 use crate::store::cursor::{CursorPosition, bad_cursor, fingerprint};
 use crate::store::{Counted, Cursor, Deadline, KeyValueStream, Listing, RangeRead, Reading};
 use crate::types::{ClusterId, KeyRange, KeyValue};
@@ -50,7 +50,7 @@ impl Local {
             started.deadline.check()?;
 
             let count;
-            (count, counter) = runtime::blocking(move || (counter.step(), counter)).await;
+            (count, counter) = started.threads.run(move || (counter.step(), counter)).await;
             if let Some(count) = count? {
                 return Ok(Counted { count, revision });
             }
@@ -65,8 +65,10 @@ impl Local {
         read: &RangeRead,
     ) -> Result<KeyValueStream, Error> {
         let (started, keys_only) = (self.start_query(reading, read, &[]).await?, read.keys_only);
-        let first = started.scan()?.map(|scan| read_chunk(scan, keys_only));
-        let chunks = stream::try_unfold(first, move |reading| async move {
+        let threads = started.threads.clone();
+        let first = started.scan()?.map(|scan| read_chunk(threads.clone(), scan, keys_only));
+
+        let chunks = stream::try_unfold((first, threads), move |(reading, threads)| async move {
             let Some(reading) = reading else { return Ok(None) };
             let (key_values, rest) = match reading.await {
                 Ok(chunk) => chunk?,
@@ -74,7 +76,8 @@ impl Local {
                 // The runtime, or the node of a simulation, shuts down.
                 Err(_) => return Err(Error::ShutDown),
             };
-            Ok(Some((key_values, rest.map(|rest| read_chunk(rest, keys_only)))))
+            let next = rest.map(|rest| read_chunk(threads.clone(), rest, keys_only));
+            Ok(Some((key_values, (next, threads))))
         });
         Ok(KeyValueStream::new(started.snapshot.revision(), chunks, self.handle.runtime().clone()))
     }
@@ -102,7 +105,8 @@ impl Local {
             }
         };
         let snapshot = self.snapshot(Reading { at, timeout, ..reading }).await?;
-        Ok(StartedQuery { snapshot, rest, reverse: *reverse, cluster, query, deadline })
+        let threads = self.handle.steps.clone();
+        Ok(StartedQuery { snapshot, rest, reverse: *reverse, cluster, query, threads, deadline })
     }
 }
 
@@ -114,6 +118,7 @@ struct StartedQuery {
     reverse: bool,
     cluster: ClusterId,
     query: u64,
+    threads: ScanPool,
     deadline: Deadline,
 }
 
@@ -125,7 +130,7 @@ impl StartedQuery {
     /// Reads until `collector` is full or the range ends; returns it, and whether there are more key-values.
     async fn collect<C: Collector>(&self, collector: C) -> Result<(C, bool), Error> {
         match self.scan()? {
-            Some(scan) => scan.collect(collector, self.deadline).await,
+            Some(scan) => scan.collect(collector, &self.threads, self.deadline).await,
             None => Ok((collector, false)),
         }
     }
@@ -141,12 +146,17 @@ impl StartedQuery {
 type Chunk = (Vec<KeyValue>, Option<Scan>);
 
 /// Starts to read a chunk, before the stream is polled for it.
-fn read_chunk(mut scan: Scan, keys_only: bool) -> JoinHandle<Result<Chunk, Error>> {
-    runtime::spawn(runtime::blocking(move || {
+fn read_chunk(
+    threads: ScanPool,
+    mut scan: Scan,
+    keys_only: bool,
+) -> JoinHandle<Result<Chunk, Error>> {
+    let read = move || {
         let capacity = Capacity { items: usize::MAX, bytes: usize::MAX };
         let mut collector = KeyValues { items: Vec::new(), capacity, keys_only };
         let step = scan.step(&mut collector)?;
         let rest = (step == StepEnd::More).then_some(scan);
         Ok((collector.items, rest))
-    }))
+    };
+    runtime::spawn(async move { threads.run(read).await })
 }

@@ -7,7 +7,7 @@
 use crate::error::Error;
 use crate::machine::rows::Version;
 use crate::mvcc::View;
-use crate::runtime;
+use crate::runtime::ScanPool;
 use crate::storage;
 use crate::store::cursor::CursorPosition;
 use crate::store::{Child, Deadline};
@@ -104,17 +104,19 @@ impl Scan {
     pub(super) async fn collect<C: Collector>(
         mut self,
         mut collector: C,
+        threads: &ScanPool,
         deadline: Deadline,
     ) -> Result<(C, bool), Error> {
         let mut step = StepEnd::More;
         while step == StepEnd::More {
             deadline.check()?;
             let mut scan = self;
-            (self, collector, step) = runtime::blocking(move || {
-                let step = scan.step(&mut collector)?;
-                Ok::<_, Error>((scan, collector, step))
-            })
-            .await?;
+            (self, collector, step) = threads
+                .run(move || {
+                    let step = scan.step(&mut collector)?;
+                    Ok::<_, Error>((scan, collector, step))
+                })
+                .await?;
         }
         Ok((collector, step == StepEnd::Full))
     }

@@ -5,12 +5,12 @@
 //! long that it loses its view ([`HeldView`]).
 
 use super::scan::{Capacity, KeyValues, Scan, StepEnd, ValueSizes};
-use crate::error::Error;
-use crate::machine::leases;
+use crate::error::{Error, check_len};
 use crate::machine::rows::Header;
+use crate::machine::{leases, places};
 use crate::mvcc::{HeldView, KeyCounter, View};
 use crate::storage::Space;
-use crate::store::KeyVersion;
+use crate::store::{KeyVersion, PAGE_BYTES_MAX, Page};
 use crate::types::{KeyRange, KeyValue, LeaseId, LogIndex, Revision, key_bytes};
 use bytes::Bytes;
 use std::fmt;
@@ -96,6 +96,35 @@ impl LocalSnapshot {
         let row = self.view()?.row(Space::Sessions, &leases::row_key(lease))?;
         let owner = leases::LeaseRow::decode(&row.ok_or(Error::LeaseNotFound { lease })?)?.owner;
         Ok((!owner.is_empty()).then(|| String::from_utf8_lossy(&owner).into_owned()))
+    }
+
+    /// Reads the places in the queue of the lock or the election `name`, without their values,
+    /// first come first. The index of places has no history: this is the newest state of the
+    /// snapshot.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] if they take more than [`PAGE_BYTES_MAX`]; [`Error::Storage`].
+    pub fn places(&self, name: &[u8]) -> Result<Page, Error> {
+        let view = self.view()?;
+        let prefix = places::rows_of(name);
+        let rows = KeyRange::prefix(&prefix);
+        let start = rows.start.as_ref().map(AsRef::as_ref);
+        let end = rows.end.as_ref().map(AsRef::as_ref);
+
+        let newest = Self::of(view.clone(), view.revision())?;
+        let options = PageOptions { items_max: 1, bytes_max: 0, reverse: false, keys_only: true };
+        let mut items = Vec::new();
+        let mut bytes = 0;
+
+        for row in view.rows(Space::Sessions, start, end)? {
+            let key = [name, &row?.0[prefix.len()..]].concat();
+            bytes += size_of::<KeyValue>() + key.len();
+            check_len("queue", bytes, PAGE_BYTES_MAX)?;
+            items.extend(newest.page(&KeyRange::key(key), options)?);
+        }
+
+        items.sort_by_key(|place| place.create_revision);
+        Ok(Page { items, next: None, revision: view.revision() })
     }
 
     /// Reads `key`. May block on the disk.

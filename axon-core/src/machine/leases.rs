@@ -16,7 +16,7 @@
 use super::abort::{self, Rejection};
 use super::meter::{KEY_PERMISSION_COST, MeteredRows};
 use super::rows::{Reader, put_varint};
-use super::{Batch, Change, Context, Metadata, corrupt};
+use super::{Batch, Change, Context, Metadata, corrupt, places};
 use crate::access::Permission;
 use crate::storage::{Result, Space};
 use crate::types::{KeyRange, LeaseId, LogIndex};
@@ -31,7 +31,7 @@ pub const ROWS_FROM: &[u8] = &[LEASE];
 /// The first byte of the key of a lease's row.
 pub(super) const LEASE: u8 = 0xfc;
 /// The same for a leased key.
-pub(super) const LEASED_KEY: u8 = 0xfd;
+pub const LEASED_KEY: u8 = 0xfd;
 const FORMAT: u8 = 1;
 const KEY_ROW: Bytes = Bytes::from_static(&[FORMAT]);
 /// The bytes before the key in the row of a leased key.
@@ -101,6 +101,11 @@ pub fn key_rows_after(lease: LeaseId, after: Option<&[u8]>) -> (Bound<Bytes>, Bo
         None => Bound::Included(prefixed(LEASED_KEY, lease, &[])),
     };
     (start, KeyRange::prefix(prefixed(LEASED_KEY, lease, &[])).end)
+}
+
+/// Returns the lease in the key of such a row.
+pub fn lease_of_key(row_key: &[u8]) -> Option<LeaseId> {
+    Some(LeaseId(u64::from_be_bytes(*row_key.get(1..)?.first_chunk()?)))
 }
 
 /// Returns the key in the key of such a row.
@@ -265,9 +270,17 @@ pub(super) fn move_key(
     if let Some(lease) = from {
         batch.change(Space::Sessions, prefixed(LEASED_KEY, lease, key), Some(KEY_ROW), None);
         metadata.leased_keys -= 1;
+        if let Some(row_key) = places::row_key(lease, key) {
+            batch.change(Space::Sessions, row_key, Some(places::ROW), None);
+            metadata.places -= 1;
+        }
     }
     if let Some(lease) = to {
         batch.change(Space::Sessions, prefixed(LEASED_KEY, lease, key), None, Some(KEY_ROW));
         metadata.leased_keys += 1;
+        if let Some(row_key) = places::row_key(lease, key) {
+            batch.change(Space::Sessions, row_key, None, Some(places::ROW));
+            metadata.places += 1;
+        }
     }
 }

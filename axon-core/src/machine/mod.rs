@@ -24,6 +24,7 @@ pub mod kv;
 pub mod leases;
 pub mod meter;
 pub mod nodes;
+pub mod places;
 pub mod quotas;
 pub mod revision_times;
 pub mod rows;
@@ -98,6 +99,8 @@ pub struct Batch {
     pub values: Vec<ValueChange>,
     /// The last command's request about the hash of the state. Taken with the changes.
     pub hash_request: Option<HashRequest>,
+    /// The turn that the last command has announced. Taken with the changes.
+    pub turn: Option<commands::AnnouncedTurn>,
     /// The user who makes the changes of this command, if known.
     pub author: Option<Bytes>,
     /// The position of this command in its log entry.
@@ -183,6 +186,8 @@ pub struct Metadata {
     pub leases: u64,
     /// The number of keys that are attached to a lease.
     pub leased_keys: u64,
+    /// The number of those that are in the index of [`places`].
+    pub places: u64,
     /// The id of the next value that is stored apart.
     pub next_value_id: u64,
     /// The bytes of the values that are released and not swept yet.
@@ -191,7 +196,7 @@ pub struct Metadata {
 
 const METADATA_FORMAT: u8 = 3;
 /// The formats in older backups. The first has no counters of values, and neither has the jumps of
-/// the wall clock.
+/// the wall clock or the number of places.
 const BACKUP_METADATA_FORMATS: [u8; 2] = [1, 2];
 
 impl Default for Metadata {
@@ -214,6 +219,7 @@ impl Default for Metadata {
             revision_times: RevisionTimes::default(),
             leases: 0,
             leased_keys: 0,
+            places: 0,
             next_value_id: 0,
             released_value_bytes: 0,
         }
@@ -261,6 +267,7 @@ impl Metadata {
         put_varint(&mut out, self.next_value_id);
         put_varint(&mut out, self.released_value_bytes);
         self.wall_clock.encode_jumps(&mut out);
+        put_varint(&mut out, self.places);
 
         if let Some(ClusterId(id)) = self.cluster_id {
             out.extend_from_slice(&id.to_be_bytes());
@@ -289,6 +296,7 @@ impl Metadata {
             revision_times: RevisionTimes::decode(&mut reader)?,
             leases: reader.varint()?,
             leased_keys: reader.varint()?,
+            places: 0,
             wall_clock: WallClock::at(reader.varint()?),
             swept_millis: reader.varint()?,
             requested_compaction: Revision(reader.varint()?),
@@ -301,6 +309,7 @@ impl Metadata {
 
         if format == METADATA_FORMAT {
             metadata.wall_clock.decode_jumps(&mut reader)?;
+            metadata.places = reader.varint()?;
         }
         if reader.remaining() > 0 {
             metadata.cluster_id = Some(ClusterId(u128::from_be_bytes(reader.array()?)));
@@ -400,10 +409,13 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// The ranges of `sessions` that [`load`](Self::load) needs: all rows but those of leased keys,
-    /// and the outcomes of idempotency keys.
-    pub const LOADED: [Range<&'static [u8]>; 2] =
-        [&[]..&[leases::LEASED_KEY], &[key_queues::PREFIX]..&[key_queues::PREFIX + 1]];
+    /// The ranges of `sessions` that [`load`](Self::load) needs: all rows but those of places and
+    /// leased keys, and the outcomes of idempotency keys.
+    pub const LOADED: [Range<&'static [u8]>; 3] = [
+        &[]..&[places::PREFIX],
+        &[places::PREFIX + 1]..&[leases::LEASED_KEY],
+        &[key_queues::PREFIX]..&[key_queues::PREFIX + 1],
+    ];
 
     /// Rebuilds the state machine from the `rows` of `sessions`, and from those that
     /// [`Metadata::encode`] and [`Joiners::encode`] made.
@@ -580,6 +592,7 @@ impl StateMachine {
             access::rows(&self.access),
             self.metadata.leases,
             self.metadata.leased_keys,
+            self.metadata.places,
             self.key_queues.entries(),
             self.metadata.idempotency_keys(),
         ];

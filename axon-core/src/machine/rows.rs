@@ -7,6 +7,7 @@
 //! | changes | revision (big endian) | `1`, milliseconds since 1970 (varint), the user's name after its length (varint; 0 if unknown); then for each key: kind, revision it superseded or 0, length (varints), key; with `8` added to the kind, the value reference that it released; with `4` added, length (varint) and row of the version that it superseded |
 //! | values | id (big endian) | the value |
 //! | sessions | session id (big endian) | see [`session`](super::session) |
+//! | sessions | `f8`, escaped name, rest of the key | see [`places`](super::places) |
 //! | sessions | `f9`, prefix | see [`quotas`](super::quotas) |
 //! | sessions | `fa` | see [`settings`](super::settings) |
 //! | sessions | `fb`, kind, name | see [`access`](super::access) |

@@ -9,7 +9,7 @@ use super::row_checksums::{RowHasher, Totals, seal, unseal};
 use super::verify::verify;
 use crate::access::Access;
 use crate::machine::rows::{Reader, put_varint};
-use crate::machine::{Metadata, StateMachine, access, corrupt, leases, nodes::Joiners};
+use crate::machine::{Metadata, StateMachine, access, corrupt, leases, nodes::Joiners, places};
 use crate::storage::{Result, RowChange, Space, StateStore, StateView, all_rows};
 use crate::types::{LogIndex, Revision};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -135,9 +135,36 @@ impl Summary {
             Self::read(&*view)?.ok_or_else(|| corrupt("meta", "nothing was ever applied"))?;
         drop(view);
         summary.renumber(store, certain)?;
+        summary.index_places(store)?;
         let result = change(&mut summary)?;
         store.commit(&mut summary.rows().into_iter())?;
         Ok(result)
+    }
+
+    /// Adds the index of [`places`], which older backups lack.
+    fn index_places(&mut self, store: &dyn StateStore) -> Result<()> {
+        let space = Space::Sessions;
+        let view = store.view()?;
+        let mut hasher = RowHasher::default();
+        let mut missing = BTreeMap::new();
+
+        let start = Bound::Included(&[leases::LEASED_KEY][..]);
+        let end = Bound::Excluded(&[leases::LEASED_KEY + 1][..]);
+        for row in view.scan(space, start, end, false)? {
+            let (leased, _) = row?;
+            let lease = leases::lease_of_key(&leased);
+            let key = leases::leased_key(leased)?;
+
+            if let Some(row_key) = lease.and_then(|lease| places::row_key(lease, &key))
+                && view.get(space, &row_key)?.is_none()
+            {
+                self.metadata.places += 1;
+                self.totals.add(&mut hasher, space, &row_key, &places::ROW);
+                let sealed = seal(space, &row_key, &places::ROW, &mut BytesMut::new());
+                missing.insert(row_key, Some(sealed));
+            }
+        }
+        store.commit(&mut missing.into_iter().map(|(key, value)| RowChange { space, key, value }))
     }
 
     /// Reads the users, roles and tokens of a state.

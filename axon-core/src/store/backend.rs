@@ -4,8 +4,8 @@
 
 use super::undo::{Restore, Skipped, Undo};
 use super::{
-    Contention, Counted, Cursor, KeyValueStream, KeyVersion, LeaseStatus, Listing, ReadConsistency,
-    WatchStart, Watcher, WriteRequest, WriteResult,
+    Contention, Counted, Cursor, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
+    ReadConsistency, WatchStart, Watcher, WriteRequest, WriteResult,
 };
 use crate::error::{Error, ErrorOutcome};
 use crate::runtime::{self, TaskRuntime};
@@ -37,6 +37,9 @@ pub(crate) trait Backend: Debug + Send + Sync {
     async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>>;
     /// Reads a page. Without a `delimiter` it has no children; with one, the range is a prefix.
     async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing>;
+    /// Reads the places in the queue of the lock or the election `name`, without their values, first
+    /// come first.
+    async fn places(&self, reading: Reading, name: Bytes) -> Result<Page>;
     async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted>;
     async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream>;
     async fn watch(

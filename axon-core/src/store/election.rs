@@ -3,8 +3,8 @@
 use super::queue::{self, Place, QueueRequest};
 use super::{Lease, Store, Transaction, TxnRequest, Watcher};
 use crate::error::Error;
-use crate::types::{KeyValue, LeaseId, Revision};
-use crate::watch::WatchEvent;
+use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
+use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -173,10 +173,14 @@ impl Observer {
                 return Ok(leader);
             }
 
-            drop(leader);
-            let watch = store.prefix(queue::key_prefix(name)).watch().from(revision.next());
-            match watch.start().await {
-                Ok(watcher) => next_change(watcher).await?,
+            // While there is a leader, only a change of its own key matters.
+            let watched = leader.map(|leader| key_bytes(leader.key));
+            let watch = match &watched {
+                Some(key) => store.watch(key),
+                None => store.prefix([name, &b"/"[..]].concat()).watch(),
+            };
+            match watch.from(revision.next()).start().await {
+                Ok(watcher) => next_change(watcher, watched.as_ref()).await?,
                 Err(Error::Compacted { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -184,10 +188,21 @@ impl Observer {
     }
 }
 
-/// Waits until `watcher` reports a change, or may have missed one.
-async fn next_change(mut watcher: Watcher) -> Result<(), Error> {
-    while let WatchEvent::Progress(_) = watcher.next().await.ok_or(Error::ShutDown)?? {}
-    Ok(())
+/// Waits until `watcher` reports a change of the key of the `leader` or a new place, or may have
+/// missed one.
+async fn next_change(mut watcher: Watcher, leader: Option<&Bytes>) -> Result<(), Error> {
+    let matters = |change: &WatchChange| {
+        let is_place = matches!(change, WatchChange::Put { key_value, .. } if key_value.is_place());
+        is_place || Some(change.key()) == leader
+    };
+
+    loop {
+        match watcher.next().await.ok_or(Error::ShutDown)?? {
+            WatchEvent::Batch { changes, .. } if changes.iter().any(matters) => return Ok(()),
+            WatchEvent::Resync { .. } => return Ok(()),
+            WatchEvent::Batch { .. } | WatchEvent::Progress(_) => {}
+        }
+    }
 }
 
 /// The leadership that this process has. Dropping it resigns in the background. If the process dies instead, the
@@ -201,6 +216,12 @@ impl Leadership {
     #[must_use]
     pub fn token(&self) -> Revision {
         self.0.token
+    }
+
+    /// Returns the key of its place in the queue.
+    #[must_use]
+    pub fn key(&self) -> &Bytes {
+        &self.0.key
     }
 
     /// Returns the lease of the leadership.

@@ -89,7 +89,7 @@ impl Store {
     /// # Errors
     /// [`Error::TooLarge`] if the keys of the queue exceed 4 MiB; and as [`get`](Self::get).
     pub async fn lock_queue(&self, name: impl AsRef<[u8]>) -> Result<Vec<KeyValue>, Error> {
-        Ok(queue::places(self, &key_bytes(name)).await?.1)
+        Ok(queue::places(self, &key_bytes(name)).await?.items)
     }
 }
 
@@ -144,6 +144,12 @@ impl LockGuard {
     #[must_use]
     pub fn token(&self) -> Revision {
         self.0.token
+    }
+
+    /// Returns the key of its place in the queue.
+    #[must_use]
+    pub fn key(&self) -> &Bytes {
+        &self.0.key
     }
 
     /// Returns the lease of the lock.

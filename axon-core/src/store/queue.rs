@@ -6,101 +6,72 @@
 //! * Places are ordered by the revisions that created them: their tokens. The first one holds the lock, or leads.
 //!   So every next holder has a higher token.
 //! * A place ends with its lease, or when its key is deleted.
+//! * A queue is read from an index, so the data below its name costs nothing.
 //! * Values are read only for those who ask for them, so that large ones do not hinder the queue.
 
-use super::{Lease, OpResult, PAGE_BYTES_MAX, Query, Snapshot, Store, Transaction, TxnRequest};
+use super::{Lease, OpResult, PAGE_BYTES_MAX, Page, Store, Transaction, TxnRequest};
 use crate::error::{Error, ErrorOutcome, check_len};
 use crate::runtime;
 use crate::txn::{Compare, KeyLease, Op, Relation};
 use crate::types::{KeyRange, KeyValue, LeaseId, Revision, key_bytes};
 use crate::watch::{WatchChange, WatchEvent};
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time to live of the lease of a place, by default.
 pub(super) const TTL_DEFAULT: Duration = Duration::from_secs(10);
-/// Places that are read at once.
-const PAGE_ITEMS: usize = 1_000;
+/// Values that are read at once.
+const CONCURRENT_VALUES: usize = 4;
 /// The pause after a read that failed, for example because there is no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns the places of the queue `name` without their values, first come first, and the revision
-/// of the store.
+/// Returns the places of the queue `name` without their values, first come first.
 ///
 /// The token of a place is its `create_revision`.
-pub(super) async fn places(
-    store: &Store,
-    name: &Bytes,
-) -> Result<(Revision, Vec<KeyValue>), Error> {
-    let snapshot = store.snapshot().await?;
-    Ok((snapshot.revision(), read_places(&snapshot, name, Query::keys_only).await?))
+pub(super) async fn places(store: &Store, name: &Bytes) -> Result<Page, Error> {
+    store.runtime().run(store.backend.places(store.reading(None), name.clone())).await
 }
 
-/// Like [`places`], with their values.
+/// Like [`places`], with their values. They must fit into the bytes of one page.
 pub(super) async fn places_with_values(
     store: &Store,
     name: &Bytes,
 ) -> Result<Vec<KeyValue>, Error> {
-    read_places(&store.snapshot().await?, name, |query| query).await
+    let places = stream::iter(places(store, name).await?.items);
+    let mut reads = places.map(|place| with_value(store, place)).buffered(CONCURRENT_VALUES);
+
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    while let Some(place) = reads.try_next().await? {
+        bytes += place.as_ref().map_or(0, |place| place.key.len() + place.value.len());
+        check_len("queue", bytes, PAGE_BYTES_MAX)?;
+        found.extend(place);
+    }
+    Ok(found)
 }
 
-/// Returns the first place of the queue `name` with its value, and the revision of the store.
+/// Returns the first place of the queue `name` with its value, and a revision at which it was the
+/// first one.
 pub(super) async fn first_place(
     store: &Store,
     name: &Bytes,
 ) -> Result<(Revision, Option<KeyValue>), Error> {
-    let snapshot = store.snapshot().await?;
-    let first = read_places(&snapshot, name, Query::keys_only).await?.into_iter().next();
-
-    let Some(first) = first else { return Ok((snapshot.revision(), None)) };
-    Ok((snapshot.revision(), snapshot.get(first.key).await?))
-}
-
-/// Reads the places of the queue `name` as `shape` says. They must fit into the bytes of one page.
-async fn read_places(
-    snapshot: &Snapshot,
-    name: &Bytes,
-    shape: fn(Query) -> Query,
-) -> Result<Vec<KeyValue>, Error> {
-    let prefix = key_prefix(name);
-    let mut query = shape(snapshot.prefix(&prefix).limit(PAGE_ITEMS));
-    let mut places = Vec::new();
-    let mut bytes = 0;
-
     loop {
-        let page = query.clone().page().await?;
-        for place in page.items.into_iter().filter(|item| queue_of(item) == Some(&prefix)) {
-            bytes += place.key.len() + place.value.len();
-            places.push(place);
+        let Page { items, revision, .. } = places(store, name).await?;
+        let Some(first) = items.into_iter().next() else { return Ok((revision, None)) };
+
+        if let Some(first) = with_value(store, first).await? {
+            return Ok((revision, Some(first)));
         }
-        check_len("queue", bytes, PAGE_BYTES_MAX)?;
-
-        let Some(next) = page.next else { break };
-        query = query.cursor(next);
     }
-
-    places.sort_unstable_by_key(|place| place.create_revision);
-    Ok(places)
 }
 
-pub(super) fn key_prefix(name: &[u8]) -> Bytes {
-    [name, b"/"].concat().into()
-}
-
-/// Returns the key of a place. A `suffix` tells apart those of one lease.
-fn key_of(name: &[u8], lease: LeaseId, suffix: Option<u64>) -> Bytes {
-    let last = suffix.map_or(lease.to_string(), |suffix| format!("{lease}-{suffix:016x}"));
-    [name, b"/", last.as_bytes()].concat().into()
-}
-
-/// Returns the prefix of the queue in which `key_value` is a place; `None` if it is another key.
-pub(super) fn queue_of(key_value: &KeyValue) -> Option<&[u8]> {
-    let key = &key_value.key;
-    let (prefix, last) = key.split_at(key.iter().rposition(|byte| *byte == b'/')? + 1);
-    let lease = std::str::from_utf8(last).ok()?.split('-').next()?.parse().ok()?;
-    (key_value.lease == Some(lease)).then_some(prefix)
+/// Reads the value of `place`; `None` if the place has ended meanwhile.
+async fn with_value(store: &Store, place: KeyValue) -> Result<Option<KeyValue>, Error> {
+    let stored = store.get(&place.key).await?;
+    Ok(stored.filter(|stored| stored.create_revision == place.create_revision))
 }
 
 /// How a place is entered.
@@ -158,7 +129,7 @@ impl QueueRequest {
         }
 
         let suffix = (lease.is_some() && !reentrant).then(|| runtime::random_u128() as u64);
-        store.check_key(&key_of(&name, LeaseId(i64::MAX as u64), suffix))?;
+        store.check_key(&LeaseId(i64::MAX as u64).place_in(&name, suffix))?;
         let lease = match lease {
             Some(lease) => lease,
             // Its guard must be able to revoke it, even after the caller has lost its rights.
@@ -167,7 +138,7 @@ impl QueueRequest {
 
         // The place exists before the write: if that is cancelled or fails, dropping it removes the
         // key. A reentrant place may belong to an earlier request, and stays.
-        let key = key_of(&name, lease.id(), suffix);
+        let key = lease.id().place_in(&name, suffix);
         let mut place = Place {
             store,
             name,
@@ -202,7 +173,7 @@ impl QueueRequest {
 pub(super) struct Place {
     store: Store,
     name: Bytes,
-    key: Bytes,
+    pub(super) key: Bytes,
     /// 0 until the queue is entered.
     pub(super) token: Revision,
     pub(super) lease: Lease,
@@ -222,7 +193,7 @@ impl Place {
         let may_wait = || !time_left().is_zero() && !self.lease.is_lost();
 
         loop {
-            let (revision, places) = match places(&self.store, &self.name).await {
+            let Page { items: places, revision, .. } = match places(&self.store, &self.name).await {
                 Err(error) if error.is_retryable() && may_wait() => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     continue;
@@ -381,7 +352,7 @@ pub(super) async fn change(
     token: Revision,
     value: Option<Bytes>,
 ) -> Result<Revision, Error> {
-    let (_, places) = places(store, name).await?;
+    let places = places(store, name).await?.items;
     let place = places.into_iter().find(|place| place.create_revision == token);
     let key = place.ok_or(Error::NotHeld { token })?.key;
     let op = match value {

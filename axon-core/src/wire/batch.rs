@@ -7,7 +7,7 @@ use super::text::{Encoding, Text, decode, encode};
 use super::txn::{KeyRequest, OpRequest, PutOpRequest, RangeRequest, TxnAnswer, TxnRequest};
 use crate::error::Error;
 use crate::store::{Deleted, DeletedRange, ReadConsistency, Write, WriteResult, Written};
-use crate::txn::{Commit, Op, Read};
+use crate::txn::{Commit, KeyTurn, Op, Read};
 use crate::types::{LeaseId, RequestId, Revision, SessionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,8 @@ pub struct Call {
     pub id: Option<RequestId>,
     /// The idempotency key of a write, and which of its steps this is.
     pub idempotency_key: Option<(Bytes, u32)>,
+    /// The id of the write's own turn.
+    pub turn: Option<u64>,
 }
 
 /// What a [`Call`] does.
@@ -43,6 +45,8 @@ pub enum Action {
     Get(Bytes),
     /// Returns the revision that a read would see.
     Snapshot,
+    /// Reads the places in the queue of a lock or an election.
+    Places(Bytes),
     /// Returns what the commit under the call's idempotency key has stored.
     Committed,
     /// Returns the times of a lease, after keeping it alive if the flag is set.
@@ -54,7 +58,15 @@ pub enum Action {
 impl Call {
     pub(crate) fn new(action: Action) -> Self {
         let consistency = ReadConsistency::default();
-        Self { action, timeout: None, consistency, at: None, id: None, idempotency_key: None }
+        Self {
+            action,
+            timeout: None,
+            consistency,
+            at: None,
+            id: None,
+            idempotency_key: None,
+            turn: None,
+        }
     }
 
     /// Parses a line.
@@ -100,6 +112,9 @@ pub struct CallRequest {
     /// With `idempotency`: which step of a `delete_step` or a `revoke` this is. Default 0, the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<u32>,
+    /// For a write: the `id` of its own `turn`, for which it does not wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    turn: Option<u64>,
 }
 
 /// The number of a write in a session.
@@ -123,6 +138,10 @@ enum ActionRequest {
     Get(Strict<KeyRequest>),
     /// Returns the revision that a read would see.
     Snapshot {},
+    /// Reads the places in the queue of the lock or the election that the key names, without
+    /// their values, first come first.
+    #[schema(value_type = KeyRequest)]
+    Places(Strict<KeyRequest>),
     /// Stores a value.
     #[schema(value_type = PutOpRequest)]
     Put(Strict<PutOpRequest>),
@@ -135,6 +154,14 @@ enum ActionRequest {
     /// Applies writes, unless something that was read has changed.
     #[schema(value_type = CommitRequest)]
     Commit(Strict<CommitRequest>),
+    /// Waits for a turn on up to four ranges: for `time_ms`, at most 2,000, other writes of their
+    /// keys wait, so that a `commit` does not conflict. Without ranges, ends the turn `id`.
+    Turn {
+        id: u64,
+        #[schema(value_type = Vec<RangeRequest>)]
+        ranges: Vec<Strict<RangeRequest>>,
+        time_ms: u64,
+    },
     /// Returns the `memo` of the `commit` under the call's idempotency key.
     Committed {},
     /// Deletes the first 1,000 keys of a range.
@@ -157,10 +184,16 @@ impl Convert for CallRequest {
         let action = Action::try_from(self.op)?;
         let (writes, looks_up) = (matches!(action, Action::Write(_)), action == Action::Committed);
         let reads = looks_up || matches!(action, Action::Get(_) | Action::Snapshot);
+        let reads_newest = matches!(action, Action::Places(_));
         let misplaced = [
-            ("min_revision", self.min_revision.is_some() && (!reads || self.revision.is_some())),
+            (
+                "min_revision",
+                self.min_revision.is_some()
+                    && (!(reads || reads_newest) || self.revision.is_some()),
+            ),
             ("revision", self.revision.is_some() && !reads),
             ("id", self.id.is_some() && !writes),
+            ("turn", self.turn.is_some() && !writes),
             ("idempotency", self.idempotency.is_some() && !writes && !looks_up),
             ("step", self.step.is_some() && self.idempotency.is_none()),
         ];
@@ -182,6 +215,7 @@ impl Convert for CallRequest {
             at: self.revision,
             id: id.transpose()?,
             idempotency_key: self.idempotency.map(|key| (key.0, self.step.unwrap_or_default())),
+            turn: self.turn,
         })
     }
 
@@ -204,6 +238,7 @@ impl Convert for CallRequest {
             }),
             idempotency: idempotency.map(Strict),
             step,
+            turn: call.turn,
         }
     }
 }
@@ -215,6 +250,7 @@ impl TryFrom<ActionRequest> for Action {
         Ok(Self::Write(match request {
             ActionRequest::Get(Strict(key)) => return Ok(Self::Get(key)),
             ActionRequest::Snapshot {} => return Ok(Self::Snapshot),
+            ActionRequest::Places(Strict(name)) => return Ok(Self::Places(name)),
             ActionRequest::Committed {} => return Ok(Self::Committed),
             ActionRequest::KeepAlive { id } => return Ok(Self::Lease(id.parse()?, true)),
             ActionRequest::Lease { id } => return Ok(Self::Lease(id.parse()?, false)),
@@ -224,6 +260,10 @@ impl TryFrom<ActionRequest> for Action {
             ActionRequest::Delete(Strict(key)) => Write::Delete { key },
             ActionRequest::Txn(Strict(txn)) => Write::Txn(txn),
             ActionRequest::Commit(Strict(commit)) => Write::Commit(commit),
+            ActionRequest::Turn { id, ranges, time_ms: millis } => {
+                let ranges = ranges.into_iter().map(|Strict(range)| range).collect();
+                Write::Turn(KeyTurn { id, ranges, millis })
+            }
             ActionRequest::DeleteStep(Strict(range)) => Write::DeleteStep(range),
             ActionRequest::Grant { ttl_ms: ttl_millis, id } => {
                 Write::GrantLease { id: id.map(|id| id.parse()).transpose()?, ttl_millis }
@@ -238,6 +278,7 @@ impl From<Action> for ActionRequest {
         match action {
             Action::Get(key) => Self::Get(Strict(key)),
             Action::Snapshot => Self::Snapshot {},
+            Action::Places(name) => Self::Places(Strict(name)),
             Action::Committed => Self::Committed {},
             Action::Lease(id, true) => Self::KeepAlive { id: id.to_string() },
             Action::Lease(id, false) => Self::Lease { id: id.to_string() },
@@ -246,6 +287,11 @@ impl From<Action> for ActionRequest {
                 Write::Delete { key } => Self::Delete(Strict(key)),
                 Write::Txn(txn) => Self::Txn(Strict(txn)),
                 Write::Commit(commit) => Self::Commit(Strict(commit)),
+                Write::Turn(KeyTurn { id, ranges, millis }) => Self::Turn {
+                    id,
+                    ranges: ranges.into_iter().map(Strict).collect(),
+                    time_ms: millis,
+                },
                 Write::DeleteStep(range) => Self::DeleteStep(Strict(range)),
                 Write::GrantLease { id, ttl_millis } => {
                     Self::Grant { ttl_ms: ttl_millis, id: id.map(|id| id.to_string()) }
@@ -265,7 +311,7 @@ struct CommitRequest {
     revision: Revision,
     /// What it has read.
     reads: Vec<ReadRequest>,
-    /// Puts, adds and deletes, each of another key.
+    /// Puts, adds, and deletes of keys and ranges. No key is stored twice, or stored and deleted.
     #[serde(deserialize_with = "items")]
     writes: Vec<OpRequest>,
     /// Stored with the idempotency key: at most 8 KiB.
@@ -300,10 +346,7 @@ impl Convert for CommitRequest {
             ReadRequest::Range { keys: Strict(range), count } => Read::Range { range, keys: count },
         });
         let writes: Vec<Op> = self.writes.into_iter().map(Op::from).collect();
-        if writes
-            .iter()
-            .any(|op| matches!(op, Op::Get { .. } | Op::DeleteRange { .. } | Op::Txn(_)))
-        {
+        if writes.iter().any(|op| matches!(op, Op::Get { .. } | Op::Txn(_))) {
             return Err("`writes` may only put, add and delete".into());
         }
         let memo = decode("memo", self.memo.into(), self.encoding)?;
@@ -345,6 +388,10 @@ pub enum Reply<'a> {
     },
     /// The revision that a read would see.
     Snapshot { revision: u64 },
+    /// The places of the queue.
+    Places { items: Vec<Envelope<'a>>, revision: u64 },
+    /// The turn has begun or ended, or the time to wait for it is over.
+    Turn {},
     /// The value is stored.
     Put(kv::Put),
     /// The key is absent.
@@ -397,6 +444,7 @@ impl<'a> Reply<'a> {
                 Self::Step { deleted, revision: revision.0, more }
             }
             WriteResult::LeaseGranted(id) => Self::Grant { id: id.to_string() },
+            WriteResult::Turn => Self::Turn {},
             WriteResult::Rejected(ref error) => Self::Rejected(describe(error)),
             WriteResult::SessionExpired => Self::SessionExpired {},
         }
@@ -419,6 +467,7 @@ impl<'a> Reply<'a> {
                 WriteResult::Step { done, more }
             }
             Self::Grant { id } => WriteResult::LeaseGranted(id.parse()?),
+            Self::Turn {} => WriteResult::Turn,
             Self::Rejected(problem) => WriteResult::Rejected(problem.into_error()),
             Self::SessionExpired {} => WriteResult::SessionExpired,
             _ => return Err("not the result of a write".into()),

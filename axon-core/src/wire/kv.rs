@@ -52,6 +52,10 @@ pub struct Envelope<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     lease: Option<String>,
+    /// For a place in the queue of a lock or an election: how many bytes of the key are its name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    queue_bytes: Option<usize>,
     /// In a history: the user who made this version, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -90,6 +94,7 @@ impl<'a> Envelope<'a> {
             mod_revision: key_value.mod_revision.0,
             version: key_value.version,
             lease: key_value.lease.map(|lease| lease.to_string()),
+            queue_bytes: key_value.queue().map(<[u8]>::len),
             user: None,
             time: None,
         }

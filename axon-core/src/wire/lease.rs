@@ -32,18 +32,27 @@ pub struct Key<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) key_encoding: Option<Encoding>,
+    /// For a place in the queue of a lock or an election: how many bytes of the key are its name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    queue_bytes: Option<usize>,
 }
 
 impl<'a> Lease<'a> {
     /// Converts a lease with the first `keys_max` of `keys`.
     #[must_use]
     pub fn new(status: &LeaseStatus, keys: &'a [Bytes], keys_max: usize) -> Self {
-        let shown = keys.iter().take(keys_max).map(|key| Text::new(key));
+        let shown = keys.iter().take(keys_max).map(|key| {
+            let queue_bytes = status.id.queue_of(key).map(<[u8]>::len);
+            let key = Text::new(key);
+            Key { key_encoding: key.encoding(), key, queue_bytes }
+        });
+
         Self {
             id: status.id.to_string(),
             ttl: status.ttl.as_secs(),
             remaining: status.remaining.as_secs(),
-            keys: shown.map(|key| Key { key_encoding: key.encoding(), key }).collect(),
+            keys: shown.collect(),
             more: keys.len() > keys_max,
         }
     }

@@ -2,7 +2,7 @@
 
 use super::access::Needs;
 use super::convert::{self, current_header, header};
-use super::lock::{place_key, session};
+use super::lock::session;
 use super::messages::{
     CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
     ProclaimRequest, ResignRequest,
@@ -25,9 +25,9 @@ pub(crate) async fn campaign(
     let leadership =
         call.wait(call.store.election(name.clone()).reentrant(&lease).campaign(value)).await?;
     let rev = convert::revision(leadership.token());
+    let key = leadership.key().clone();
     let lease = leadership.detach();
-    let leader =
-        LeaderKey { key: place_key(&name, lease), name, rev, lease: lease.0.cast_signed() };
+    let leader = LeaderKey { key, name, rev, lease: lease.0.cast_signed() };
     Ok(CampaignResponse { header: current_header(&call).await, leader: Some(leader) })
 }
 

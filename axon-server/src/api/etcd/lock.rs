@@ -4,8 +4,7 @@ use super::convert::{self, current_header, header};
 use super::messages::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
 use super::status::Status;
 use crate::service::Call;
-use axon_core::{Lease, LeaseId};
-use bytes::Bytes;
+use axon_core::Lease;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,8 @@ const TTL: Duration = Duration::from_mins(1);
 pub(crate) async fn lock(call: Arc<Call>, request: LockRequest) -> Result<LockResponse, Status> {
     let lease = session(&call, request.lease).await?;
     let guard = call.wait(call.store.lock(request.name.clone()).reentrant(&lease)).await?;
-    let key = place_key(&request.name, guard.detach());
+    let key = guard.key().clone();
+    let _ = guard.detach();
     Ok(LockResponse { header: current_header(&call).await, key })
 }
 
@@ -36,9 +36,4 @@ pub(super) async fn session(call: &Call, lease: i64) -> Result<Lease, Status> {
         None => call.store.leases().grant(None, TTL).await?,
     };
     Ok(call.store.foreign_lease(id).await?)
-}
-
-/// Returns the key that stands for a place in the queue of a lock or an election.
-pub(super) fn place_key(name: &[u8], lease: LeaseId) -> Bytes {
-    [name, b"/", lease.to_string().as_bytes()].concat().into()
 }

@@ -249,7 +249,7 @@ impl Batch {
         class: Class,
         needed: &[Permission],
     ) -> Result<Line, Problem> {
-        let batch::Call { action, timeout, consistency, at, id, idempotency_key } = parsed;
+        let batch::Call { action, timeout, consistency, at, id, idempotency_key, turn } = parsed;
         let call = &self.call;
         let timeout = timeout.map_or(call.cluster.request_timeout(), |it| it.min(TIMEOUT_MAX));
         if let Some((key, _)) = &idempotency_key
@@ -268,13 +268,18 @@ impl Batch {
                     Client::User(name) => (Some(name.clone()), None),
                     Client::Address(network) => (None, Some(*network)),
                 };
-                let request = WriteRequest { write, user, address, idempotency_key, id, timeout };
+                let request =
+                    WriteRequest { write, user, address, idempotency_key, id, turn, timeout };
                 return Box::pin(self.write(index, request, needed)).await;
             }
             Action::Lease(id, renew) => Box::pin(self.lease(index, id, renew, timeout)).await?,
             Action::Get(key) => {
                 let snapshot = self.snapshot(consistency, at, timeout).await?;
                 self.get(index, snapshot, key).await?
+            }
+            Action::Places(name) => {
+                let snapshot = self.snapshot(consistency, None, timeout).await?;
+                Box::pin(self.places(index, snapshot, name)).await?
             }
             Action::Snapshot => {
                 let revision = self.snapshot(consistency, at, timeout).await?.revision().0;
@@ -351,6 +356,21 @@ impl Batch {
         Ok(Box::pin(self.call.cluster.scan(read)).await?.charged(Some(memory)))
     }
 
+    async fn places(
+        &self,
+        index: usize,
+        snapshot: LocalSnapshot,
+        name: Bytes,
+    ) -> Result<Line, Problem> {
+        let memory = self.call.reserve_part(PAGE_BYTES_MAX).await?;
+        let read = move || {
+            let page = snapshot.places(&name)?;
+            let items = page.items.iter().map(Envelope::new).collect();
+            Ok::<_, Error>(Line::new(index, Reply::Places { items, revision: page.revision.0 }))
+        };
+        Ok(self.call.cluster.scan(read).await?.charged(Some(memory)))
+    }
+
     async fn lease(
         &self,
         index: usize,
@@ -418,23 +438,20 @@ fn needed(action: &Action) -> Vec<Permission> {
         Action::Write(Write::Put { key, .. } | Write::Delete { key }) => {
             vec![Permission::Write(KeyRange::key(key))]
         }
+        Action::Places(name) => vec![Permission::Read(wire::key::places(name))],
+        Action::Write(Write::Turn(turn)) => {
+            turn.ranges.iter().cloned().map(Permission::Write).collect()
+        }
         Action::Write(Write::DeleteStep(range)) => vec![Permission::Write(range.clone())],
         Action::Write(Write::Txn(txn)) => txn::needed(txn),
         Action::Write(Write::Commit(commit)) => {
             let mut needed = txn::needed(&Txn { then: commit.writes.clone(), ..Txn::default() });
-            needed.extend(commit.reads.iter().map(keys_of).map(Permission::Read));
+            needed.extend(commit.reads.iter().map(Read::range).map(Permission::Read));
             needed
         }
         Action::Write(Write::GrantLease { .. } | Write::RevokeLease(_))
         | Action::Snapshot
         | Action::Committed
         | Action::Lease(..) => Vec::new(),
-    }
-}
-
-fn keys_of(read: &Read) -> KeyRange {
-    match read {
-        Read::Key { key, .. } => KeyRange::key(key),
-        Read::Range { range, .. } => range.clone(),
     }
 }

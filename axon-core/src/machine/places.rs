@@ -1,0 +1,30 @@
+//! The index of the places in the queues of locks and elections.
+//!
+//! Places are ordinary keys below the name of their queue, among any amount of data. With this
+//! index a queue is read without that data. `LeaseId::queue_of` decides which keys it has.
+//!
+//! The rows, in `sessions`: `f8`, the escaped name, and the rest of the key to `1`.
+
+use super::rows::put_escaped;
+use crate::types::LeaseId;
+use bytes::{BufMut, Bytes, BytesMut};
+
+/// The first byte of the keys of its rows.
+pub const PREFIX: u8 = 0xf8;
+/// The content of each row.
+pub const ROW: Bytes = Bytes::from_static(&[1]);
+
+/// Returns the key of the row of `key`, if it is a place while it is attached to `lease`.
+pub fn row_key(lease: LeaseId, key: &[u8]) -> Option<Bytes> {
+    let name = lease.queue_of(key)?;
+    let mut row_key = rows_of(name);
+    row_key.put_slice(&key[name.len()..]);
+    Some(row_key.freeze())
+}
+
+/// Returns what the keys of all rows of the queue `name` begin with.
+pub fn rows_of(name: &[u8]) -> BytesMut {
+    let mut prefix = BytesMut::from(&[PREFIX][..]);
+    put_escaped(&mut prefix, name);
+    prefix
+}
