@@ -8,7 +8,7 @@ use crate::failure::{Exit, Failure, Result};
 use crate::interrupt;
 use crate::terminal::{self, NewFile};
 use crate::values::{self, Moment, Raw, counted, escaped};
-use axon_core::limits::LIMIT_MAX;
+use axon_core::limits::{LIMIT_MAX, OPERATIONS_MAX};
 use axon_core::wire::kv;
 use axon_core::wire::text::{Encoding, decode};
 use axon_core::{Bytes, Error, KeyLease, KeyRange, Op, OpResult, Query};
@@ -127,7 +127,8 @@ async fn remove_in_steps(axon: &Axon, mut range: KeyRange, count: u64) -> Result
 
 fn deleted(axon: &Axon, deleted: u64, revision: axon_core::Revision) -> Result {
     let undo = if deleted > 0 {
-        format!("\nto undo: {} undo {revision}", axon.command)
+        let partial = if deleted > OPERATIONS_MAX as u64 { " --partial" } else { "" };
+        format!("\nto undo: {} undo {revision}{partial}", axon.command)
     } else {
         String::new()
     };

@@ -152,8 +152,9 @@ pub fn print_values(pair: [Option<&KeyValue>; 2]) -> Result {
 
 /// Take back a revision, or the changes since a time
 ///
-/// Shows its plan first. It never overwrites a later change that is not part of the selection; it exits with 4 if it
-/// skips a key for that reason. An undo is a change like any other, and can be undone.
+/// Shows its plan first. It never overwrites a later change that is not part of the selection, and undoes a
+/// revision whole or not at all; it exits with 4 if it skips a key for these reasons. An undo is a change like any
+/// other, and can be undone.
 #[derive(Args)]
 pub struct TakeBack {
     /// The revision, as `axon history` shows it
@@ -171,6 +172,11 @@ pub struct TakeBack {
     /// Select only the changes of keys with this prefix
     #[arg(long)]
     prefix: Option<Raw>,
+    /// Restore each key that can be restored, even if that undoes only a part of a revision
+    ///
+    /// A revision of more than 512 keys needs it, because it is restored in several steps.
+    #[arg(long)]
+    partial: bool,
     #[command(flatten)]
     consent: Consent,
 }
@@ -184,6 +190,10 @@ impl TakeBack {
         if let Some(until) = self.until {
             undo = undo.until(until.revision(&axon.store).await?);
         }
+        if self.partial {
+            undo = undo.partial();
+        }
+
         let mut plan = axon.store.undo(undo).await?;
         let planned = plan.revision;
         if !axon.json {
@@ -209,15 +219,31 @@ impl TakeBack {
         if axon.json {
             terminal::json(&wire::undo::Undo::new(&plan, usize::MAX))?;
         }
-        let changed =
-            plan.skipped.iter().filter(|it| matches!(it.reason, SkipReason::Changed { .. }));
-        match changed.count() as u64 {
-            keys if keys == 0 || self.consent.dry_run => Ok(()),
-            keys => Err(Exit::Condition
-                .because(format!("{} changed again later, and stayed as is", counted(keys, "key")))
-                .hint("--until REV includes the later changes; `axon cp KEY KEY --at REV` restores any version")),
-        }
+
+        if self.consent.dry_run { Ok(()) } else { check_complete(&plan) }
     }
+}
+
+/// Fails if the undo has skipped keys that the user can still restore.
+fn check_complete(plan: &UndoPlan) -> Result {
+    let count = |is_meant: fn(&SkipReason) -> bool| {
+        plan.skipped.iter().filter(|skipped| is_meant(&skipped.reason)).count() as u64
+    };
+    let changed = count(|reason| matches!(reason, SkipReason::Changed { .. }));
+    let linked = count(|reason| matches!(reason, SkipReason::Linked | SkipReason::TooLarge));
+
+    if linked > 0 {
+        let keys = counted(linked, "key");
+        return Err(Exit::Condition
+            .because(format!("{keys} stayed as is, because a revision cannot be undone whole"))
+            .hint("--partial restores what it can"));
+    }
+    if changed > 0 {
+        return Err(Exit::Condition
+            .because(format!("{} changed again later, and stayed as is", counted(changed, "key")))
+            .hint("--until REV includes the later changes; `axon cp KEY KEY --at REV` restores any version"));
+    }
+    Ok(())
 }
 
 fn print_plan(plan: &UndoPlan, limit: usize) -> Result {
@@ -234,6 +260,8 @@ fn print_plan(plan: &UndoPlan, limit: usize) -> Result {
             SkipReason::Changed { revision, user: Some(user) } => {
                 format!("changed at revision {revision} by {user}")
             }
+            SkipReason::Linked => "changed together with a key that has changed again".into(),
+            SkipReason::TooLarge => "changed together with too many keys for one step".into(),
             SkipReason::LeaseEnded => "its lease has ended".into(),
             SkipReason::Lock => "part of a lock".into(),
         };

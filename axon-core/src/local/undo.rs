@@ -3,22 +3,62 @@
 use super::LocalSnapshot;
 use crate::error::Error;
 use crate::machine::leases::{self, LeaseRow};
+use crate::machine::rows::KeyChange;
 use crate::mvcc::View;
 use crate::storage::Space;
-use crate::store::undo::{Start, is_lock};
+use crate::store::undo::{Start, StepSize};
 use crate::store::{Deadline, Restore, SkipReason, Skipped, UNDO_BYTES_MAX, Undo};
-use crate::types::{KeyValue, Revision, key_bytes};
+use crate::types::{KeyValue, LeaseId, Revision, key_bytes};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// See [`UNDO_BYTES_MAX`].
 const KEY_OVERHEAD_BYTES: usize = 100;
 
-/// The last consecutive changes of a key that are selected.
+/// Consecutive changes of a key that are selected.
 struct Run {
     first: Revision,
     last: Revision,
+    /// Its number in the [`Groups`].
+    number: usize,
+}
+
+/// The selected changes.
+#[derive(Default)]
+struct SelectedChanges {
+    /// The last run of each key.
+    runs: BTreeMap<Bytes, Run>,
+    groups: Groups,
+    /// The numbers of the runs that cannot be undone, because another change has followed.
+    overwritten: Vec<usize>,
+}
+
+/// The sets of runs that revisions link, as a disjoint-set forest: the parent of each run.
+#[derive(Default)]
+struct Groups(Vec<usize>);
+
+impl Groups {
+    /// Adds a run in a group of its own, and returns its number.
+    fn add(&mut self) -> usize {
+        self.0.push(self.0.len());
+        self.0.len() - 1
+    }
+
+    /// Returns the number that stands for the group of `run`.
+    fn find(&mut self, mut run: usize) -> usize {
+        while self.0[run] != run {
+            // Path halving keeps the trees flat.
+            self.0[run] = self.0[self.0[run]];
+            run = self.0[run];
+        }
+        run
+    }
+
+    fn link(&mut self, one: usize, other: usize) {
+        let root = self.find(other);
+        self.0[root] = self.find(one);
+    }
 }
 
 /// Returns the keys to restore, and those to skip. Blocks on the disk.
@@ -28,26 +68,84 @@ pub(super) fn plan(
     deadline: Deadline,
 ) -> Result<(Vec<Restore>, Vec<Skipped>), Error> {
     let view = snapshot.view()?;
+    let SelectedChanges { runs, mut groups, overwritten } = selected(snapshot, undo, deadline)?;
+    let mut blocked: BTreeSet<usize> =
+        overwritten.into_iter().map(|run| groups.find(run)).collect();
+
     let mut restore = Vec::new();
     let mut skipped = Vec::new();
-
-    for (key, run) in selected(snapshot, undo, deadline)? {
+    for (key, run) in runs {
         deadline.check()?;
+
+        let group = groups.find(run.number);
         let to = Revision(run.first.0 - 1);
-        let (old, current) = (view.get_at(&key, to)?, snapshot.get(&key)?);
-        let content = |it: &Option<KeyValue>| it.as_ref().map(|it| (it.value.clone(), it.lease));
-        if content(&old) != content(&current) {
-            let reason = obstacle(snapshot, &key, run.last, old.as_ref(), current.as_ref())?;
-            let bytes = key.len() + old.as_ref().map_or(0, |old| old.value.len());
-            let [lease, has] = [&old, &current].map(|it| it.as_ref().and_then(|it| it.lease));
-            let attaches = lease.filter(|_| lease != has);
-            match reason {
-                Some(reason) => skipped.push(Skipped { key, reason }),
-                None => restore.push(Restore { key, to, deletes: old.is_none(), attaches, bytes }),
-            }
+        let old = view.get_at(&key, to)?;
+        let current = snapshot.get(&key)?;
+        let reason = obstacle(&view, &key, run.last, old.as_ref(), current.as_ref())?;
+
+        // Even if the key has its old value again: the later change has built on this one.
+        if matches!(reason, Some(SkipReason::Changed { .. }))
+            && !is_transient(&view, &key, &run, current.as_ref())?
+        {
+            blocked.insert(group);
         }
+
+        if old.as_ref().map(content) == current.as_ref().map(content) {
+            continue;
+        }
+        if let Some(reason) = reason {
+            skipped.push(Skipped { key, reason });
+            continue;
+        }
+
+        let bytes = key.len() + old.as_ref().map_or(0, |old| old.value.len());
+        let old_lease = old.as_ref().and_then(|old| old.lease);
+        let keeps_lease = old_lease == current.and_then(|current| current.lease);
+        let attaches = if keeps_lease { None } else { old_lease };
+        restore.push(Restore { key, to, deletes: old.is_none(), attaches, bytes, group });
     }
+
+    skip_incomplete_groups(&mut restore, &mut skipped, &blocked);
     Ok((restore, skipped))
+}
+
+fn content(key_value: &KeyValue) -> (&Bytes, Option<LeaseId>) {
+    (&key_value.value, key_value.lease)
+}
+
+/// Reports whether `run` has left a key with a lease that is gone by now, as it was meant to be.
+fn is_transient(
+    view: &View,
+    key: &[u8],
+    run: &Run,
+    current: Option<&KeyValue>,
+) -> Result<bool, Error> {
+    Ok(current.is_none() && view.get_at(key, run.last)?.is_some_and(|left| left.lease.is_some()))
+}
+
+/// Moves the keys of the groups that are `blocked`, or too large, from `restore` to `skipped`.
+fn skip_incomplete_groups(
+    restore: &mut Vec<Restore>,
+    skipped: &mut Vec<Skipped>,
+    blocked: &BTreeSet<usize>,
+) {
+    let mut sizes = BTreeMap::<usize, StepSize>::new();
+    for key in restore.iter() {
+        sizes.entry(key.group).or_default().add(key);
+    }
+
+    restore.retain(|Restore { key, group, .. }| {
+        let reason = if blocked.contains(group) {
+            SkipReason::Linked
+        } else if sizes[group].fits() {
+            return true;
+        } else {
+            SkipReason::TooLarge
+        };
+        skipped.push(Skipped { key: key.clone(), reason });
+        false
+    });
+    skipped.sort_by(|one, other| one.key.cmp(&other.key));
 }
 
 /// Reads the selected changes from the history.
@@ -55,13 +153,14 @@ fn selected(
     snapshot: &LocalSnapshot,
     undo: &Undo,
     deadline: Deadline,
-) -> Result<BTreeMap<Bytes, Run>, Error> {
+) -> Result<SelectedChanges, Error> {
     let view = snapshot.view()?;
     let newest = snapshot.revision();
     let until = undo.until.unwrap_or(newest);
     if until > newest {
         return Err(Error::FutureRevision { requested: until, newest });
     }
+
     let first = match undo.start {
         Start::Revision(revision) => revision,
         Start::Time(time) => {
@@ -70,29 +169,35 @@ fn selected(
         }
     };
     check_readable(&view, Revision(first.0.saturating_sub(1)))?;
-    let (mut runs, mut bytes) = (BTreeMap::<Bytes, Run>::new(), 0);
+
+    let mut selected = SelectedChanges::default();
+    let mut bytes = 0;
     for changed in view.changes(first)?.take(until.0.saturating_sub(first.0 - 1) as usize) {
         deadline.check()?;
+
         let (revision, mut changes) = changed?;
         changes.retain(|change| undo.range.contains(&change.key));
-        if changes.is_empty()
-            || undo.user.is_some() && view.header(revision)?.and_then(|it| it.author) != undo.user
+        if changes.is_empty() {
+            continue;
+        }
+        if undo.user.is_some()
+            && view.header(revision)?.and_then(|header| header.author) != undo.user
         {
             continue;
         }
+
+        let mut linked_to = None;
         for change in changes {
-            let run = Run { first: revision, last: revision };
-            if let Some(known) = runs.get_mut(&change.key) {
-                let continues = match change.previous {
-                    Some(previous) => previous == known.last,
-                    None => last_change(&view, &change.key, Some(revision))? == Some(known.last),
-                };
-                *known = if continues { Run { first: known.first, ..run } } else { run };
-            } else {
+            let runs_before = selected.groups.0.len();
+            let run = selected.add(&view, &change, revision)?;
+            if selected.groups.0.len() > runs_before {
                 bytes += change.key.len() + KEY_OVERHEAD_BYTES;
-                runs.insert(key_bytes(&change.key), run);
+            }
+            if !undo.is_partial {
+                selected.groups.link(*linked_to.get_or_insert(run), run);
             }
         }
+
         if bytes > UNDO_BYTES_MAX {
             return Err(Error::TooMany {
                 what: "bytes of keys to undo".into(),
@@ -100,25 +205,46 @@ fn selected(
             });
         }
     }
-    Ok(runs)
+    Ok(selected)
+}
+
+impl SelectedChanges {
+    /// Adds a change of `revision`, and returns the number of its run.
+    fn add(&mut self, view: &View, change: &KeyChange, revision: Revision) -> Result<usize, Error> {
+        if let Some(known) = self.runs.get_mut(&change.key) {
+            let previous = match change.previous {
+                Some(previous) => Some(previous),
+                None => last_change(view, &change.key, Some(revision))?,
+            };
+            if previous == Some(known.last) {
+                known.last = revision;
+                return Ok(known.number);
+            }
+            self.overwritten.push(known.number);
+        }
+
+        let number = self.groups.add();
+        self.runs.insert(key_bytes(&change.key), Run { first: revision, last: revision, number });
+        Ok(number)
+    }
 }
 
 /// Returns why `key` cannot be restored from `current` to `old`. It must not have changed after `until`.
 fn obstacle(
-    snapshot: &LocalSnapshot,
+    view: &View,
     key: &Bytes,
     until: Revision,
     old: Option<&KeyValue>,
     current: Option<&KeyValue>,
 ) -> Result<Option<SkipReason>, Error> {
-    let view = snapshot.view()?;
-    if let Some(revision) = last_change(&view, key, None)?.filter(|last| *last > until) {
+    if let Some(revision) = last_change(view, key, None)?.filter(|last| *last > until) {
         let user = view.header(revision)?.and_then(|header| header.author);
         return Ok(Some(SkipReason::Changed { revision, user }));
     }
-    if is_lock(old, current) {
+    if old.into_iter().chain(current).any(KeyValue::is_place) {
         return Ok(Some(SkipReason::Lock));
     }
+
     let Some(lease) = old.and_then(|old| old.lease) else { return Ok(None) };
     let row = view.row(Space::Sessions, &leases::row_key(lease))?;
     let row = row.as_ref().map(LeaseRow::decode).transpose()?;

@@ -2,8 +2,11 @@
 //!
 //! A plan is made from the history, and has no values. It is applied in transactions, which check each key again:
 //! a change that was not selected is never overwritten.
+//!
+//! Keys that a selected revision has changed together form a group, with all keys that are linked
+//! to them in the same way. A group is restored in one transaction or not at all, so no revision is
+//! undone in part.
 
-use super::queue::queue_of;
 use super::transact::Committed;
 use super::{Store, Transaction};
 use crate::error::Error;
@@ -11,6 +14,7 @@ use crate::txn::{KeyLease, OPERATIONS_MAX};
 use crate::types::{KeyRange, KeyValue, LeaseId, Limits, Revision};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -29,6 +33,7 @@ pub struct Undo {
     pub(crate) until: Option<Revision>,
     pub(crate) range: KeyRange,
     pub(crate) user: Option<Arc<str>>,
+    pub(crate) is_partial: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -40,17 +45,16 @@ pub(crate) enum Start {
 impl Undo {
     /// Selects the changes of `revision`.
     pub fn revision(revision: Revision) -> Self {
-        Self {
-            start: Start::Revision(revision),
-            until: Some(revision),
-            range: KeyRange::all(),
-            user: None,
-        }
+        Self::starting(Start::Revision(revision)).until(revision)
     }
 
     /// Selects all changes that were made at or after `time`.
     pub fn since(time: SystemTime) -> Self {
-        Self { start: Start::Time(time), until: None, range: KeyRange::all(), user: None }
+        Self::starting(Start::Time(time))
+    }
+
+    fn starting(start: Start) -> Self {
+        Self { start, until: None, range: KeyRange::all(), user: None, is_partial: false }
     }
 
     /// Ends the selection with `revision`. With the [`revision`](UndoPlan::revision) of a plan, it selects the changes of
@@ -67,6 +71,11 @@ impl Undo {
     /// Selects only the changes that [`user`](Store::as_user) made.
     pub fn user(self, user: impl Into<Arc<str>>) -> Self {
         Self { user: Some(user.into()), ..self }
+    }
+
+    /// Restores each key that can be restored, even if that undoes only a part of a revision.
+    pub fn partial(self) -> Self {
+        Self { is_partial: true, ..self }
     }
 }
 
@@ -102,6 +111,8 @@ pub struct Restore {
     pub attaches: Option<LeaseId>,
     /// Bytes of the key and the value.
     pub(crate) bytes: usize,
+    /// Keys with the same number are restored together.
+    pub(crate) group: usize,
 }
 
 /// A key that an undo does not restore.
@@ -124,6 +135,12 @@ pub enum SkipReason {
         /// The user who made it, if known.
         user: Option<Arc<str>>,
     },
+    /// It was changed together with a key that has [changed](Self::Changed) again. A
+    /// [`partial`](Undo::partial) undo restores it.
+    Linked,
+    /// It was changed together with more keys than one transaction restores: 512, or 8 MiB. A
+    /// [`partial`](Undo::partial) undo restores it.
+    TooLarge,
     /// The old value had a lease that has ended: it would be gone by now.
     LeaseEnded,
     /// The key belongs to a lock or an election.
@@ -134,9 +151,13 @@ impl Store {
     /// Plans to take back a revision, or other [changes](Undo) in the history. Changes nothing: inspect the plan, and
     /// [`apply`](UndoPlan::apply) it.
     ///
-    /// A key is restored to what it was before the selected changes. If a change that is not selected lies between
-    /// them, it is restored to that one; if such a change came last, the key is skipped. A key that has its old value
-    /// already is not in the plan.
+    /// A key is restored to what it was before the selected changes. If a change that is not
+    /// selected lies between them, it is restored to that one; if such a change came last, the key
+    /// is skipped. A key that has its old value already is not in the plan.
+    ///
+    /// What the selection has of a revision is undone whole or not at all, unless it is
+    /// [`partial`](Undo::partial). Only locks, and values whose lease has ended, stay as they are
+    /// without holding up the rest.
     ///
     /// Cancel safe.
     ///
@@ -166,10 +187,11 @@ impl Store {
 }
 
 impl UndoPlan {
-    /// Restores the keys, and returns what was done. Keys that have changed since the plan was made are skipped as well.
+    /// Restores the keys, and returns what was done. Keys that have changed since the plan was made
+    /// are skipped as well, with those that are [linked](SkipReason::Linked) to them.
     ///
-    /// Up to 512 keys and 8 MiB are restored under one revision; a larger plan takes several. An undo is a write like any
-    /// other, and can be undone.
+    /// Up to 512 keys and 8 MiB are restored under one revision; a larger plan takes several, with
+    /// linked keys in the same one. An undo is a write like any other, and can be undone.
     ///
     /// Not cancel safe: if the future is dropped, some keys may be restored. Another undo of the same changes restores
     /// the rest.
@@ -180,10 +202,9 @@ impl UndoPlan {
     pub async fn apply(self) -> Result<Self, Error> {
         let Self { store, revision: planned, restore, skipped } = self;
         let mut done = Self { store, revision: planned, restore: Vec::new(), skipped };
-        let mut rest = &restore[..];
-        while !rest.is_empty() {
-            let step = rest.split_off(..step_len(rest)).expect("a step is within the rest");
-            let body = async |tx: &Transaction| restore_all(tx, step, planned).await;
+
+        for step in steps(restore) {
+            let body = async |tx: &Transaction| restore_all(tx, &step, planned).await;
             let (revision, reasons) =
                 match done.store.run_transaction(b"", body, |_| Ok(Vec::new())).await {
                     Ok(Committed::Now(revision, reasons)) => (revision, reasons),
@@ -191,77 +212,146 @@ impl UndoPlan {
                     Err(error) if done.restore.is_empty() => return Err(error),
                     Err(error) => return Err(error.after_step(done.revision)),
                 };
+
             done.revision = revision;
-            for (restore, reason) in step.iter().cloned().zip(reasons) {
+            for (restore, reason) in step.into_iter().zip(reasons) {
                 match reason {
                     Some(reason) => done.skipped.push(Skipped { key: restore.key, reason }),
                     None => done.restore.push(restore),
                 }
             }
         }
+
+        done.restore.sort_by(|one, other| one.key.cmp(&other.key));
         done.skipped.sort_by(|one, other| one.key.cmp(&other.key));
         Ok(done)
     }
 }
 
-/// Returns how many of `keys` the next transaction restores.
-fn step_len(keys: &[Restore]) -> usize {
-    let mut bytes = 0;
-    let fitting = keys.iter().take(OPERATIONS_MAX).take_while(|restore| {
-        // The key is in the reads as well.
-        bytes += restore.bytes + restore.key.len();
-        bytes <= STEP_BYTES_MAX
-    });
-    fitting.count().max(1)
+/// The size of a transaction that restores keys.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct StepSize {
+    keys: usize,
+    bytes: usize,
 }
 
-/// Restores those of `keys` that have not changed after `planned`. Returns for each key why it is skipped.
+impl StepSize {
+    pub(crate) fn add(&mut self, restore: &Restore) {
+        self.keys += 1;
+        // The key is in the reads as well.
+        self.bytes += restore.bytes + restore.key.len();
+    }
+
+    pub(crate) fn fits(self) -> bool {
+        self.keys <= 1 || (self.keys <= OPERATIONS_MAX && self.bytes <= STEP_BYTES_MAX)
+    }
+}
+
+/// Divides `keys` into transactions, each with whole groups.
+fn steps(keys: Vec<Restore>) -> Vec<Vec<Restore>> {
+    let mut groups = BTreeMap::<usize, Vec<Restore>>::new();
+    for restore in keys {
+        groups.entry(restore.group).or_default().push(restore);
+    }
+
+    let with = |mut size: StepSize, group: &[Restore]| {
+        for restore in group {
+            size.add(restore);
+        }
+        size
+    };
+
+    let mut steps: Vec<Vec<Restore>> = Vec::new();
+    let mut size = StepSize::default();
+    for group in groups.into_values() {
+        size = with(size, &group);
+        match steps.last_mut() {
+            Some(step) if size.fits() => step.extend(group),
+            _ => {
+                size = with(StepSize::default(), &group);
+                steps.push(group);
+            }
+        }
+    }
+    steps
+}
+
+/// What a transaction does with a key of the plan.
+enum Restoration {
+    Put { value: Bytes, lease: KeyLease },
+    Delete,
+    Skip(SkipReason),
+}
+
+/// Restores the groups among `keys` that have not changed after `planned`. Returns for each key why
+/// it is skipped.
 async fn restore_all(
     tx: &Transaction,
     keys: &[Restore],
     planned: Revision,
 ) -> Result<Vec<Option<SkipReason>>, Error> {
-    let restoring: Vec<_> = keys.iter().map(|key| restore(tx, key, planned).boxed()).collect();
-    stream::iter(restoring).buffered(CONCURRENT_KEYS).try_collect().await
+    let deciding: Vec<_> = keys.iter().map(|key| decide(tx, key, planned).boxed()).collect();
+    let decided: Vec<_> = stream::iter(deciding).buffered(CONCURRENT_KEYS).try_collect().await?;
+
+    let mut changed_groups = Vec::new();
+    for (restore, restoration) in keys.iter().zip(&decided) {
+        if matches!(restoration, Restoration::Skip(SkipReason::Changed { .. })) {
+            changed_groups.push(restore.group);
+        }
+    }
+
+    let mut reasons = Vec::new();
+    for (Restore { key, group, .. }, restoration) in keys.iter().zip(decided) {
+        reasons.push(match restoration {
+            Restoration::Skip(reason) => Some(reason),
+            _ if changed_groups.contains(group) => Some(SkipReason::Linked),
+            Restoration::Put { value, lease } => {
+                tx.put(key, value).key_lease(lease);
+                None
+            }
+            Restoration::Delete => {
+                tx.delete(key);
+                None
+            }
+        });
+    }
+    Ok(reasons)
 }
 
-async fn restore(
+async fn decide(
     tx: &Transaction,
     Restore { key, to, .. }: &Restore,
     planned: Revision,
-) -> Result<Option<SkipReason>, Error> {
-    let (snapshot, store) = (tx.snapshot(), tx.snapshot().store());
+) -> Result<Restoration, Error> {
+    let snapshot = tx.snapshot();
+    let store = snapshot.store();
     let old = store.runtime().run(store.backend.get(store.reading(Some(*to)), key)).await?;
     let current = tx.get(key).await?;
+
     let may_have_changed =
         current.as_ref().map_or(snapshot.revision(), |current| current.mod_revision) > planned;
     if may_have_changed
         && let Some(last) = snapshot.history(key, None, 1).await?.pop()
         && last.revision > planned
     {
-        return Ok(Some(SkipReason::Changed { revision: last.revision, user: last.user }));
+        let changed = SkipReason::Changed { revision: last.revision, user: last.user };
+        return Ok(Restoration::Skip(changed));
     }
-    if is_lock(old.as_ref(), current.as_ref()) {
-        return Ok(Some(SkipReason::Lock));
+    if old.iter().chain(&current).any(KeyValue::is_place) {
+        return Ok(Restoration::Skip(SkipReason::Lock));
     }
-    let Some(old) = old else {
-        tx.delete(key);
-        return Ok(None);
-    };
+
+    let Some(old) = old else { return Ok(Restoration::Delete) };
     let lease = match old.lease {
         None => KeyLease::None,
         // That needs no permission to use the lease.
         lease if lease == current.and_then(|current| current.lease) => KeyLease::Keep,
         Some(lease) => match store.leases().get(lease).await {
-            Err(Error::LeaseNotFound { .. }) => return Ok(Some(SkipReason::LeaseEnded)),
+            Err(Error::LeaseNotFound { .. }) => {
+                return Ok(Restoration::Skip(SkipReason::LeaseEnded));
+            }
             status => KeyLease::Attached(status?.id),
         },
     };
-    tx.put(key, old.value).key_lease(lease);
-    Ok(None)
-}
-
-/// Reports whether a key was or is a place in the queue of a lock or an election.
-pub(crate) fn is_lock(old: Option<&KeyValue>, current: Option<&KeyValue>) -> bool {
-    old.into_iter().chain(current).any(|key_value| queue_of(key_value).is_some())
+    Ok(Restoration::Put { value: old.value, lease })
 }

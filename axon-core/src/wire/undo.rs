@@ -43,6 +43,8 @@ struct RestoredKey<'a> {
     attaches: Option<String>,
     /// Bytes of the key and the value.
     bytes: usize,
+    /// Keys with the same number are restored together, or not at all.
+    group: usize,
 }
 
 /// A key that an undo does not restore.
@@ -55,7 +57,8 @@ struct SkippedKey<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     key_encoding: Option<Encoding>,
-    /// `changed` by a later write that is not undone, `lease_ended`, or part of a `lock` or an election.
+    /// `changed` by a later write that is not undone, `linked` to such a key by a revision, in a group that is
+    /// `too_large` for one transaction, `lease_ended`, or part of a `lock` or an election.
     reason: Cow<'a, str>,
     /// For `changed`: the revision of the last change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,13 +88,15 @@ impl<'a> Undo<'a> {
         let restore = self.restore.into_iter().map(|it| {
             let (key, to) = (it.key.decode("key", it.key_encoding)?, Revision(it.to));
             let attaches = it.attaches.map(|lease| lease.parse()).transpose()?;
-            Ok(Restore { key, to, deletes: it.deletes, attaches, bytes: it.bytes })
+            Ok(Restore { key, to, deletes: it.deletes, attaches, bytes: it.bytes, group: it.group })
         });
         let skipped = self.skipped.into_iter().map(|it| {
             let reason = match (&*it.reason, it.mod_revision.map(Revision)) {
                 ("changed", Some(revision)) => {
                     SkipReason::Changed { revision, user: it.user.map(Into::into) }
                 }
+                ("linked", _) => SkipReason::Linked,
+                ("too_large", _) => SkipReason::TooLarge,
                 ("lease_ended", _) => SkipReason::LeaseEnded,
                 ("lock", _) => SkipReason::Lock,
                 (other, _) => return Err(format!("unknown reason `{other}`")),
@@ -113,6 +118,7 @@ impl<'a> From<&'a Restore> for RestoredKey<'a> {
             deletes: restore.deletes,
             attaches: restore.attaches.map(|lease| lease.to_string()),
             bytes: restore.bytes,
+            group: restore.group,
         }
     }
 }
@@ -123,6 +129,8 @@ impl<'a> From<&'a Skipped> for SkippedKey<'a> {
             SkipReason::Changed { revision, user } => {
                 ("changed", Some(revision.0), user.as_deref().map(Cow::from))
             }
+            SkipReason::Linked => ("linked", None, None),
+            SkipReason::TooLarge => ("too_large", None, None),
             SkipReason::LeaseEnded => ("lease_ended", None, None),
             SkipReason::Lock => ("lock", None, None),
         };

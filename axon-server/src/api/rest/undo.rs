@@ -42,6 +42,9 @@ struct Selection {
     /// Selects only the changes of this user.
     #[param(min_length = 1)]
     user: Option<String>,
+    /// Restores each key that can be restored, even if that undoes only a part of a revision.
+    #[param(required = false)]
+    partial: bool,
     /// The most keys in each list of the response. Default 1,000.
     #[param(required = false)]
     limit: usize,
@@ -55,8 +58,9 @@ impl Selection {
         // An empty name must not select the changes of everybody.
         let user = params.bytes("user")?.map(|user| String::from_utf8_lossy(&user).into_owned());
         let limit = params.number("limit")?.map_or(LIMIT_DEFAULT, |limit| limit as usize);
+        let partial = params.flag("partial")?;
         params.finish()?;
-        Ok(Self { revision, since, until, prefix, user, limit })
+        Ok(Self { revision, since, until, prefix, user, partial, limit })
     }
 
     fn range(&self) -> KeyRange {
@@ -74,7 +78,8 @@ impl Selection {
         };
         let undo =
             self.until.into_iter().fold(undo, Undo::until).prefix(self.prefix.unwrap_or_default());
-        Ok(self.user.into_iter().fold(undo, Undo::user))
+        let undo = self.user.into_iter().fold(undo, Undo::user);
+        Ok(if self.partial { undo.partial() } else { undo })
     }
 }
 
@@ -94,8 +99,9 @@ pub(crate) async fn plan(call: Arc<Call>, request: Request) -> Answer {
 
 /// Restores keys to what they were before the selected changes.
 ///
-/// Needs `read` and `write`, and permission to use the leases that keys get back. It never overwrites a change that is not selected. Up to 512 keys are restored under one revision. After an error,
-/// repeat the request to restore the rest.
+/// Needs `read` and `write`, and permission to use the leases that keys get back. It never overwrites a change
+/// that is not selected, and undoes a revision whole or not at all unless `partial` is set. Up to 512 keys are
+/// restored under one revision. After an error, repeat the request to restore the rest.
 #[utoipa::path(
     post, path = "/v1/undo", tag = "data", operation_id = "undo",
     params(Selection),

@@ -7,6 +7,8 @@ import type { Encoding } from './types';
 export type Selection = ({ revision: number } | { since: number; until?: number }) & {
 	prefix: Uint8Array;
 	user?: string | undefined;
+	/** Whether it may undo only a part of a revision. */
+	partial: boolean;
 };
 
 interface Key {
@@ -21,7 +23,10 @@ export interface Undo {
 	skipped_count: number;
 	/** The first keys. Each gets the value and the lease that it had at the revision `to`. */
 	restore: (Key & { to: number; deletes: boolean })[];
-	skipped: (Key & { reason: 'changed' | 'lease_ended' | 'lock'; user?: string })[];
+	skipped: (Key & {
+		reason: 'changed' | 'linked' | 'too_large' | 'lease_ended' | 'lock';
+		user?: string;
+	})[];
 }
 
 const options = (selection: Selection) => ({

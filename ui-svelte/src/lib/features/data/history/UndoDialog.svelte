@@ -10,6 +10,7 @@
 	import { readOnlyReason } from '$lib/keys/read-only';
 	import { clock } from '$lib/live/clock.svelte';
 	import Button from '$lib/ui/Button.svelte';
+	import Checkbox from '$lib/ui/Checkbox.svelte';
 	import Dialog from '$lib/ui/Dialog.svelte';
 	import ErrorBanner from '$lib/ui/ErrorBanner.svelte';
 	import Field from '$lib/ui/Field.svelte';
@@ -27,6 +28,8 @@
 	] as const;
 	const SKIPPED = {
 		changed: 'changed again later',
+		linked: 'changed together with such a key',
+		too_large: 'its revision is too large for one step',
 		lease_ended: 'its lease has ended',
 		lock: 'part of a lock'
 	};
@@ -34,6 +37,7 @@
 
 	let by = $state<'time' | 'revision'>('time');
 	let typed = $state({ time: '', revision: '', user: '' });
+	let partial = $state(false);
 	let planned = $state.raw<{ selection: Selection; plan: Undo } | null>(null);
 	let failure = $state.raw<{ error: unknown; what: string } | null>(null);
 	let busy = $state(false);
@@ -41,13 +45,14 @@
 	$effect(() => {
 		if (!open) return;
 		typed = { time: toField(untrack(() => clock.now) - 300_000), revision: '', user: '' };
+		partial = false;
 		failure = null;
 	});
 
 	const selection = $derived.by((): Selection | null => {
 		const [since, common] = [
 			fromField(typed.time),
-			{ prefix, user: typed.user.trim() || undefined }
+			{ prefix, user: typed.user.trim() || undefined, partial }
 		];
 		if (by === 'time') return since === null ? null : { ...common, since };
 		const digits = typed.revision.replace(/[\s,]/g, '');
@@ -94,7 +99,7 @@
 	bind:open
 	size="lg"
 	title={prefix.length === 0 ? 'Undo changes' : `Undo changes under ${display(prefix).text}`}
-	description="Keys get back their values and leases. A key that was changed again later is skipped."
+	description="Keys get back their values and leases. A revision is skipped if one of its keys was changed again later."
 >
 	<form id={form} class="space-y-4" onsubmit={preview}>
 		<Segmented label="Changes to undo" options={BY} bind:value={by} />
@@ -112,6 +117,10 @@
 				<Input bind:value={typed.user} autocomplete="off" autocapitalize="off" />
 			</Field>
 		</div>
+		<Checkbox
+			label="Restore what is possible, even if that undoes only a part of a revision"
+			bind:checked={partial}
+		/>
 		{#if failure}<ErrorBanner {...failure} />{/if}
 		{#if plan}
 			{@const more = plan.restore_count + plan.skipped_count - rows.length}
