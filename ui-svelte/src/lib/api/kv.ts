@@ -53,6 +53,8 @@ export interface Entry {
 	version: number;
 	/** The lease that deletes the key when it ends. */
 	lease: string | null;
+	/** The lock or the election in whose queue it is a place. */
+	queue?: Uint8Array | undefined;
 }
 
 /** Which node served a read, and how up to date it was. */
@@ -119,14 +121,16 @@ function readOf(headers: Headers): ReadInfo {
 
 function entryOf(wire: KeyValue): Entry {
 	const value = wire.value === undefined ? null : decodeText(wire.value, wire.encoding);
+	const key = decodeText(wire.key, wire.key_encoding);
 	return {
-		key: decodeText(wire.key, wire.key_encoding),
+		key,
 		value,
 		size: wire.value_bytes ?? value?.length ?? null,
 		create_revision: wire.create_revision,
 		mod_revision: wire.mod_revision,
 		version: wire.version,
-		lease: wire.lease ?? null
+		lease: wire.lease ?? null,
+		queue: wire.queue_bytes ? key.slice(0, wire.queue_bytes) : undefined
 	};
 }
 

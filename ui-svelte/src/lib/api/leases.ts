@@ -10,6 +10,8 @@ export interface Lease {
 	remaining: number;
 	/** Its first keys. */
 	keys: Uint8Array[];
+	/** Those of them that are places in the queues of locks and elections. */
+	places: { key: Uint8Array; queue: Uint8Array }[];
 	/** There are more keys. */
 	more: boolean;
 }
@@ -29,8 +31,8 @@ export interface Candidate {
 	value: Uint8Array;
 }
 
-interface WireLease extends Omit<Lease, 'keys'> {
-	keys: { key: string; key_encoding?: Encoding }[];
+interface WireLease extends Omit<Lease, 'keys' | 'places'> {
+	keys: { key: string; key_encoding?: Encoding; queue_bytes?: number }[];
 }
 
 interface WireCandidate extends Omit<Candidate, 'value'> {
@@ -42,11 +44,17 @@ export async function listLeases(signal?: AbortSignal): Promise<LeasePage> {
 	const page = await request<{ leases: WireLease[]; next: string | null }>('GET', '/v1/leases', {
 		signal
 	});
-	const leases = page.leases.map((lease) => ({
-		...lease,
-		keys: lease.keys.map(({ key, key_encoding }) => decodeText(key, key_encoding))
-	}));
-	return { leases, more: page.next !== null };
+	return { leases: page.leases.map(leaseOf), more: page.next !== null };
+}
+
+function leaseOf(wire: WireLease): Lease {
+	const lease: Lease = { ...wire, keys: [], places: [] };
+	for (const { key: text, key_encoding, queue_bytes } of wire.keys) {
+		const key = decodeText(text, key_encoding);
+		lease.keys.push(key);
+		if (queue_bytes) lease.places.push({ key, queue: key.slice(0, queue_bytes) });
+	}
+	return lease;
 }
 
 export const getLease = (id: string, signal?: AbortSignal) =>

@@ -18,6 +18,8 @@ export interface KeyValue {
 	mod_revision: number;
 	version: number;
 	lease?: string;
+	/** For a place in a lock or an election: how many bytes of the key are the name of that. */
+	queue_bytes?: number;
 }
 
 /** A deleted key. */

@@ -4,7 +4,6 @@
 	import { history, type Version } from '$lib/api/kv';
 	import type { Candidate, Lease } from '$lib/api/leases';
 	import { display } from '$lib/format/key';
-	import { queueOf } from '$lib/keys/lock';
 	import { equal, type Bytes } from '$lib/keys/range';
 	import Age from '$lib/ui/Age.svelte';
 
@@ -17,8 +16,8 @@
 
 	onMount(async () => {
 		const { lease, token } = candidate;
-		const isPlace = (key: Bytes) => equal(queueOf(key, lease) ?? new Uint8Array(), name);
-		const key = leases.find(({ id }) => id === lease)?.keys.find(isPlace);
+		const places = leases.find(({ id }) => id === lease)?.places;
+		const key = places?.find(({ queue }) => equal(queue, name))?.key;
 		// Without its history, only the lease is shown.
 		const found = key && (await history(key, { limit: 1, before: token + 1 }).catch(() => null));
 		first = found?.versions[0];

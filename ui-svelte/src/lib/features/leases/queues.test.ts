@@ -3,11 +3,12 @@ import type { Lease, Candidate } from '$lib/api/leases';
 import { display, toBytes } from '$lib/format/key';
 import { losses, queueNames } from './queues';
 
-const lease = (id: string, ...keys: string[]): Lease => ({
+const lease = (id: string, ...queues: string[]): Lease => ({
 	id,
 	ttl: 10,
 	remaining: 9,
-	keys: keys.map(toBytes),
+	keys: [],
+	places: queues.map((name) => ({ key: toBytes(`${name}/${id}`), queue: toBytes(name) })),
 	more: false
 });
 
@@ -19,11 +20,7 @@ const candidate = (token: number, lease: string): Candidate => ({
 
 describe('locks and elections', () => {
 	it('are found by the keys of their leases', () => {
-		const leases = [
-			lease('a1', 'jobs/nightly/a1', 'services/web/1'),
-			lease('b2', 'jobs/nightly/b2', 'jobs/nightly/a1', '/b2'),
-			lease('c3', 'a/c3')
-		];
+		const leases = [lease('a1', 'jobs/nightly'), lease('b2', 'jobs/nightly'), lease('c3', 'a')];
 		const names = queueNames(leases).map((name) => display(name).text);
 		expect(names).toEqual(['a', 'jobs/nightly']);
 	});

@@ -2,7 +2,6 @@
 
 import type { Lease, Candidate } from '$lib/api/leases';
 import { display } from '$lib/format/key';
-import { queueOf } from '$lib/keys/lock';
 
 export interface Queue {
 	name: Uint8Array;
@@ -13,11 +12,8 @@ export interface Queue {
 /** The names of the queues that these leases are in. */
 export function queueNames(leases: readonly Lease[]): Uint8Array[] {
 	const names = new Map<string, Uint8Array>();
-	for (const { id, keys } of leases) {
-		for (const key of keys) {
-			const name = queueOf(key, id);
-			if (name !== null) names.set(display(name).text, name);
-		}
+	for (const { queue } of leases.flatMap(({ places }) => places)) {
+		names.set(display(queue).text, queue);
 	}
 	return [...names].sort(([one], [other]) => (one < other ? -1 : 1)).map(([, name]) => name);
 }

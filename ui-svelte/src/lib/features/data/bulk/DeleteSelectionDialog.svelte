@@ -3,7 +3,6 @@
 	import type { Entry } from '$lib/api/kv';
 	import { plural } from '$lib/format/count';
 	import { display } from '$lib/format/key';
-	import { queueOf } from '$lib/keys/lock';
 	import { keyId } from '$lib/keys/range';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
@@ -26,7 +25,7 @@
 	const stage = $derived(job?.steps.stage ?? 'ready');
 	const finished = $derived(job?.steps.finished ?? false);
 	const chosen = $derived(job?.entries ?? []);
-	const locks = $derived(chosen.filter(({ key, lease }) => queueOf(key, lease)).length);
+	const locks = $derived(chosen.filter(({ queue }) => queue).length);
 
 	async function run() {
 		await job?.run();

@@ -89,7 +89,7 @@
 		<span class="num">{count(entry.mod_revision)}</span>. The delete fails if the key has been
 		modified since.
 	</p>
-	{#if entry.lease}<KeyLease key={entry.key} lease={entry.lease} />{/if}
+	{#if entry.lease}<KeyLease queue={entry.queue} lease={entry.lease} />{/if}
 	{#if error !== null}
 		<div class="mt-3">
 			{#if isUnknown(error)}

@@ -30,7 +30,7 @@
 	</dl>
 {/if}
 {#if open.entry?.lease}<KeyLease
-		key={open.key}
+		queue={open.entry.queue}
 		lease={open.entry.lease}
 		past={open.past !== null}
 	/>{/if}

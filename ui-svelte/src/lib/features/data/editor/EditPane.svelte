@@ -1,6 +1,5 @@
 <script lang="ts">
 	// Edits the value of an existing key in place.
-	import { queueOf } from '$lib/keys/lock';
 	import { live } from '$lib/live/cluster.svelte';
 	import Button from '$lib/ui/Button.svelte';
 	import ChangedBanner from './ChangedBanner.svelte';
@@ -46,7 +45,7 @@
 <div class="min-h-28 flex-1"><ValueEditor {draft} focus onsave={save} /></div>
 <!-- Shrinks and scrolls, so that the buttons below stay in view. -->
 <div class="min-h-0 space-y-3 overflow-y-auto px-3 pt-3 empty:hidden">
-	{#if !queueOf(open.key, lease)}<TtlField {draft} leased={lease !== null} />{/if}
+	{#if !open.entry?.queue}<TtlField {draft} leased={lease !== null} />{/if}
 	{#if stopped && draft.jsonError !== null}
 		<InvalidJson error={draft.jsonError} onsave={() => save(true)} />
 	{/if}

@@ -4,19 +4,21 @@
 	import { getLease } from '$lib/api/leases';
 	import { age } from '$lib/format/duration';
 	import { display } from '$lib/format/key';
-	import { queueOf } from '$lib/keys/lock';
 	import type { Bytes } from '$lib/keys/range';
 	import { clock } from '$lib/live/clock.svelte';
 	import Banner from '$lib/ui/Banner.svelte';
 
 	/** `past`: whether this is an earlier version of the key, whose lease may have ended. */
-	let { key, lease, past = false }: { key: Bytes; lease: string; past?: boolean } = $props();
+	let {
+		queue,
+		lease,
+		past = false
+	}: { queue: Bytes | undefined; lease: string; past?: boolean } = $props();
 
 	const POLL_EVERY_MS = 3_000;
 
 	/** When it ends unless it is renewed; null: unknown. */
 	let ends = $state<number | null>(null);
-	const queue = $derived(queueOf(key, lease));
 
 	$effect(() => {
 		const [id, request] = [lease, new AbortController()];
@@ -40,7 +42,7 @@
 	<Timer class="size-3.5 text-ink-3" aria-hidden="true" />Lease <span class="num">{lease}</span>
 	{#if ends !== null}<span>expires in <span class="num">{age(ends - clock.now)}</span></span>{/if}
 </p>
-{#if queue !== null}
+{#if queue}
 	<div class="mt-2">
 		<Banner tone="warn" inline title="Part of a lock or an election">
 			Its client holds or awaits <span class="num break-all">{display(queue).text}</span>. If the
