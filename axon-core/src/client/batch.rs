@@ -5,7 +5,8 @@
 //!
 //! Callers have the deadlines: a request ends when all its callers have their results, or are gone.
 
-use super::http::{Endpoint, Http, Request};
+use super::http::{Activity, Connections, Request};
+use super::link::Link;
 use crate::error::{Error, Stage};
 use crate::runtime;
 use crate::wire::batch::{Answer, BODY_BYTES_MAX, CALLS_MAX, Call, Reply};
@@ -25,22 +26,31 @@ const REQUESTS_MAX: usize = 32;
 /// Further callers wait for room in the queue.
 const QUEUE_CALLS: usize = 4 * CALLS_MAX;
 
-type Caller = oneshot::Sender<Result<Reply<'static>, Error>>;
+/// A call that waits for its reply.
+#[derive(Debug)]
+struct Caller {
+    reply: oneshot::Sender<Result<Reply<'static>, Error>>,
+    activity: Activity,
+}
 
-/// The queue of calls for one node. Its task ends with it.
+/// The queue of calls for one node, each as a line. Its task ends with it.
 #[derive(Debug)]
 pub(super) struct Batcher(mpsc::Sender<(Vec<u8>, Caller)>);
 
 impl Batcher {
-    pub(super) fn start(http: Arc<Http>, endpoint: Arc<Endpoint>) -> Self {
+    pub(super) fn start(link: Arc<Link>, connections: Arc<Connections>) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_CALLS);
-        runtime::spawn(dispatch(http, endpoint, waiting));
+        runtime::spawn(dispatch(link, connections, waiting));
         Self(queue)
     }
 
     /// Sends `call` once. Not cancel safe: it may be on its way.
-    pub(super) async fn call(&self, call: &Call) -> Result<Reply<'static>, Error> {
-        let (line, (caller, reply)) = (call.encode(), oneshot::channel());
+    pub(super) async fn call(
+        &self,
+        call: &Call,
+        activity: Activity,
+    ) -> Result<Reply<'static>, Error> {
+        let line = call.encode();
         if line.len() >= BODY_BYTES_MAX {
             return Err(Error::TooLarge {
                 what: "request".into(),
@@ -48,9 +58,11 @@ impl Batcher {
                 got: line.len() + 1,
             });
         }
+
         // The tasks end early only with their runtime.
-        self.0.send((line, caller)).await.map_err(|_| Error::ShutDown)?;
-        match reply.await.map_err(|_| Error::ShutDown)?? {
+        let (reply, replied) = oneshot::channel();
+        self.0.send((line, Caller { reply, activity })).await.map_err(|_| Error::ShutDown)?;
+        match replied.await.map_err(|_| Error::ShutDown)?? {
             Reply::Error(problem) => Err(problem.into_error()),
             reply => Ok(reply),
         }
@@ -58,14 +70,14 @@ impl Batcher {
 }
 
 async fn dispatch(
-    http: Arc<Http>,
-    endpoint: Arc<Endpoint>,
+    link: Arc<Link>,
+    connections: Arc<Connections>,
     mut waiting: mpsc::Receiver<(Vec<u8>, Caller)>,
 ) {
-    let limits = [SLOTS, REQUESTS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
-    let acquire =
-        async |at: usize| limits[at].clone().acquire_owned().await.expect("it stays open");
+    let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let slots = Arc::new(Semaphore::new(SLOTS));
     let mut next = None;
+
     loop {
         if next.is_none() {
             next = waiting.recv().await;
@@ -73,49 +85,62 @@ async fn dispatch(
         if next.is_none() {
             return;
         }
-        let (request, slot) = (acquire(1).await, acquire(0).await);
+
+        let request = requests.clone().acquire_owned().await.expect("it stays open");
+        let slot = slots.clone().acquire_owned().await.expect("it stays open");
+
         // The runtime runs a woken task right after the one that woke it. This lets the other callers that are ready
         // share the batch.
         tokio::task::yield_now().await;
-        let (mut body, mut callers) = (Vec::new(), Vec::new());
+
+        let mut body = Vec::new();
+        let mut callers = Vec::new();
         while let Some((line, caller)) = next.take().or_else(|| waiting.try_recv().ok()) {
             let is_full = callers.len() == CALLS_MAX || body.len() + line.len() > BATCH_BYTES_MAX;
             if is_full && !callers.is_empty() {
                 next = Some((line, caller));
                 break;
             }
-            if !caller.is_closed() {
+            if !caller.reply.is_closed() {
                 body.extend_from_slice(&line);
                 body.push(b'\n');
                 callers.push(Some(caller));
             }
         }
-        if !callers.is_empty() {
-            let (http, endpoint) = (http.clone(), endpoint.clone());
-            runtime::spawn(async move {
-                if let Err(error) = send(&http, &endpoint, body, &mut callers, slot).await {
-                    for caller in callers.into_iter().flatten() {
-                        let _ = caller.send(Err(error.clone()));
-                    }
-                }
-                drop(request);
-            });
+        if callers.is_empty() {
+            continue;
         }
+
+        let link = link.clone();
+        let connections = connections.clone();
+        runtime::spawn(async move {
+            if let Err(error) = send(&link, &connections, body, &mut callers, slot).await {
+                for caller in callers.into_iter().flatten() {
+                    let _ = caller.reply.send(Err(error.clone()));
+                }
+            }
+            drop(request);
+        });
     }
 }
 
 /// Sends one batch, and takes the callers that get a result out of `callers`.
 async fn send(
-    http: &Http,
-    endpoint: &Arc<Endpoint>,
+    link: &Link,
+    connections: &Connections,
     body: Vec<u8>,
     callers: &mut [Option<Caller>],
     slot: OwnedSemaphorePermit,
 ) -> Result<(), Error> {
+    for caller in callers.iter().flatten() {
+        caller.activity.record_upload(body.len());
+    }
+
     let request = Request::to(Method::POST, "/v1/batch", body.into()).ndjson();
-    let are_gone = |callers: &[Option<Caller>]| callers.iter().flatten().all(Caller::is_closed);
     let mut check = tokio::time::interval_at(runtime::now() + SLOT_TIME, SLOT_TIME);
-    let (mut slot, mut sending) = (Some(slot), std::pin::pin!(http.send(endpoint, &request)));
+    let mut slot = Some(slot);
+    let mut sending = std::pin::pin!(link.send(connections, &request));
+
     let mut answers = loop {
         tokio::select! {
             biased;
@@ -127,20 +152,42 @@ async fn send(
         }
     };
     drop(slot);
+
+    let endpoint = &connections.endpoint;
+    let mut received = None;
     loop {
         let answer = tokio::select! {
             biased;
             answer = answers.line(None) => answer?,
-            _ = check.tick() => if are_gone(callers) { return Ok(()) } else { continue },
+            _ = check.tick() => {
+                if are_gone(callers) {
+                    return Ok(());
+                }
+
+                // Their answers are behind the one that is arriving.
+                if received != answers.activity.last() {
+                    received = answers.activity.last();
+                    for caller in callers.iter().flatten() {
+                        caller.activity.record_download();
+                    }
+                }
+                continue;
+            }
         };
+
         // It is read to its end, so that the connection can be used again.
         let Some(Answer { index, result }) = answer else { break };
         let caller = callers.get_mut(index).and_then(Option::take);
-        let _ = caller.ok_or_else(|| endpoint.malformed("unknown index"))?.send(Ok(result));
+        let _ = caller.ok_or_else(|| endpoint.malformed("unknown index"))?.reply.send(Ok(result));
     }
+
     if are_gone(callers) {
         Ok(())
     } else {
         Err(endpoint.failed(Stage::Http, "the response is truncated"))
     }
+}
+
+fn are_gone(callers: &[Option<Caller>]) -> bool {
+    callers.iter().flatten().all(|caller| caller.reply.is_closed())
 }

@@ -1,11 +1,13 @@
 //! The builder of clients: endpoints, TLS and credentials.
 
 use super::Client;
+use super::endpoint::{Endpoint, invalid};
 use super::failover::Nodes;
-use super::http::{Endpoint, Http, invalid};
+use super::http::Connectors;
+use super::link::{Credentials, Link};
 use super::remote::Remote;
 use crate::error::Error;
-use crate::runtime::TaskRuntime;
+use crate::runtime::{self, TaskRuntime};
 use crate::store::Store;
 use crate::types::ClusterId;
 use futures_util::future::BoxFuture;
@@ -18,6 +20,8 @@ use std::time::Duration;
 
 /// How long a call may take by default, as on a replica.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+/// The pause before a cluster that is not there yet is asked again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Store {
     /// Connects to a cluster of `axon-server`s. Await the returned request.
@@ -26,10 +30,10 @@ impl Store {
     /// scheme, it uses HTTPS unless the host is this machine and no [CA](Connect::ca) is set. One endpoint that answers is
     /// enough: the client learns the others, and uses HTTPS for those on other machines.
     ///
-    /// The client runs on the caller's tokio runtime, or on a thread of its own if there is none.
+    /// The client has a thread of its own, so its calls work in any runtime, or [without one](crate::block_on).
     ///
     /// # Errors
-    /// Each endpoint is tried once. If none works, the error is that of the first one that answers, or else of the first:
+    /// Each endpoint is tried once, unless the request [waits](Connect::wait_for_cluster). If none works, the error is that of the first one that answers, or else of the first:
     /// [`Error::Unreachable`], [`Error::Unauthenticated`], [`Error::OtherCluster`], [`Error::NotReady`]. [`Error::Config`]
     /// for a malformed endpoint, token or certificate.
     ///
@@ -47,9 +51,10 @@ impl Store {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
             ca: None,
             identity: None,
-            token: None,
-            password: None,
+            credentials: Credentials::default(),
             cluster_id: None,
+            follows_restores: false,
+            wait: Duration::ZERO,
             discovers: true,
             timeout: TIMEOUT_DEFAULT,
         }
@@ -64,10 +69,10 @@ pub struct Connect {
     ca: Option<Vec<u8>>,
     /// A certificate chain and its key.
     identity: Option<(Vec<u8>, Vec<u8>)>,
-    token: Option<String>,
-    /// A user and its password.
-    password: Option<(String, String)>,
+    credentials: Credentials,
     cluster_id: Option<ClusterId>,
+    follows_restores: bool,
+    wait: Duration,
     discovers: bool,
     timeout: Duration,
 }
@@ -90,18 +95,37 @@ impl Connect {
     }
 
     /// Authenticates with a token.
-    pub fn token(self, token: impl Into<String>) -> Self {
-        Self { token: Some(token.into()), ..self }
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.credentials.token = Some(token.into());
+        self
     }
 
     /// Signs in with a password, and again whenever that session has ended.
-    pub fn password(self, user: impl Into<String>, password: impl Into<String>) -> Self {
-        Self { password: Some((user.into(), password.into())), ..self }
+    pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.credentials.password = Some((user.into(), password.into()));
+        self
     }
 
     /// Connects only to the cluster `id`. By default the client stays with the one that answers first.
     pub fn cluster_id(self, id: ClusterId) -> Self {
         Self { cluster_id: Some(id), ..self }
+    }
+
+    /// Goes on when the cluster was restored or recovered. By default all calls then fail with
+    /// [`Error::OtherCluster`], because the new cluster may lack writes that this client has seen.
+    ///
+    /// The client follows to a cluster at its endpoints that accepts its credentials, and whose
+    /// history begins after every revision that it has seen. So it follows neither to an empty
+    /// cluster, nor back to the old one. Live views read their range again, watches get a
+    /// [`Resync`](crate::WatchEvent::Resync), and leases and locks that the backup lacks are lost.
+    pub fn follow_restores(self) -> Self {
+        Self { follows_restores: true, ..self }
+    }
+
+    /// Tries again for up to `limit` while no node is reachable or ready, as when the cluster starts
+    /// after this process. Wrong credentials still fail at once.
+    pub fn wait_for_cluster(self, limit: Duration) -> Self {
+        Self { wait: limit, ..self }
     }
 
     /// Uses only the given endpoints, not the addresses that members advertise: for a proxy or a load balancer.
@@ -121,17 +145,15 @@ impl Connect {
     /// # Errors
     /// As [`Store::connect`].
     pub async fn client(self) -> Result<Client, Error> {
-        let runtime = match TaskRuntime::current() {
-            Some(runtime) => runtime,
-            None => TaskRuntime::start(1)
-                .map_err(|error| invalid("runtime", format!("cannot start a thread: {error}")))?,
-        };
-        let (nodes, cluster_id) = runtime.run(self.find_nodes()).await?;
+        let runtime = TaskRuntime::start(1)
+            .map_err(|error| invalid("runtime", format!("cannot start a thread: {error}")))?;
+        let nodes = runtime.run(self.find_nodes()).await?;
+
         let remote = Arc::new(Remote::new(runtime, nodes.clone()));
-        Ok(Client { remote, nodes, cluster_id, timeout: self.timeout })
+        Ok(Client { remote, nodes, timeout: self.timeout })
     }
 
-    async fn find_nodes(&self) -> Result<(Arc<Nodes>, ClusterId), Error> {
+    async fn find_nodes(&self) -> Result<Arc<Nodes>, Error> {
         let wants_tls = self.ca.is_some() || self.identity.is_some();
         let endpoints = self.endpoints.iter().map(|text| Endpoint::parse(text, wants_tls));
         let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
@@ -139,9 +161,22 @@ impl Connect {
             return Err(invalid("endpoints", "at least one is required"));
         }
 
-        let http = Http::new(self.tls()?, self.token.as_deref(), self.password.clone())?;
-        self.cluster_id.inspect(|id| http.pin(*id));
-        Nodes::connect(Arc::new(http), endpoints, self.discovers, self.timeout).await
+        let connectors = Connectors::new(self.tls()?);
+        let link =
+            Link::new(connectors, &self.credentials, self.cluster_id, self.follows_restores)?;
+        let link = Arc::new(link);
+
+        let begun = runtime::now();
+        loop {
+            let connecting =
+                Nodes::connect(link.clone(), endpoints.clone(), self.discovers, self.timeout);
+            match connecting.await {
+                Err(error) if error.is_retryable() && begun.elapsed() < self.wait => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                connected => return connected,
+            }
+        }
     }
 
     fn tls(&self) -> Result<ClientConfig, Error> {

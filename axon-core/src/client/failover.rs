@@ -2,15 +2,17 @@
 //!
 //! * Reads go to the first node of the list, which begins as the given endpoints. Writes go to the leader, once it has
 //!   answered this client at its advertised address.
-//! * A node that fails moves to the end of the list, and the call is sent to the next one.
-//! * So is a call that gets no answer. Its first attempt goes on: a slow node cannot be told from a dead one.
+//! * A node that fails moves to the end of the list, and the call is sent to the next one. Its
+//!   connections are not used again: behind a load balancer, new ones may lead to another node.
+//! * So is a call that transfers nothing for a while. Its first attempt goes on: a slow node cannot be told from a dead one.
 //! * An error has the outcome `NotApplied` only if that is known of every attempt.
 
 use super::batch::Batcher;
-use super::http::{Body, Endpoint, Http, Request};
+use super::endpoint::Endpoint;
+use super::http::{Activity, Body, Connections, Request};
+use super::link::Link;
 use crate::error::{Error, ErrorKind, ErrorOutcome, Stage};
 use crate::runtime::{self, lock};
-use crate::types::ClusterId;
 use crate::wire::Endpoints;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -26,6 +28,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause after all nodes have failed. It grows with each round.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Without discovery an endpoint may be a load balancer. So a round has at least this many attempts.
+const BALANCED_ATTEMPTS: usize = 8;
 /// How often a client that is in use asks for the members and the leader, and how soon after a failure.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const REFRESH_AFTER_FAILURE: Duration = Duration::from_secs(1);
@@ -43,17 +47,26 @@ pub(super) enum Effect {
     Each,
 }
 
-/// A node, and the queue of its calls.
+/// An endpoint with its connections and the queue of its calls, until one of them fails.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) batcher: Batcher,
+    connections: Arc<Connections>,
+}
+
+/// One attempt of a call.
+pub(super) struct CallAttempt {
+    pub(super) node: Arc<Node>,
+    /// How long the node may take.
+    pub(super) timeout: Duration,
+    pub(super) activity: Activity,
 }
 
 /// The nodes that a client knows.
 #[derive(Debug)]
 pub(super) struct Nodes {
-    http: Arc<Http>,
+    pub(super) link: Arc<Link>,
     /// The endpoints that the user has named. They stay in the list, members or not.
     given: Vec<Endpoint>,
     state: Mutex<State>,
@@ -71,23 +84,26 @@ struct State {
 }
 
 impl Nodes {
-    fn new(http: Arc<Http>, endpoints: Vec<Endpoint>, discovers: bool, retries: bool) -> Arc<Self> {
-        let list = endpoints.iter().map(|endpoint| node(&http, endpoint.clone())).collect();
+    fn new(link: Arc<Link>, endpoints: Vec<Endpoint>, discovers: bool, retries: bool) -> Arc<Self> {
+        let list = endpoints.iter().map(|endpoint| node(&link, endpoint.clone())).collect();
         let state = State { list, leader: None, refresh: discovers.then(runtime::now) };
-        Arc::new(Self { http, given: endpoints, state: Mutex::new(state), retries })
+        Arc::new(Self { link, given: endpoints, state: Mutex::new(state), retries })
     }
 
     /// Asks `endpoints` for their cluster, in their order and without waiting long for any, and pins the first answer.
     pub(super) async fn connect(
-        http: Arc<Http>,
+        link: Arc<Link>,
         endpoints: Vec<Endpoint>,
         discovers: bool,
         limit: Duration,
-    ) -> Result<(Arc<Self>, ClusterId), Error> {
+    ) -> Result<Arc<Self>, Error> {
         const STAGGER: Duration = Duration::from_millis(250);
-        let nodes = Self::new(http, endpoints, discovers, true);
+
+        let nodes = Self::new(link, endpoints, discovers, true);
         let mut untried = lock(&nodes.state).list.clone();
-        let (mut asking, mut error) = (FuturesUnordered::new(), None);
+        let mut asking = FuturesUnordered::new();
+        let mut error = None;
+
         let (node, found) = loop {
             asking.extend(untried.pop_front().map(|node| nodes.ask(node, limit)));
             match timeout(STAGGER, asking.next()).await {
@@ -98,19 +114,19 @@ impl Nodes {
             }
         };
         drop(asking);
-        let id = found.cluster_id.parse().map_err(|reason| node.endpoint.malformed(reason))?;
-        nodes.http.pin(id);
+
+        nodes.link.pin(&node.connections, &found)?;
         nodes.prefer(&node);
         if discovers && nodes.learn(&node, &found).is_none() {
             lock(&nodes.state).refresh = Some(runtime::now() + REFRESH_INTERVAL);
         }
-        Ok((nodes, id))
+        Ok(nodes)
     }
 
     /// Returns a list of only the member at `address`, whose calls are not retried.
     pub(super) fn only(&self, address: &str) -> Result<Arc<Self>, Error> {
         let endpoint = self.choose(Effect::None).endpoint.sibling(address, &self.given)?;
-        Ok(Self::new(self.http.clone(), vec![endpoint], false, false))
+        Ok(Self::new(self.link.clone(), vec![endpoint], false, false))
     }
 
     /// Returns the node for the next attempt.
@@ -119,14 +135,20 @@ impl Nodes {
         state.leader.as_ref().filter(|_| effect != Effect::None).unwrap_or(&state.list[0]).clone()
     }
 
-    /// Lets the next attempts use another node than `node`.
-    pub(super) fn avoid(&self, node: &Arc<Node>) {
+    /// Lets the next attempts use another node than `failed`, and later ones new connections to it.
+    pub(super) fn avoid(&self, failed: &Arc<Node>) {
         let mut state = lock(&self.state);
-        state.leader.take_if(|leader| Arc::ptr_eq(leader, node));
-        if Arc::ptr_eq(&state.list[0], node) {
+        state.leader.take_if(|leader| Arc::ptr_eq(leader, failed));
+        state.refresh = state.refresh.map(|due| due.min(runtime::now() + REFRESH_AFTER_FAILURE));
+
+        // Of all calls that fail together, only the first one finds it.
+        let Some(at) = state.list.iter().position(|known| Arc::ptr_eq(known, failed)) else {
+            return;
+        };
+        state.list[at] = node(&self.link, (*failed.endpoint).clone());
+        if at == 0 {
             state.list.rotate_left(1);
         }
-        state.refresh = state.refresh.map(|due| due.min(runtime::now() + REFRESH_AFTER_FAILURE));
     }
 
     fn prefer(&self, node: &Arc<Node>) {
@@ -134,46 +156,59 @@ impl Nodes {
         list.rotate_left(list.iter().position(|known| Arc::ptr_eq(known, node)).unwrap_or(0));
     }
 
-    /// Calls `attempt` with a node and the time that the node may take, until an attempt succeeds or another one is
-    /// pointless.
+    /// Calls `attempt` until one succeeds or another one is pointless.
     pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         self: &Arc<Self>,
         effect: Effect,
         limit: Duration,
-        attempt: impl Fn(Arc<Node>, Duration) -> F,
+        attempt: impl Fn(CallAttempt) -> F,
     ) -> Retried<T> {
-        let (begun, limit) = (runtime::now(), limit.min(TIMEOUT_MAX));
+        let begun = runtime::now();
         self.refresh_if_due(begun);
+
+        let limit = limit.min(TIMEOUT_MAX);
         let deadline = begun + limit;
         // An attempt that the deadline cuts off would have an unknown outcome.
         let last_start = deadline - limit / 8;
+
+        let activity = Activity::default();
         let start = |node: Arc<Node>, now: Instant| {
             // The node gives up first, because it can tell why, and whether a write was applied.
-            let attempt = attempt(node.clone(), (deadline - now).mul_f32(0.9));
+            let timeout = (deadline - now).mul_f32(0.9);
+            let attempt =
+                attempt(CallAttempt { node: node.clone(), timeout, activity: activity.clone() });
             async move { (attempt.await, node) }
         };
+
         let hedges = self.retries && effect != Effect::Each;
         let mut patience = if hedges { PATIENCE.min(limit / 2) } else { limit };
         let mut latest = self.choose(effect);
         let mut running = FuturesUnordered::from_iter([start(latest.clone(), begun)]);
         let mut timer = std::pin::pin!(sleep_until(begun + patience));
         let mut failures = Failures::default();
+
         loop {
             let wait = tokio::select! {
                 biased;
                 Some((result, node)) = running.next() => match result {
-                    Ok(value) => {
-                        let was_repeated = failures.may_have_applied || !running.is_empty();
-                        return Retried { result: Ok(value), was_repeated };
+                    Ok(value) => return failures.end(Ok(value), effect, running.len()),
+                    Err(error) => {
+                        activity.clear();
+                        match self.after_failure(&node, error, effect, &mut failures) {
+                            Some(pause) if runtime::now() + pause < last_start => pause,
+                            Some(_) if !running.is_empty() => limit,
+                            _ => break,
+                        }
                     }
-                    Err(error) => match self.after_failure(&node, error, effect, &mut failures) {
-                        Some(pause) if runtime::now() + pause < last_start => pause,
-                        Some(_) if !running.is_empty() => limit,
-                        _ => break,
-                    },
                 },
                 () = &mut timer => {
                     let now = runtime::now();
+                    let silent_at = activity.last().map_or(now, |last| last + patience);
+                    if now < silent_at && now < deadline {
+                        timer.as_mut().reset(deadline.min(silent_at));
+                        continue;
+                    }
+
                     if !running.is_empty() {
                         self.avoid(&latest);
                     }
@@ -190,14 +225,10 @@ impl Nodes {
             };
             timer.as_mut().reset(deadline.min(runtime::now() + wait));
         }
+
         let late = Error::Timeout { waited: limit, outcome: ErrorOutcome::NotApplied };
-        let error = failures.error.unwrap_or(late);
-        let was_repeated = failures.may_have_applied || !running.is_empty();
-        let is_unknown = was_repeated && effect != Effect::None;
-        Retried {
-            result: Err(if is_unknown { error.after_attempt() } else { error }),
-            was_repeated,
-        }
+        let error = failures.error.take().unwrap_or(late);
+        failures.end(Err(error), effect, running.len())
     }
 
     /// Records a failed attempt. Returns the pause before the next one; `None` if that is pointless.
@@ -228,10 +259,11 @@ impl Nodes {
         self.avoid(node);
         let error = failures.error.insert(more_telling(failures.error.clone(), error));
         failures.count += 1;
-        let nodes = lock(&self.state).list.len() as u32;
-        if !failures.count.is_multiple_of(nodes) {
+        let round = self.attempts_in_round();
+        if !failures.count.is_multiple_of(round) {
             return Some(Duration::ZERO);
         }
+
         // These last longer than a call should wait.
         let lasts = matches!(
             error,
@@ -240,7 +272,14 @@ impl Nodes {
                 | Error::UpgradeNeeded { .. }
                 | Error::OtherCluster { .. }
         );
-        (!lasts).then(|| PAUSE_MAX.min(PAUSE * (failures.count / nodes)))
+        (!lasts).then(|| PAUSE_MAX.min(PAUSE * (failures.count / round)))
+    }
+
+    /// Returns how many attempts it takes until all nodes have probably had one.
+    fn attempts_in_round(&self) -> u32 {
+        let state = lock(&self.state);
+        let at_least = if state.refresh.is_some() { 1 } else { BALANCED_ATTEMPTS };
+        state.list.len().max(at_least) as u32
     }
 
     /// Sends `request`, and returns its whole body.
@@ -250,8 +289,7 @@ impl Nodes {
         limit: Duration,
     ) -> Result<Bytes, Error> {
         let effect = if request.method == Method::GET { Effect::None } else { Effect::Each };
-        let attempt =
-            |node: Arc<Node>, _| async move { self.send(&node, request).await?.bytes().await };
+        let attempt = |attempt| async move { self.send(&attempt, request).await?.bytes().await };
         self.retry(effect, limit, attempt).await.result
     }
 
@@ -261,19 +299,25 @@ impl Nodes {
         request: &Request,
         limit: Duration,
     ) -> Result<(Arc<Node>, Body), Error> {
-        let attempt = |node: Arc<Node>, _| async move {
-            self.send(&node, request).await.map(|body| (node, body))
+        let attempt = |attempt: CallAttempt| async move {
+            self.send(&attempt, request).await.map(|body| (attempt.node, body))
         };
         self.retry(Effect::None, limit, attempt).await.result
     }
 
-    pub(super) async fn send(&self, node: &Node, request: &Request) -> Result<Body, Error> {
-        self.http.send(&node.endpoint, request).await
+    pub(super) async fn send(
+        &self,
+        attempt: &CallAttempt,
+        request: &Request,
+    ) -> Result<Body, Error> {
+        let mut body = self.link.send(&attempt.node.connections, request).await?;
+        body.activity = attempt.activity.clone();
+        Ok(body)
     }
 
     async fn ask(&self, node: Arc<Node>, limit: Duration) -> Result<(Arc<Node>, Endpoints), Error> {
         let request = Request::to(Method::GET, "/v1/endpoints", Bytes::new());
-        let asking = async { self.send(&node, &request).await?.json().await };
+        let asking = async { self.link.send(&node.connections, &request).await?.json().await };
         let silent = || format!("no response within {} ms", limit.as_millis());
         let found = timeout(limit, asking).await;
         let found = found.map_err(|_| node.endpoint.failed(Stage::Http, silent()))??;
@@ -292,7 +336,7 @@ impl Nodes {
         runtime::spawn(async move {
             let (node, found) = nodes.ask(first, PATIENCE).await.ok()?;
             let (leader, _) = nodes.ask(nodes.learn(&node, &found)?, PATIENCE).await.ok()?;
-            lock(&nodes.state).leader = Some(leader);
+            lock(&nodes.state).set_leader(leader);
             Some(())
         });
     }
@@ -307,11 +351,11 @@ impl Nodes {
         });
         for member in members {
             if state.list.iter().all(|known| *known.endpoint != member) {
-                state.list.push_back(self::node(&self.http, member));
+                state.list.push_back(self::node(&self.link, member));
             }
         }
         if found.leader.as_ref() == Some(&found.address) {
-            state.leader = Some(node.clone());
+            state.set_leader(node.clone());
             return None;
         }
         let leader = found.leader.as_ref().and_then(sibling);
@@ -321,9 +365,20 @@ impl Nodes {
     }
 }
 
-fn node(http: &Arc<Http>, endpoint: Endpoint) -> Arc<Node> {
+impl State {
+    /// Sends writes to `leader`, unless its connections have failed meanwhile.
+    fn set_leader(&mut self, leader: Arc<Node>) {
+        if self.list.iter().any(|known| Arc::ptr_eq(known, &leader)) {
+            self.leader = Some(leader);
+        }
+    }
+}
+
+fn node(link: &Arc<Link>, endpoint: Endpoint) -> Arc<Node> {
     let endpoint = Arc::new(endpoint);
-    Arc::new(Node { batcher: Batcher::start(http.clone(), endpoint.clone()), endpoint })
+    let connections = Arc::new(Connections::new(&link.connectors, endpoint.clone()));
+    let batcher = Batcher::start(link.clone(), connections.clone());
+    Arc::new(Node { endpoint, batcher, connections })
 }
 
 /// The end of a call.
@@ -340,6 +395,16 @@ struct Failures {
     /// Those that were the fault of a node.
     count: u32,
     may_have_applied: bool,
+}
+
+impl Failures {
+    /// Ends the call with `result`, while `unanswered` attempts are still on their way.
+    fn end<T>(self, result: Result<T, Error>, effect: Effect, unanswered: usize) -> Retried<T> {
+        let was_repeated = self.may_have_applied || unanswered > 0;
+        let is_unknown = was_repeated && effect != Effect::None;
+        let result = result.map_err(|error| if is_unknown { error.after_attempt() } else { error });
+        Retried { result, was_repeated }
+    }
 }
 
 /// Returns the error to report: the latest answer of a node, or else the first failure to reach one.

@@ -1,9 +1,10 @@
 //! A client of a cluster of `axon-server`s: [`Store::connect`].
 //!
-//! It speaks `/v1` over HTTP/1.1, so permissions, budgets and the audit log apply as to any other client.
+//! It speaks `/v1`, so permissions, budgets and the audit log apply as to any other client.
 //!
 //! * **Batches.** Gets, writes and keepalives that wait at the same time go out as one request (`batch.rs`). Nothing waits
 //!   to fill one.
+//! * **Watches** share one HTTP/2 connection. Behind a proxy without HTTP/2, each takes its own.
 //! * **Failover.** A call that fails, or gets no answer, is sent to another node until its timeout (`failover.rs`). The
 //!   client learns the members, and sends writes to the leader.
 //! * **Exactly once.** Writes are numbered in a replicated session, so that sending them again is safe. If their outcome
@@ -12,8 +13,10 @@
 
 mod batch;
 mod connect;
+mod endpoint;
 mod failover;
 mod http;
+mod link;
 mod remote;
 mod target;
 mod watch;
@@ -39,7 +42,6 @@ pub struct Client {
     remote: Arc<Remote>,
     /// The nodes that get its requests.
     nodes: Arc<Nodes>,
-    cluster_id: ClusterId,
     timeout: Duration,
 }
 
@@ -50,10 +52,11 @@ impl Client {
         Store::new(self.remote.clone(), self.timeout)
     }
 
-    /// Returns the id of the cluster.
+    /// Returns the id of the cluster. It changes only if the client
+    /// [follows a restore](Connect::follow_restores).
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
-        self.cluster_id
+        self.nodes.link.cluster_id().unwrap_or_default()
     }
 
     /// Returns the URL of the node that gets the next read.

@@ -3,7 +3,7 @@
 //! Gets, writes and keepalives are calls in batches. What may be large has a route of its own, with the node's budget for
 //! it: pages, histories, plans and watches.
 
-use super::failover::{Effect, Node, Nodes, Retried};
+use super::failover::{CallAttempt, Effect, Nodes, Retried};
 use super::http::Request;
 use super::target::{Target, encoded};
 use super::watch::Subscription;
@@ -13,7 +13,7 @@ use crate::session::Session;
 use crate::store::undo::Start;
 use crate::store::{
     Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing,
-    PAGE_BYTES_MAX, RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart,
+    PAGE_BYTES_MAX, Page, RangeRead, ReadConsistency, Reading, Restore, Skipped, Undo, WatchStart,
     Watcher, Write, WriteRequest, WriteResult,
 };
 use crate::types::{KeyValue, LeaseId, Revision, SessionId, key_bytes};
@@ -29,7 +29,6 @@ use hyper::Method;
 use serde::de::DeserializeOwned;
 use std::fmt::{self, Display};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 type Result<T> = std::result::Result<T, Error>;
@@ -47,8 +46,6 @@ pub(super) struct Remote {
     pub(super) nodes: Arc<Nodes>,
     session: Session,
     contention: Contention,
-    /// The highest revision that this client has read or written. No local read sees less.
-    seen: AtomicU64,
     pub(super) runtime: TaskRuntime,
 }
 
@@ -60,18 +57,17 @@ impl fmt::Debug for Remote {
 
 impl Remote {
     pub(super) fn new(runtime: TaskRuntime, nodes: Arc<Nodes>) -> Self {
-        let (session, contention, seen) = Default::default();
-        Self { nodes, session, contention, seen, runtime }
+        Self { nodes, session: Session::default(), contention: Contention::default(), runtime }
     }
 
     fn saw(&self, revision: Revision) -> Revision {
-        self.seen.fetch_max(revision.0, Ordering::Relaxed);
-        revision
+        self.nodes.link.saw(revision)
     }
 
     /// Returns the lowest revision that `reading` may see, unless it is linearizable or of one revision.
     fn min_revision(&self, reading: Reading) -> Option<Revision> {
-        let seen = Revision(self.seen.load(Ordering::Relaxed));
+        // No local read sees less than this client has read or written.
+        let seen = self.nodes.link.seen();
         match reading.consistency {
             _ if reading.at.is_some() => None,
             ReadConsistency::Linearizable => None,
@@ -89,10 +85,10 @@ impl Remote {
     ) -> Retried<T> {
         let effect = if call.id.is_some() { Effect::Once } else { Effect::None };
         let convert = &convert;
-        let attempt = |node: Arc<Node>, left| {
-            let call = Call { timeout: Some(left), ..call.clone() };
+        let attempt = |CallAttempt { node, timeout, activity }| {
+            let call = Call { timeout: Some(timeout), ..call.clone() };
             async move {
-                let reply = node.batcher.call(&call).await?;
+                let reply = node.batcher.call(&call, activity).await?;
                 convert(reply).map_err(|reason| node.endpoint.malformed(reason))
             }
         };
@@ -120,9 +116,9 @@ impl Remote {
         convert: impl Fn(D) -> std::result::Result<T, String>,
     ) -> Result<T> {
         let (request, convert) = (&request, &convert);
-        let attempt = |node: Arc<Node>, _| async move {
-            let document = self.nodes.send(&node, request).await?.json().await?;
-            convert(document).map_err(|reason| node.endpoint.malformed(reason))
+        let attempt = |attempt: CallAttempt| async move {
+            let document = self.nodes.send(&attempt, request).await?.json().await?;
+            convert(document).map_err(|reason| attempt.node.endpoint.malformed(reason))
         };
         self.nodes.retry(Effect::None, timeout, attempt).await.result
     }
@@ -183,12 +179,14 @@ impl Backend for Remote {
     }
 
     async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
-        let WriteRequest { write, idempotency_key, timeout, .. } = request;
+        let WriteRequest { write, idempotency_key, turn, timeout, .. } = request;
         let numbers = if let Write::Txn(txn) = &write { txn.operations().max(1) } else { 1 };
         let revokes = matches!(write, Write::RevokeLease(_));
-        let mut call = Call { idempotency_key, ..Call::new(Action::Write(write)) };
-        let _permit = self.session.admit()?;
+        let mut call = Call { idempotency_key, turn, ..Call::new(Action::Write(write)) };
+
         let deadline = Deadline::after(timeout);
+        let _permit = self.session.admit(timeout).await?;
+
         for _ in 0..2 {
             let open = || self.open_session(deadline.left());
             let ticket = self.session.ticket(numbers as u64, deadline.left(), open).await?;
@@ -254,6 +252,16 @@ impl Backend for Remote {
             })
         };
         self.fetch(target.request("GET")?, reading.timeout, convert).await
+    }
+
+    async fn places(&self, reading: Reading, name: Bytes) -> Result<Page> {
+        let convert = |reply| {
+            let Reply::Places { items, revision } = reply else { return Err("not a queue".into()) };
+            let items = all(items, Envelope::into_key_value)?;
+            Ok(Page { items, next: None, revision: self.saw(Revision(revision)) })
+        };
+        let call = self.read_call(reading, Action::Places(name));
+        self.call(&call, reading.timeout, convert).await.result
     }
 
     async fn count(&self, mut reading: Reading, read: &RangeRead) -> Result<Counted> {
@@ -366,6 +374,7 @@ impl Backend for Remote {
         };
         let target = (target.with_some("until", undo.until).with_range(&undo.range))
             .with_some("user", undo.user.as_ref().map(|user| encoded(user.as_bytes())))
+            .with("partial", undo.is_partial)
             .with("limit", u32::MAX);
         self.fetch(target.request("GET")?, reading.timeout, wire::undo::Undo::into_parts).await
     }

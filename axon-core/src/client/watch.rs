@@ -59,7 +59,7 @@ impl Subscription {
             .with("user", true)
             .with("time", true)
             .with("progress_ms", progress);
-        let request = target.request("GET")?.ndjson();
+        let request = target.request("GET")?.watch();
         self.connection = Some(self.nodes.open(&request, self.timeout).await?);
         Ok(())
     }
@@ -109,8 +109,11 @@ impl Subscription {
                 Ok(None) => node.endpoint.failed(Stage::Http, "the watch has ended"),
                 Err(error) => error,
             };
-            self.nodes.avoid(node);
+            if error.is_retryable() {
+                self.nodes.avoid(node);
+            }
             self.connection = None;
+
             // Another node would send the initial state of another revision.
             let is_torn = self.next.is_none() && self.has_delivered;
             let since = *interrupted.get_or_insert_with(runtime::now);

@@ -36,4 +36,9 @@ pub struct Endpoints {
     pub leader: Option<String>,
     /// The addresses of all members that have an API.
     pub members: Vec<String>,
+    /// The revision that the node has applied.
+    pub revision: u64,
+    /// The oldest revision that it can read. After a restore, that is above all revisions of the
+    /// old cluster.
+    pub compacted_revision: u64,
 }

@@ -64,6 +64,8 @@ pub(crate) async fn endpoints(call: Arc<Call>, _: Request) -> Answer {
         address: address(status.node_id).unwrap_or_default(),
         leader: status.leader.and_then(|leader| address(leader.id)),
         members: members.iter().map(|it| it.member.address.clone()).collect(),
+        revision: status.revision.0,
+        compacted_revision: status.compacted_revision.0,
     }))
 }
 

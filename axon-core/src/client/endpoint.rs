@@ -1,0 +1,139 @@
+//! The URL of a node, and the errors of requests that do not reach it.
+
+use crate::error::{ConfigError, Error, Stage};
+use hyper::Uri;
+use hyper::http::uri::{Authority, PathAndQuery, Scheme};
+use hyper_util::client::legacy;
+use std::error::Error as _;
+use std::fmt::{self, Display};
+use std::net::IpAddr;
+
+const PORT_DEFAULT: u16 = 9000;
+
+pub(super) fn invalid(setting: &'static str, reason: impl Into<String>) -> Error {
+    ConfigError { setting, reason: reason.into() }.into()
+}
+
+/// The URL of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Endpoint {
+    scheme: Scheme,
+    authority: Authority,
+}
+
+impl Endpoint {
+    /// Parses an endpoint. Without a scheme, one on this machine has no TLS unless that is wanted.
+    pub(super) fn parse(text: &str, wants_tls: bool) -> Result<Self, Error> {
+        let parse = || {
+            let uri: Uri = text.trim().trim_end_matches('/').parse().ok()?;
+            let (authority, host) = (uri.authority()?, uri.host()?);
+            let port = if authority == host { PORT_DEFAULT } else { uri.port_u16()? };
+            let address = host.trim_matches(['[', ']']).parse();
+            let is_local = host == "localhost" || address.is_ok_and(|it: IpAddr| it.is_loopback());
+            let scheme = match uri.scheme_str() {
+                Some("http") => Scheme::HTTP,
+                None if is_local && !wants_tls => Scheme::HTTP,
+                Some("https") | None => Scheme::HTTPS,
+                Some(_) => return None,
+            };
+            let is_plain = uri.path().len() <= 1 && uri.query().is_none() && !text.contains('@');
+            let authority = format!("{host}:{port}").parse().ok().filter(|_| is_plain)?;
+            Some(Self { scheme, authority })
+        };
+        let expected = "HOST:PORT, http://HOST:PORT or https://HOST:PORT";
+        parse().ok_or_else(|| invalid("endpoint", format!("{text:?} is not {expected}")))
+    }
+
+    /// Returns the endpoint of the member that advertises `address`.
+    ///
+    /// It has TLS if this one has, or if it is on another machine: credentials cross the network in
+    /// plain text only to an endpoint that the user has `given` with `http://`.
+    pub(super) fn sibling(&self, address: &str, given: &[Self]) -> Result<Self, Error> {
+        if address.contains('/') {
+            return Err(invalid("endpoint", format!("{address:?} is not HOST:PORT")));
+        }
+
+        let sibling = Self::parse(address, self.is_https())?;
+        let named = given.iter().find(|given| given.authority == sibling.authority);
+        Ok(named.cloned().unwrap_or(sibling))
+    }
+
+    pub(super) fn uri(&self, target: PathAndQuery) -> Uri {
+        let uri = Uri::builder().scheme(self.scheme.clone()).authority(self.authority.clone());
+        uri.path_and_query(target).build().expect("its parts are valid")
+    }
+
+    fn is_https(&self) -> bool {
+        self.scheme == Scheme::HTTPS
+    }
+
+    pub(super) fn failed(&self, stage: Stage, reason: impl Display) -> Error {
+        Error::Unreachable { endpoint: self.to_string(), stage, reason: reason.to_string() }
+    }
+
+    pub(super) fn malformed(&self, reason: impl Display) -> Error {
+        self.failed(Stage::Http, format_args!("malformed response: {reason}"))
+    }
+
+    /// Returns the error for a request without a response.
+    pub(super) fn unanswered(&self, error: &legacy::Error) -> Error {
+        let causes: Vec<_> = std::iter::successors(error.source(), |cause| (*cause).source())
+            .map(ToString::to_string)
+            .collect();
+        // The connector tells its stages apart only in words.
+        let stage = match causes.first() {
+            _ if !error.is_connect() => Stage::Http,
+            Some(first) if first.starts_with("dns") => Stage::Dns,
+            Some(first) if first.starts_with("tcp") || !self.is_https() => Stage::Tcp,
+            _ => Stage::Tls,
+        };
+        self.failed(stage, causes.last().cloned().unwrap_or_else(|| error.to_string()))
+    }
+}
+
+impl Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", self.scheme, self.authority)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_has_tls_unless_it_is_on_this_machine() {
+        for (text, wants_tls, url) in [
+            ("127.0.0.1:9010", false, Some("http://127.0.0.1:9010")),
+            ("localhost", false, Some("http://localhost:9000")),
+            ("[::1]", true, Some("https://[::1]:9000")),
+            ("db.example:1", false, Some("https://db.example:1")),
+            ("http://db.example/", true, Some("http://db.example:9000")),
+            ("db.example:99999", false, None),
+            ("ftp://db.example", false, None),
+            ("https://db.example/v1", false, None),
+            ("https://ada:secret@db.example:1", false, None),
+            ("", false, None),
+        ] {
+            let parsed = Endpoint::parse(text, wants_tls).ok().map(|it| it.to_string());
+            assert_eq!(parsed.as_deref(), url, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_discovered_member_has_tls_unless_it_is_on_this_machine() {
+        for (given, advertised, url) in [
+            ("127.0.0.1:1", "127.0.0.1:2", Some("http://127.0.0.1:2")),
+            ("127.0.0.1:1", "db.example:2", Some("https://db.example:2")),
+            ("127.0.0.1:1", "http://db.example:2", None),
+            ("https://127.0.0.1:1", "127.0.0.1:2", Some("https://127.0.0.1:2")),
+            ("http://proxy.example:1", "db.example:2", Some("https://db.example:2")),
+            ("http://db.example:1", "db.example:1", Some("http://db.example:1")),
+        ] {
+            let sibling = Endpoint::parse(given, false)
+                .and_then(|given| given.sibling(advertised, std::slice::from_ref(&given)));
+            let found = sibling.ok().map(|endpoint| endpoint.to_string());
+            assert_eq!(found.as_deref(), url, "{advertised} through {given}");
+        }
+    }
+}
