@@ -99,6 +99,11 @@ impl Cluster {
         Store::new(self.local.clone(), self.inner.config.request_timeout)
     }
 
+    #[cfg(feature = "testing")]
+    pub(crate) fn backend(&self) -> Arc<dyn crate::store::Backend> {
+        self.local.clone()
+    }
+
     /// Waits until the replica has stopped, and returns why: halted by a fault ([`Error::Halted`]), removed
     /// ([`Error::Removed`]) or shut down ([`Error::ShutDown`]).
     ///
@@ -184,6 +189,14 @@ impl Cluster {
                 .cache
                 .remove(crate::storage::Space::Kv, key);
         }
+    }
+
+    /// Returns a reference to the base of the current state. It is dead once a checkpoint has
+    /// replaced that base, and nothing pins its memory and its pages.
+    #[doc(hidden)]
+    pub fn base(&self) -> Option<std::sync::Weak<dyn Send + Sync>> {
+        let view = self.inner.running().ok()?.replica.reader().view();
+        Some(Arc::downgrade(&view.moment.base) as _)
     }
 
     /// Stops the replica without handing anything over, and waits until its directory is free.

@@ -385,7 +385,7 @@ fn waiting_handles_do_not_pin_the_state() {
 
         let lock = store.lock("job").await.unwrap();
         let watcher = store.prefix("").watch().with_initial_state().start().await.unwrap();
-        let _view = store.prefix("n/").live::<u32>().await.unwrap();
+        let _view = store.typed::<u32>("n/").live().await.unwrap();
         let checkpoint = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             replica.checkpointer().checkpoint_now().await.unwrap();

@@ -26,19 +26,16 @@ impl TestCluster {
     /// Starts random faults: partitions, crashes and transfers of the leadership, one at a time and for up to 2 s each.
     /// The first one begins at once, and hits the leader.
     ///
-    /// Calls may fail meanwhile, also with an unknown outcome, and the [`store`](Self::store) of a crashed replica must
-    /// be taken again. `seed` decides the sequence of faults. They run on real time, so they meet the test at different
+    /// Calls may fail meanwhile, also with an unknown outcome.
+    /// `seed` decides the sequence of faults. They run on real time, so they meet the test at different
     /// moments in each run.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), axon_core::Error> {
     /// let cluster = axon_core::testing::TestCluster::start().await?;
+    /// let visit = cluster.store(0).with_idempotency_key("visit 1")?;
     /// let chaos = cluster.chaos(7);
-    /// for replica in (0..3).cycle() {
-    ///     if cluster.store(replica).with_idempotency_key("visit 1")?.add("visits", 1).await.is_ok() {
-    ///         break;
-    ///     }
-    /// }
+    /// while visit.add("visits", 1).await.is_err() {}
     /// let faults = chaos.stop().await?;
     /// assert_eq!(cluster.store(0).add("visits", 0).await?, 1, "after {faults:?}");
     /// # Ok(()) }

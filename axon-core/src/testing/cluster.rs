@@ -4,12 +4,13 @@
 //! partitions and restarts take as long, and have the same results, as in production.
 
 use super::faulty_disk::FaultyDisk;
+use super::lasting_store::LastingStore;
 use crate::Cluster;
 use crate::config::Config;
 use crate::error::{Error, ErrorKind};
 use crate::runtime::{self, TaskRuntime, lock};
 use crate::storage::builtin::DiskEngine;
-use crate::store::{LEASE_LIMIT_MAX, Store};
+use crate::store::{Contention, LEASE_LIMIT_MAX, Store};
 use crate::transport::memory::{Cut, MemNetwork};
 use crate::types::LeaseId;
 use futures_util::FutureExt;
@@ -49,6 +50,8 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 pub struct TestCluster {
     replicas: Arc<Mutex<Vec<Cluster>>>,
     disks: Arc<Mutex<[FaultyDisk; REPLICAS]>>,
+    /// Shared by all stores of a replica.
+    contention: [Arc<Contention>; REPLICAS],
     network: MemNetwork,
     config: Arc<Config>,
     /// Contains only the identities of the replicas.
@@ -83,6 +86,7 @@ impl TestCluster {
         let cluster = Self {
             replicas: Arc::default(),
             disks: Arc::default(),
+            contention: Default::default(),
             network: MemNetwork::new(),
             config: Arc::new(config),
             directory: Arc::new(tempfile::tempdir().map_err(failed)?),
@@ -115,11 +119,22 @@ impl TestCluster {
         lock(&self.replicas)[number].clone()
     }
 
-    /// Returns the store of replica `number`. It stays stopped once the replica stops or crashes: take a new one after a
-    /// restart.
+    /// Returns the store of replica `number`, which outlives its crashes and restarts.
+    ///
+    /// While the replica is down, calls wait for it until their timeout, and then fail with a
+    /// [retryable](Error::is_retryable) error. So do the calls and watches that the crash interrupts.
+    /// Live views catch up afterwards, and leases go on if the replica is back in time. The store of
+    /// [`replica`](Self::replica) ends with it instead, as in production.
     #[must_use]
     pub fn store(&self, number: usize) -> Store {
-        self.replica(number).store()
+        let cluster = self.clone();
+        let backend = LastingStore {
+            replica: Arc::new(move || cluster.replica(number)),
+            pinned: None,
+            contention: self.contention[number].clone(),
+            runtime: self.runtime.clone(),
+        };
+        Store::new(Arc::new(backend), self.config.request_timeout)
     }
 
     /// Cuts replica `number` off from the others, as a network partition does: nothing arrives, and nothing
@@ -203,7 +218,7 @@ impl TestCluster {
         let time = time.min(ADVANCE_MAX);
         // Only a leader counts the time of leases, and only once it answers.
         let answering = (0..REPLICAS).map(|number| {
-            let leases = self.store(number).leases();
+            let leases = self.replica(number).store().leases();
             async move { leases.keep_all_alive(&[LeaseId(1 << 63)]).await.map(|_| leases) }.boxed()
         });
         let (leases, _) = select_ok(answering).await?;

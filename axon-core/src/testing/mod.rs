@@ -7,6 +7,7 @@ mod engine_suite;
 mod faulty_disk;
 #[doc(hidden)]
 pub mod internals;
+mod lasting_store;
 mod log_suite;
 mod occupancy;
 mod rng;

@@ -1,0 +1,218 @@
+//! The backend of [`TestCluster::store`](super::TestCluster::store): one replica, through all its restarts.
+
+use crate::cluster::Cluster;
+use crate::error::{Error, ErrorKind, ErrorOutcome};
+use crate::runtime::TaskRuntime;
+use crate::store::{
+    Backend, Contention, Counted, Deadline, KeyValueStream, KeyVersion, LeaseStatus, Listing, Page,
+    RangeRead, Reading, Restore, Skipped, Undo, WatchStart, Watcher, WriteRequest, WriteResult,
+};
+use crate::types::{KeyValue, LeaseId, Revision};
+use crate::watch::Interest;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+type Result<T> = std::result::Result<T, Error>;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Passes each call to the replica that runs under a number, or waits for one.
+///
+/// To its callers, a replica that has stopped is only unavailable.
+#[derive(Clone)]
+pub(super) struct LastingStore {
+    /// Returns the replica as it was started last.
+    pub(super) replica: Arc<dyn Fn() -> Cluster + Send + Sync>,
+    /// The backend of a snapshot, which stays with the replica that made it.
+    pub(super) pinned: Option<Arc<dyn Backend>>,
+    pub(super) contention: Arc<Contention>,
+    pub(super) runtime: TaskRuntime,
+}
+
+opaque_debug!(LastingStore);
+
+impl LastingStore {
+    /// Waits until the replica runs. Returns its backend, and what is left of `timeout`.
+    async fn running(&self, timeout: Duration) -> Result<(Arc<dyn Backend>, Duration)> {
+        let deadline = Deadline::after(timeout);
+        loop {
+            let replica = (self.replica)();
+            let Some(cause) = replica.readiness().err().filter(has_stopped) else {
+                return Ok((replica.backend(), deadline.left()));
+            };
+
+            deadline.check().map_err(|_| unavailable(cause))?;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn read<T, F: Future<Output = Result<T>>>(
+        &self,
+        reading: Reading,
+        read: impl FnOnce(Arc<dyn Backend>, Reading) -> F,
+    ) -> Result<T> {
+        let (backend, timeout) = match &self.pinned {
+            Some(pinned) => (pinned.clone(), reading.timeout),
+            None => self.running(reading.timeout).await?,
+        };
+        read(backend, Reading { timeout, ..reading }).await.map_err(unavailable)
+    }
+}
+
+fn has_stopped(error: &Error) -> bool {
+    error.kind() == ErrorKind::Stopped
+}
+
+/// Turns the error of a replica that has stopped into one that may pass.
+fn unavailable(error: Error) -> Error {
+    if has_stopped(&error) {
+        Error::NotReady { reason: format!("it is down until it is restarted ({error})") }
+    } else {
+        error
+    }
+}
+
+#[async_trait]
+impl Backend for LastingStore {
+    fn runtime(&self) -> &TaskRuntime {
+        &self.runtime
+    }
+
+    fn contention(&self) -> &Contention {
+        &self.contention
+    }
+
+    fn key_bytes_max(&self) -> usize {
+        (self.replica)().backend().key_bytes_max()
+    }
+
+    async fn write(&self, request: WriteRequest) -> Result<WriteResult> {
+        let (backend, timeout) = self.running(request.timeout).await?;
+        backend.write(WriteRequest { timeout, ..request }).await.map_err(|error| {
+            if has_stopped(&error) && error.outcome() == ErrorOutcome::Unknown {
+                Error::Indeterminate { cause: Box::new(unavailable(error)) }
+            } else {
+                unavailable(error)
+            }
+        })
+    }
+
+    async fn compact(&self, reading: Reading, revision: Revision) -> Result<()> {
+        self.read(reading, async |backend, reading| backend.compact(reading, revision).await).await
+    }
+
+    async fn pin(self: Arc<Self>, reading: Reading) -> Result<(Revision, Arc<dyn Backend>)> {
+        let (revision, pinned) = self.read(reading, Backend::pin).await?;
+        Ok((revision, Arc::new(Self { pinned: Some(pinned), ..(*self).clone() })))
+    }
+
+    async fn get(&self, reading: Reading, key: &[u8]) -> Result<Option<KeyValue>> {
+        self.read(reading, async |backend, reading| backend.get(reading, key).await).await
+    }
+
+    async fn list(&self, reading: Reading, read: &RangeRead, delimiter: Bytes) -> Result<Listing> {
+        self.read(reading, async |backend, reading| backend.list(reading, read, delimiter).await)
+            .await
+    }
+
+    async fn places(&self, reading: Reading, name: Bytes) -> Result<Page> {
+        self.read(reading, async |backend, reading| backend.places(reading, name).await).await
+    }
+
+    async fn count(&self, reading: Reading, read: &RangeRead) -> Result<Counted> {
+        self.read(reading, async |backend, reading| backend.count(reading, read).await).await
+    }
+
+    async fn stream(self: Arc<Self>, reading: Reading, read: RangeRead) -> Result<KeyValueStream> {
+        let stream = self.read(reading, |backend, reading| backend.stream(reading, read)).await?;
+        let revision = stream.revision();
+        let chunks = stream.map_ok(|key_value| vec![key_value]).map_err(unavailable);
+        Ok(KeyValueStream::new(revision, chunks, self.runtime().clone()))
+    }
+
+    async fn watch(
+        self: Arc<Self>,
+        reading: Reading,
+        interest: Interest,
+        start: WatchStart,
+    ) -> Result<Watcher> {
+        let watch = |backend: Arc<dyn Backend>, reading| backend.watch(reading, interest, start);
+        let watcher = self.read(reading, watch).await?;
+        Ok(Watcher { events: watcher.events.map_err(unavailable).boxed(), ..watcher })
+    }
+
+    async fn history(
+        &self,
+        reading: Reading,
+        key: Bytes,
+        below: Revision,
+        limit: usize,
+    ) -> Result<Vec<KeyVersion>> {
+        self.read(reading, async |backend, reading| {
+            backend.history(reading, key, below, limit).await
+        })
+        .await
+    }
+
+    async fn revision_at(&self, reading: Reading, time: SystemTime) -> Result<Revision> {
+        self.read(reading, async |backend, reading| backend.revision_at(reading, time).await).await
+    }
+
+    async fn time(&self, reading: Reading) -> Result<Option<SystemTime>> {
+        self.read(reading, async |backend, reading| backend.time(reading).await).await
+    }
+
+    async fn plan_undo(
+        &self,
+        reading: Reading,
+        undo: Undo,
+    ) -> Result<(Revision, Vec<Restore>, Vec<Skipped>)> {
+        self.read(reading, async |backend, reading| backend.plan_undo(reading, undo).await).await
+    }
+
+    async fn committed(
+        &self,
+        reading: Reading,
+        user: Option<&str>,
+        key: &Bytes,
+    ) -> Result<Option<(Revision, Bytes)>> {
+        self.read(reading, async |backend, reading| backend.committed(reading, user, key).await)
+            .await
+    }
+
+    async fn lease_times(
+        &self,
+        timeout: Duration,
+        ids: &[LeaseId],
+        renew: bool,
+    ) -> Result<Vec<Option<LeaseStatus>>> {
+        let (backend, timeout) = self.running(timeout).await?;
+        backend.lease_times(timeout, ids, renew).await.map_err(unavailable)
+    }
+
+    async fn lease_ids(
+        &self,
+        reading: Reading,
+        after: Option<LeaseId>,
+        limit: usize,
+    ) -> Result<Vec<LeaseId>> {
+        self.read(reading, async |backend, reading| backend.lease_ids(reading, after, limit).await)
+            .await
+    }
+
+    async fn lease_keys(
+        &self,
+        reading: Reading,
+        id: LeaseId,
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Bytes>> {
+        self.read(reading, async |backend, reading| {
+            backend.lease_keys(reading, id, after, limit).await
+        })
+        .await
+    }
+}
