@@ -25,6 +25,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     idempotency(&store).await?;
     ranges(&store).await?;
     watching(&store).await?;
+    typed_keys(&store).await?;
+    indexes(&store).await?;
     coordination(&store).await?;
     undo(&store).await?;
     println!("all examples of the guide work");
@@ -180,6 +182,53 @@ async fn ranges(store: &Store) -> Result<(), Error> {
 
     assert_eq!(store.prefix("user/").count().await?.count, 3);
     assert_eq!(store.prefix("user/").delete().await?.deleted, 3);
+    Ok(())
+}
+
+async fn typed_keys(store: &Store) -> Result<(), Error> {
+    let charges = store.typed::<u32>("charges/").keys::<(String, u64)>();
+    charges.put(("ann", 41), &250).await?;
+
+    let last_five = charges.prefix("ann").reverse().limit(5).page().await?;
+    let some = charges.range(("ann", 40)..("ann", 50)).page().await?;
+    assert_eq!(last_five.items, some.items);
+    assert!(store.get("charges/ann$/00000000000000000041").await?.is_some());
+
+    store
+        .transact(async |tx| {
+            let last = tx.read(charges.prefix("ann").reverse().limit(1)).await?;
+            let number = last.first().map_or(1, |charge| charge.key.1 + 1);
+            tx.typed(&charges).put(("ann", number), &990)?;
+            Ok(())
+        })
+        .await
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct User {
+    email: String,
+}
+
+async fn indexes(store: &Store) -> Result<(), Error> {
+    let users = store.typed::<User>("users/").keys::<u64>();
+    let by_email = users.live().await?.index(|user| user.email.clone());
+
+    let ann = User { email: "ann@example.com".into() };
+    let emails = store.typed::<u64>("emails/");
+    let registered = store
+        .transact_with_revision(async |tx| {
+            if tx.typed(&emails).get(&ann.email).await?.is_some() {
+                return Ok(false);
+            }
+            tx.typed(&emails).put(&ann.email, &7)?;
+            tx.typed(&users).put(7, &ann)?;
+            Ok::<_, Error>(true)
+        })
+        .await?;
+
+    by_email.view().barrier(registered.revision).await?;
+    let (id, user) = by_email.get("ann@example.com").pop().expect("just registered");
+    assert_eq!((id, &user.email), (7, &ann.email));
     Ok(())
 }
 

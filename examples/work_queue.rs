@@ -1,49 +1,83 @@
 //! A work queue with leased claims, tested while replicas crash and the network fails.
 //!
-//! A worker claims a job with a key that expires, so the job of a worker that dies is claimed again. A job may run more
-//! than once, but only one result is recorded. Run it with `cargo run --example work_queue`.
+//! A worker claims a job with a key that expires, so the job of a worker that dies is claimed
+//! again. A job may run more than once, but only one result is recorded. Run it with
+//! `cargo run --example work_queue`; with `--release -- measure` it counts the jobs of a second.
 
 use axon_core::testing::TestCluster;
-use axon_core::{Error, KeyValue, Store, Typed};
+use axon_core::{Cluster, Error, Store, Transacted, Transaction, Typed, WatchEvent};
+use futures_util::StreamExt;
 use futures_util::future::try_join_all;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a worker has for a job.
 const CLAIM_TTL: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(100);
-const JOBS: u64 = 40;
-const WORKERS: usize = 6;
+/// How many of the oldest jobs a worker chooses from. More than there are workers.
+const CHOICES: usize = 32;
 
+#[derive(Clone)]
 struct Queue {
     store: Store,
-    /// The numbers that wait to be squared.
-    jobs: Typed<u64>,
+    /// The numbers that wait to be squared, by the id of their job.
+    jobs: Typed<i64, u64>,
     /// The worker of each job that is being worked on.
-    claims: Typed<usize>,
+    claims: Typed<usize, u64>,
 }
 
 impl Queue {
     fn new(store: Store) -> Self {
-        Self { jobs: store.typed("jobs/"), claims: store.typed("claims/"), store }
+        let jobs = store.typed("queue/jobs/").keys();
+        let claims = store.typed("queue/claims/").keys();
+        Self { store, jobs, claims }
     }
 
-    /// Claims the first job that nobody works on.
-    async fn claim(&self, worker: usize) -> Result<Option<KeyValue<u64>>, Error> {
-        self.store
-            .transact(async |tx| {
-                for job in tx.typed(&self.jobs).scan(2 * WORKERS).await? {
-                    if tx.typed(&self.claims).get(&job.key).await?.is_none() {
-                        tx.typed(&self.claims).put(&job.key, &worker)?.ttl(CLAIM_TTL);
-                        return Ok(Some(job));
-                    }
-                }
-                Ok(None)
-            })
-            .await
+    /// Claims a job that nobody works on, and returns its id and its number. Waits while all are
+    /// claimed; returns `None` if there are none.
+    async fn claim(&self, worker: usize) -> Result<Option<(u64, i64)>, Error> {
+        loop {
+            let claiming = async |tx: &Transaction| self.try_claim(tx, worker).await;
+            let Transacted { result, revision } =
+                self.store.transact_with_revision(claiming).await?;
+
+            let (job, has_jobs) = result;
+            if job.is_some() || !has_jobs {
+                return Ok(job);
+            }
+
+            // A new job or the end of a claim is a change of the queue.
+            let watch = self.store.prefix("queue/").watch().from(revision.next());
+            let mut events = watch.start().await?;
+            while let Some(WatchEvent::Progress(_)) = events.next().await.transpose()? {}
+        }
+    }
+
+    /// Returns the job that it has claimed, and whether there are any.
+    async fn try_claim(
+        &self,
+        tx: &Transaction,
+        worker: usize,
+    ) -> Result<(Option<(u64, i64)>, bool), Error> {
+        // Looking around must not conflict with the workers that take other jobs.
+        let mut free = tx.untracked().read(self.jobs.range(..).limit(CHOICES)).await?;
+        let claims = tx.untracked().read(self.claims.range(..)).await?;
+        let has_jobs = !free.is_empty();
+        free.retain(|job| claims.iter().all(|claim| claim.key != job.key));
+
+        // Workers that look at the same time prefer different jobs. The oldest is always one of them.
+        let distance = |id: u64| (id as usize).wrapping_sub(worker) % CHOICES;
+        let Some(job) = free.iter().min_by_key(|job| distance(job.key)) else {
+            return Ok((None, has_jobs));
+        };
+
+        // These reads do conflict, if another worker claims or completes the same job.
+        tx.typed(&self.jobs).get(job.key).await?;
+        tx.typed(&self.claims).get(job.key).await?;
+        tx.typed(&self.claims).put(job.key, &worker)?.ttl(CLAIM_TTL);
+        Ok((Some((job.key, job.value)), true))
     }
 
     /// Records the result and removes the job, unless `worker` has lost its claim.
-    async fn complete(&self, worker: usize, job: &[u8], result: i64) -> Result<(), Error> {
+    async fn complete(&self, worker: usize, job: u64, result: i64) -> Result<(), Error> {
         self.store
             .transact(async |tx| {
                 if tx.typed(&self.claims).get(job).await? == Some(worker) {
@@ -56,38 +90,82 @@ impl Queue {
             .await
     }
 
-    /// Does one job, if there is one to claim. Returns whether jobs are left.
-    async fn work(&self, worker: usize) -> Result<bool, Error> {
-        let job = self.claim(worker).await?;
-        tokio::time::sleep(PAUSE).await;
-        if let Some(job) = job {
-            self.complete(worker, &job.key, job.value.pow(2).cast_signed()).await?;
+    /// Does jobs that take `time` each, until none is left.
+    async fn work(&self, worker: usize, time: Duration) -> Result<(), Error> {
+        while let Some((job, number)) = self.claim(worker).await? {
+            if !time.is_zero() {
+                tokio::time::sleep(time).await;
+            }
+            self.complete(worker, job, number * number).await?;
         }
-        Ok(self.store.prefix("jobs/").count().await?.count > 0)
+        Ok(())
+    }
+
+    async fn fill(&self, jobs: i64) -> Result<(), Error> {
+        try_join_all((1..=jobs).map(|number| self.jobs.put(number.cast_unsigned(), &number)))
+            .await?;
+        Ok(())
     }
 }
 
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Outcome {
+    if std::env::args().nth(1).as_deref() == Some("measure") {
+        measure().await
+    } else {
+        survive().await
+    }
+}
+
+async fn survive() -> Outcome {
+    const JOBS: i64 = 40;
+    const WORKERS: usize = 6;
+    const JOB_TIME: Duration = Duration::from_millis(100);
+
     let cluster = TestCluster::start().await?;
-    let queue = Queue::new(cluster.store(0));
-    try_join_all((1..=JOBS).map(|number| queue.jobs.put(format!("{number:04}"), &number))).await?;
+    Queue::new(cluster.store(0)).fill(JOBS).await?;
 
     let chaos = cluster.chaos(1);
     let workers = (0..WORKERS).map(|worker| {
-        let cluster = cluster.clone();
+        let queue = Queue::new(cluster.store(worker % 3));
         tokio::spawn(async move {
-            // A worker that fails starts over, like a process that is restarted. Its claim expires.
-            while Queue::new(cluster.store(worker % 3)).work(worker).await != Ok(false) {
-                tokio::time::sleep(PAUSE).await;
+            // After an error its claim expires, and the job is done again.
+            while queue.work(worker, JOB_TIME).await.is_err() {
+                tokio::time::sleep(JOB_TIME).await;
             }
         })
     });
     try_join_all(workers).await?;
     let faults = chaos.stop().await?;
 
-    let total = cluster.store(0).typed::<u64>("").get("total").await?;
+    let total = cluster.store(0).typed::<i64>("").get("total").await?;
     assert_eq!(total, Some((1..=JOBS).map(|number| number * number).sum()), "after {faults:?}");
     println!("each of {JOBS} jobs is counted once, although:\n{}", faults.join("\n"));
+    Ok(())
+}
+
+/// Prints how many jobs without any work pass through a replica on this machine's disk.
+async fn measure() -> Outcome {
+    const JOBS: i64 = 3_000;
+
+    for workers in [1, 4, 16] {
+        let directory = tempfile::tempdir()?;
+        let cluster = Cluster::open(directory.path()).await?;
+        let queue = Queue::new(cluster.store());
+        queue.fill(JOBS).await?;
+
+        let begun = Instant::now();
+        let tasks = (0..workers).map(|worker| {
+            let queue = queue.clone();
+            tokio::spawn(async move { queue.work(worker, Duration::ZERO).await })
+        });
+        try_join_all(tasks).await?.into_iter().collect::<Result<(), _>>()?;
+
+        let rate = JOBS as f64 / begun.elapsed().as_secs_f64();
+        println!("{workers:2} workers: {rate:.0} jobs a second");
+        cluster.shutdown().await?;
+    }
     Ok(())
 }
