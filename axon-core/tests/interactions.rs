@@ -240,14 +240,14 @@ async fn concurrent_updates_under_idempotency_keys_are_each_applied_once() {
 /// Panics at the value `13`.
 struct Superstitious;
 
-impl Codec for Superstitious {
+impl Codec<u32> for Superstitious {
     type Error = serde_json::Error;
 
-    fn encode<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, Self::Error> {
+    fn encode(value: &u32) -> Result<Vec<u8>, Self::Error> {
         serde_json::to_vec(value)
     }
 
-    fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Self::Error> {
+    fn decode(bytes: &[u8]) -> Result<u32, Self::Error> {
         assert_ne!(bytes, b"13");
         serde_json::from_slice(bytes)
     }
@@ -266,7 +266,7 @@ async fn a_live_view_starts_and_follows_despite_invalid_values() {
     running.barrier(written.revision).await.unwrap();
     for view in [&running, &started] {
         assert_eq!((view.len(), view.get("good").as_deref()), (1, Some(&1)));
-        assert!(view.invalid().keys().eq(["panic", "text"]));
+        assert!(view.invalid().keys().eq(["n/panic", "n/text"]));
     }
 }
 

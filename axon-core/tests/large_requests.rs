@@ -390,6 +390,7 @@ fn a_write_with_a_long_bound_or_too_many_parts_does_not_enter_the_log() {
                 address: None,
                 idempotency_key: None,
                 id: None,
+                turn: None,
                 timeout,
             };
 
@@ -417,6 +418,7 @@ fn a_repeated_request_id_returns_no_more_than_any_transaction() {
                 address: None,
                 idempotency_key: None,
                 id,
+                turn: None,
                 timeout,
             };
             node.replica.write(request, Authorization::TRUSTED).await.map(drop)

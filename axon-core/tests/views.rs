@@ -10,7 +10,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 fn values(view: &Live<u32>) -> BTreeMap<String, u32> {
     let map = view.entries();
-    map.iter().map(|(key, value)| (String::from_utf8(key.to_vec()).unwrap(), **value)).collect()
+    map.iter().map(|(key, value)| (key.clone(), **value)).collect()
 }
 
 fn pairs<const N: usize>(pairs: [(&str, u32); N]) -> BTreeMap<String, u32> {
@@ -25,7 +25,7 @@ async fn a_live_view_follows_puts_deletes_and_transactions() {
     for number in 0..1500 {
         store.put(format!("n/{number:04}"), number.to_string()).await.unwrap();
     }
-    let view = store.prefix("n/").live::<u32>().await.unwrap();
+    let view = store.typed::<u32>("n/").live().await.unwrap();
     assert_eq!(view.len(), 1500, "it is complete when it is returned");
     store.prefix("n/").delete().await.unwrap();
     let written = store.put("n/a", "1").await.unwrap();
@@ -56,7 +56,7 @@ async fn a_live_view_is_complete_again_after_it_missed_compacted_history() {
     let cluster = builder.settings(|config| config.history = latest_only).start().await.unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
     let store = cluster.store();
-    let view = store.prefix("n/").live::<u32>().await.unwrap();
+    let view = store.typed::<u32>("n/").live().await.unwrap();
     let mut last = store.put("n/0", "0").await.unwrap().revision;
     for round in 1..=300_u32 {
         let key = format!("n/{}", round % 7);
@@ -77,14 +77,14 @@ async fn a_live_view_is_complete_again_after_it_missed_compacted_history() {
 #[tokio::test]
 async fn a_test_cluster_survives_partitions_and_restarts() {
     let cluster = TestCluster::start().await.unwrap();
-    let view = cluster.store(1).prefix("n/").live::<u32>().await.unwrap();
+    let view = cluster.store(1).typed::<u32>("n/").live().await.unwrap();
     cluster.isolate(0);
     cluster.store(1).put("n/a", "1").await.unwrap();
     let alone = cluster.store(0).with_timeout(Duration::from_secs(1)).put("n/a", "2").await;
     assert!(alone.unwrap_err().is_retryable());
     cluster.heal().await.unwrap();
     cluster.stop(2).await.unwrap();
-    assert_eq!(cluster.store(2).get("n/a").await, Err(Error::ShutDown));
+    assert_eq!(cluster.replica(2).store().get("n/a").await, Err(Error::ShutDown));
     let written = cluster.store(0).put("n/b", "2").await.unwrap();
     cluster.restart(2).await.unwrap();
     assert!(cluster.store(2).get("n/b").await.unwrap().is_some());
@@ -120,12 +120,19 @@ async fn a_test_cluster_takes_settings_expires_leases_and_survives_crashes() {
     }
 
     store.put("kept", "1").await.unwrap();
+    let view = store.typed::<u32>("").live().await.unwrap();
     for number in 0..3 {
         cluster.crash(number).await;
     }
-    assert_eq!(store.get("kept").await.unwrap_err().kind(), axon_core::ErrorKind::Stopped);
+
+    let down = store.with_timeout(Duration::from_millis(50)).get("kept").await;
+    assert!(down.unwrap_err().is_retryable());
     tokio::try_join!(cluster.restart(0), cluster.restart(1), cluster.restart(2)).unwrap();
-    assert!(cluster.store(1).get("kept").await.unwrap().is_some());
+
+    // The store and its view outlive the crash.
+    let written = store.put("new", "2").await.unwrap();
+    view.barrier(written.revision).await.unwrap();
+    assert_eq!(values(&view), pairs([("kept", 1), ("new", 2)]));
 }
 
 #[tokio::test]
@@ -149,7 +156,7 @@ async fn measurements_have_the_conventional_names() {
 #[tokio::test]
 async fn a_view_on_a_replica_that_is_cut_off_says_so_and_catches_up() {
     let cluster = TestCluster::start().await.unwrap();
-    let view = cluster.store(2).prefix("limit/").live::<u32>().await.unwrap();
+    let view = cluster.store(2).typed::<u32>("limit/").live().await.unwrap();
     assert_eq!(view.readiness(), Ok(()));
     cluster.isolate(2);
     let written = cluster.store(0).put("limit/a", "1").await.unwrap();

@@ -102,7 +102,7 @@ async fn transfer(
 async fn audit(store: Store, ledger: String) -> Result<(i64, i64), Failure> {
     let (accounts, counts) = (store.typed::<i64>("account/"), store.typed::<i64>(""));
     let body = async |tx: &Transaction| {
-        let all = tx.typed(&accounts).scan(usize::MAX).await?;
+        let all = tx.read(accounts.range(..)).await?;
         let count = tx.typed(&counts).get(&ledger).await?.unwrap_or(0);
         Ok((all.iter().map(|account| account.value).sum(), count))
     };

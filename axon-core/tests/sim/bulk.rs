@@ -305,6 +305,7 @@ impl BulkWriter {
                 address: None,
                 idempotency_key: None,
                 id: Some(RequestId { session, sequence: 1, lowest_unacknowledged: 1 }),
+                turn: None,
                 timeout: cluster.request_timeout(),
             };
             async move { cluster.write(request, Authorization::TRUSTED).await }

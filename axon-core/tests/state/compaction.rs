@@ -273,11 +273,11 @@ fn registers_keep_their_layout() {
     assert_eq!(metadata.requested_compaction, Revision(3));
     assert_eq!(metadata.cluster_id.unwrap().0, 10);
 
-    // That was the format of older backups. The current one has two counters of values, and the
-    // jumps of the wall clock.
+    // That was the format of older backups. The current one has two counters of values, the jumps
+    // of the wall clock, and the number of places.
     row[0] = 3;
-    row.splice(19..19, [20, 21, 0, 0]);
-    let metadata = Metadata { next_value_id: 20, released_value_bytes: 21, ..metadata };
+    row.splice(19..19, [20, 21, 0, 0, 22]);
+    let metadata = Metadata { next_value_id: 20, released_value_bytes: 21, places: 22, ..metadata };
     assert_eq!(metadata.encode(), row);
     assert_eq!(Metadata::decode(&row.into()).unwrap(), metadata);
 

@@ -141,7 +141,7 @@ async fn a_watch_has_the_initial_state_changes_and_progress(store: Store) {
 
 async fn a_live_view_follows_changes(store: Store) {
     store.put("n/a", "1").await.unwrap();
-    let view = store.prefix("n/").live::<u32>().await.unwrap();
+    let view = store.typed::<u32>("n/").live().await.unwrap();
     assert!(view.entries().keys().eq(["a"]));
     store.txn().then([Op::delete("n/a"), Op::put("n/b", "2")]).commit().await.unwrap();
     view.barrier(store.put("other", "").await.unwrap().revision).await.unwrap();

@@ -1,6 +1,7 @@
 //! One suite for both backends of `Store`: a replica, and a client of a server.
 
 use axon_core::Store;
+use axon_testkit::harness::relay::Relay;
 use axon_testkit::server::{Server, WAIT_MAX};
 
 /// Declares two tests for each `async fn(Store)`.
@@ -25,10 +26,14 @@ macro_rules! on_both_backends {
 }
 
 mod client;
+mod connections;
+mod contention;
 mod coordination;
+mod handles;
 mod keys;
 mod queries;
 mod transactions;
+mod typed;
 mod undo;
 
 /// Connects to `server`, which advertises an address that is not its own.
@@ -38,4 +43,9 @@ fn request(server: &Server) -> axon_core::client::Connect {
 
 async fn connect(server: &Server) -> Store {
     request(server).await.unwrap()
+}
+
+/// Connects to whatever is behind `relay`.
+fn request_through(relay: &Relay) -> axon_core::client::Connect {
+    Store::connect([relay.address().to_string()]).without_discovery().timeout(WAIT_MAX)
 }

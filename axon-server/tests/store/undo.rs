@@ -6,6 +6,7 @@ use axon_core::{Error, Op, Revision, SkipReason, Store, Undo, UndoPlan, WatchEve
 use axon_testkit::server::Server;
 use axon_testkit::until;
 use futures_util::StreamExt;
+use futures_util::future::try_join_all;
 use std::time::{Duration, SystemTime};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -13,6 +14,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 on_both_backends! {
     an_undo_restores_a_revision_and_can_be_repeated_and_undone,
     an_undo_keeps_leases_and_leaves_locks_alone,
+    an_undo_takes_back_no_half_of_a_transfer,
     a_large_undo_takes_several_transactions,
 }
 
@@ -62,6 +64,33 @@ async fn an_undo_keeps_leases_and_leaves_locks_alone(store: Store) {
     assert_eq!(store.get("alive").await.unwrap().unwrap().lease, Some(alive.id()));
 }
 
+async fn an_undo_takes_back_no_half_of_a_transfer(store: Store) {
+    let write = async |pairs: [(&str, &'static str); 2]| {
+        store
+            .txn()
+            .then(pairs.map(|(key, value)| Op::put(key, value)))
+            .commit()
+            .await
+            .unwrap()
+            .revision
+    };
+    write([("ann", "9"), ("bob", "0")]).await;
+    let transfer = write([("ann", "4"), ("bob", "5")]).await;
+
+    let plan = store.undo(transfer).await.unwrap();
+    store.put("bob", "6").await.unwrap();
+    assert_eq!(plan.apply().await.unwrap().restore, []);
+    assert_eq!(content(&store).await, "ann=4 bob=6");
+
+    // Bob has spent it all.
+    store.put("bob", "0").await.unwrap();
+    let plan = store.undo(transfer).await.unwrap();
+    assert_eq!(skipped(&plan), [(&b"ann"[..], SkipReason::Linked)]);
+
+    store.undo(Undo::revision(transfer).partial()).await.unwrap().apply().await.unwrap();
+    assert_eq!(content(&store).await, "ann=9 bob=0");
+}
+
 async fn a_large_undo_takes_several_transactions(store: Store) {
     for batch in 0..3 {
         let puts = (0..400).map(|key| Op::put(format!("{batch}/{key}"), "v"));
@@ -72,7 +101,11 @@ async fn a_large_undo_takes_several_transactions(store: Store) {
     }
     let since = moment().await;
     store.prefix("").delete().await.unwrap();
-    let done = store.undo(Undo::since(since)).await.unwrap().apply().await.unwrap();
+
+    let whole = store.undo(Undo::since(since)).await.unwrap();
+    assert!(whole.restore.is_empty() && whole.skipped[0].reason == SkipReason::TooLarge);
+
+    let done = store.undo(Undo::since(since).partial()).await.unwrap().apply().await.unwrap();
     assert_eq!((done.restore.len(), store.prefix("").count().await.unwrap().count), (1_218, 1_218));
 }
 
@@ -111,6 +144,30 @@ async fn an_undo_never_overwrites_the_changes_of_others() {
         content(&store).await,
         "x/after=bob x/before=bob x/between=bob x/earlier=0 y/outside=ada"
     );
+}
+
+#[tokio::test]
+async fn an_undo_keeps_each_revision_whole_across_steps_and_changes_in_between() {
+    let server = Server::start().await;
+    let store = server.cluster.store();
+    let ada = store.as_user("ada");
+
+    // In key order, the first step would have only halves.
+    let since = moment().await;
+    let pair =
+        |number| ada.txn().then(["a", "b"].map(|side| Op::put(format!("{side}/{number}"), "")));
+    try_join_all((0..300).map(|number| pair(number).commit())).await.unwrap();
+
+    // The change of `b/0` in its first revision can no longer be undone, but the later one can.
+    store.put("b/0", "other").await.unwrap();
+    ada.put("b/0", "later").await.unwrap();
+
+    let done = store.undo(Undo::since(since).user("ada")).await.unwrap().apply().await.unwrap();
+    assert_eq!(content(&store).await, "a/0= b/0=other");
+
+    let between = store.snapshot_at(Revision(done.revision.0 - 1)).await.unwrap();
+    let count = async |side| between.prefix(side).count().await.unwrap().count;
+    assert!(count("a/").await > 1 && count("a/").await == count("b/").await);
 }
 
 #[tokio::test]

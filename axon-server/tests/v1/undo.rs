@@ -37,7 +37,7 @@ async fn an_undo_applies_what_was_planned() {
     }
     let done = json!({
         "revision": 5, "restore_count": 1, "skipped_count": 1,
-        "restore": [{"key": "a", "to": 1, "deletes": true, "bytes": 1}],
+        "restore": [{"key": "a", "to": 1, "deletes": true, "bytes": 1, "group": 0}],
         "skipped": [{"key": "b", "reason": "changed", "mod_revision": 4}],
     });
     assert_eq!(server.call("POST", "/v1/undo?since=0&until=3", "").await.json(), done);

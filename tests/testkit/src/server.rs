@@ -17,13 +17,13 @@ use tokio::time::timeout;
 /// The limit for a single response.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// A single replica with a server, in a temporary directory.
+/// A server, by default of a single replica in a temporary directory.
 pub struct Server {
     pub address: SocketAddr,
     pub cluster: Cluster,
     stop: oneshot::Sender<()>,
     task: JoinHandle<usize>,
-    _directory: tempfile::TempDir,
+    directory: Option<tempfile::TempDir>,
 }
 
 impl Server {
@@ -56,12 +56,20 @@ impl Server {
             .await
             .expect("a single replica starts");
         cluster.wait_ready(WAIT_MAX).await.expect("a single replica becomes ready");
+
+        let mut server = Self::of(cluster, options).await;
+        server.directory = Some(directory);
+        server
+    }
+
+    /// Serves a replica that is running already.
+    pub async fn of(cluster: Cluster, options: Options) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
         let shutdown = async { drop(stopped.await) };
         let task = tokio::spawn(serve(cluster.clone(), listener, options, shutdown));
-        Self { address, cluster, stop, task, _directory: directory }
+        Self { address, cluster, stop, task, directory: None }
     }
 
     pub async fn client(&self) -> Client {

@@ -1,4 +1,5 @@
 //! A TCP relay that makes a port look distant: it delays what passes, and can limit its bandwidth.
+//! With several targets it is a load balancer.
 //!
 //! It runs on threads of its own, because tokio's timers add up to two milliseconds.
 
@@ -27,6 +28,10 @@ struct Link {
     bytes_per_second: Option<u32>,
     /// Until when each direction is busy. All connections share it.
     busy_until: [Instant; 2],
+    /// They take turns to get the next connection.
+    targets: Vec<SocketAddr>,
+    connections: usize,
+    bytes: usize,
     is_closed: bool,
 }
 
@@ -34,10 +39,15 @@ impl Relay {
     /// Listens on `address`, and forwards to `target` without a delay.
     pub fn start(address: SocketAddr, target: SocketAddr) -> Check<Self> {
         let listener = TcpListener::bind(address).map_err(|error| format!("{address}: {error}"))?;
+        let address = listener.local_addr().map_err(|error| error.to_string())?;
+
         let link = Arc::new(Mutex::new(Link {
             round_trip: Duration::ZERO,
             bytes_per_second: None,
             busy_until: [Instant::now(); 2],
+            targets: vec![target],
+            connections: 0,
+            bytes: 0,
             is_closed: false,
         }));
         let shared = link.clone();
@@ -47,10 +57,34 @@ impl Relay {
                     return;
                 }
                 let link = shared.clone();
-                spawn(move || connect(&client, target, &link));
+                spawn(move || connect(&client, &link));
             }
         });
         Ok(Self { address, link })
+    }
+
+    /// Like [`start`](Self::start), on any port.
+    pub fn to(target: SocketAddr) -> Self {
+        Self::start(([127, 0, 0, 1], 0).into(), target).unwrap()
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Forwards new connections to `targets` in turn.
+    pub fn set_targets(&self, targets: &[SocketAddr]) {
+        self.link.lock().unwrap().targets = targets.to_vec();
+    }
+
+    /// Returns how many connections it has accepted.
+    pub fn connections(&self) -> usize {
+        self.link.lock().unwrap().connections
+    }
+
+    /// Returns how many bytes it has forwarded, in both directions.
+    pub fn bytes(&self) -> usize {
+        self.link.lock().unwrap().bytes
     }
 
     /// Sets the round trip, also of open connections.
@@ -73,8 +107,16 @@ impl Drop for Relay {
 }
 
 impl Link {
+    fn next_target(&mut self) -> SocketAddr {
+        let target = self.targets[self.connections % self.targets.len()];
+        self.connections += 1;
+        target
+    }
+
     /// Returns when `bytes` that are sent now have left, and when they arrive.
     fn send(&mut self, direction: usize, bytes: usize) -> (Instant, Instant) {
+        self.bytes += bytes;
+
         let sending = self.bytes_per_second.map(|rate| Duration::from_secs(bytes as u64) / rate);
         let busy_until = &mut self.busy_until[direction];
         *busy_until = (*busy_until).max(Instant::now()) + sending.unwrap_or_default();
@@ -83,7 +125,9 @@ impl Link {
     }
 }
 
-fn connect(client: &TcpStream, target: SocketAddr, link: &Mutex<Link>) {
+fn connect(client: &TcpStream, link: &Mutex<Link>) {
+    let target = link.lock().unwrap().next_target();
+
     // The handshake of TCP.
     let round_trip = link.lock().unwrap().round_trip;
     sleep(round_trip);
