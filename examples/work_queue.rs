@@ -8,20 +8,34 @@ use axon_core::testing::TestCluster;
 use axon_core::{Cluster, Error, Store, Transacted, Transaction, Typed, WatchEvent};
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
 /// How long a worker has for a job.
 const CLAIM_TTL: Duration = Duration::from_secs(2);
 /// How many of the oldest jobs a worker chooses from. More than there are workers.
-const CHOICES: usize = 32;
+const CHOICES: usize = 40;
 
 #[derive(Clone)]
 struct Queue {
     store: Store,
-    /// The numbers that wait to be squared, by the id of their job.
+    /// The numbers that wait to be squared, by the id of their job. Later jobs have higher ids.
     jobs: Typed<i64, u64>,
     /// The worker of each job that is being worked on.
     claims: Typed<usize, u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Job {
+    id: u64,
+    number: i64,
+}
+
+/// What a worker has found in the queue.
+#[derive(Serialize, Deserialize)]
+struct Found {
+    oldest: u64,
+    claimed: Option<Job>,
 }
 
 impl Queue {
@@ -31,17 +45,22 @@ impl Queue {
         Self { store, jobs, claims }
     }
 
-    /// Claims a job that nobody works on, and returns its id and its number. Waits while all are
-    /// claimed; returns `None` if there are none.
-    async fn claim(&self, worker: usize) -> Result<Option<(u64, i64)>, Error> {
+    /// Claims a job that nobody works on. Waits while all are claimed; returns `None` if there are
+    /// none.
+    ///
+    /// `oldest` is the id before which all jobs are done. Reading from there saves skipping the keys
+    /// that were just deleted.
+    async fn claim(&self, worker: usize, oldest: &mut u64) -> Result<Option<Job>, Error> {
         loop {
-            let claiming = async |tx: &Transaction| self.try_claim(tx, worker).await;
+            let from = *oldest;
+            let claiming = async |tx: &Transaction| self.try_claim(tx, worker, from).await;
             let Transacted { result, revision } =
                 self.store.transact_with_revision(claiming).await?;
 
-            let (job, has_jobs) = result;
-            if job.is_some() || !has_jobs {
-                return Ok(job);
+            let Some(found) = result else { return Ok(None) };
+            *oldest = found.oldest;
+            if found.claimed.is_some() {
+                return Ok(found.claimed);
             }
 
             // A new job or the end of a claim is a change of the queue.
@@ -51,29 +70,31 @@ impl Queue {
         }
     }
 
-    /// Returns the job that it has claimed, and whether there are any.
+    /// Looks at the jobs from the id `from` on. Returns `None` if there are none.
     async fn try_claim(
         &self,
         tx: &Transaction,
         worker: usize,
-    ) -> Result<(Option<(u64, i64)>, bool), Error> {
+        from: u64,
+    ) -> Result<Option<Found>, Error> {
         // Looking around must not conflict with the workers that take other jobs.
-        let mut free = tx.untracked().read(self.jobs.range(..).limit(CHOICES)).await?;
-        let claims = tx.untracked().read(self.claims.range(..)).await?;
-        let has_jobs = !free.is_empty();
-        free.retain(|job| claims.iter().all(|claim| claim.key != job.key));
+        let mut free = tx.untracked().read(self.jobs.range(from..).limit(CHOICES)).await?;
+        let claims = tx.untracked().read(self.claims.range(from..)).await?;
 
-        // Workers that look at the same time prefer different jobs. The oldest is always one of them.
-        let distance = |id: u64| (id as usize).wrapping_sub(worker) % CHOICES;
-        let Some(job) = free.iter().min_by_key(|job| distance(job.key)) else {
-            return Ok((None, has_jobs));
-        };
+        let Some(oldest) = free.first().map(|job| job.key) else { return Ok(None) };
+        free.retain(|job| claims.iter().all(|claim| claim.key != job.key));
+        if free.is_empty() {
+            return Ok(Some(Found { oldest, claimed: None }));
+        }
+
+        // Workers that look at the same time choose different jobs.
+        let job = &free[worker % free.len()];
 
         // These reads do conflict, if another worker claims or completes the same job.
         tx.typed(&self.jobs).get(job.key).await?;
         tx.typed(&self.claims).get(job.key).await?;
         tx.typed(&self.claims).put(job.key, &worker)?.ttl(CLAIM_TTL);
-        Ok((Some((job.key, job.value)), true))
+        Ok(Some(Found { oldest, claimed: Some(Job { id: job.key, number: job.value }) }))
     }
 
     /// Records the result and removes the job, unless `worker` has lost its claim.
@@ -92,11 +113,12 @@ impl Queue {
 
     /// Does jobs that take `time` each, until none is left.
     async fn work(&self, worker: usize, time: Duration) -> Result<(), Error> {
-        while let Some((job, number)) = self.claim(worker).await? {
+        let mut oldest = 0;
+        while let Some(Job { id, number }) = self.claim(worker, &mut oldest).await? {
             if !time.is_zero() {
                 tokio::time::sleep(time).await;
             }
-            self.complete(worker, job, number * number).await?;
+            self.complete(worker, id, number * number).await?;
         }
         Ok(())
     }
