@@ -174,13 +174,13 @@ impl Observer {
             }
 
             // While there is a leader, only a change of its own key matters.
-            let watched = leader.map(|leader| key_bytes(leader.key));
-            let watch = match &watched {
+            let leader_key = leader.map(|leader| key_bytes(leader.key));
+            let watch = match &leader_key {
                 Some(key) => store.watch(key),
                 None => store.prefix([name, &b"/"[..]].concat()).watch(),
             };
             match watch.from(revision.next()).start().await {
-                Ok(watcher) => next_change(watcher, watched.as_ref()).await?,
+                Ok(watcher) => next_change(watcher, leader_key.as_ref()).await?,
                 Err(Error::Compacted { .. }) => {}
                 Err(error) => return Err(error),
             }
