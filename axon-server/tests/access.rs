@@ -316,6 +316,20 @@ async fn other_machines_are_served_with_https_only() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_setting_names_the_networks_that_are_served_without_tls() {
+    for (networks, status) in [("198.51.100.0/24,0.0.0.0/0", 200), ("198.51.100.7,::/0", 403)] {
+        let root = tempfile::tempdir().unwrap();
+        let flags = ["--listen", "127.0.0.1:0", "--plaintext-clients", networks];
+        let (node, _) = start_first(root.path(), &flags);
+
+        if let Some(plain) = connect_like_another_machine(node.api).await {
+            let answer = ask(plain).await;
+            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{networks}: {answer}");
+        }
+    }
+}
+
 /// Returns a client that trusts only `certificates`.
 pub fn trusting(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> ClientConfig {
     let mut roots = RootCertStore::empty();

@@ -48,6 +48,10 @@ impl Guarded {
         self.tokens.insert(name, answer.json()["token"].as_str().unwrap().to_owned());
     }
 
+    pub fn token(&self, client: &str) -> &str {
+        &self.tokens[client]
+    }
+
     fn headers(&self, client: &str) -> Vec<(&'static str, String)> {
         let token = self.tokens.get(client);
         let authorization = token.map(|token| ("authorization", format!("Bearer {token}")));

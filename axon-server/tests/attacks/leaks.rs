@@ -61,6 +61,34 @@ async fn a_deleted_user_writes_nothing_at_a_replica_that_was_paused() {
     assert_eq!(status["revision"], last["revision"], "nothing was written");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_header_of_a_write_at_a_lagging_replica_has_the_writes_before_it() {
+    let site = Site::start(&[]).await;
+    let follower = site.join("n2", &["--promotion", "never"]);
+    let value = "v".repeat(500 << 10);
+    let body = r#"{"TTL":60}"#;
+    let grant = format!(
+        "POST /v3/lease/grant HTTP/1.1\r\nhost: localhost\r\nauthorization: {}\r\n\
+         content-length: {}\r\n\r\n{body}",
+        site.tokens["other"],
+        body.len()
+    );
+
+    for _ in 0..5 {
+        let mut client = served_client(&site, &follower).await;
+        follower.signal(Signal::STOP);
+        let mut written = Value::Null;
+        for _ in 0..8 {
+            written = site.call("other", "PUT", "/v1/kv/b/1", &value).await.json();
+        }
+        client.send(grant.as_bytes()).await;
+        follower.signal(Signal::CONT);
+
+        let granted = client.answer(false).await.unwrap().json();
+        assert_eq!(granted["header"]["revision"], written["revision"].to_string(), "{granted}");
+    }
+}
+
 /// Returns a connection on which `node` has just applied a write of the user `other`.
 async fn served_client(site: &Site, node: &Running) -> Client {
     until("the node serves", async || {
@@ -137,7 +165,14 @@ async fn a_connection_ends_when_the_authority_of_its_certificate_is_withdrawn() 
     let key_file = private(&files.path().join("key"), &key.serialize_pem());
     let flags =
         ["--tls-client-ca", &ca_file, "--tls-cert", &certificate_file, "--tls-key", &key_file];
-    let site = Site::start(&flags).await;
+    let mut site = Site::start(&[]).await;
+    site.ok("root", "POST", "/v3/auth/disable", &json!({})).await;
+    site.node.kill();
+    site.node = site.start_node("n1", &flags);
+    site.node.call("GET", "/readyz", "");
+
+    // Without a token or users, only a certificate admits a client.
+    site.call("", "GET", "/v1/kv/a/1", "").await.is_problem(401, "unauthorized");
 
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(root.as_bytes()).unwrap()).unwrap();

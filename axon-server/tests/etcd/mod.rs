@@ -7,6 +7,7 @@ mod gateway;
 mod grpc;
 mod hostile;
 mod size;
+mod streams;
 mod watches;
 
 use axon_testkit::gateway::{Gateway, call, encoded, keys};

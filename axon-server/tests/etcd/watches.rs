@@ -149,3 +149,17 @@ async fn a_body_creates_several_watches() {
     assert_eq!(next(&mut stream).await["created"], true);
     assert_eq!(next(&mut stream).await["watch_id"], "1");
 }
+
+#[tokio::test]
+async fn the_gateway_reads_names_of_filters_unknown_fields_and_any_base64() {
+    let mut etcd = Gateway::start().await;
+    etcd.put("a?>?", "1").await;
+    etcd.call("kv/deleterange", json!({"key": "YT8+Pw"})).await;
+    etcd.put("a?>?", "2").await;
+
+    let request = json!({"key": "YT8-Pw==", "start_revision": 3, "filters": ["NODELETE"], "new": {}});
+    let (_, mut stream) = watch(&etcd, request).await;
+
+    let event = next(&mut stream).await["events"][0].take();
+    assert_eq!((&event["kv"]["value"], &event["kv"]["version"]), (&json!("Mg=="), &json!("1")));
+}
