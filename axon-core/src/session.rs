@@ -94,7 +94,8 @@ impl InFlight {
         }
 
         // A write that begins at its deadline would have an unknown outcome.
-        match Box::pin(tokio::time::timeout(timeout - timeout / 8, self.0.acquire())).await {
+        let wait_max = timeout / 8 * 7;
+        match Box::pin(tokio::time::timeout(wait_max, self.0.acquire())).await {
             Ok(permit) => Ok(permit.expect("the semaphore is never closed")),
             Err(_) => Err(Error::Overloaded { retry_after: OVERLOAD_RETRY }),
         }

@@ -81,7 +81,7 @@ impl Transaction {
     }
 
     /// Returns the same transaction, with reads that cause no conflict: it commits even if what
-    /// they have returned has changed. These are FoundationDB's snapshot reads.
+    /// they have returned has changed. Other databases call this a snapshot read.
     ///
     /// Use them to choose among many keys, and read the chosen one again as usual.
     #[must_use]

@@ -24,6 +24,7 @@ pub struct Lease<'a> {
 /// A key of a lease.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LeasedKey)]
+#[allow(clippy::struct_field_names, reason = "the names in JSON")]
 pub struct Key<'a> {
     /// The key.
     #[schema(value_type = String)]

@@ -58,6 +58,7 @@ impl<T: 'static, K: Key, C: Codec<T>> Typed<T, K, C> {
     /// assert!(page.items.iter().map(|entry| entry.key).eq([9, 10]));
     /// # Ok(()) }
     /// ```
+    #[allow(clippy::needless_pass_by_value, reason = "callers write `a..b`")]
     pub fn range(&self, range: impl KeyBounds<K>) -> TypedQuery<T, K, C, WholeRange> {
         let all = KeyRange::prefix(&self.prefix);
         let encode = |bound: Bound<&dyn AsKey<K>>, otherwise| match bound {
