@@ -22,15 +22,19 @@ use std::ops::Bound;
 
 /// The gap to the old revisions when the clock is behind them.
 const GAP: u64 = 1 << 32;
+/// The start of 2020, in Unix milliseconds.
+const EPOCH_MILLIS: u64 = 1_577_836_800_000;
+/// Revisions for each millisecond since then. They stay below 10^14 until 2051: Lua's JSON, for
+/// one, keeps 14 digits.
+const REVISIONS_PER_MILLI: u64 = 100;
 
-/// Returns the first revision of a cluster that starts with a state at `last`: the microseconds since
-/// 1970.
+/// Returns the first revision of a cluster that starts at `now_millis` with a state at `last`.
 ///
-/// No cluster makes a revision every microsecond. So this is above the revisions of every cluster created
-/// before, however often one backup is restored. As a number in JSON it is exact until 2255.
-fn first_revision(last: Revision) -> Revision {
-    let now = runtime::wall_clock_millis().saturating_mul(1000);
-    Revision(if now > last.0 { now } else { last.0 + GAP })
+/// However often one backup is restored, this is above the revisions of every cluster created
+/// before, unless that has averaged over 100,000 revisions a second since its own restore.
+fn first_revision(last: Revision, now_millis: u64) -> Revision {
+    let by_clock = now_millis.saturating_sub(EPOCH_MILLIS).saturating_mul(REVISIONS_PER_MILLI);
+    Revision(if by_clock > last.0 { by_clock } else { last.0 + GAP })
 }
 
 impl Summary {
@@ -42,9 +46,10 @@ impl Summary {
         let metadata = &mut self.metadata;
         let all_certain = metadata.revision <= certain;
         let swept = metadata.swept_revision;
-        let first = first_revision(metadata.revision);
+        let now_millis = runtime::wall_clock_millis();
+        let first = first_revision(metadata.revision, now_millis);
         metadata.revision = first;
-        metadata.wall_clock = WallClock::at(runtime::wall_clock_millis());
+        metadata.wall_clock = WallClock::at(now_millis);
         metadata.forget_history();
 
         let view = store.view()?;
@@ -91,5 +96,20 @@ impl Summary {
             totals.remove_value(value);
             RowChange { space: Space::Values, key: rows::number_key(value.id), value: None }
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_revision_has_at_most_14_digits_and_grows_with_each_restore() {
+        const START_OF_2050: u64 = 2_524_608_000_000;
+
+        let first = first_revision(Revision(7), START_OF_2050);
+        assert!(first.0 < 10_u64.pow(14));
+        assert_eq!(first_revision(Revision(7), START_OF_2050 + 1_000).0, first.0 + 100_000);
+        assert!(first_revision(first, 0) > first, "the clock is behind");
     }
 }
