@@ -138,7 +138,7 @@ messages! {
         2 range_end: Bytes,
         3 start_revision: i64,
         4 progress_notify: bool,
-        5 filters: Vec<i32>,
+        5 filters: Vec<enum "proto::filters">,
         6 prev_kv: bool,
         7 watch_id: i64,
         8 fragment: bool,

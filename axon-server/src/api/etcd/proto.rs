@@ -2,7 +2,7 @@
 //! etcd's gateway with serde.
 //!
 //! In JSON, 64-bit numbers are strings, bytes are base64, enums are names, and fields with default values are omitted.
-//! Requests may also use numbers. Unknown fields are rejected.
+//! Requests may also use numbers, and base64 that is URL-safe or unpadded. Unknown fields are ignored.
 
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -25,7 +25,7 @@ macro_rules! message {
     ([$(#[$doc:meta])* $name:ident] [$($done:tt)*]) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, prost::Message, Serialize, Deserialize)]
-        #[serde(default, deny_unknown_fields)]
+        #[serde(default)]
         #[allow(clippy::struct_field_names, reason = "etcd's names")]
         pub struct $name { $($done)* }
     };
@@ -47,7 +47,9 @@ macro_rules! message {
         message!(@add $h $d $f Bytes, [bytes = "bytes"] ["proto::base64"] $($r)*);
     };
     (@type $h:tt $d:tt $f:tt enum $names:tt, $($r:tt)*) => { message!(@add $h $d $f i32, [int32] [$names] $($r)*); };
-    (@type $h:tt $d:tt $f:tt Vec<i32>, $($r:tt)*) => { message!(@add $h $d $f Vec<i32>, [int32, repeated] [] $($r)*); };
+    (@type $h:tt $d:tt $f:tt Vec<enum $names:tt>, $($r:tt)*) => {
+        message!(@add $h $d $f Vec<i32>, [int32, repeated] [$names] $($r)*);
+    };
     (@type $h:tt $d:tt $f:tt Vec<String>, $($r:tt)*) => {
         message!(@add $h $d $f Vec<String>, [string, repeated] [] $($r)*);
     };
@@ -155,10 +157,11 @@ pub(super) mod quoted {
 }
 
 pub(super) mod base64 {
-    use super::{Deserialize, Deserializer, Serializer};
-    use crate::wire::Base64;
+    use super::{Deserialize, Deserializer, Error, Serializer};
     use base64::display::Base64Display;
     use base64::engine::general_purpose::STANDARD;
+    use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+    use base64::{Engine, alphabet};
     use bytes::Bytes;
 
     pub(crate) fn serialize<S: Serializer>(value: &Bytes, to: S) -> Result<S::Ok, S::Error> {
@@ -166,7 +169,18 @@ pub(super) mod base64 {
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-        Ok(Base64::deserialize(from)?.0.into())
+        decode(&String::deserialize(from)?)
+    }
+
+    pub(super) fn decode<E: Error>(text: &str) -> Result<Bytes, E> {
+        const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
+            .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+            .with_decode_allow_trailing_bits(true);
+        static PLAIN: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
+        static URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, LENIENT);
+
+        let engine = if text.contains(['-', '_']) { &URL_SAFE } else { &PLAIN };
+        engine.decode(text).map(Bytes::from).map_err(|_| E::custom("expected base64"))
     }
 }
 
@@ -180,7 +194,24 @@ pub(super) mod base64_list {
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Bytes>, D::Error> {
-        Ok(Vec::<Base64>::deserialize(from)?.into_iter().map(|value| value.0.into()).collect())
+        Vec::<String>::deserialize(from)?.iter().map(|text| super::base64::decode(text)).collect()
+    }
+}
+
+/// The filters of a watch: the only list of enums.
+pub(super) mod filters {
+    use super::{Deserialize, Deserializer, Error, Serializer, Value};
+
+    /// A filter has the number of the type of event that it removes.
+    const NAMES: &[(i32, &str)] = &[(0, "NOPUT"), (1, "NODELETE")];
+
+    pub(crate) fn serialize<S: Serializer>(values: &[i32], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(values)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<i32>, D::Error> {
+        let values = Vec::<Value>::deserialize(from)?.into_iter();
+        values.map(|value| super::number(value, NAMES).map_err(D::Error::custom)).collect()
     }
 }
 
@@ -240,7 +271,6 @@ mod tests {
     fn rejects_malformed_json_and_endless_nesting() {
         for (text, reason) in [
             (json!([]), "expected an object"),
-            (json!({"kee": "a"}), "unknown field `kee`"),
             (json!({"key": "?"}), "key: expected base64"),
             (json!({"limit": 1.5}), "limit: unexpected"),
             (json!({"sort_order": "UP"}), "sort_order: unexpected"),
