@@ -226,7 +226,7 @@ pub(super) fn etcd() -> Vec<Route> {
         "etcdserverpb.Cluster/MemberAdd" "cluster/member/add" => refuse cluster::joins_by_itself: Operator, Admin;
         "etcdserverpb.Cluster/MemberUpdate" "cluster/member/update" => refuse cluster::joins_by_itself: Operator, Admin;
 
-        "etcdserverpb.Maintenance/Status" "maintenance/status" => unary maintenance::status: Monitor, Read;
+        "etcdserverpb.Maintenance/Status" "maintenance/status" => unary maintenance::status: User, Read;
         // `etcdctl endpoint health` lists the alarms.
         "etcdserverpb.Maintenance/Alarm" "maintenance/alarm" => unary maintenance::alarm: User, Read;
         "etcdserverpb.Maintenance/Defragment" "maintenance/defragment" => unary maintenance::defragment: Operator, Read;
