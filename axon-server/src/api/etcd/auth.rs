@@ -3,7 +3,7 @@
 //! As in etcd, users and roles are prepared first and take effect with `AuthEnable`. The role `root` is created with
 //! all permissions.
 
-use super::convert::{current_header, range};
+use super::convert::{current_header, latest_header, range};
 use super::messages::{
     AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, ChangePasswordRequest, Empty,
     GrantPermissionRequest, GrantRoleRequest, HeaderResponse, KeyPermission, PermissionType,
@@ -243,7 +243,7 @@ async fn edit(call: &Call, edit: Edit, object: &str) -> Done {
         problem::Code::NotFound | problem::Code::BadRequest => refusal(problem.message()),
         _ => problem.into(),
     })?;
-    Ok(HeaderResponse { header: current_header(call).await })
+    Ok(HeaderResponse { header: latest_header(call).await })
 }
 
 /// Returns etcd's error for a rejected edit.

@@ -29,7 +29,17 @@ pub(super) fn header(call: &Call, at: Revision) -> Option<ResponseHeader> {
     })
 }
 
-/// Returns a header with the revision that this server has applied. It cannot fail, because it may follow a write.
+/// Returns the header of an answer from the leader, which this server may not have applied yet. Its
+/// revision has every earlier write, unless the quorum is lost meanwhile: it cannot fail, because it
+/// may follow a write.
+pub(super) async fn latest_header(call: &Call) -> Option<ResponseHeader> {
+    match call.latest_snapshot().await {
+        Ok(snapshot) => header(call, snapshot.revision()),
+        Err(_) => current_header(call).await,
+    }
+}
+
+/// Returns the header of an answer from this server's own state, with the revision that it has applied.
 pub(super) async fn current_header(call: &Call) -> Option<ResponseHeader> {
     let snapshot = call.local_snapshot().await;
     header(call, snapshot.map_or_else(|_| call.origin().revision, |snapshot| snapshot.revision()))

@@ -1,7 +1,7 @@
 //! The `Election` service. Its elections are those of core, and those of etcd's client libraries.
 
 use super::access::Needs;
-use super::convert::{self, current_header, header};
+use super::convert::{self, current_header, header, latest_header};
 use super::lock::session;
 use super::messages::{
     CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
@@ -51,7 +51,7 @@ pub(crate) async fn resign(
         Ok(()) | Err(Error::NotHeld { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    Ok(HeaderResponse { header: current_header(&call).await })
+    Ok(HeaderResponse { header: latest_header(&call).await })
 }
 
 fn candidate(leader: Option<LeaderKey>) -> Result<(LeaderKey, Revision), Status> {

@@ -59,5 +59,5 @@ pub(crate) async fn compact(
     call.acts_on(request.revision.to_string());
     let revision = convert::requested(request.revision).ok_or(Status::COMPACTED)?;
     call.store.compact(revision).await?;
-    Ok(HeaderResponse { header: convert::current_header(&call).await })
+    Ok(HeaderResponse { header: convert::latest_header(&call).await })
 }

@@ -1,6 +1,6 @@
 //! The `Lease` service.
 
-use super::convert::{self, current_header, header};
+use super::convert::{self, current_header, header, latest_header};
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
     LeaseLeasesResponse, LeaseRequest, LeaseStatus, LeaseTimeToLiveRequest,
@@ -29,7 +29,7 @@ pub(crate) async fn grant(
     let seconds = u64::try_from(request.ttl).unwrap_or(0).max(TTL_SECONDS_MIN);
     let id = convert::lease(request.id);
     let id = call.store.leases().grant(id, Duration::from_secs(seconds)).await?;
-    let header = current_header(&call).await;
+    let header = latest_header(&call).await;
     Ok(LeaseGrantResponse { header, id: id.0.cast_signed(), ttl: seconds.cast_signed() })
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn time_to_live(
         },
         None => None,
     };
-    let header = current_header(&call).await;
+    let header = latest_header(&call).await;
     let Some(status) = found else {
         return Ok(LeaseTimeToLiveResponse {
             header,
