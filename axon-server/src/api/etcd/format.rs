@@ -8,10 +8,12 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use bytes::{BufMut, Bytes};
-use http_body_util::{BodyExt, Full};
+use futures_util::stream;
+use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::json;
+use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
 
@@ -93,6 +95,16 @@ impl Format {
             Self::Grpc => Body::new(body.with_trailers(ready(Some(Ok(trailers(None)))))),
             Self::Json => Body::new(body),
         })
+    }
+
+    /// Responds with a stream of one message, which ends with an error.
+    pub(super) fn fail_after(self, message: &impl Record, status: &Status) -> Response<Body> {
+        let mut data = Vec::new();
+        self.write_item(message, &mut data);
+
+        let frames = [Some(Frame::data(data.into())), self.last_frame(Some(status))];
+        let frames = stream::iter(frames.into_iter().flatten().map(Ok::<_, Infallible>));
+        self.response(Body::new(StreamBody::new(frames)))
     }
 
     /// Returns the frame that ends a response: gRPC reports the status there.

@@ -27,13 +27,27 @@ pub(super) mod txn;
 pub(super) mod watch;
 
 use crate::service::{Api, Call};
+use crate::wire::problem::Problem;
 use axum::body::Body;
 use axum::http::Response;
 use format::Format;
 use status::{Code, Status};
 
-pub(super) const API: Api =
-    Api { has_grpc: true, refuse: |call, problem| Format::of(call).fail(&problem.into()) };
+pub(super) const API: Api = Api { has_grpc: true, refuse };
+
+/// Answers a call that does not reach its handler.
+fn refuse(call: &Call, problem: Problem) -> Response<Body> {
+    let status = Status::from(problem);
+    let format = Format::of(call);
+
+    // Some clients sign in again only if the response to their watch says why, and give up after
+    // any other error than `Unavailable`.
+    if status == Status::BAD_TOKEN && call.route.label == watch::METHOD {
+        let rejection = watch::rejection(status.to_string());
+        return format.fail_after(&rejection, &Status::ACCESS_CHANGED);
+    }
+    format.fail(&status)
+}
 
 /// Answers a call of a method that does not exist.
 pub(super) fn unknown(call: &Call, path: &str) -> Response<Body> {

@@ -9,6 +9,7 @@ use super::requests::Requests;
 use super::status::{Code, Status};
 use crate::net::RequestBody;
 use crate::service::Call;
+use crate::wire::problem::{self, Problem};
 use axum::body::Body;
 use axum::http::{HeaderName, Request, Response};
 use bytes::Bytes;
@@ -62,6 +63,19 @@ pub(crate) async fn unary<Q: Needs, A: Respond, F: Future<Output = Result<A, Sta
     }
 }
 
+/// The status that ends a stream early.
+struct Ended(Status);
+
+/// For the reasons of [`Call::guard`].
+impl From<Problem> for Ended {
+    fn from(problem: Problem) -> Self {
+        match problem.code() {
+            problem::Code::Unauthorized | problem::Code::Forbidden => Self(Status::ACCESS_CHANGED),
+            _ => Self(problem.into()),
+        }
+    }
+}
+
 /// Answers a stream of messages with another one. A body in JSON must arrive first.
 pub(crate) async fn stream<A, S>(
     call: Arc<Call>,
@@ -93,19 +107,19 @@ where
     let data = data.map_err(move |status| {
         let is_leaderless =
             requires_leader && status.code == Code::Unavailable && !has_leader(&node);
-        if is_leaderless { Status::NO_LEADER } else { status }
+        Ended(if is_leaderless { Status::NO_LEADER } else { status })
     });
     let running = (call.guard(data), Box::pin(no_leader));
     let frames = stream::unfold(Some(running), move |running| async move {
         let (mut data, mut no_leader) = running?;
         let next = tokio::select! {
             biased;
-            () = &mut no_leader => Some(Err(Status::NO_LEADER)),
+            () = &mut no_leader => Some(Err(Ended(Status::NO_LEADER))),
             next = data.next() => next,
         };
         match next {
             Some(Ok(next)) => Some((Frame::data(next), Some((data, no_leader)))),
-            Some(Err(status)) => Some((format.last_frame(Some(&status))?, None)),
+            Some(Err(Ended(status))) => Some((format.last_frame(Some(&status))?, None)),
             None => Some((format.last_frame(None)?, None)),
         }
     });

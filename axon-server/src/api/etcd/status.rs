@@ -5,7 +5,7 @@ use crate::wire::problem::{self, Problem};
 use axon_core::{Error, ErrorOutcome, Revision};
 use axum::http::StatusCode;
 use std::borrow::Cow;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 /// A status code of gRPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,11 +86,14 @@ impl Status {
     pub(super) const NO_USER: Self =
         Self::known(Code::InvalidArgument, "etcdserver: user name is empty");
     /// A client library then authenticates again.
-    const BAD_TOKEN: Self = Self::known(Code::Unauthenticated, "etcdserver: invalid auth token");
+    pub(super) const BAD_TOKEN: Self = Self::known(Code::Unauthenticated, "etcdserver: invalid auth token");
     const PERMISSION_DENIED: Self =
         Self::known(Code::PermissionDenied, "etcdserver: permission denied");
     pub(super) const CANCELED: Self = Self::known(Code::Cancelled, "etcdserver: request canceled");
     pub(super) const NO_LEADER: Self = Self::known(Code::Unavailable, "etcdserver: no leader");
+    /// Clients open a stream again only if it ends as unavailable. Then they learn what is still allowed.
+    pub(super) const ACCESS_CHANGED: Self =
+        Self::known(Code::Unavailable, "etcdserver: the credentials or permissions have changed");
     const TIMED_OUT: Self = Self::known(Code::Unavailable, "etcdserver: request timed out");
     const NO_SPACE: Self =
         Self::known(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
@@ -115,6 +118,13 @@ impl Status {
 
     pub(super) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, message: message.into() }
+    }
+}
+
+/// As Go's gRPC library writes it, which etcd gives as the reason for a cancelled watch.
+impl Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "rpc error: code = {:?} desc = {}", self.code, self.message)
     }
 }
 

@@ -36,6 +36,9 @@ const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(500);
 /// The id in responses that belong to no watch.
 const NO_WATCH: i64 = -1;
 
+/// The path of its only method.
+pub(super) const METHOD: &str = "/etcdserverpb.Watch/Watch";
+
 /// Serves a stream of watches.
 pub(crate) fn watch(
     call: Arc<Call>,
@@ -177,18 +180,6 @@ impl Session {
         self.responses.push_back(WatchResponse { header, ..response });
     }
 
-    /// Rejects a request for a watch.
-    fn reject(&mut self, at: Revision, reason: impl Into<String>) {
-        let response = WatchResponse {
-            watch_id: NO_WATCH,
-            created: true,
-            canceled: true,
-            cancel_reason: reason.into(),
-            ..WatchResponse::default()
-        };
-        self.respond(at, response);
-    }
-
     /// Returns the range of a new watch and its memory, or why it is rejected.
     async fn admit(&mut self, request: &WatchCreateRequest) -> Result<(KeyRange, Permit), String> {
         if request.start_revision < 0 {
@@ -202,13 +193,14 @@ impl Session {
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".into());
         }
-        let reason =
-            |Status { code, message }| format!("rpc error: code = {code:?} desc = {message}");
+
         let range = convert::range(key, end);
-        self.call.authorize_read(range.clone()).await.map_err(|problem| reason(problem.into()))?;
+        let authorized = self.call.authorize_read(range.clone()).await;
+        authorized.map_err(|problem| Status::from(problem).to_string())?;
+
         let mut memory = self.call.stream_permit();
         if !memory.try_resize(WATCH_BYTES + 2 * (key.len() + end.len())) {
-            return Err(reason(Status::TOO_MANY_REQUESTS));
+            return Err(Status::TOO_MANY_REQUESTS.to_string());
         }
         Ok((range, memory))
     }
@@ -218,7 +210,7 @@ impl Session {
         let (range, memory) = match self.admit(&request).await {
             Ok(admitted) => admitted,
             Err(reason) => {
-                self.reject(newest, reason);
+                self.respond(newest, rejection(reason));
                 return Ok(());
             }
         };
@@ -239,7 +231,7 @@ impl Session {
                 return Err(error.into());
             }
             Err(error) => {
-                self.reject(newest, Status::from(error).message);
+                self.respond(newest, rejection(Status::from(error).message.into()));
                 return Ok(());
             }
         };
@@ -364,6 +356,17 @@ impl Session {
             }
             WatchEvent::Resync { to, .. } => self.cancel(watch_id, to, revision(to)),
         }
+    }
+}
+
+/// Returns the response to a request for a watch that is not created.
+pub(super) fn rejection(cancel_reason: String) -> WatchResponse {
+    WatchResponse {
+        watch_id: NO_WATCH,
+        created: true,
+        canceled: true,
+        cancel_reason,
+        ..WatchResponse::default()
     }
 }
 
