@@ -3,6 +3,8 @@
 //! The stream pulls from core's watchers, which have no queue. So a client that does not read costs one batch of events.
 //! If the history is compacted before it has read a change, its watch is cancelled and never skips it.
 
+mod feeds;
+
 use super::convert::{self, header, revision};
 use super::messages::{
     Event, EventType, KeyValue, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
@@ -13,18 +15,22 @@ use crate::net::Permit;
 use crate::service::Call;
 use axon_core::{Error, KeyRange, ProgressRequester, Revision, WatchChange, WatchEvent};
 use bytes::Bytes;
-use futures_util::stream::{self, AbortHandle, BoxStream, SelectAll};
+use feeds::{Feeds, Step};
+use futures_util::stream::{self, AbortHandle};
 use futures_util::{FutureExt, Stream, StreamExt};
 use prost::Message;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 
 /// How often a watch with `progress_notify` reports its progress while nothing changes.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The same for other watches, which do not report it.
 const NEVER: Duration = Duration::from_hours(24);
+/// How long a request for progress holds back the events of one watch while another catches up.
+const HOLD_MAX: Duration = Duration::from_millis(100);
 /// The largest response to a watch that accepts fragments.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 /// Up to so many bytes of revisions that are ready together share a response.
@@ -47,12 +53,12 @@ pub(crate) fn watch(
     let session = Session {
         call,
         requests: Some(requests),
-        events: SelectAll::new(),
+        feeds: Feeds::default(),
         watches: BTreeMap::new(),
         next_id: 0,
         responses: VecDeque::new(),
         error: None,
-        progress: None,
+        hold_until: Instant::now(),
     };
     stream::try_unfold(session, async |mut session| {
         let response = session.next().await?;
@@ -65,14 +71,15 @@ struct Session {
     call: Arc<Call>,
     /// `None` when the client has sent its last request.
     requests: Option<Requests>,
-    events: SelectAll<BoxStream<'static, (i64, Result<WatchEvent, Error>)>>,
+    feeds: Feeds,
     watches: BTreeMap<i64, Watch>,
     next_id: i64,
     /// Responses that were not sent yet.
     responses: VecDeque<WatchResponse>,
     /// Ends the stream after them.
     error: Option<Status>,
-    progress: Option<Progress>,
+    /// When a request for progress that is not answered yet moves on to a later revision.
+    hold_until: Instant,
 }
 
 struct Watch {
@@ -83,23 +90,17 @@ struct Watch {
     skipped: Vec<i32>,
     fragment: bool,
     progress: ProgressRequester,
+    /// Whether its next event of progress is for the stream, not for `progress_notify`.
+    is_asked: bool,
     events: AbortHandle,
     _memory: Permit,
 }
 
-/// The client wants to know up to which revision all its watches have sent their events.
-struct Progress {
-    /// Watches that have not reported their progress yet.
-    waiting: BTreeSet<i64>,
-    /// The lowest revision that was reported.
-    revision: Revision,
-    /// The revision at the time of the request.
-    target: Revision,
-}
-
-enum Input {
-    Request(Option<WatchRequest>),
-    Event(i64, Result<WatchEvent, Error>),
+impl Watch {
+    fn ask_for_progress(&mut self) {
+        self.is_asked = true;
+        self.progress.request();
+    }
 }
 
 impl Session {
@@ -111,52 +112,56 @@ impl Session {
             if let Some(error) = self.error.take() {
                 return Err(error);
             }
-            let Self { requests, events, .. } = self;
+
             let request = async {
-                match requests {
+                match &mut self.requests {
                     Some(requests) => requests.next().await,
                     None => pending().await,
                 }
             };
-            let event = async {
-                match events.next().await {
-                    Some(event) => event,
-                    None => pending().await,
+            let hold_until = self.hold_until;
+            let is_holding = self.feeds.has_barrier();
+
+            tokio::select! {
+                request = request => match request? {
+                    Some(request) => self.serve(request).await?,
+                    None => self.requests = None,
+                },
+                step = self.feeds.next() => self.deliver_ready(step),
+                () = async { sleep_until(hold_until).await }, if is_holding => {
+                    self.request_progress().await?;
                 }
-            };
-            let input = tokio::select! {
-                request = request => Input::Request(request?),
-                (id, event) = event => Input::Event(id, event),
-            };
-            match input {
-                Input::Request(None) => self.requests = None,
-                Input::Request(Some(request)) => self.serve(request).await?,
-                Input::Event(id, event) => self.deliver_ready(id, event),
             }
         }
     }
 
-    /// Delivers `event`, and the changes that are ready after it.
-    fn deliver_ready(&mut self, id: i64, event: Result<WatchEvent, Error>) {
-        let (mut next, mut bytes) = (Some((id, event)), 0);
-        while let Some((id, event)) = next.take() {
-            let event = match event {
-                Ok(event) => event,
+    /// Delivers `step`, and the changes that are ready after it.
+    fn deliver_ready(&mut self, mut step: Step) {
+        let mut bytes = 0;
+        loop {
+            // Later changes must not be merged into a response before one of progress.
+            match step {
+                Step::Progress(at) => return self.report_progress(at),
                 // It follows the responses before it.
-                Err(error) => {
+                Step::Event(_, Err(error)) => {
                     self.error = Some(error.into());
-                    break;
+                    return;
                 }
-            };
-            // Later changes must not be merged into a response before a notification of progress.
-            let WatchEvent::Batch { changes, .. } = &event else {
-                return self.deliver(id, event, false);
-            };
-            bytes += changes.iter().map(WatchChange::size).sum::<usize>();
-            self.deliver(id, event, bytes <= MERGED_BYTES_MAX);
-            if bytes < MERGED_BYTES_MAX {
-                next = self.events.next().now_or_never().flatten();
+                Step::Event(id, Ok(WatchEvent::Progress(at))) => return self.on_progress(id, at),
+                Step::Event(id, Ok(WatchEvent::Resync { to, .. })) => {
+                    return self.cancel(id, to, revision(to));
+                }
+                Step::Event(id, Ok(WatchEvent::Batch { revision, changes, .. })) => {
+                    bytes += changes.iter().map(WatchChange::size).sum::<usize>();
+                    self.deliver(id, revision, changes, bytes <= MERGED_BYTES_MAX);
+                }
             }
+
+            if bytes >= MERGED_BYTES_MAX {
+                return;
+            }
+            let Some(next) = self.feeds.next().now_or_never() else { return };
+            step = next;
         }
     }
 
@@ -169,8 +174,7 @@ impl Session {
                 self.cancel(watch_id, at, 0);
             }
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
-            let target = self.call.reported_snapshot().await?.revision();
-            self.request_progress(target);
+            self.request_progress().await?;
         }
         Ok(())
     }
@@ -243,11 +247,8 @@ impl Session {
         };
         let progress = events.progress_requester();
         let (events, handle) = stream::abortable(events.map(move |event| (watch_id, event)));
-        self.events.push(events.boxed());
-        if let Some(pending) = &mut self.progress {
-            pending.waiting.insert(watch_id);
-            progress.request();
-        }
+        self.feeds.add(events.boxed());
+
         let watch = Watch {
             start,
             progress_notify: request.progress_notify,
@@ -258,10 +259,16 @@ impl Session {
                 .collect(),
             fragment: request.fragment,
             progress,
+            is_asked: false,
             events: handle,
             _memory: memory,
         };
         self.watches.insert(watch_id, watch);
+
+        // Progress must not be behind the start of this watch either.
+        if self.feeds.has_barrier() {
+            self.request_progress().await?;
+        }
         Ok(())
     }
 
@@ -282,6 +289,8 @@ impl Session {
         if let Some(watch) = self.watches.remove(&watch_id) {
             watch.events.abort();
         }
+        self.feeds.remove(watch_id);
+
         let canceled = WatchResponse {
             watch_id,
             canceled: true,
@@ -289,72 +298,60 @@ impl Session {
             ..WatchResponse::default()
         };
         self.respond(at, canceled);
-        self.on_progress(watch_id, Revision(u64::MAX));
     }
 
-    fn request_progress(&mut self, target: Revision) {
-        let waiting = self.watches.keys().copied().collect();
-        self.progress = Some(Progress { waiting, revision: Revision(u64::MAX), target });
-        self.watches.values().for_each(|watch| watch.progress.request());
+    /// Lets the stream report its progress once all watches have reached the current revision.
+    async fn request_progress(&mut self) -> Result<(), Status> {
+        let newest = self.call.reported_snapshot().await?.revision();
+
+        self.feeds.set_barrier(newest, self.watches.keys().copied().collect());
+        self.hold_until = Instant::now() + HOLD_MAX;
+        self.watches.values_mut().for_each(Watch::ask_for_progress);
+        Ok(())
     }
 
-    /// Records that a watch has sent everything up to `at`. Answers the client when all have.
+    fn report_progress(&mut self, at: Revision) {
+        // Without a watch there is nobody to tell. A watch of the future has no progress yet.
+        if self.watches.is_empty() || self.watches.values().any(|watch| watch.start > at.next()) {
+            return;
+        }
+        self.respond(at, WatchResponse { watch_id: NO_WATCH, ..WatchResponse::default() });
+    }
+
+    /// Handles the event that a watch has sent everything up to `at`.
     fn on_progress(&mut self, watch_id: i64, at: Revision) {
-        let Some(progress) = &mut self.progress else { return };
-        if !progress.waiting.remove(&watch_id) {
-            return;
-        }
-        progress.revision = progress.revision.min(at);
-        if !progress.waiting.is_empty() {
-            return;
-        }
-        let Progress { revision, target, .. } = *progress;
-        self.progress = None;
-        // A watch of the future has no progress yet. Without a watch there is nobody to tell.
-        if self.watches.is_empty()
-            || self.watches.values().any(|watch| watch.start > revision.next())
-        {
-            return;
-        }
-        if revision < target {
-            self.request_progress(target);
-        } else {
-            self.respond(
-                revision,
-                WatchResponse { watch_id: NO_WATCH, ..WatchResponse::default() },
-            );
+        let Some(watch) = self.watches.get_mut(&watch_id) else { return };
+        let was_asked = std::mem::take(&mut watch.is_asked);
+
+        if self.feeds.is_behind(watch_id) {
+            // Watchers learn of a revision a moment after it is applied.
+            watch.ask_for_progress();
+        } else if watch.progress_notify && !was_asked && at.next() >= watch.start {
+            self.respond(at, WatchResponse { watch_id, ..WatchResponse::default() });
         }
     }
 
-    /// With `merges`, changes are added to the last response of their watch that was not sent yet.
-    fn deliver(&mut self, watch_id: i64, event: WatchEvent, merges: bool) {
+    /// With `merges`, `changes` are added to the last response of their watch that was not sent yet.
+    fn deliver(&mut self, watch_id: i64, at: Revision, changes: Vec<WatchChange>, merges: bool) {
         let Some(watch) = self.watches.get(&watch_id) else { return };
-        match event {
-            WatchEvent::Batch { revision, changes, .. } if revision >= watch.start => {
-                let fragment_bytes = if watch.fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
-                let changes = changes.into_iter().map(convert_change);
-                let events = changes.filter(|event| !watch.skipped.contains(&event.kind));
-                let events: Vec<_> = events.collect();
-                match self.responses.iter_mut().rfind(|last| merges && last.watch_id == watch_id) {
-                    Some(last) => {
-                        last.header = header(&self.call, revision);
-                        last.events.extend(events);
-                    }
-                    None => {
-                        for response in fragments(watch_id, events, fragment_bytes) {
-                            self.respond(revision, response);
-                        }
-                    }
-                }
-            }
-            WatchEvent::Batch { .. } => {}
-            WatchEvent::Progress(at) => {
-                if watch.progress_notify && at.next() >= watch.start {
-                    self.respond(at, WatchResponse { watch_id, ..WatchResponse::default() });
-                }
-                self.on_progress(watch_id, at);
-            }
-            WatchEvent::Resync { to, .. } => self.cancel(watch_id, to, revision(to)),
+        if at < watch.start {
+            return;
+        }
+
+        let events = changes.into_iter().map(convert_change);
+        let events: Vec<_> = events.filter(|event| !watch.skipped.contains(&event.kind)).collect();
+
+        if merges
+            && let Some(last) = self.responses.iter_mut().rfind(|last| last.watch_id == watch_id)
+        {
+            last.header = header(&self.call, at);
+            last.events.extend(events);
+            return;
+        }
+
+        let fragment_bytes = if watch.fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
+        for response in fragments(watch_id, events, fragment_bytes) {
+            self.respond(at, response);
         }
     }
 }
